@@ -290,10 +290,8 @@ impl Checks<'_> {
     async fn locks_after_revoke(&mut self) {
         let owner = self.sandbox.client().await;
         self.admin("CREATE USER eve PASSWORD 'eve-one'").await;
-        let (grant, revoke) = (
-            "GRANT SHARE ON DATABASE company TO eve",
-            "REVOKE CONNECT ON DATABASE company FROM eve",
-        );
+        let grant = "GRANT SHARE ON DATABASE company TO eve";
+        let revoke = "REVOKE CONNECT ON DATABASE company FROM eve";
         self.expect(&owner, grant, "").await;
         let eve = self.sandbox.client_as("eve", "eve-one", "company").await;
         let eve = eve.expect("it is shared");
@@ -397,10 +395,8 @@ impl Checks<'_> {
             .sandbox
             .client_as("chief", "chief-one", "company")
             .await;
-        let (chief, owner) = (
-            chief.expect("the new admin gets in"),
-            self.sandbox.client().await,
-        );
+        let chief = chief.expect("the new admin gets in");
+        let owner = self.sandbox.client().await;
         self.expect(&chief, "BEGIN; CREATE USER late PASSWORD 'late-one'", "")
             .await;
         self.expect_login("late", "late-one", false).await;

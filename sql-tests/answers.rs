@@ -79,7 +79,8 @@ const FILES: [File; 6] = [
         text: types!("json_order"),
         time_zone: "UTC",
         query: |case| {
-            let (a, b) = (quote(&case[0]), quote(&case[1]));
+            let a = quote(&case[0]);
+            let b = quote(&case[1]);
             format!(
                 "SELECT CASE WHEN a < b THEN '<' WHEN a = b THEN '=' ELSE '>' END
                      || CASE WHEN a @> b THEN 't' ELSE 'f' END
@@ -198,7 +199,8 @@ fn date_or_time(case: &[String]) -> String {
     let [operation, operand, ty, value] = case else {
         panic!("four columns: {case:?}");
     };
-    let (operand, value) = (quote(operand), format!("{}::{ty}", quote(value)));
+    let operand = quote(operand);
+    let value = format!("{}::{ty}", quote(value));
     let expression = match operation.as_str() {
         "extract" => format!("pg_catalog.extract({operand}, {value})"),
         "part" => format!("date_part({operand}, {value})"),

@@ -155,8 +155,10 @@ async fn is_consistent(client: &Client) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_under_load_is_restored_through_any_node() {
     let group = Group::start(2).await;
-    let (node, stop) = (&group.nodes[1], Arc::new(AtomicBool::new(false)));
-    let (tool, company) = (Tool::new(node, "demo", "demo1234"), node.client().await);
+    let node = &group.nodes[1];
+    let stop = Arc::new(AtomicBool::new(false));
+    let tool = Tool::new(node, "demo", "demo1234");
+    let company = node.client().await;
     run(&company, BANK).await;
     run(&company, "ALTER DATABASE company SET work_mem = '64MB'").await;
     let load = tokio::spawn(transfer(group.nodes[0].client().await, stop.clone()));
@@ -217,10 +219,8 @@ async fn backups_and_restores_respect_rights() {
     run(&ben.expect("he may connect"), function).await;
 
     let owner = Tool::new(&first, "demo", "demo1234");
-    let (ann, root) = (
-        owner.on(&first, "ann", "abcd1234"),
-        owner.on(&first, "admin", "abcd1234"),
-    );
+    let ann = owner.on(&first, "ann", "abcd1234");
+    let root = owner.on(&first, "admin", "abcd1234");
     let backup = "backup --cluster company --to here";
     owner
         .on(&first, "demo", "wrong")
@@ -277,10 +277,8 @@ async fn backups_and_restores_respect_rights() {
 /// Restores the backup in `here` where its users are missing, and then have other ids.
 async fn goes_to_another_group(owner: &Tool, first: &Sandbox, users: &str) {
     let second = Sandbox::start();
-    let (root, restore) = (
-        owner.on(&second, "admin", "abcd1234"),
-        "restore --from here --cluster demo/",
-    );
+    let root = owner.on(&second, "admin", "abcd1234");
+    let restore = "restore --from here --cluster demo/";
     root.fails(
         &format!("{restore}same"),
         "roles that do not exist: \"ann\", \"ben\"",

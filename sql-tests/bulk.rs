@@ -35,7 +35,8 @@ struct Findings(Vec<String>);
 
 impl Findings {
     fn expect(&mut self, what: &str, found: impl Into<String>, expected: impl Into<String>) {
-        let (found, expected) = (found.into(), expected.into());
+        let found = found.into();
+        let expected = expected.into();
         if found != expected {
             self.0.push(format!("{what}: {found}, not {expected}"));
         }
@@ -110,12 +111,11 @@ async fn copy(client: &Client, from: i64, to: i64, end: bool) -> Result<u64, Err
         sink.send(Bytes::from(text)).await?;
         next += CHUNK;
     }
-    match end {
-        true => sink.finish().await,
-        false => {
-            sink.flush().await?;
-            std::future::pending().await
-        }
+    if end {
+        sink.finish().await
+    } else {
+        sink.flush().await?;
+        std::future::pending().await
     }
 }
 

@@ -263,7 +263,8 @@ fn ports(child: &mut Child) -> (u16, u16) {
         }
     });
     let deadline = Instant::now() + START_MAX;
-    let (mut pg, mut http) = (None, None);
+    let mut pg = None;
+    let mut http = None;
     while pg.is_none() || http.is_none() {
         let left = deadline.saturating_duration_since(Instant::now());
         let line = receiver

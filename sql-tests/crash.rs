@@ -73,11 +73,13 @@ pub(crate) async fn kills_lose_nothing(data: &Path, seed: u64) -> Vec<String> {
     });
     let mut clients = Vec::new();
     for number in 0..2 * CLIENTS {
-        let (shared, random) = (shared.clone(), StdRng::seed_from_u64(random.random()));
+        let shared = shared.clone();
+        let random = StdRng::seed_from_u64(random.random());
         clients.push(tokio::task::spawn(async move {
-            match number < CLIENTS {
-                true => write_by_sql(number, &shared, random).await,
-                false => write_by_rest(number, &shared, random).await,
+            if number < CLIENTS {
+                write_by_sql(number, &shared, random).await
+            } else {
+                write_by_rest(number, &shared, random).await
             }
         }));
     }
@@ -119,7 +121,8 @@ pub(crate) async fn a_signal_loses_nothing(data: &Path, seed: u64) -> Vec<String
     });
     let mut clients = Vec::new();
     for number in 0..CLIENTS {
-        let (shared, random) = (shared.clone(), StdRng::seed_from_u64(seed + number as u64));
+        let shared = shared.clone();
+        let random = StdRng::seed_from_u64(seed + number as u64);
         clients.push(tokio::task::spawn(async move {
             write_by_sql(number, &shared, random).await
         }));

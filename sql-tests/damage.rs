@@ -117,7 +117,8 @@ pub(crate) async fn lost_replicas_name_a_way_out(data: &Path) -> Vec<String> {
     fill(data, &client).await;
     drop(client);
     assert!(tokio::task::block_in_place(|| sandbox.terminate()));
-    let (place, kept) = (data.join("replicas"), data.join("kept"));
+    let place = data.join("replicas");
+    let kept = data.join("kept");
     copy(&place, &kept);
     clear(&place);
     let mut wrong = Vec::new();
@@ -225,7 +226,8 @@ pub(crate) async fn a_replica_ahead_of_the_log_is_kept(data: &Path) -> Vec<Strin
     client.batch_execute(make).await.expect("a row is written");
     drop(client);
     assert!(tokio::task::block_in_place(|| sandbox.terminate()));
-    let (log, old) = (data.join("log"), data.join("old"));
+    let log = data.join("log");
+    let old = data.join("old");
     copy(&log, &old.join("log"));
     copy(&data.join("replicas"), &old.join("replicas"));
     sandbox.restart();

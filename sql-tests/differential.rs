@@ -142,7 +142,8 @@ pub(crate) async fn written(ours: Address, theirs: Address) -> Result<Vec<String
 /// Returns the statements of a file, each with its section.
 fn statements(file: &'static str) -> Vec<(&'static str, String)> {
     let mut found = Vec::new();
-    let (mut section, mut text) = ("", String::new());
+    let mut section = "";
+    let mut text = String::new();
     for line in file.lines() {
         if let Some(name) = line.strip_prefix("-- # ") {
             section = name;

@@ -49,7 +49,8 @@ fn run_with(python: &Path, script: &str, arguments: &[&str]) -> Result<(), Strin
 /// Runs scripts on a real PostgreSQL, which shows that they expect the right answers, and through
 /// a node that does not lead. Each gets a new database. Returns the output of those that fail.
 pub(crate) async fn on_both(scripts: &[&str]) -> Vec<String> {
-    let (postgres, group) = (Postgres::start(), Group::start(2).await);
+    let postgres = Postgres::start();
+    let group = Group::start(2).await;
     let servers = [
         ("PostgreSQL", postgres.port, "test", "postgres"),
         ("pyql", group.nodes[1].pg, "admin", "pyql"),
@@ -57,7 +58,8 @@ pub(crate) async fn on_both(scripts: &[&str]) -> Vec<String> {
     let mut failed = Vec::new();
     for (number, script) in scripts.iter().enumerate() {
         for (server, port, user, first) in servers {
-            let (database, port) = (format!("drivers_{number}"), port.to_string());
+            let database = format!("drivers_{number}");
+            let port = port.to_string();
             let variables = [
                 ("PGHOST", "127.0.0.1"),
                 ("PGPORT", &port),
@@ -130,9 +132,7 @@ fn finish(command: &mut Command) -> Result<(), String> {
     if status.success() {
         return Ok(());
     }
-    let (out, err) = (
-        String::from_utf8_lossy(&stdout),
-        String::from_utf8_lossy(&stderr),
-    );
+    let out = String::from_utf8_lossy(&stdout);
+    let err = String::from_utf8_lossy(&stderr);
     Err(format!("{status}\n{out}{err}"))
 }

@@ -170,10 +170,11 @@ fn psql(sandbox: &Sandbox, database: &str, options: &[&str]) -> Result<String, S
 fn program(sandbox: &Sandbox, name: &str) -> Command {
     let programs = PathBuf::from(std::env::var("PG_BIN").unwrap_or(PROGRAMS.to_owned()));
     let installed = programs.join(name);
-    let mut command = match installed.exists() {
-        true => Command::new(installed),
+    let mut command = if installed.exists() {
+        Command::new(installed)
+    } else {
         // Debian has wrappers for the client programs.
-        false => Command::new(name),
+        Command::new(name)
     };
     let port = sandbox.pg.to_string();
     command.args(["-h", "127.0.0.1", "-p", &port, "-U", "demo"]);
@@ -187,8 +188,9 @@ fn finish(command: &mut Command) -> Result<String, String> {
         stdout,
         stderr,
     } = command.output().map_err(|error| error.to_string())?;
-    match status.success() {
-        true => Ok(String::from_utf8_lossy(&stdout).into_owned()),
-        false => Err(String::from_utf8_lossy(&stderr).into_owned()),
+    if status.success() {
+        Ok(String::from_utf8_lossy(&stdout).into_owned())
+    } else {
+        Err(String::from_utf8_lossy(&stderr).into_owned())
     }
 }

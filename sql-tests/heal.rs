@@ -104,7 +104,8 @@ impl Load {
         };
         for number in 0..WRITERS {
             let client = sandbox.client().await;
-            let (stopped, written) = (load.stopped.clone(), load.written.clone());
+            let stopped = load.stopped.clone();
+            let written = load.written.clone();
             let wrong_reads_allowed = load.wrong_reads_allowed.clone();
             load.clients.push(tokio::task::spawn(async move {
                 write(&client, number, &stopped, &written, &wrong_reads_allowed).await

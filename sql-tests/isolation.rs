@@ -89,7 +89,8 @@ async fn work(
     cases: Arc<Vec<Case>>,
     next: Arc<AtomicUsize>,
 ) -> Vec<(usize, Found)> {
-    let (mut ours, mut theirs) = (Stage::new(ours), Stage::new(theirs));
+    let mut ours = Stage::new(ours);
+    let mut theirs = Stage::new(theirs);
     let mut found = Vec::new();
     loop {
         let place = next.fetch_add(1, Ordering::Relaxed);

@@ -77,7 +77,9 @@ impl Others {
         let stop = Arc::new(AtomicBool::new(false));
         let rounds = Arc::new(AtomicU64::new(0));
         let running = tokio::spawn({
-            let (sandbox, stop, rounds) = (sandbox.clone(), stop.clone(), rounds.clone());
+            let sandbox = sandbox.clone();
+            let stop = stop.clone();
+            let rounds = rounds.clone();
             async move {
                 while !stop.load(Ordering::Relaxed) {
                     let round = tokio::time::timeout(ANSWER_MAX, round(&sandbox)).await;
@@ -125,9 +127,10 @@ async fn round(sandbox: &Sandbox) -> Result<(), String> {
         .send()
         .await
         .map_err(|it| it.to_string())?;
-    match ready.status().is_success() {
-        true => Ok(()),
-        false => Err(format!("the node is not ready: {}", ready.status())),
+    if ready.status().is_success() {
+        Ok(())
+    } else {
+        Err(format!("the node is not ready: {}", ready.status()))
     }
 }
 
@@ -237,7 +240,8 @@ pub(crate) async fn values_are_added_up() -> Vec<String> {
         all.collect::<Vec<_>>().join(between)
     };
     let large = "repeat(repeat('x', 1000), 2000 + #)";
-    let (values, set) = (each(large, ","), each(&format!("c# = {large}"), ","));
+    let values = each(large, ",");
+    let set = each(&format!("c# = {large}"), ",");
     let script =
         |declared: &str, body: &str| format!("DO $$ DECLARE {declared} BEGIN {body}; END $$");
     let define = format!(
@@ -364,7 +368,8 @@ pub(crate) async fn large_values_stop_nobody() -> Vec<String> {
     let others = Others::start(&sandbox);
     let most = Arc::new(AtomicU64::new(0));
     let watching = tokio::spawn({
-        let (sandbox, most) = (sandbox.clone(), most.clone());
+        let sandbox = sandbox.clone();
+        let most = most.clone();
         async move {
             loop {
                 most.fetch_max(sandbox.memory_mib(), Ordering::Relaxed);

@@ -64,8 +64,10 @@ fn told(outcome: Result<(), Error>) -> Option<String> {
     let error = outcome.err()?;
     let error = error.as_db_error()?;
     let position = error.position();
-    let (code, message) = (error.code().code(), error.message());
-    let (detail, hint) = (error.detail(), error.hint());
+    let code = error.code().code();
+    let message = error.message();
+    let detail = error.detail();
+    let hint = error.hint();
     Some(format!(
         "{code} {message} at {position:?}, {detail:?}, {hint:?}"
     ))

@@ -100,14 +100,16 @@ async fn expected_answers_are_postgresql_s() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn written_statements_as_on_postgresql() {
-    let (sandbox, postgres) = (Sandbox::start(), Postgres::start());
+    let sandbox = Sandbox::start();
+    let postgres = Postgres::start();
     let wrong = differential::written(sandbox.address(), postgres.address()).await;
     report(&wrong.unwrap_or_else(|error| vec![error]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_statements_as_on_postgresql() {
-    let (sandbox, postgres) = (Sandbox::start(), Postgres::start());
+    let sandbox = Sandbox::start();
+    let postgres = Postgres::start();
     let range = differential::Range::chosen(seed());
     report(&differential::run(sandbox.address(), postgres.address(), range).await);
 }

@@ -129,9 +129,10 @@ fn status(urls: &str, extra: &[&str]) -> Result<String, String> {
         .output()
         .expect("it starts");
     let text = |bytes| String::from_utf8(bytes).expect("it is text");
-    match ran.status.success() {
-        true => Ok(text(ran.stdout)),
-        false => Err(text(ran.stderr)),
+    if ran.status.success() {
+        Ok(text(ran.stdout))
+    } else {
+        Err(text(ran.stderr))
     }
 }
 
@@ -492,7 +493,8 @@ pub(crate) async fn stopped_leader(group: &Group) -> Vec<String> {
     let stopped = leader(group).await;
     group.nodes[stopped].signal("-STOP");
     let other = &group.nodes[(stopped + 1) % group.nodes.len()];
-    let (write, began) = ("UPDATE stocks SET qty = qty + 1", Instant::now());
+    let write = "UPDATE stocks SET qty = qty + 1";
+    let began = Instant::now();
     let client = loop {
         if let Ok(client) = other.client_as("demo", "demo1234", "company").await
             && client.batch_execute(write).await.is_ok()

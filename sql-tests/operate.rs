@@ -49,7 +49,9 @@ fn copy(from: &Path, to: &Path) {
 /// replicas, since acknowledged writes would be lost. With the right log all
 /// rows exist again.
 pub(crate) async fn a_lost_log_is_reported(data: &Path) -> Vec<String> {
-    let (log, kept, old) = (data.join("log"), data.join("kept"), data.join("old"));
+    let log = data.join("log");
+    let kept = data.join("kept");
+    let old = data.join("old");
     let mut sandbox = Sandbox::on(data);
     sandbox.terminate();
     copy(&log, &old);
@@ -149,7 +151,8 @@ fn exposed(directory: &Path) -> Vec<String> {
 /// Other users of the machine cannot read any data of the program, and it does
 /// not start with a directory to which they have access.
 pub(crate) async fn data_are_private(directory: &Path) -> Vec<String> {
-    let (data, temporary) = (directory.join("data"), directory.join("temporary"));
+    let data = directory.join("data");
+    let temporary = directory.join("temporary");
     std::fs::create_dir(&temporary).expect("a directory can be made");
     std::fs::set_permissions(&temporary, Permissions::from_mode(0o700)).expect("it is ours");
     let mut sandbox = Sandbox::with(&data, &["--transaction-memory=100000".to_owned()]);

@@ -108,10 +108,8 @@ fn pick(random: &mut StdRng, from: &[i64]) -> Option<i64> {
 fn step(random: &mut StdRng, sizes: Sizes, client: i64, before: &Model) -> Option<Step> {
     let mut after = before.clone();
     let fresh = client * RANGE + random.random_range(0..sizes.keys);
-    let (u, v) = (
-        random.random_range(0..sizes.unique),
-        random.random_range(0..1000_i64),
-    );
+    let u = random.random_range(0..sizes.unique);
+    let v = random.random_range(0..1000_i64);
     let known = before.parents(0);
     let statement = match random.random_range(0..10) {
         0 | 1 => {
@@ -148,18 +146,21 @@ fn step(random: &mut StdRng, sizes: Sizes, client: i64, before: &Model) -> Optio
             for (_, value) in after.rows.values_mut() {
                 *value += 1;
             }
-            let (from, to) = (client * RANGE, client * RANGE + RANGE);
+            let from = client * RANGE;
+            let to = client * RANGE + RANGE;
             format!("UPDATE p0 SET v = v + 1 WHERE id >= {from} AND id < {to}")
         }
         8 => {
-            let (n, id) = (random.random_range(1..5), random.random_range(0..TALLIES));
+            let n = random.random_range(1..5);
+            let id = random.random_range(0..TALLIES);
             after.added += n;
             format!("UPDATE tally SET n = n + {n} WHERE id = {id}")
         }
         _ => {
             let a = pick(random, &known)?;
             let b = pick(random, &known).filter(|b| *b != a)?;
-            let (u, w) = (before.rows[&a].0, before.rows[&b].0);
+            let u = before.rows[&a].0;
+            let w = before.rows[&b].0;
             after.rows.get_mut(&a)?.0 = w;
             after.rows.get_mut(&b)?.0 = u;
             // One query string is one transaction. The negative value is unique
@@ -198,7 +199,9 @@ impl Writer {
         let mut found = read_model(&self.client, self.number).await;
         found.added = self.model.added;
         if found != self.model {
-            let (number, told, history) = (self.number, &self.model, self.history.join("\n  "));
+            let number = self.number;
+            let told = &self.model;
+            let history = self.history.join("\n  ");
             let wrong =
                 format!("client {number} expects {told:?}, sees {found:?}, after\n  {history}");
             self.wrong.push(wrong);
@@ -274,9 +277,8 @@ impl Writer {
             }
             if self.try_to(&statement).await {
                 let undone = guarded && self.random.random_bool(0.5);
-                match undone && self.try_to("ROLLBACK TO s").await {
-                    true => {}
-                    false => model = after,
+                if !(undone && self.try_to("ROLLBACK TO s").await) {
+                    model = after;
                 }
             } else if !(guarded && self.try_to("ROLLBACK TO s").await) {
                 self.try_to("ROLLBACK").await;
@@ -407,7 +409,8 @@ pub(crate) async fn run(
 
 async fn read_model(client: &Client, number: i64) -> Model {
     let mut model = Model::default();
-    let (from, to) = (number * RANGE, number * RANGE + RANGE);
+    let from = number * RANGE;
+    let to = number * RANGE + RANGE;
     let rows = "SELECT id, u, v FROM p0 WHERE id >= $1 AND id < $2";
     let rows = client.query(rows, &[&from, &to]).await;
     for row in rows.expect("p0 is readable") {

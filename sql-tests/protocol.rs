@@ -59,9 +59,10 @@ pub(crate) async fn run(sandbox: &Sandbox, seed: u64) -> Vec<String> {
             let mut chance = StdRng::seed_from_u64(seed * 1000 + number);
             let mut wrong = Vec::new();
             while Instant::now() < deadline && wrong.is_empty() {
-                let round = match chance.random_ratio(1, 4) {
-                    true => before_authentication(port, &mut chance).await,
-                    false => after_authentication(port, &mut chance).await,
+                let round = if chance.random_ratio(1, 4) {
+                    before_authentication(port, &mut chance).await
+                } else {
+                    after_authentication(port, &mut chance).await
                 };
                 wrong.extend(round.err());
             }
@@ -93,9 +94,10 @@ async fn reason_is_sent(port: u16) -> Result<(), String> {
     let answer = answer?;
     well_formed(&answer)?;
     sent.map_err(|error| format!("the server stopped reading: {error}"))?;
-    match String::from_utf8_lossy(&answer).contains("SFATAL") {
-        true => Ok(()),
-        false => Err(format!("no reason was sent: {answer:?}")),
+    if String::from_utf8_lossy(&answer).contains("SFATAL") {
+        Ok(())
+    } else {
+        Err(format!("no reason was sent: {answer:?}"))
     }
 }
 

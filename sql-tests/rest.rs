@@ -166,7 +166,8 @@ impl Replay {
     }
 
     async fn prepare(&mut self) {
-        let (admin, user) = (self.admin.clone(), self.user.clone());
+        let admin = self.admin.clone();
+        let user = self.user.clone();
         for (kind, name) in [("user", "aNewUser"), ("admin", "admin2")] {
             let body = json!({"username": name, "email": format!("{name}@company.com"), "password": PASSWORD});
             let path = format!("/auth/{kind}/register");
@@ -290,7 +291,8 @@ impl Replay {
                 self.wrong.push(format!("{name}: {answer:?}"));
             }
         }
-        let (user, admin) = (self.user.clone(), self.admin.clone());
+        let user = self.user.clone();
+        let admin = self.admin.clone();
         let body = json!({"username": "x", "email": "x@y.z", "password": PASSWORD});
         let ask = Ask::post("/auth/user/register", &user, &body);
         self.expect("register by a user", ask, 403, "error").await;
@@ -396,7 +398,11 @@ impl Replay {
     async fn route(&mut self, line: &str, local: &str) {
         let mut fields = line.split('|').map(str::trim);
         let mut field = || fields.next().unwrap_or_default();
-        let (name, who, request, answer, body) = (field(), field(), field(), field(), field());
+        let name = field();
+        let who = field();
+        let request = field();
+        let answer = field();
+        let body = field();
         let (method, path) = request.split_once(' ').unwrap_or_default();
         let (status, member) = answer.split_once(' ').unwrap_or_default();
         let auth = match who {
@@ -417,7 +423,8 @@ impl Replay {
 
     /// Other users see a data cluster only while it is shared with them.
     async fn sharing(&mut self) {
-        let (admin, other) = (self.admin.clone(), self.other.clone());
+        let admin = self.admin.clone();
+        let other = self.other.clone();
         let body = json!({"select": ["id"], "where": {"username": "admin2"}});
         let ask = Ask::post("/cluster/pyql/table/auth/select", &admin, &body);
         let found = self.expect("admin2", ask, 200, "data").await;

@@ -87,8 +87,10 @@ fn step(random: &mut StdRng, before: &Model) -> Option<Step> {
 /// A statement that changes rows.
 fn rows(random: &mut StdRng, before: &Model) -> Option<Step> {
     let mut after = before.clone();
-    let (table, column) = (before.table(), before.column());
-    let (id, part) = (random.random_range(0..KEYS), random.random_range(0..4));
+    let table = before.table();
+    let column = before.column();
+    let id = random.random_range(0..KEYS);
+    let part = random.random_range(0..4);
     let mut error = None;
     let statement = match random.random_range(0..12) {
         0..4 => {
@@ -117,8 +119,7 @@ fn rows(random: &mut StdRng, before: &Model) -> Option<Step> {
             // The new values are above all others, so that the update never
             // violates the unique constraint.
             let more = before.largest() + 1;
-            let hit = |(id, _): &(&i64, &mut (i64, Option<i64>))| **id % 4 == part;
-            for (_, (v, _)) in after.rows.iter_mut().filter(hit) {
+            for (_, (v, _)) in after.rows.iter_mut().filter(|(id, _)| **id % 4 == part) {
                 *v += more;
             }
             format!("UPDATE {table} SET v = v + {more} WHERE id % 4 = {part}")
@@ -128,11 +129,10 @@ fn rows(random: &mut StdRng, before: &Model) -> Option<Step> {
             for (_, e) in after.rows.values_mut() {
                 *e = Some(e.unwrap_or(-1) + 1);
             }
-            match before.extra?.text {
-                true => format!(
-                    "UPDATE {table} SET {column} = (coalesce({column}::bigint, -1) + 1)::text"
-                ),
-                false => format!("UPDATE {table} SET {column} = coalesce({column}, -1) + 1"),
+            if before.extra?.text {
+                format!("UPDATE {table} SET {column} = (coalesce({column}::bigint, -1) + 1)::text")
+            } else {
+                format!("UPDATE {table} SET {column} = coalesce({column}, -1) + 1")
             }
         }
         8 | 9 => {
@@ -174,9 +174,10 @@ fn schema(random: &mut StdRng, before: &Model) -> Option<Step> {
         6 => {
             after.unique = !before.unique;
             error = (after.unique && before.has_twins()).then_some("23505");
-            match after.unique {
-                true => "ADD CONSTRAINT steps_v UNIQUE (v)".to_owned(),
-                false => "DROP CONSTRAINT steps_v".to_owned(),
+            if after.unique {
+                "ADD CONSTRAINT steps_v UNIQUE (v)".to_owned()
+            } else {
+                "DROP CONSTRAINT steps_v".to_owned()
             }
         }
         7 => {
@@ -186,9 +187,10 @@ fn schema(random: &mut StdRng, before: &Model) -> Option<Step> {
         }
         8 => {
             after.keyed = !before.keyed;
-            match after.keyed {
-                true => "ADD CONSTRAINT steps_key PRIMARY KEY (id)".to_owned(),
-                false => "DROP CONSTRAINT steps_key".to_owned(),
+            if after.keyed {
+                "ADD CONSTRAINT steps_key PRIMARY KEY (id)".to_owned()
+            } else {
+                "DROP CONSTRAINT steps_key".to_owned()
             }
         }
         9 => {
@@ -347,15 +349,12 @@ impl Run {
                 self.compare(&model).await?;
             }
         }
-        match self.random.random_bool(0.1) {
-            true => {
-                self.execute("ROLLBACK").await?;
-                model = before.clone();
-            }
-            false => {
-                let committed = self.execute("COMMIT").await;
-                committed.map_err(|_| self.history.join("\n  "))?;
-            }
+        if self.random.random_bool(0.1) {
+            self.execute("ROLLBACK").await?;
+            model = before.clone();
+        } else {
+            let committed = self.execute("COMMIT").await;
+            committed.map_err(|_| self.history.join("\n  "))?;
         }
         self.compare(&model).await?;
         Ok(model)
@@ -423,11 +422,12 @@ async fn migrated(client: &Client) -> Result<i64, String> {
     let rows = client.query_one(&rows, &[]).await;
     let rows = rows.map_err(|error| format!("{error:?}"))?;
     let (all, fit, logged): (i64, i64, i64) = (rows.get(0), rows.get(1), rows.get(2));
-    match all == number + 1 && fit == all && logged == number {
-        true => Ok(number),
-        false => Err(format!(
+    if all == number + 1 && fit == all && logged == number {
+        Ok(number)
+    } else {
+        Err(format!(
             "migration {number} is incomplete: {fit} of {all} rows, {logged} in table moves"
-        )),
+        ))
     }
 }
 
@@ -466,7 +466,8 @@ pub(crate) async fn kills_leave_no_partial_migration(data: &Path, seed: u64) -> 
         INSERT INTO moved VALUES (0, 0);
         INSERT INTO moves VALUES (0)";
     client.batch_execute(made).await.expect("tables are made");
-    let (mut wrong, mut number) = (Vec::new(), 0);
+    let mut wrong = Vec::new();
+    let mut number = 0;
     for _ in 0..KILLS {
         let client = sandbox.client().await;
         let load = Duration::from_millis(random.random_range(50..900));

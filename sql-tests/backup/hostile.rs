@@ -22,10 +22,8 @@ async fn parts(sandbox: &Sandbox, tool: &Tool) -> Parts {
     run(&client, BANK).await;
     run(&client, "CALL transfer()").await;
     tool.says("backup --cluster company --to - >good", "backed up");
-    let (bytes, mut parts) = (
-        std::fs::read(tool.path("good")).expect("it is there"),
-        Vec::new(),
-    );
+    let bytes = std::fs::read(tool.path("good")).expect("it is there");
+    let mut parts = Vec::new();
     let mut rest = &bytes[..];
     while let Ok((header, length)) = Header::parse(rest) {
         let part = Part::open(rest.split_off(..length).expect("it is whole"));
@@ -145,13 +143,15 @@ fn with_rows(parts: &Parts, old: &[u8], new: &[u8]) -> Parts {
 async fn forged_backups_are_refused() {
     let sandbox = Sandbox::start();
     let tool = Tool::new(&sandbox, "demo", "demo1234");
-    let (parts, before) = (parts(&sandbox, &tool).await, dumped(&sandbox, "company"));
+    let parts = parts(&sandbox, &tool).await;
+    let before = dumped(&sandbox, "company");
     for (expected, change) in FORGERIES {
         let forged = with_definitions(&parts, |it| change(Arc::make_mut(&mut it.schema)));
         tool.fails(forge(&tool, &forged), expected);
     }
     let of_admin = with_definitions(&parts, |it| {
-        let (schema, admin) = (Arc::make_mut(&mut it.schema), UserId(uuid::Uuid::new_v4()));
+        let schema = Arc::make_mut(&mut it.schema);
+        let admin = UserId(uuid::Uuid::new_v4());
         let function = schema.routines.keys().next().expect("it is there").0;
         let mut rights = schema.rights_of(function).clone();
         rights.owner = Some(Role::User(admin));
@@ -179,7 +179,8 @@ async fn forged_backups_are_refused() {
 async fn random_changes_of_a_backup_do_no_harm() {
     let sandbox = Sandbox::start();
     let tool = Tool::new(&sandbox, "demo", "demo1234");
-    let (parts, client) = (parts(&sandbox, &tool).await, sandbox.client().await);
+    let parts = parts(&sandbox, &tool).await;
+    let client = sandbox.client().await;
     let seed = crate::seed();
     println!("seed {seed}");
     let mut random = rand::rngs::StdRng::seed_from_u64(seed);

@@ -36,7 +36,8 @@ fn restore(name: &str, at: &str) -> String {
 async fn a_moment_is_restored_from_the_kept_log() {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let (mut sandbox, tool) = start(&directory, &["--keep-log=1h"]).await;
-    let (company, mut moments) = (sandbox.client().await, Vec::new());
+    let company = sandbox.client().await;
+    let mut moments = Vec::new();
     let in_pieces = "INSERT INTO long SELECT repeat('y', 300000) FROM generate_series(1, 4)";
     for sql in [
         BANK,

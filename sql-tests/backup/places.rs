@@ -59,7 +59,8 @@ async fn serve(
 }
 
 fn listing(bucket: &Bucket, query: &BTreeMap<String, String>) -> String {
-    let (prefix, after) = (&query["prefix"], query.get("continuation-token"));
+    let prefix = &query["prefix"];
+    let after = query.get("continuation-token");
     let below = bucket
         .files
         .keys()
@@ -70,11 +71,12 @@ fn listing(bucket: &Bucket, query: &BTreeMap<String, String>) -> String {
     let mut xml =
         String::from("<ListBucketResult xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">");
     for name in names.iter().take(2) {
-        xml += &match name.ends_with('/') {
-            true => format!("<CommonPrefixes><Prefix>{prefix}{name}</Prefix></CommonPrefixes>"),
-            false => format!(
+        xml += &if name.ends_with('/') {
+            format!("<CommonPrefixes><Prefix>{prefix}{name}</Prefix></CommonPrefixes>")
+        } else {
+            format!(
                 "<Contents><Key>{prefix}{name}</Key><ETag>e</ETag><Size>1</Size><LastModified>m</LastModified></Contents>"
-            ),
+            )
         };
     }
     if names.len() > 2 {
@@ -88,14 +90,10 @@ fn listing(bucket: &Bucket, query: &BTreeMap<String, String>) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_to_s3_that_breaks_off_resumes() {
-    let (bucket, listener) = (
-        Shared::default(),
-        tokio::net::TcpListener::bind("127.0.0.1:0").await,
-    );
-    let (listener, routes) = (
-        listener.expect("a port is free"),
-        axum::Router::new().fallback(serve),
-    );
+    let bucket = Shared::default();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
+    let listener = listener.expect("a port is free");
+    let routes = axum::Router::new().fallback(serve);
     let endpoint = format!("http://{}", listener.local_addr().expect("it is bound"));
     tokio::spawn(axum::serve(listener, routes.with_state(bucket.clone())).into_future());
     let sandbox = Sandbox::start();
@@ -105,10 +103,8 @@ async fn a_backup_to_s3_that_breaks_off_resumes() {
         ("AWS_ACCESS_KEY_ID", SECRET.to_owned()),
         ("AWS_SECRET_ACCESS_KEY", SECRET.to_owned()),
     ]);
-    let (backup, before) = (
-        "backup --cluster company --to s3://bucket/a/b",
-        dumped(&sandbox, "company"),
-    );
+    let backup = "backup --cluster company --to s3://bucket/a/b";
+    let before = dumped(&sandbox, "company");
     bucket.lock().refused = Some("04");
     assert!(!tool.fails(backup, "AccessDenied").contains(SECRET));
     tool.says("backup list --from s3://bucket/a/b", "unfinished");
@@ -135,17 +131,14 @@ async fn a_backup_to_s3_that_breaks_off_resumes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damage_is_noticed_and_a_restore_resumes() {
     let sandbox = Sandbox::start();
-    let (tool, company) = (
-        Tool::new(&sandbox, "demo", "demo1234"),
-        sandbox.client().await,
-    );
-    let (backed_up, name) = (dumped(&sandbox, "company"), tool.backup("here"));
+    let tool = Tool::new(&sandbox, "demo", "demo1234");
+    let company = sandbox.client().await;
+    let backed_up = dumped(&sandbox, "company");
+    let name = tool.backup("here");
     run(&company, "DELETE FROM stocks").await;
     let changed = dumped(&sandbox, "company");
-    let (verify, restore) = (
-        "backup verify --from here",
-        "restore --from here --cluster company --replace",
-    );
+    let verify = "backup verify --from here";
+    let restore = "restore --from here --cluster company --replace";
     let file = |part: &str| tool.path("here").join(&name).join(part);
     for (part, place) in [
         ("00000000", 50),
@@ -225,7 +218,8 @@ async fn add_warning(State(url): State<String>, request: Request) -> (StatusCode
     let call = http().request(head.method, format!("{url}{}", head.uri));
     let answer = call.headers(head.headers).body(body.expect("a body"));
     let answer = answer.send().await.expect("the node answers");
-    let (status, body) = (answer.status(), answer.bytes().await.expect("a body"));
+    let status = answer.status();
+    let body = answer.bytes().await.expect("a body");
     match serde_json::from_slice::<serde_json::Value>(&body) {
         Ok(mut progress) if progress.get("notes").is_some() => {
             progress["notes"] = serde_json::json!(["it could not be restored"]);

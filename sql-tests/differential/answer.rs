@@ -124,13 +124,15 @@ impl Answer {
         } else if self.columns.len() != theirs.columns.len() {
             Some("number of columns".to_owned())
         } else if sorted(self) != sorted(theirs) {
-            Some(match self.rows.len() == theirs.rows.len() {
-                true => "values".to_owned(),
-                false => "number of rows".to_owned(),
+            Some(if self.rows.len() == theirs.rows.len() {
+                "values".to_owned()
+            } else {
+                "number of rows".to_owned()
             })
         } else if self.columns != theirs.columns {
             let by = |place: usize| {
-                let (ours, theirs) = (&self.columns[place], &theirs.columns[place]);
+                let ours = &self.columns[place];
+                let theirs = &theirs.columns[place];
                 match (ours.0 == theirs.0, ours.1 == theirs.1) {
                     (true, true) => "type modifier",
                     (_, false) => "type",

@@ -71,9 +71,10 @@ impl<'a> Generator<'a> {
     }
 
     pub(super) fn ty(&mut self) -> Ty {
-        let types: &[Ty] = match self.chance(50) {
-            true => &["int4", "text", "bool", "numeric"],
-            false => &forms::TYPES,
+        let types: &[Ty] = if self.chance(50) {
+            &["int4", "text", "bool", "numeric"]
+        } else {
+            &forms::TYPES
         };
         types[self.random.random_range(0..types.len())]
     }
@@ -157,7 +158,8 @@ impl<'a> Generator<'a> {
     /// Returns a column or a constant.
     fn leaf(&mut self, ty: Ty, scope: &Scope<'_>) -> Tree {
         let mut found = Vec::new();
-        let (mut level, mut is_outer) = (Some(scope), false);
+        let mut level = Some(scope);
+        let mut is_outer = false;
         while let Some(own) = level {
             let usable = own.keys.unwrap_or(own.columns).iter();
             let usable = usable.filter(|column| column.ty == ty && column.random.is_none());
@@ -173,9 +175,10 @@ impl<'a> Generator<'a> {
             }
             level = own.outer;
         }
-        match found.is_empty() || self.chance(25) {
-            true => self.constant(ty, scope.fails),
-            false => self.one_of(&found).clone(),
+        if found.is_empty() || self.chance(25) {
+            self.constant(ty, scope.fails)
+        } else {
+            self.one_of(&found).clone()
         }
     }
 
@@ -185,9 +188,10 @@ impl<'a> Generator<'a> {
         if !fails && self.chance(6) {
             return Tree::Text(format!("null::{ty}"));
         }
-        let known = match fails && self.chance(50) {
-            true => forms::edges(ty),
-            false => forms::constants(ty),
+        let known = if fails && self.chance(50) {
+            forms::edges(ty)
+        } else {
+            forms::constants(ty)
         };
         let text = *self.one_of(known);
         let text = match text.strip_prefix(['\'', 'E']) {
@@ -197,9 +201,10 @@ impl<'a> Generator<'a> {
             Some(_) => format!("{text}::{ty}"),
             None => text.to_owned(),
         };
-        match text.starts_with('E') {
-            true => Tree::Text(text),
-            false => Tree::Constant(text),
+        if text.starts_with('E') {
+            Tree::Text(text)
+        } else {
+            Tree::Constant(text)
         }
     }
 
@@ -281,10 +286,8 @@ impl<'a> Generator<'a> {
                 ]
             }
             4 if ty == "bool" => {
-                let (a, b) = (
-                    self.expression("int4", scope, depth),
-                    self.expression("text", scope, depth),
-                );
+                let a = self.expression("int4", scope, depth);
+                let b = self.expression("text", scope, depth);
                 let query = self.query(&["int4", "text"], Some(scope), depth);
                 vec![
                     text("(("),

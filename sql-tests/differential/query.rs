@@ -35,9 +35,10 @@ impl Generator<'_> {
         let types: Vec<Ty> = (0..self.random.random_range(1..5))
             .map(|_| self.ty())
             .collect();
-        let with = match self.chance(15) {
-            true => self.with(),
-            false => Tree::text(""),
+        let with = if self.chance(15) {
+            self.with()
+        } else {
+            Tree::text("")
         };
         let depth = self.random.random_range(1..4);
         let mut parts = vec![with, self.query(&types, None, depth)];
@@ -56,10 +57,8 @@ impl Generator<'_> {
         let keys = keys.collect::<Vec<_>>().join(", ");
         let mut parts = vec![Tree::Text(format!(" ORDER BY {keys}"))];
         if self.chance(30) {
-            let (limit, offset) = (
-                self.random.random_range(0..5),
-                self.random.random_range(0..3),
-            );
+            let limit = self.random.random_range(0..5);
+            let offset = self.random.random_range(0..3);
             let text = format!(" LIMIT {limit} OFFSET {offset}");
             parts.push(Tree::Part(Role::Optional, vec![Tree::Text(text)]));
         }
@@ -249,9 +248,10 @@ impl Generator<'_> {
             },
         ));
         // Without GROUP BY and aggregates, the query would not be grouped.
-        match keys.is_empty() {
-            true => parts.push(Tree::text(" HAVING count(*) >= 0")),
-            false => parts.extend(self.condition(" HAVING ", &scope, depth)),
+        if keys.is_empty() {
+            parts.push(Tree::text(" HAVING count(*) >= 0"))
+        } else {
+            parts.extend(self.condition(" HAVING ", &scope, depth))
         }
         parts
     }

@@ -28,17 +28,16 @@ impl Generator<'_> {
         const KINDS: [&str; 5] = ["JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN", "CROSS JOIN"];
         let kind = *self.one_of(&KINDS);
         let lateral = !matches!(kind, "RIGHT JOIN" | "FULL JOIN") && depth > 0 && self.chance(20);
-        let right = match lateral {
-            true => {
-                let scope = Scope {
-                    columns: &left.columns,
-                    subqueries: depth > 1,
-                    outer,
-                    ..Scope::NONE
-                };
-                self.derived(Some(&scope), depth - 1, "LATERAL ")
-            }
-            false => self.item(outer, depth),
+        let right = if lateral {
+            let scope = Scope {
+                columns: &left.columns,
+                subqueries: depth > 1,
+                outer,
+                ..Scope::NONE
+            };
+            self.derived(Some(&scope), depth - 1, "LATERAL ")
+        } else {
+            self.item(outer, depth)
         };
         let mut pairs = Vec::new();
         for a in left.columns.iter().filter(|a| a.random.is_none()) {

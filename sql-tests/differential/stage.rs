@@ -64,9 +64,10 @@ impl Case {
         let steps = self.steps.iter().map(|step| {
             let (text, values) = step.text(self.protocol);
             let session = if step.session == 0 { "" } else { "1: " };
-            match values.is_empty() {
-                true => format!("{session}{text}"),
-                false => format!("{session}{text} with {values:?}"),
+            if values.is_empty() {
+                format!("{session}{text}")
+            } else {
+                format!("{session}{text} with {values:?}")
             }
         });
         steps.collect::<Vec<_>>().join(";\n    ")
@@ -90,9 +91,10 @@ impl Case {
                 Step { session, statement }
             })
             .collect();
-        let kind = match steps.iter().any(|step| step.session > 0) {
-            true => Kind::Serializable,
-            false => Kind::Reads,
+        let kind = if steps.iter().any(|step| step.session > 0) {
+            Kind::Serializable
+        } else {
+            Kind::Reads
         };
         Case {
             kind,

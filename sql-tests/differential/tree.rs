@@ -49,7 +49,8 @@ impl Tree {
     /// Returns the text with parameters instead of constants, and the values of
     /// the parameters.
     pub(super) fn render_with_parameters(&self) -> (String, Vec<String>) {
-        let (mut out, mut values) = (String::new(), Vec::new());
+        let mut out = String::new();
+        let mut values = Vec::new();
         self.lift(&mut out, &mut values);
         (out, values)
     }
@@ -160,9 +161,12 @@ impl Tree {
 pub(super) fn list(parts: Vec<Tree>, separator: &str) -> Vec<Tree> {
     let last = parts.len().saturating_sub(1);
     let parts = parts.into_iter().enumerate();
-    let parts = parts.map(|(place, part)| match place == last {
-        true => part,
-        false => Tree::Part(Role::Optional, vec![part, Tree::text(separator)]),
+    let parts = parts.map(|(place, part)| {
+        if place == last {
+            part
+        } else {
+            Tree::Part(Role::Optional, vec![part, Tree::text(separator)])
+        }
     });
     parts.collect()
 }

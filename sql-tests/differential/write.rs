@@ -60,9 +60,10 @@ impl Generator<'_> {
                 let word = ["SAVEPOINT s", "ROLLBACK TO s", "RELEASE s", "SAVEPOINT s"];
                 steps.push(Step::of(0, *self.one_of(&word)));
             }
-            let statement = match transaction && self.chance(25) {
-                true => Tree::text(*self.one_of(&CHECKS)),
-                false => self.write(written),
+            let statement = if transaction && self.chance(25) {
+                Tree::text(*self.one_of(&CHECKS))
+            } else {
+                self.write(written)
             };
             steps.push(Step {
                 session: 0,
@@ -263,9 +264,10 @@ impl Generator<'_> {
         } else {
             parts.extend(self.assignments(table, &scope));
             parts.push(Tree::Text(from.unwrap_or_else(|| " WHERE ".to_owned())));
-            parts.push(match keyed && self.chance(40) {
-                true => Tree::Text(format!("{}.id = {key}", table.name)),
-                false => self.expression("bool", &scope, 2),
+            parts.push(if keyed && self.chance(40) {
+                Tree::Text(format!("{}.id = {key}", table.name))
+            } else {
+                self.expression("bool", &scope, 2)
             });
         }
         parts.extend(self.returning(&known));
@@ -273,7 +275,8 @@ impl Generator<'_> {
     }
 
     fn merge(&mut self, table: &Relation, columns: &[Column]) -> Vec<Tree> {
-        let (name, shift) = (&table.name, self.random.random_range(0..3));
+        let name = &table.name;
+        let shift = self.random.random_range(0..3);
         let known = [columns, &columns_of_pairs()].concat();
         let scope = Scope {
             columns: &known,
@@ -307,9 +310,10 @@ impl Generator<'_> {
             subqueries: true,
             ..Scope::NONE
         };
-        let using = match table.name != "loose" && self.chance(25) {
-            true => format!(" USING pairs WHERE pairs.id = {}.id AND ", table.name),
-            false => " WHERE ".to_owned(),
+        let using = if table.name != "loose" && self.chance(25) {
+            format!(" USING pairs WHERE pairs.id = {}.id AND ", table.name)
+        } else {
+            " WHERE ".to_owned()
         };
         let mut parts = vec![Tree::Text(format!("DELETE FROM {}{using}", table.name))];
         parts.push(self.expression("bool", &scope, 2));
@@ -326,9 +330,10 @@ impl Generator<'_> {
         self.chance(40).then(|| {
             let mut parts = vec![Tree::text(" RETURNING ")];
             let ty = self.ty();
-            match self.chance(40) {
-                true => parts.push(Tree::text("*")),
-                false => parts.push(self.expression(ty, &scope, 2)),
+            if self.chance(40) {
+                parts.push(Tree::text("*"))
+            } else {
+                parts.push(self.expression(ty, &scope, 2))
             }
             Tree::Part(Role::Optional, parts)
         })

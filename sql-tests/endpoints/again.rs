@@ -8,7 +8,8 @@ const TABLES: &str = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES 
 const BOTH: [(&str, &str); 1] = [("SELECT u.id FROM u JOIN t ON t.id = u.t", "5")];
 
 pub(crate) async fn databases_join_again() -> Result<Vec<String>, String> {
-    let (place, mut wrong) = (Place::start().await, Vec::new());
+    let place = Place::start().await;
+    let mut wrong = Vec::new();
     place.create("server", TABLES).await;
     place.create_file("file", TABLES);
     let server = format!("postgres://test@127.0.0.1:{}/server", place.port());
@@ -50,7 +51,8 @@ pub(crate) async fn databases_join_again() -> Result<Vec<String>, String> {
 /// Of two tables, one has a name of the data cluster's. The other refers to it.
 async fn replaces(place: &Place) -> Result<Vec<String>, String> {
     run(&place.client("pyql").await, "CREATE DATABASE clash").await;
-    let (client, mut wrong) = (place.client("clash").await, Vec::new());
+    let client = place.client("clash").await;
+    let mut wrong = Vec::new();
     run(
         &client,
         "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (2)",
@@ -107,7 +109,8 @@ async fn made_again(place: &Place) -> Result<Vec<String>, String> {
     let database = place.create("clash", "").await;
     let program = place.join("clash", &[]).await?;
     becomes(&database, BOTH[0].0, BOTH[0].1).await;
-    let (count, mut wrong) = ("SELECT count(*) FROM pyql.replicas", Vec::new());
+    let count = "SELECT count(*) FROM pyql.replicas";
+    let mut wrong = Vec::new();
     check(&place.client("clash").await, &[(count, "2")], &mut wrong).await;
     drop(program);
     let url = format!("postgres://test@127.0.0.1:{}/clash", place.port());

@@ -78,7 +78,8 @@ pub(crate) async fn databases_alone() -> Vec<String> {
         Err(report) => return vec![report],
     };
     run(&place.client("pyql").await, "CREATE DATABASE embedded").await;
-    let (alone, embedded) = (place.client("solo").await, place.client("embedded").await);
+    let alone = place.client("solo").await;
+    let embedded = place.client("embedded").await;
     run(&embedded, TABLES).await;
     consists_of(&alone, "postgres in_sync").await;
     let mut wrong = compare(&alone, &embedded).await;
@@ -113,7 +114,8 @@ async fn on_a_file(place: &Place) -> Vec<String> {
     let admin = place.client("pyql").await;
     run(&admin, "CREATE DATABASE filed").await;
     run(&admin, "CREATE DATABASE unfiled").await;
-    let (alone, embedded) = (place.client("filed").await, place.client("unfiled").await);
+    let alone = place.client("filed").await;
+    let embedded = place.client("unfiled").await;
     let own = answer(&alone, "SELECT id FROM pyql.replicas").await;
     place.create_file("filed", "");
     let url = format!("sqlite:{}", place.file("filed").display());
@@ -170,13 +172,16 @@ pub(super) async fn look_ups(place: &Place, client: &Client) -> Vec<String> {
         INSERT INTO wide SELECT i, i % 2, i, repeat('x', 1000) FROM generate_series(1, 1200) AS i";
     run(client, table).await;
     let one = async |first: i32| {
-        let (client, mut wrong) = (place.client("solo").await, Vec::new());
+        let client = place.client("solo").await;
+        let mut wrong = Vec::new();
         for id in first..first + 15 {
             // With more than a column, the query runs on a fetched row.
             let value = if id % 2 == 0 { "v" } else { "v + 0" };
             let select = |id| format!("SELECT {value} FROM wide WHERE id = {id}");
             let update = format!("UPDATE wide SET v = 0 WHERE id = {id}");
-            let (found, missing, before) = (select(id), select(-id), id.to_string());
+            let found = select(id);
+            let missing = select(-id);
+            let before = id.to_string();
             let steps = [
                 (&*found, &*before),
                 (&missing, ""),
@@ -207,8 +212,10 @@ pub(super) async fn look_ups(place: &Place, client: &Client) -> Vec<String> {
 /// A client of a node that does not lead uses a data cluster that lives on one database,
 /// also while the leader is killed.
 pub(crate) async fn alone_behind_nodes(seed: u64) -> Vec<String> {
-    let (mut group, server) = (Group::start(3).await, Postgres::start());
-    let (url, token) = (group.nodes[0].url(), join_token(&group.nodes[0]).await);
+    let mut group = Group::start(3).await;
+    let server = Postgres::start();
+    let url = group.nodes[0].url();
+    let token = join_token(&group.nodes[0]).await;
     let joins = [
         "--cluster-svc",
         &url,
@@ -234,7 +241,8 @@ pub(crate) async fn alone_behind_nodes(seed: u64) -> Vec<String> {
 async fn compare(alone: &Client, embedded: &Client) -> Vec<String> {
     let mut wrong = Vec::new();
     for sql in STATEMENTS {
-        let (found, expected) = (answer(alone, sql).await, answer(embedded, sql).await);
+        let found = answer(alone, sql).await;
+        let expected = answer(embedded, sql).await;
         if found != expected {
             wrong.push(format!("{sql}: {found}, not {expected}"));
         }
@@ -245,7 +253,8 @@ async fn compare(alone: &Client, embedded: &Client) -> Vec<String> {
 /// A transaction that reads one snapshot does not see later writes, and fails if it
 /// has read what another one has changed.
 async fn isolation(place: &Place) -> Vec<String> {
-    let (one, other) = (place.client("solo").await, place.client("solo").await);
+    let one = place.client("solo").await;
+    let other = place.client("solo").await;
     let steps = [
         (&one, "BEGIN ISOLATION LEVEL SERIALIZABLE", ""),
         (&one, "SELECT size FROM parents WHERE id = 20", "5.00"),

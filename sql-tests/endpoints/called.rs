@@ -206,7 +206,8 @@ async fn file(place: &Place, client: &Client) -> Vec<String> {
     let url = format!("sqlite:{}", path.display());
     let file = Served::start(place, &url, "called-file").await;
     let mut wrong = Vec::new();
-    let (call, replaces) = (file.call(""), file.call(", replace => true"));
+    let call = file.call("");
+    let replaces = file.call(", replace => true");
     let expected = [
         (call.as_str(), "42P07"),
         (replaces.as_str(), ""),
@@ -225,7 +226,8 @@ async fn file(place: &Place, client: &Client) -> Vec<String> {
     let endpoints = answer(client, endpoints).await;
     let endpoints: Vec<&str> = endpoints.split(' ').collect();
     let remove = |endpoint: &str| format!("CALL pyql.remove('{endpoint}')");
-    let (postgres, embedded) = (remove(endpoints[0]), remove(endpoints[1]));
+    let postgres = remove(endpoints[0]);
+    let embedded = remove(endpoints[1]);
     let expected = [(embedded.as_str(), "42809"), (postgres.as_str(), "")];
     check(client, &expected, &mut wrong).await;
     consists_of(client, "sqlite in_sync sqlite in_sync").await;

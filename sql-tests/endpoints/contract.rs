@@ -16,9 +16,11 @@ const IS_BEHIND: (&str, &str) = (
 );
 
 pub(crate) async fn faults_of_the_original() -> Result<Vec<String>, String> {
-    let (mut place, mut wrong) = (Place::start().await, Vec::new());
+    let mut place = Place::start().await;
+    let mut wrong = Vec::new();
     let program = found(&place, "old").await;
-    let (client, database) = (place.client("old").await, place.database("old").await);
+    let client = place.client("old").await;
+    let database = place.database("old").await;
     let load = Load::start(&place, "old", 0).await;
     run(&database, SPOIL).await;
     // A write that one replica refuses is not acknowledged while that one counts as in sync.

@@ -151,7 +151,8 @@ fn assert_has(text: &str, parts: &[&str]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mysql_schemas_are_mended_and_brought() {
     let place = Place::with(Engine::Mysql).await;
-    let (server, url) = (place.mysql(), place.mysql().url("shop"));
+    let server = place.mysql();
+    let url = place.mysql().url("shop");
     server.create("shop", include_str!("doctor/carried.sql"));
     let tables = server.run("shop", "SHOW TABLES");
     assert_has(&doctor(&url, 0), &NOTED);

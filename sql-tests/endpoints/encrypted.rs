@@ -111,7 +111,8 @@ async fn calls_are_hidden_and_strangers_refused() {
     run(&place.client("pyql").await, "CREATE DATABASE shop").await;
     let client = place.client("shop").await;
     let mut served = Served::start(&place, &file(&place, "own"), "own").await;
-    let (direct, token) = (port(&served), served.token.clone());
+    let direct = port(&served);
+    let token = served.token.clone();
     let proxy = recorder(direct).await;
     served.address = format!("127.0.0.1:{}", proxy.port);
     let write_and_read = async |id: u32| {
@@ -165,13 +166,15 @@ async fn calls_are_hidden_and_strangers_refused() {
 
 #[tokio::test]
 async fn the_token_only_introduces_the_nodes() {
-    let (place, other) = (Place::start().await, Place::start().await);
+    let place = Place::start().await;
+    let other = Place::start().await;
     let mut clients = Vec::new();
     for place in [&place, &other] {
         run(&place.client("pyql").await, "CREATE DATABASE shop").await;
         clients.push(place.client("shop").await);
     }
-    let (first, second) = (&clients[0], &clients[1]);
+    let first = &clients[0];
+    let second = &clients[1];
     let start = async || Served::start(&place, &file(&place, "own"), "own").await;
     let join = async |client, served: &Served| {
         run(client, &served.call(", replace => true")).await;
@@ -257,7 +260,8 @@ async fn requests_to_join_are_hidden() {
 /// Nodes keep tokens across upgrades. The expected keys were computed with OpenSSL.
 #[test]
 fn derived_keys_never_change() {
-    let (secret, service) = ([7; 32], pyql_types::id::UserId(uuid::Uuid::nil()));
+    let secret = [7; 32];
+    let service = pyql_types::id::UserId(uuid::Uuid::nil());
     let public = Key::of_server(&secret).unwrap().public();
     let token = token::with_public_key(
         &secret,

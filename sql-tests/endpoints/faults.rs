@@ -105,7 +105,9 @@ impl Load {
     async fn finish(self, client: &Client, fault: &str) -> (Vec<String>, Vec<String>) {
         let mut errors = Vec::new();
         self.stopped.store(true, Ordering::Relaxed);
-        let (mut wrong, mut done, mut longest) = (Vec::new(), 0, Duration::ZERO);
+        let mut wrong = Vec::new();
+        let mut done = 0;
+        let mut longest = Duration::ZERO;
         for writer in self.writers {
             let written = writer.await.expect("a client ends");
             longest = longest.max(written.longest);
@@ -189,7 +191,8 @@ impl Written {
             wrong.push(format!("{} reads lacked acknowledged writes", self.stale));
         }
         if counted < self.counted || counted > self.counted + self.unknown {
-            let (sure, unknown) = (self.counted, self.unknown);
+            let sure = self.counted;
+            let unknown = self.unknown;
             wrong.push(format!(
                 "counted {counted}, not {sure} with {unknown} unknown"
             ));
@@ -354,12 +357,14 @@ async fn older_of_two(place: &Place) -> Vec<String> {
     let _older = found(place, "older").await;
     place.create("younger", "").await;
     let _younger = place.join_as("younger", "older", &["--no-embedded"]).await;
-    let (client, database) = (place.client("older").await, place.database("older").await);
+    let client = place.client("older").await;
+    let database = place.database("older").await;
     consists_of(&client, "postgres in_sync postgres in_sync").await;
     let id = answer(&client, "SELECT min(id) FROM pyql.replicas").await;
     place.accept_direct_writes("older").await;
     run(&database, "DELETE FROM idle WHERE id > 497").await;
-    let (count, mut wrong) = ("SELECT count(*) FROM idle", Vec::new());
+    let count = "SELECT count(*) FROM idle";
+    let mut wrong = Vec::new();
     check(&client, &[(count, "500")], &mut wrong).await;
     becomes(&database, count, "500").await;
     becomes(&client, "SELECT count(*) FROM pyql.differences", "3").await;
@@ -388,10 +393,8 @@ async fn restored(place: &Place) -> Vec<String> {
     assert!(tool("pg_dump", &["--clean"]).await.expect("it ends"));
     let load = Load::start(place, "restored", 0).await;
     // It may lose a deadlock with the program.
-    let (flags, began) = (
-        ["--single-transaction", "--set=ON_ERROR_STOP=1"],
-        Instant::now(),
-    );
+    let flags = ["--single-transaction", "--set=ON_ERROR_STOP=1"];
+    let began = Instant::now();
     while !tool("psql", &flags).await.expect("it ends") {
         assert!(began.elapsed() < REACH_MAX, "the dump can be restored");
     }
@@ -422,10 +425,8 @@ async fn full(place: &Place) -> Vec<String> {
         println!("LEFT OUT: no file system can be mounted for a full disk");
         return Vec::new();
     };
-    let (server, space) = (
-        place.database("postgres").await,
-        directory.path().join("space"),
-    );
+    let server = place.database("postgres").await;
+    let space = directory.path().join("space");
     let space = space.display();
     run(
         &server,

@@ -320,7 +320,8 @@ pub(crate) async fn faults_of_files() -> Vec<String> {
         wrong.extend(place.is_in_sync("files").await.err());
         for table in ["marks", "idle", "counters"] {
             let count = format!("SELECT count(*) FROM {table}");
-            let (agreed, held) = (answer(&client, &count).await, value(&file, &count));
+            let agreed = answer(&client, &count).await;
+            let held = value(&file, &count);
             if agreed != held {
                 wrong.push(format!("{fault}: {table} has {held} rows, not {agreed}"));
             }

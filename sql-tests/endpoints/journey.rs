@@ -45,7 +45,8 @@ fn curl(place: &Place, login: &str, path: &str, body: Option<Value>) -> Value {
 }
 
 async fn endpoint(place: &Place, token: &str, [kind, name, action]: [&str; 3]) -> Program {
-    let (port, url) = (place.port().to_string(), place.node.url());
+    let port = place.port().to_string();
+    let url = place.node.url();
     let mut program = Program::spawn(|command| {
         command
             .env("PYQL_VOLUME_PATH", place.directory.path().join(kind))
@@ -82,10 +83,8 @@ pub(crate) async fn the_original_journey() {
     let seed = endpoint(&place, token, ["postgres", "company", "init"]).await;
     let file = place.file("company");
     let _replica = endpoint(&place, token, ["sqlite3", &file.to_string_lossy(), "join"]).await;
-    let (admin, states) = (
-        place.client("pyql").await,
-        "SELECT state FROM pyql.replicas",
-    );
+    let admin = place.client("pyql").await;
+    let states = "SELECT state FROM pyql.replicas";
     becomes(&admin, states, "in_sync in_sync in_sync").await;
 
     let employees = "/cluster/company/table/employees";

@@ -206,9 +206,10 @@ impl Compared {
                 found => answers(found?),
             };
             comparison.found.lock().compared += 1;
-            let is_equal = match is_ordered {
-                true => found == expected,
-                false => sorted(&found) == sorted(expected),
+            let is_equal = if is_ordered {
+                found == expected
+            } else {
+                sorted(&found) == sorted(expected)
             };
             if !is_equal {
                 let wrong = format!("{sql}\n  replica {replica}: {found:?}, not {expected:?}");
@@ -234,7 +235,9 @@ fn sorted(rows: &[Vec<String>]) -> Vec<&Vec<String>> {
 
 /// Whether a query sorts its result: it has an ORDER BY outside of parentheses and quotes.
 fn is_ordered(sql: &str) -> bool {
-    let (mut depth, mut quote, mut outer) = (0, None, String::new());
+    let mut depth = 0;
+    let mut quote = None;
+    let mut outer = String::new();
     for c in sql.chars() {
         match (quote, c) {
             (Some(open), _) => quote = quote.filter(|_| c != open),

@@ -24,9 +24,10 @@ const WRITING: Duration = Duration::from_secs(3);
 /// that a schema change ends are no failures.
 pub(super) fn has_not_failed() -> Result<(), String> {
     let mut refusals = ["10", "11", "12", "136", "14", "3", "4"].iter();
-    match refusals.any(|start| cluster::has_logged(&format!("MySQL error {start}"))) {
-        true => Err("the MySQL replica has failed".to_owned()),
-        false => Ok(()),
+    if refusals.any(|start| cluster::has_logged(&format!("MySQL error {start}"))) {
+        Err("the MySQL replica has failed".to_owned())
+    } else {
+        Ok(())
     }
 }
 
@@ -35,7 +36,8 @@ pub(crate) async fn clients_alone(seed: u64) -> Vec<String> {
     let joined = place
         .join_new(Engine::Mysql, "solo", "solo", &["--no-embedded"])
         .await;
-    let (_program, client) = (joined.expect("it can join"), place.client("solo").await);
+    let _program = joined.expect("it can join");
+    let client = place.client("solo").await;
     consists_of(&client, "mysql in_sync").await;
     let mut wrong = look_ups(&place, &client).await;
     wrong.extend(property::run(async || place.client("solo").await, seed, WRITING).await);
@@ -77,7 +79,8 @@ pub(crate) async fn faults_lose_nothing() -> Vec<String> {
 pub(crate) async fn quick_restarts() -> Vec<String> {
     const RESTARTS: usize = 12;
     let place = Place::with(Engine::Mysql).await;
-    let (mut program, client) = (found(&place, "quick").await, place.client("quick").await);
+    let mut program = found(&place, "quick").await;
+    let client = place.client("quick").await;
     run(&client, "CALL pyql.set_embedded(false)").await;
     consists_of(&client, "mysql in_sync").await;
     let load = Load::start(&place, "quick", 0).await;
@@ -116,10 +119,8 @@ async fn restored(place: &Place) -> Vec<String> {
 /// An idle transaction has read a table that the data cluster changes.
 async fn locked(place: &Place) -> Vec<String> {
     let _program = found(place, "locked").await;
-    let (load, client) = (
-        Load::start(place, "locked", 0).await,
-        place.client("locked").await,
-    );
+    let load = Load::start(place, "locked", 0).await;
+    let client = place.client("locked").await;
     let mut reader = place.mysql().client("mariadb");
     reader
         .args(["--unbuffered", "--skip-column-names", "locked"])

@@ -96,7 +96,8 @@ async fn lost_answers(place: &Place) -> Vec<String> {
         it.use_earlier_token(place, "lost")
     })
     .await;
-    let (load, began) = (Load::start(place, "lost", 0).await, Instant::now());
+    let load = Load::start(place, "lost", 0).await;
+    let began = Instant::now();
     for _ in 0..5 {
         proxied.before.losses.store(1, SeqCst);
         while proxied.before.losses.load(SeqCst) > 0 {

@@ -26,7 +26,8 @@ const SHOWN_LINES: usize = 200;
 const BACKED_UP: [&str; 2] = ["of_pagila", "of_converted_keys"];
 
 pub(crate) async fn objects_match(seed: u64) -> Vec<String> {
-    let (place, mut wrong) = (Place::start().await, Vec::new());
+    let place = Place::start().await;
+    let mut wrong = Vec::new();
     run(
         &place.database("postgres").await,
         "CREATE USER admin SUPERUSER",
@@ -73,10 +74,8 @@ fn pagila(place: &Place) -> Option<PathBuf> {
         crate::left_out(&format!("Pagila, because there is no {}", source.display()));
         return None;
     };
-    let (path, uses) = (
-        place.directory.path().join("pagila.sql"),
-        include_str!("objects/pagila.sql"),
-    );
+    let path = place.directory.path().join("pagila.sql");
+    let uses = include_str!("objects/pagila.sql");
     let script = format!("\\set ECHO errors\n{schema}\n{uses}");
     std::fs::write(&path, script).expect("it can be written");
     Some(path)
@@ -90,12 +89,11 @@ async fn compare(place: &Place, name: &str, script: &Path) -> Result<(), String>
             .map(|_| psql(port, database, script))
             .collect::<String>()
     };
-    let (expected, node) = (printed(place.port(), name, script), place.node.pg);
-    let (replica, alone, restored) = (
-        format!("{name}_replica"),
-        format!("{name}_alone"),
-        format!("{name}_restored"),
-    );
+    let expected = printed(place.port(), name, script);
+    let node = place.node.pg;
+    let replica = format!("{name}_replica");
+    let alone = format!("{name}_alone");
+    let restored = format!("{name}_restored");
     place.create(&replica, "").await;
     let _program = place.join_as(&replica, name, &[]).await?;
     let _program = place.join_new(Engine::Mysql, name, name, &[]).await?;
@@ -119,7 +117,8 @@ async fn compare(place: &Place, name: &str, script: &Path) -> Result<(), String>
     let file = format!("sqlite:{}", place.file(name).display());
     let _program = place.join_at(&file, name, &alone, &[]).await?;
     place.is_in_sync(&alone).await?;
-    let (dumped, path) = (dump(node, name), place.directory.path().join("dump.sql"));
+    let dumped = dump(node, name);
+    let path = place.directory.path().join("dump.sql");
     std::fs::write(&path, format!("\\set ECHO errors\n{dumped}")).expect("it can be written");
     run(
         &place.client("pyql").await,
@@ -162,8 +161,10 @@ async fn on_mysql(
 
 /// Restores a backup under a new name and in place. Neither may change the dump.
 pub(super) fn survives_backup(place: &Place, name: &str) -> Result<(), String> {
-    let (node, copy) = (&place.node, format!("{name}_copy"));
-    let (tool, expected) = (Tool::new(node, "admin", PASSWORD), dump(node.pg, name));
+    let node = &place.node;
+    let copy = format!("{name}_copy");
+    let tool = Tool::new(node, "admin", PASSWORD);
+    let expected = dump(node.pg, name);
     tool.run(&format!("backup --cluster {name} --to here"))?;
     tool.run(&format!("restore --from here --cluster {copy}"))?;
     same(place, "under a new name", &expected, &dump(node.pg, &copy))?;
@@ -200,9 +201,10 @@ pub(super) fn psql(port: u16, database: &str, script: &Path) -> String {
         database,
         &format!("psql {flags} < '{}'", script.display()),
     );
-    match script.ends_with("random.sql") {
-        true => random::without_states(&output),
-        false => output,
+    if script.ends_with("random.sql") {
+        random::without_states(&output)
+    } else {
+        output
     }
 }
 

@@ -67,7 +67,8 @@ impl Proxy {
         };
         let mut server = TcpStream::connect(("127.0.0.1", target)).await?;
         client.set_nodelay(true).and(server.set_nodelay(true))?;
-        let (mut up, mut down) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+        let mut up = vec![0; 1 << 16];
+        let mut down = vec![0; 1 << 16];
         let mut has_rows = false;
         loop {
             let (is_request, length) = tokio::select! {

@@ -41,7 +41,9 @@ const CASES: [(&str, (u32, &str), &str); 7] = [
 ];
 
 pub(crate) async fn joins_resume() -> Vec<String> {
-    let (mut place, mut programs, mut wrong) = (Place::start().await, Vec::new(), Vec::new());
+    let mut place = Place::start().await;
+    let mut programs = Vec::new();
+    let mut wrong = Vec::new();
     for (name, stall, _) in CASES {
         place.create(name, TABLES).await;
         run(
@@ -49,7 +51,8 @@ pub(crate) async fn joins_resume() -> Vec<String> {
             &format!("CREATE DATABASE {name}"),
         )
         .await;
-        let (client, (served, proxy)) = (place.client(name).await, serve(&place, name).await);
+        let client = place.client(name).await;
+        let (served, proxy) = serve(&place, name).await;
         run(&client, "CREATE TABLE own (x int)").await;
         let mut call = served.call("");
         if name == "further" {
@@ -95,7 +98,8 @@ async fn serve(place: &Place, name: &str) -> (Served, Arc<Proxy>) {
 }
 
 async fn resume(place: &Place, name: &str) -> Vec<String> {
-    let (client, mut wrong) = (place.client(name).await, Vec::new());
+    let client = place.client(name).await;
+    let mut wrong = Vec::new();
     let all = "SELECT * FROM a ORDER BY id";
     let mut expected = answer(&place.database(name).await, all).await;
     let (served, proxy) = serve(place, name).await;
@@ -124,7 +128,8 @@ async fn resume(place: &Place, name: &str) -> Vec<String> {
 
 /// Another database shows which tables the replicas have.
 async fn abandon(place: &Place, name: &str) -> Vec<String> {
-    let (client, other) = (place.client(name).await, place.create("other", "").await);
+    let client = place.client(name).await;
+    let other = place.create("other", "").await;
     let _program = place.join_as("other", name, &[]).await.expect("it joins");
     super::becomes(
         &client,
@@ -133,7 +138,8 @@ async fn abandon(place: &Place, name: &str) -> Vec<String> {
     )
     .await;
     let tables = "SELECT tablename FROM pg_tables WHERE schemaname = 'public' ORDER BY 1 LIMIT 1";
-    let (hidden, mut wrong) = (answer(&other, tables).await, Vec::new());
+    let hidden = answer(&other, tables).await;
+    let mut wrong = Vec::new();
     let oid = hidden.trim_start_matches("_pyql_arriving_");
     let remove = format!("CALL pyql.remove('{}')", answer(&client, INTERRUPTED).await);
     let checks = [
@@ -152,7 +158,8 @@ async fn abandon(place: &Place, name: &str) -> Vec<String> {
 
 /// The interrupted join of a replica is removed before the replica is.
 async fn remove_twice(place: &Place, name: &str) -> Vec<String> {
-    let (client, mut wrong) = (place.client(name).await, Vec::new());
+    let client = place.client(name).await;
+    let mut wrong = Vec::new();
     let remove = format!("CALL pyql.remove('{}')", answer(&client, INTERRUPTED).await);
     let engines = "SELECT engine FROM pyql.replicas ORDER BY 1";
     for left in ["postgres sqlite", "sqlite"] {

@@ -51,7 +51,8 @@ const WRITES: [(&str, &str); 5] = [
 ];
 
 pub(crate) async fn types_are_brought() -> Result<Vec<String>, String> {
-    let (place, mut wrong) = (Place::start().await, Vec::new());
+    let place = Place::start().await;
+    let mut wrong = Vec::new();
     let database = place.create("typed", TABLES).await;
     run(&database, STATE).await;
     let state = answer(&database, STATE).await;

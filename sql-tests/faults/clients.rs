@@ -38,7 +38,8 @@ struct Session {
 }
 
 pub(super) fn start(load: &Arc<Load>) -> JoinSet<()> {
-    let (mut clients, mut random) = (JoinSet::new(), StdRng::seed_from_u64(crate::seed()));
+    let mut clients = JoinSet::new();
+    let mut random = StdRng::seed_from_u64(crate::seed());
     for node in NODES {
         for work in WORKS {
             let client = Client {
@@ -146,11 +147,10 @@ impl Client {
         let session = self.session(self.node).await?;
         // All clients move on together, so that they conflict and the lists stay short.
         let began = self.load.now();
-        let (level, first) = (
-            began.as_secs() as usize % LEVELS.len(),
-            began.as_secs() as i64 / 4,
-        );
-        let (name, mut steps) = (LEVELS[level].1, Vec::new());
+        let level = began.as_secs() as usize % LEVELS.len();
+        let first = began.as_secs() as i64 / 4;
+        let name = LEVELS[level].1;
+        let mut steps = Vec::new();
         let statements = async {
             column(&session.sql, &format!("BEGIN ISOLATION LEVEL {name}")).await?;
             for _ in 0..self.random.random_range(1..=4) {
@@ -192,7 +192,8 @@ impl Client {
     }
 
     async fn insert_once(&mut self) -> Result<(), Failure> {
-        let (value, began) = (self.load.new_value(), self.load.now());
+        let value = self.load.new_value();
+        let began = self.load.now();
         let answer = self.insert(self.node, value, false).await;
         self.load.seen.lock().inserts.push(self.load.call(
             vec![Step::Append(0, value)],
@@ -204,7 +205,8 @@ impl Client {
 
     /// Also repeats a request that is still under way.
     async fn insert_repeatedly(&mut self) -> Result<(), Failure> {
-        let (value, began) = (self.load.new_value(), self.load.now());
+        let value = self.load.new_value();
+        let began = self.load.now();
         let mut patience = PAUSE_MAX.mul_f64(self.random.random_range(0.01..0.3));
         for node in NODES.into_iter().cycle().skip(self.node) {
             match timeout(patience, self.insert(node, value, true)).await {

@@ -111,7 +111,8 @@ pub(super) fn http() -> reqwest::Client {
 /// Returns the body of a successful answer.
 pub(super) async fn send(request: RequestBuilder) -> Result<String, Failure> {
     let answer = request.basic_auth("admin", Some(PASSWORD)).send().await?;
-    let (status, text) = (answer.status(), answer.text().await?);
+    let status = answer.status();
+    let text = answer.text().await?;
     if status.is_success() {
         return Ok(text);
     }

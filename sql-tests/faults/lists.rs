@@ -45,7 +45,8 @@ pub(super) fn check(level: Level, all: &[Transaction], lists: &Lists) -> Result<
         writers: writers.collect(),
     };
     history.check_writes()?;
-    let (mut dependencies, mut missed) = (Edges::new(), Edges::new());
+    let mut dependencies = Edges::new();
+    let mut missed = Edges::new();
     for (key, list) in lists {
         dependencies.extend(list.windows(2).map(|it| {
             (
@@ -158,9 +159,8 @@ impl History<'_> {
                 .map(|it| it.1)
                 .collect::<Vec<_>>()
         };
-        let (reader, writer) = (&self.all[id], |value: &i64| {
-            &self.all[self.writers[&(key, *value)]]
-        });
+        let reader = &self.all[id];
+        let writer = |value: &i64| &self.all[self.writers[&(key, *value)]];
         let own = values(&reader.what[..place]);
         let seen = seen.strip_suffix(&own[..]).ok_or("own write missed")?;
         if !seen.iter().all(|it| self.has((key, *it))) {

@@ -219,7 +219,8 @@ impl Load {
             })
             .await
         };
-        let (mut seen, began) = (std::mem::take(&mut *self.seen.lock()), self.now());
+        let mut seen = std::mem::take(&mut *self.seen.lock());
+        let began = self.now();
         let value = numbers(&read("SELECT v FROM register WHERE k = 0").await?.concat())[0];
         seen.register
             .push(self.call(Access::Read(value), Told::Done, began));

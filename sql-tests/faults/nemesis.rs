@@ -135,7 +135,8 @@ impl<'a> Nemesis<'a> {
     }
 
     async fn cause(&mut self, variant: usize, leader: usize) -> Result<(), String> {
-        let (stage, [next, last]) = (self.stage, others(leader));
+        let stage = self.stage;
+        let [next, last] = others(leader);
         let victim = if variant == 1 { next } else { leader };
         match (self.fault, variant) {
             (Fault::Kill, _) => {

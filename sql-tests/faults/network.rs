@@ -88,8 +88,9 @@ fn nft(commands: &str) {
 
 pub(super) fn shell(script: &str) -> io::Result<()> {
     let output = Command::new("sh").args(["-ec", script]).output()?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(io::Error::other(String::from_utf8_lossy(&output.stderr))),
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(io::Error::other(String::from_utf8_lossy(&output.stderr)))
     }
 }

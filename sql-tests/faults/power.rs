@@ -29,7 +29,8 @@ fn mount(host: usize) -> io::Result<()> {
 /// Lets all further writes fail, those of the kernel's cache included.
 pub(super) fn cut(host: usize) -> io::Result<()> {
     std::fs::write(disk(host).join("unsynced"), "lost")?;
-    let (directory, flag) = (File::open(disk(host))?, WITHOUT_FLUSH);
+    let directory = File::open(disk(host))?;
+    let flag = WITHOUT_FLUSH;
     // SAFETY: the descriptor is open, and the call reads the flag only while it runs.
     match unsafe { libc::ioctl(directory.as_raw_fd(), SHUTDOWN, &raw const flag) } {
         0 => Ok(()),

@@ -52,7 +52,8 @@ impl Proxy {
     async fn pass(self: Arc<Self>, mut caller: TcpStream, node: usize) -> io::Result<()> {
         let mut called = TcpStream::connect((network::address(node), PEER)).await?;
         caller.set_nodelay(true).and(called.set_nodelay(true))?;
-        let (mut up, mut down) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+        let mut up = vec![0; 1 << 16];
+        let mut down = vec![0; 1 << 16];
         loop {
             let (bytes, receiver) = tokio::select! {
                 read = caller.read(&mut up) => (&up[..read?], &mut called),

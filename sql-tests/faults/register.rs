@@ -35,7 +35,8 @@ enum Event {
 
 pub(super) fn check(calls: &[Call<Access>]) -> Result<(), String> {
     let mut states = States::from([((0, BTreeSet::new()), 0)]);
-    let (mut open, mut unseen) = (BTreeSet::new(), 0);
+    let mut open = BTreeSet::new();
+    let mut unseen = 0;
     for (_, event) in events(calls) {
         match event {
             Event::UnseenWrite => unseen += 1,

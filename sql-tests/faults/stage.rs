@@ -127,7 +127,8 @@ impl Stage {
     }
 
     fn spawn(&self, host: usize, flags: &str) {
-        let (mut command, clock) = (network::on(host), disk(host).join("clock"));
+        let mut command = network::on(host);
+        let clock = disk(host).join("clock");
         if clock.exists() {
             command
                 .arg("LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1")

@@ -153,7 +153,8 @@ impl Stage {
                 let own = self.sessions.get_mut(session).expect("was prepared");
                 own.waiting.push_back(step.clone());
                 let answers = sender.clone();
-                let (step, session) = (step.clone(), session.to_owned());
+                let step = step.clone();
+                let session = session.to_owned();
                 let _ = own.queue.send(Message {
                     step,
                     text,
@@ -287,8 +288,10 @@ impl Session {
     async fn is_reset(&self) -> bool {
         let (sender, mut answers) = mpsc::unbounded_channel();
         for text in ["ROLLBACK", "DISCARD ALL"] {
-            let (step, session) = (text.to_owned(), String::new());
-            let (text, answers) = (text.to_owned(), sender.clone());
+            let step = text.to_owned();
+            let session = String::new();
+            let text = text.to_owned();
+            let answers = sender.clone();
             let _ = self.queue.send(Message {
                 step,
                 text,
@@ -363,9 +366,10 @@ fn write_messages(messages: &[SimpleQueryMessage], out: &mut String) {
             }
             SimpleQueryMessage::CommandComplete(count) => {
                 let separator = if out.is_empty() { "" } else { ", " };
-                let _ = match std::mem::take(&mut described) {
-                    true => write!(out, "{separator}rows [{}]", rows.join(" ")),
-                    false => write!(out, "{separator}ok {count}"),
+                let _ = if std::mem::take(&mut described) {
+                    write!(out, "{separator}rows [{}]", rows.join(" "))
+                } else {
+                    write!(out, "{separator}ok {count}")
                 };
                 rows.clear();
             }

@@ -8,17 +8,16 @@ use super::repeats::answer;
 use super::{Differences, Group, REACH_MAX, values};
 
 pub(crate) async fn is_shown_and_interrupted(group: &Group) -> Vec<String> {
-    let (watcher, mut wrong) = (group.nodes[0].client().await, Differences::default());
+    let watcher = group.nodes[0].client().await;
+    let mut wrong = Differences::default();
     let setup =
         "CREATE EXTENSION pg_stat_statements; CREATE TABLE seen (id int PRIMARY KEY, n int)";
     values(&watcher, setup).await;
     values(&watcher, "INSERT INTO seen VALUES (1, 0), (2, 0), (3, 0)").await;
     values(&watcher, "DELETE FROM seen WHERE id > 2").await;
     for (holder, waiter) in [(0, 1), (1, 0)] {
-        let (holder, waiter) = (
-            group.nodes[holder].client().await,
-            group.nodes[waiter].client().await,
-        );
+        let holder = group.nodes[holder].client().await;
+        let waiter = group.nodes[waiter].client().await;
         one_waits_for_another(&watcher, &holder, &waiter, &mut wrong).await;
     }
     let rows = "SELECT n_live_tup, n_tup_ins, n_tup_upd, n_tup_del FROM pg_stat_user_tables WHERE relname = 'seen'";
@@ -62,10 +61,8 @@ async fn reads_of_a_follower(group: &Group, watcher: &Client, wrong: &mut Differ
     let shown = |state| {
         format!("SELECT query FROM pg_stat_activity WHERE pid = {process} AND state = '{state}'")
     };
-    let (quick, calls) = (
-        "SELECT max(n) FROM seen",
-        "SELECT calls FROM pg_stat_statements WHERE query LIKE 'SELECT max(n)%'",
-    );
+    let quick = "SELECT max(n) FROM seen";
+    let calls = "SELECT calls FROM pg_stat_statements WHERE query LIKE 'SELECT max(n)%'";
     for expected in ["1", "2"] {
         values(&reader, quick).await;
         wrong.check("counted reads", &values(watcher, calls).await, expected);
@@ -99,11 +96,10 @@ async fn one_waits_for_another(
     waiter: &Client,
     wrong: &mut Differences,
 ) {
-    let (own, update) = (
-        "SELECT pg_backend_pid()",
-        "UPDATE seen SET n = n + 1 WHERE id = 1",
-    );
-    let (holds, waits) = (values(holder, own).await, values(waiter, own).await);
+    let own = "SELECT pg_backend_pid()";
+    let update = "UPDATE seen SET n = n + 1 WHERE id = 1";
+    let holds = values(holder, own).await;
+    let waits = values(waiter, own).await;
     values(holder, "BEGIN; UPDATE seen SET n = 7 WHERE id = 1").await;
     let shown = format!(
         "SELECT pg_blocking_pids(pid), query FROM pg_stat_activity WHERE pid = {waits} AND wait_event_type = 'Lock'"

@@ -97,10 +97,8 @@ impl Way {
 
 /// Clients of a follower get their answers after the leader was killed.
 pub(crate) async fn reach_other_nodes(group: &mut Group) -> Vec<String> {
-    let (admin, mut wrong) = (
-        group.admin(leader(group).await).await,
-        Differences::default(),
-    );
+    let admin = group.admin(leader(group).await).await;
+    let mut wrong = Differences::default();
     for way in &WAYS[..AT_ONCE] {
         values(&admin, &format!("CREATE DATABASE {}", way.database())).await;
     }
@@ -119,8 +117,10 @@ pub(crate) async fn reach_other_nodes(group: &mut Group) -> Vec<String> {
 /// Returns the node that was killed.
 async fn outlast_the_leader(group: &Group, ways: &[Way], wrong: &mut Differences) -> usize {
     let lost = leader(group).await;
-    let (own, paused) = (&group.nodes[(lost + 1) % 3], &group.nodes[(lost + 2) % 3]);
-    let (admin, watcher) = (group.admin((lost + 1) % 3).await, own.client().await);
+    let own = &group.nodes[(lost + 1) % 3];
+    let paused = &group.nodes[(lost + 2) % 3];
+    let admin = group.admin((lost + 1) % 3).await;
+    let watcher = own.client().await;
     let all = 3 * (AT_ONCE + 1);
     let in_sync = format!(
         "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync' HAVING count(*) = {all}"
@@ -173,7 +173,8 @@ async fn outlast_the_leader(group: &Group, ways: &[Way], wrong: &mut Differences
 async fn interrupt_a_procedure(group: &mut Group) -> String {
     let lost = leader(group).await;
     let own = &group.nodes[(lost + 1) % 3];
-    let (client, watcher) = (own.client().await, own.client().await);
+    let client = own.client().await;
+    let watcher = own.client().await;
     let create = "CREATE TABLE steps (a int); CREATE PROCEDURE work() LANGUAGE plpgsql AS
         $$ BEGIN INSERT INTO steps VALUES (1); COMMIT; PERFORM pg_sleep(30); END $$";
     values(&client, create).await;
@@ -192,10 +193,8 @@ async fn interrupt_a_procedure(group: &mut Group) -> String {
 /// Kills the leader as soon as it has created a data cluster, and returns a row of that.
 async fn survives_its_leader(group: &Group) -> String {
     let lost = leader(group).await;
-    let (own, admin) = (
-        &group.nodes[(lost + 1) % 3],
-        group.admin((lost + 1) % 3).await,
-    );
+    let own = &group.nodes[(lost + 1) % 3];
+    let admin = group.admin((lost + 1) % 3).await;
     values(&admin, "CREATE DATABASE young OWNER demo").await;
     group.nodes[lost].signal("-KILL");
     is_replaced(&own.client().await, lost).await;
@@ -215,9 +214,11 @@ async fn survives_its_leader(group: &Group) -> String {
 
 /// A client of a leader that is paused and replaced learns the outcome of its write.
 pub(crate) async fn reach_a_former_leader(group: &Group) -> Vec<String> {
-    let (lost, mut wrong) = (leader(group).await, Differences::default());
+    let lost = leader(group).await;
+    let mut wrong = Differences::default();
     let node = |number: usize| &group.nodes[(lost + number) % 3];
-    let (client, watcher) = (node(0).client().await, node(1).client().await);
+    let client = node(0).client().await;
+    let watcher = node(1).client().await;
     values(&client, "CREATE TABLE t (a int PRIMARY KEY)").await;
     node(2).signal("-STOP");
     let (inserted, ()) = tokio::join!(
@@ -275,7 +276,8 @@ async fn prepare(node: &Sandbox, way: Way) -> Client {
 
 /// Returns the number of inserted rows, or the error.
 async fn insert(client: &Client, node: &Sandbox, way: Way) -> String {
-    let (insert, large) = ("INSERT INTO t VALUES ('') RETURNING 1", " ".repeat(LARGE));
+    let insert = "INSERT INTO t VALUES ('') RETURNING 1";
+    let large = " ".repeat(LARGE);
     let with_query = "INSERT INTO t VALUES (''); SELECT count(*) FROM t";
     let large_result = format!("INSERT INTO t VALUES ('') RETURNING repeat('x', {LARGE_RESULT})");
     match way {
@@ -353,17 +355,19 @@ fn state(error: &tokio_postgres::Error) -> String {
 
 /// Returns 1 for the answer of a success, and any other as it is.
 fn one_if(answer: String, success: &str) -> String {
-    match answer == success {
-        true => "1".to_owned(),
-        false => answer,
+    if answer == success {
+        "1".to_owned()
+    } else {
+        answer
     }
 }
 
 /// Returns 1 after a success, and otherwise the status.
 async fn post(node: &Sandbox, path: &str, body: &serde_json::Value) -> String {
-    let (user, password) = match path.starts_with("company") {
-        true => ("demo", "demo1234"),
-        false => ("admin", PASSWORD),
+    let (user, password) = if path.starts_with("company") {
+        ("demo", "demo1234")
+    } else {
+        ("admin", PASSWORD)
     };
     let request = http().post(format!("{}/cluster/{path}", node.url()));
     let sent = request

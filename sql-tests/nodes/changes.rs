@@ -96,10 +96,8 @@ async fn under_load(client: tokio_postgres::Client, work: impl Future<Output = (
 
 /// `pyql status` says that a node was removed, shows nothing of it, and asks the next one.
 fn shows_no_status(group: &Group, removed: usize, member: usize) {
-    let (url, login) = (
-        group.nodes[removed].url(),
-        ["--user=admin", "--password", PASSWORD],
-    );
+    let url = group.nodes[removed].url();
+    let login = ["--user=admin", "--password", PASSWORD];
     let ran = Command::new(env!("CARGO_BIN_EXE_pyql"))
         .args(["status", "--url", &url])
         .args(login)
@@ -121,7 +119,8 @@ async fn a_node_that_was_away_deletes_dropped_replicas() {
     let mut group = Group::start(3).await;
     shows(&group.nodes[0], VOTERS, "1 2 3").await;
     let first = leader(&group).await;
-    let (admin, away) = (group.admin(first).await, (first + 1) % 3);
+    let admin = group.admin(first).await;
+    let away = (first + 1) % 3;
     assert_eq!(answer(&admin, "CREATE DATABASE gone").await, "");
     let in_sync = "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync'";
     shows(&group.nodes[first], in_sync, "6").await;
@@ -151,7 +150,8 @@ async fn nodes_are_removed_under_load() {
     let mut group = Group::start(3).await;
     shows(&group.nodes[0], VOTERS, "1 2 3").await;
     let first = leader(&group).await;
-    let (second, last) = ((first + 1) % 3, (first + 2) % 3);
+    let second = (first + 1) % 3;
+    let last = (first + 2) % 3;
     let remove = |node: usize| format!("CALL pyql.remove_node({})", node + 1);
     under_load(group.nodes[last].client().await, async {
         let admin = group.admin(last).await;
@@ -337,10 +337,8 @@ async fn moved_nodes_are_found_without_a_leader() {
 #[tokio::test]
 async fn nodes_take_the_variables_of_the_original() {
     let group = Group::start(1).await;
-    let (token, url) = (
-        super::join_token(&group.nodes[0]).await,
-        group.nodes[0].url(),
-    );
+    let token = super::join_token(&group.nodes[0]).await;
+    let url = group.nodes[0].url();
     let mut node = Command::new("timeout")
         .args([
             "40",

@@ -35,7 +35,8 @@ fn requests() -> Vec<(Vec<u8>, &'static [u8])> {
         [message(b'P', &body), sync.clone()].concat()
     };
     let run = |name: &[u8], format: u8, value: &[u8]| {
-        let (formats, length) = ([0, 1, 0, format], (value.len() as u32).to_be_bytes());
+        let formats = [0, 1, 0, format];
+        let length = (value.len() as u32).to_be_bytes();
         let body = [
             b"\0",
             name,

@@ -52,9 +52,11 @@ const SESSIONS: [(&str, &str, &str); 9] = [
 /// The leader gets a signal while clients of the other nodes write. Each gets its answer on the
 /// connection that it has.
 pub(crate) async fn sessions_continue(group: &mut Group, signal: &str) -> Vec<String> {
-    let (lost, mut wrong) = (leader(group).await, Differences::default());
+    let lost = leader(group).await;
+    let mut wrong = Differences::default();
     let other = |number: usize| &group.nodes[(lost + 1 + number % 2) % 3];
-    let (first, deposed) = (other(0).client().await, group.nodes[lost].client().await);
+    let first = other(0).client().await;
+    let deposed = group.nodes[lost].client().await;
     values(&first, "DROP TABLE IF EXISTS answered; CREATE TABLE answered (number bigint, id serial PRIMARY KEY)").await;
     let once = format!(
         "SET LOCAL pyql.request_id = '{:?}'; UPDATE departments SET name = name || '+' WHERE id = (SELECT min(id) FROM departments) RETURNING name",
@@ -160,7 +162,8 @@ async fn write(
         .prepare("INSERT INTO answered VALUES ($1) RETURNING number")
         .await
         .map_err(failed)?;
-    let (rest, mut count) = (http(), 0);
+    let rest = http();
+    let mut count = 0;
     while !is_done.load(Ordering::Relaxed) {
         let number = (writer << 32) + count;
         let insert = format!("INSERT INTO answered VALUES ({number})");
@@ -221,7 +224,8 @@ async fn write(
 /// A node whose two others are paused refuses everything, and says why.
 pub(crate) async fn a_minority_refuses(group: &Group, is_leader: bool) -> Vec<String> {
     let alone = (leader(group).await + usize::from(!is_leader)) % 3;
-    let (node, mut wrong) = (&group.nodes[alone], Differences::default());
+    let node = &group.nodes[alone];
+    let mut wrong = Differences::default();
     let clients = join_all((0..4).map(|_| node.client())).await;
     let signal = |signal| [1, 2].map(|it| group.nodes[(alone + it) % 3].signal(signal));
     let write = "INSERT INTO stocks (qty) VALUES (1)";
@@ -248,13 +252,11 @@ pub(crate) async fn a_minority_refuses(group: &Group, is_leader: bool) -> Vec<St
             .send()
             .await
             .expect("it answers");
-        let (status, body) = (
-            answer.status().as_u16(),
-            answer
-                .json::<serde_json::Value>()
-                .await
-                .expect("it is JSON"),
-        );
+        let status = answer.status().as_u16();
+        let body = answer
+            .json::<serde_json::Value>()
+            .await
+            .expect("it is JSON");
         let missing = body["quorum"]["missing"]["nodes"]
             .as_array()
             .map_or(0, Vec::len);
@@ -301,10 +303,8 @@ pub(crate) async fn waits_end(group: &Group) -> Vec<String> {
         } else {
             own
         };
-        let (client, other) = (
-            own.client().await,
-            group.nodes[(leader + 2) % 3].client().await,
-        );
+        let client = own.client().await;
+        let other = group.nodes[(leader + 2) % 3].client().await;
         values(&client, "SELECT pg_advisory_lock(3)").await;
         let (slept, ()) = tokio::join!(answer(&client, "SELECT pg_sleep(30)"), async {
             tokio::time::sleep(Duration::from_millis(200)).await;

@@ -27,7 +27,8 @@ async fn a_deposed_leader_answers_nothing_from_its_catalog() {
         ("SELECT * FROM later", "42P01"),
     ];
     let clients = join_all(reads.iter().map(|_| group.nodes[0].client())).await;
-    let (admin, other) = (group.admin(1).await, group.nodes[1].client().await);
+    let admin = group.admin(1).await;
+    let other = group.nodes[1].client().await;
     group.nodes[0].signal("-STOP");
     is_replaced(&admin, 0).await;
     // A user sees only the roles that concern it.
@@ -77,7 +78,8 @@ async fn a_restored_node_loses_its_vote_and_gets_it_back() {
     group.replicas = 3;
     group.is_whole().await;
     shows(&group.nodes[0], VOTERS, "1 2 3").await;
-    let (directory, snapshot) = (data(&group, "2"), data(&group, "snapshot"));
+    let directory = data(&group, "2");
+    let snapshot = data(&group, "snapshot");
     group.nodes[2].signal("-STOP");
     copy_directory(&directory, &snapshot);
     group.nodes[2].signal("-CONT");

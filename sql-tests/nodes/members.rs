@@ -31,7 +31,8 @@ pub(crate) async fn a_node_keeps_no_replicas() {
         values(&connect("shop").await, "CREATE TABLE t AS SELECT 1 AS a").await,
         ""
     );
-    let (full, began) = (start("full", &["--join", &bare.url()]), Instant::now());
+    let full = start("full", &["--join", &bare.url()]);
+    let began = Instant::now();
     while full.metric("pyql_leader").await != Some(1) {
         assert!(began.elapsed() < REACH_MAX, "the other node takes the lead");
         tokio::time::sleep(Duration::from_millis(100)).await;

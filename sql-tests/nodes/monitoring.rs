@@ -75,7 +75,8 @@ async fn metric_becomes(node: &Sandbox, name: &str, is_right: impl Fn(u64) -> bo
 }
 
 async fn waits_are_shown(group: &Group) {
-    let (node, admin) = (&group.nodes[1], group.admin(2).await);
+    let node = &group.nodes[1];
+    let admin = group.admin(2).await;
     let holder = node.client().await;
     let hold = "BEGIN; UPDATE employees SET name = 'x' WHERE id = 1000; LOCK TABLE stocks; SELECT pg_advisory_xact_lock(7)";
     holder.batch_execute(hold).await.expect("nothing is locked");
@@ -191,7 +192,8 @@ async fn metrics_exist(leader: &Sandbox) {
 
 async fn losses_are_shown(group: &mut Group) {
     let first = leader(group).await;
-    let (second, last) = ((first + 1) % 3, (first + 2) % 3);
+    let second = (first + 1) % 3;
+    let last = (first + 2) % 3;
     group.nodes[first].kill();
     let node = &group.nodes[last];
     metric_becomes(node, "pyql_leader_changes_total", |it| it > 0).await;

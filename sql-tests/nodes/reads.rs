@@ -45,9 +45,10 @@ struct Counts {
 impl Counts {
     /// Compares texts such as `2: values`, whose count has one digit.
     fn check(&mut self, what: &str, found: &str, expected: &str) {
-        match found[1..] == expected[1..] && found < expected {
-            true => self.relayed.check(what, found, expected),
-            false => self.wrong.check(what, found, expected),
+        if found[1..] == expected[1..] && found < expected {
+            self.relayed.check(what, found, expected)
+        } else {
+            self.wrong.check(what, found, expected)
         }
     }
 }
@@ -120,7 +121,8 @@ const CASES: [(&str, &[&str], &str); 10] = [
 /// Which reads are answered by the client's node, and that they are right.
 pub(crate) async fn are_answered_by_their_node(group: &Group) -> Vec<String> {
     let mut wrong = Differences::default();
-    let (leader, node) = (group.nodes[0].client().await, &group.nodes[1]);
+    let leader = group.nodes[0].client().await;
+    let node = &group.nodes[1];
     let client = node.client().await;
     for attempt in 1..=ATTEMPTS_MAX {
         let mut counts = Counts::default();

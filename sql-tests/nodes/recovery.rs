@@ -19,7 +19,8 @@ async fn a_survivor_begins_an_epoch() {
     let mut group = Group::start(3).await;
     shows(&group.nodes[0], VOTERS, "1 2 3").await;
     let file = data(&group, "joined.db");
-    let (database, url) = (format!("sqlite:{}", file.display()), group.nodes[0].url());
+    let database = format!("sqlite:{}", file.display());
+    let url = group.nodes[0].url();
     let flags = [
         "--cluster-svc",
         &url,

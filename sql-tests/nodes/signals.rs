@@ -14,7 +14,8 @@ use crate::cluster::Sandbox;
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) async fn reach_other_nodes(group: &Group) -> Vec<String> {
-    let (leader, mut wrong) = (group.nodes[0].client().await, Differences::default());
+    let leader = group.nodes[0].client().await;
+    let mut wrong = Differences::default();
     let (client, mut heard, mut tasks) = listener(&group.nodes[1]).await;
     values(&client, "LISTEN news; NOTIFY news, 'own'").await;
     wrong.check("its own", &arrived(&mut heard), "own");
@@ -35,10 +36,8 @@ pub(crate) async fn reach_other_nodes(group: &Group) -> Vec<String> {
     values(&client, "UNLISTEN news; NOTIFY news, 'late'").await;
     wrong.check("after UNLISTEN", &arrived(&mut heard), "");
 
-    let (take, wait) = (
-        "SELECT pg_try_advisory_lock(7)",
-        "SELECT pg_advisory_lock(7)",
-    );
+    let take = "SELECT pg_try_advisory_lock(7)";
+    let wait = "SELECT pg_advisory_lock(7)";
     wrong.check("a free lock", &values(&client, take).await, "t");
     wrong.check("a held lock", &values(&leader, take).await, "f");
     let waited = leader
@@ -70,7 +69,8 @@ async fn listener(
     let (client, mut connection) = tokio_postgres::connect(&address, NoTls)
         .await
         .expect("the node runs");
-    let ((sender, heard), mut tasks) = (unbounded_channel(), JoinSet::new());
+    let (sender, heard) = unbounded_channel();
+    let mut tasks = JoinSet::new();
     tasks.spawn(async move {
         while let Some(Ok(message)) = std::future::poll_fn(|it| connection.poll_message(it)).await {
             if let AsyncMessage::Notification(it) = message {
@@ -87,8 +87,10 @@ pub(super) async fn hears_each_once(
     other: &Sandbox,
     is_done: &AtomicBool,
 ) -> impl Future<Output = Vec<String>> {
-    let ((listener, mut heard, tasks), sender) = (listener(one).await, other.client().await);
-    let (mut wrong, mut sent) = (Differences::default(), Vec::new());
+    let (listener, mut heard, tasks) = listener(one).await;
+    let sender = other.client().await;
+    let mut wrong = Differences::default();
+    let mut sent = Vec::new();
     values(&listener, "LISTEN counted").await;
     async move {
         let _running = tasks;

@@ -56,9 +56,10 @@ impl Ticket {
         }
         let wanted = format!("{}={}", self.cookie_name(), self.signature(key));
         let mut cookies = cookies.flat_map(|header| header.split(';'));
-        match cookies.any(|it| same_secret(it.trim().as_bytes(), wanted.as_bytes())) {
-            true => Ok(()),
-            false => Err(TokenError::Invalid),
+        if cookies.any(|it| same_secret(it.trim().as_bytes(), wanted.as_bytes())) {
+            Ok(())
+        } else {
+            Err(TokenError::Invalid)
         }
     }
 }

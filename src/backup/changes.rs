@@ -12,7 +12,8 @@ use pyql_catalog::schema::{Namespace, Schema, Table};
 pub(super) fn removal(schema: &Schema) -> Vec<SchemaChange> {
     // Later changes of the same entry may create objects with the same ids, so nothing is left
     // to the removal of orphans.
-    let (empty, mut changes) = (Schema::empty(), Vec::new());
+    let empty = Schema::empty();
+    let mut changes = Vec::new();
     let remark = |on, remark| SchemaChange::Comment { on, remark };
     changes.extend(
         schema
@@ -135,7 +136,9 @@ pub(super) fn before_rows(schema: &Schema) -> Vec<SchemaChange> {
 pub(super) fn after_rows(schema: &Schema) -> Vec<SchemaChange> {
     let mut changes = Vec::new();
     for it in schema.tables.values() {
-        let (table, keys, checks) = (it.id, it.foreign_keys.iter(), it.checks.iter());
+        let table = it.id;
+        let keys = it.foreign_keys.iter();
+        let checks = it.checks.iter();
         changes.extend(
             keys.cloned()
                 .map(|key| SchemaChange::AddForeignKey { table, key }),

@@ -48,11 +48,13 @@ pub(super) async fn run(job: &Job, name: &str, calls: &mut Calls) -> Result<()> 
     let schema = cluster.definition()?.schema.without_arrivals();
     check_reader(&job.dispatch.catalog(), cluster.id, &*job.user()?, &schema)?;
     let (file, head, definitions) = snapshot(job, &cluster).await?;
-    let (id, schema) = (job.id, definitions.schema.clone());
+    let id = job.id;
+    let schema = definitions.schema.clone();
     let export = job.work(move || Export::open(id, file, head, definitions));
     let export = Arc::new(Mutex::new(export.await?));
     // Such a backup is still better than none, but nobody should rely on it.
-    let (own, system) = (schema.clone(), job.dispatch.system().schema().clone());
+    let own = schema.clone();
+    let system = job.dispatch.system().schema().clone();
     if let Err(error) = job.work(move || checked(&own, &system)).await {
         let note = format!(
             "this version could not restore the backup: {}",
@@ -86,7 +88,8 @@ impl Drop for CopyFile {
 async fn snapshot(job: &Job, cluster: &DataCluster) -> Result<(CopyFile, Head, Definitions)> {
     job.dispatch.prove_leadership().await?;
     cluster.replicas.rest.note_use();
-    let (mut time, state) = (cluster.runtime.unix_micros(), cluster.log.state());
+    let mut time = cluster.runtime.unix_micros();
+    let state = cluster.log.state();
     let _hold = job.dispatch.hold_log(state.applied);
     let catalog = &state.catalog;
     let before = catalog.cluster(cluster.id).ok_or_else(dropped)?;
@@ -200,9 +203,10 @@ async fn copy(
         it.state == ReplicaState::InSync
             && (it.since == replica.since || replica.incarnation.is_none())
     });
-    match has_stayed && copy.index >= at_least && !member.damaged.load(Ordering::Relaxed) {
-        true => Ok((file, copy)),
-        false => Err(unusable(&"it has not stayed in sync")),
+    if has_stayed && copy.index >= at_least && !member.damaged.load(Ordering::Relaxed) {
+        Ok((file, copy))
+    } else {
+        Err(unusable(&"it has not stayed in sync"))
     }
 }
 

@@ -155,7 +155,9 @@ impl Header {
                 "a part does not begin like those that this version writes",
             ));
         }
-        let (backup, number, [kind]) = (take(input)?, take(input)?, take(input)?);
+        let backup = take(input)?;
+        let number = take(input)?;
+        let [kind] = take(input)?;
         let kind = Kind::ALL.into_iter().find(|it| *it as u8 == kind);
         let header = Header {
             backup: Uuid::from_bytes(backup),
@@ -186,7 +188,8 @@ impl Part<'_> {
     }
 
     pub fn content(&self) -> Result<Vec<u8>> {
-        let (most, mut content) = (self.header.kind.bytes_max(), Vec::new());
+        let most = self.header.kind.bytes_max();
+        let mut content = Vec::new();
         let mut decoder = DeflateDecoder::new(self.compressed).take(most as u64 + 1);
         match decoder.read_to_end(&mut content) {
             Ok(length) if length <= most => Ok(content),

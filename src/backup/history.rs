@@ -24,24 +24,26 @@ pub(super) struct History {
 /// Fails with 55000 unless the log of this group leads from a backup to a moment. Returns
 /// the index after which its entries are needed.
 pub(super) fn check_reach(log: &Log, head: &Head, at: i64, now: i64) -> Result<Index> {
-    let (state, made) = (log.state(), shown_time(head.time));
+    let state = log.state();
+    let made = shown_time(head.time);
     // A recovery may have lost the last entries of the epoch before.
     let is_in_log = state.catalog.epoch.map_or(head.epoch == 0, |it| {
         head.epoch == it.number || head.epoch == it.number - 1 && head.index <= it.after
     });
     let last_write = state.catalog.cluster(head.cluster).map(|it| it.last_write);
     let is_unchanged = last_write.is_some_and(|it| it <= head.index);
-    Err(match () {
-        () if at < head.time => unreachable(format!("the backup is of a later moment, {made}")),
-        () if at > now => unreachable(format!("it is only {} on the leader", shown_time(now))),
-        () if head.group != log.group() || !is_in_log || head.index > state.applied => {
-            unreachable("the backup was not made from the log of this group of nodes")
-        }
-        () if head.lacks_arrivals => {
-            unreachable("the backup was made while a database was bringing tables")
-        }
-        () if is_unchanged => return Ok(state.applied),
-        () if head.index.0 + 1 < log.first_index().0 => unreachable(format!(
+    Err(if at < head.time {
+        unreachable(format!("the backup is of a later moment, {made}"))
+    } else if at > now {
+        unreachable(format!("it is only {} on the leader", shown_time(now)))
+    } else if head.group != log.group() || !is_in_log || head.index > state.applied {
+        unreachable("the backup was not made from the log of this group of nodes")
+    } else if head.lacks_arrivals {
+        unreachable("the backup was made while a database was bringing tables")
+    } else if is_unchanged {
+        return Ok(state.applied);
+    } else if head.index.0 + 1 < log.first_index().0 {
+        unreachable(format!(
             "the log does not reach back to the backup of {made}"
         ))
         .detail(format!(
@@ -49,8 +51,9 @@ pub(super) fn check_reach(log: &Log, head: &Head, at: i64, now: i64) -> Result<I
             head.index,
             log.first_index()
         ))
-        .hint("Nodes that run with --keep-log keep the log for longer."),
-        () => return Ok(head.index),
+        .hint("Nodes that run with --keep-log keep the log for longer.")
+    } else {
+        return Ok(head.index);
     })
 }
 
@@ -61,7 +64,8 @@ impl History {
             end: head.index,
             voided: BTreeSet::new(),
         };
-        let (mut is_past, mut lacks_time) = (false, false);
+        let mut is_past = false;
+        let mut lacks_time = false;
         scan(log, head.index, log.state().applied, |entry| {
             if let Some(Command::Void {
                 index, transaction, ..
@@ -76,11 +80,12 @@ impl History {
             }
         })
         .await?;
-        match lacks_time {
-            true => Err(unreachable(
+        if lacks_time {
+            Err(unreachable(
                 "an earlier version has logged writes without their time",
-            )),
-            false => Ok(history),
+            ))
+        } else {
+            Ok(history)
         }
     }
 
@@ -110,9 +115,10 @@ pub(super) async fn page(log: &Log, after: Index, end: Index) -> Result<Vec<LogE
     }
     let mut entries = log.entries(Index(after.0 + 1), DELIVERY_BYTES_MAX).await?;
     entries.retain(|it| it.index <= end);
-    match entries.is_empty() {
-        true => Err(Error::internal(format!("the log ends before entry {end}"))),
-        false => Ok(entries),
+    if entries.is_empty() {
+        Err(Error::internal(format!("the log ends before entry {end}")))
+    } else {
+        Ok(entries)
     }
 }
 

@@ -68,15 +68,17 @@ async fn receive(
             job.update(|it| it.parts = last.number + 1);
         }
         let _ = reply.send(last.map(|_| Vec::new()).map_err(Clone::clone));
-        match last.is_ok_and(|it| it.kind == Kind::End) {
-            true => return added,
-            false => begun = Some(added?),
+        if last.is_ok_and(|it| it.kind == Kind::End) {
+            return added;
+        } else {
+            begun = Some(added?);
         }
     }
 }
 
 async fn begin(job: &Job, restore: &Restore, bytes: Vec<u8>) -> Result<(Shared, Option<LogHold>)> {
-    let (dispatch, limits) = (job.dispatch.clone(), job.limits.clone());
+    let dispatch = job.dispatch.clone();
+    let limits = job.limits.clone();
     let stage = job.work(move || {
         let reader = Reader::new(&Part::open(&bytes)?, dispatch.system().schema().clone())?;
         Stage::new(
@@ -87,7 +89,8 @@ async fn begin(job: &Job, restore: &Restore, bytes: Vec<u8>) -> Result<(Shared, 
         )
     });
     let mut stage = stage.await?;
-    let (head, now) = (&mut stage.reader.head, job.dispatch.runtime().unix_micros());
+    let head = &mut stage.reader.head;
+    let now = job.dispatch.runtime().unix_micros();
     let hold = restore.at.map(|_| job.dispatch.hold_log(head.index));
     if let Some(at) = restore.at {
         head.index = check_reach(&job.dispatch.log, head, at, now)?;
@@ -99,7 +102,8 @@ async fn begin(job: &Job, restore: &Restore, bytes: Vec<u8>) -> Result<(Shared, 
 async fn add(job: &Job, restore: &Restore, stage: &Shared, bytes: Vec<u8>) -> Result<()> {
     let own = stage.clone();
     let added = job.work(move || {
-        let (part, mut stage) = (Part::open(&bytes)?, own.lock());
+        let part = Part::open(&bytes)?;
+        let mut stage = own.lock();
         let last = stage.reader.last;
         if part.header.backup != last.backup || part.header.number > last.number {
             stage.add(&part)?;
@@ -108,11 +112,10 @@ async fn add(job: &Job, restore: &Restore, stage: &Shared, bytes: Vec<u8>) -> Re
     });
     // Refuse now what would be refused after all rows have come.
     if added.await? == Kind::Definitions {
-        let (catalog, user) = (job.dispatch.catalog(), job.user()?);
-        let (owner, stage) = (
-            Target::find(&catalog, &user, restore)?.owner(),
-            stage.lock(),
-        );
+        let catalog = job.dispatch.catalog();
+        let user = job.user()?;
+        let owner = Target::find(&catalog, &user, restore)?.owner();
+        let stage = stage.lock();
         let definitions = stage.definitions()?;
         if restore.at.is_none() {
             with_own_roles(definitions, &catalog, (&user, owner), restore)?;
@@ -133,12 +136,14 @@ async fn complete(job: &Job, restore: &Restore, stage: &Shared) -> Result<Staged
     if let Some(at) = restore.at {
         replay(job, stage, (&head, at), &mut definitions.counters).await?;
     }
-    let (stage, system) = (stage.clone(), job.dispatch.system().schema().clone());
+    let stage = stage.clone();
+    let system = job.dispatch.system().schema().clone();
     job.work(move || {
         let source = stage.lock().open()?;
-        let schema = match source.schema.version == definitions.schema.version {
-            true => definitions.schema.clone(),
-            false => checked(&source.schema.without_arrivals(), &system)?,
+        let schema = if source.schema.version == definitions.schema.version {
+            definitions.schema.clone()
+        } else {
+            checked(&source.schema.without_arrivals(), &system)?
         };
         Staged::new(
             source,
@@ -158,7 +163,8 @@ async fn replay(
     counters: &mut Counters,
 ) -> Result<()> {
     let (log, told) = (&job.dispatch.log, job.begin("applying the log", "entries"));
-    let (history, mut after) = (History::find(log, head, at).await?, head.index);
+    let history = History::find(log, head, at).await?;
+    let mut after = head.index;
     while let entries = history::page(log, after, history.end).await?
         && let Some(last) = entries.last().map(|it| it.index)
     {
@@ -169,7 +175,8 @@ async fn replay(
         let deliveries = entries
             .into_iter()
             .filter_map(|it| history.delivery(log, it));
-        let (deliveries, stage) = (Vec::from_iter(deliveries), stage.clone());
+        let deliveries = Vec::from_iter(deliveries);
+        let stage = stage.clone();
         job.work(move || stage.lock().apply(&deliveries, last))
             .await?;
         after = last;

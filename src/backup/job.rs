@@ -63,7 +63,8 @@ impl Job {
         id: Uuid,
         request: Request,
     ) -> (Arc<Job>, Calls) {
-        let (cancel, (sender, calls)) = (dispatch.ended().child_token(), mpsc::channel(1));
+        let cancel = dispatch.ended().child_token();
+        let (sender, calls) = mpsc::channel(1);
         let token = cancel.clone();
         let limits = Limits::new(dispatch.limits().clone(), move || token.is_cancelled());
         if is_admin(user) {
@@ -132,9 +133,10 @@ impl Job {
 
     /// Fails if the client has gone.
     pub(super) fn check_client(&self) -> Result<()> {
-        match self.cancel.is_cancelled() || self.silence() > SILENCE_MAX {
-            true => Err(client_has_gone()),
-            false => Ok(()),
+        if self.cancel.is_cancelled() || self.silence() > SILENCE_MAX {
+            Err(client_has_gone())
+        } else {
+            Ok(())
         }
     }
 

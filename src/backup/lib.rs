@@ -39,8 +39,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use job::{Job, no_job};
-use message::Request;
 use parking_lot::Mutex;
 use pyql_auth::audit::{Entry, Outcome};
 use pyql_auth::rights::is_admin;
@@ -49,6 +47,9 @@ use pyql_catalog::User;
 use pyql_dispatch::Dispatch;
 use pyql_types::id::UserId;
 use uuid::Uuid;
+
+use job::{Job, no_job};
+use message::Request;
 
 /// The maximum number of jobs of a user, and of all users, which does not hold back admins.
 /// Each has a copy on disk.
@@ -83,7 +84,8 @@ impl Backups {
         id: Uuid,
         request: Request,
     ) -> Result<Arc<Job>> {
-        let (key, mut jobs) = ((user.id, id), self.jobs.lock());
+        let key = (user.id, id);
+        let mut jobs = self.jobs.lock();
         if let Some(known) = jobs.get(&key) {
             if known.request == request && !known.has_ended() {
                 known.touch();
@@ -100,7 +102,8 @@ impl Backups {
         entry.pend(Outcome::Unknown);
         let (job, mut calls) = Job::new(&self.dispatch, user, id, request);
         jobs.insert(key, job.clone());
-        let (own, all) = (job.clone(), self.jobs.clone());
+        let own = job.clone();
+        let all = self.jobs.clone();
         self.dispatch.spawn("backup or restore", async move {
             let work = async {
                 match &own.request {

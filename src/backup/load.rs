@@ -64,7 +64,8 @@ impl Staged {
 /// Loads the contents into the data cluster that is to have them. A new one gets its name last.
 pub(super) async fn load(job: &Job, restore: &Restore, staged: &Staged) -> Result<()> {
     let dispatch = &job.dispatch;
-    let (catalog, user) = (dispatch.catalog(), job.user()?);
+    let catalog = dispatch.catalog();
+    let user = job.user()?;
     let target = Target::find(&catalog, &user, restore)?;
     let (schema, mut notes) = with_own_roles(
         &staged.definitions,
@@ -92,7 +93,8 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &Staged) -> Resul
                 notes.extend(set_defaults(job, id, &staged.definitions).await?);
                 dispatch.rename_cluster(id, name, None).await
             };
-            let (filled, now) = (filled.await, dispatch.catalog());
+            let filled = filled.await;
+            let now = dispatch.catalog();
             if let Some(left) = now.clusters.values().find(|it| it.name == hidden) {
                 // If this fails too, the next leader drops it.
                 let _ = dispatch.drop_cluster(left.id, None).await;
@@ -133,7 +135,8 @@ fn replica_notes(cluster: &Cluster) -> Vec<String> {
 
 /// Returns notes on the settings that are left out.
 async fn set_defaults(job: &Job, id: ClusterId, definitions: &Definitions) -> Result<Vec<String>> {
-    let (mut notes, cluster) = (Vec::new(), Some(id));
+    let mut notes = Vec::new();
+    let cluster = Some(id);
     for (name, value) in &definitions.settings {
         job.check_client()?;
         match checked_default(name, value) {
@@ -195,11 +198,12 @@ async fn replace(
         }
         job.confirm_client().await?;
         // Rights and names may have changed in the meantime.
-        match Target::find(&job.dispatch.catalog(), &*job.user()?, restore)? == *target {
-            true => Ok(pieces),
-            false => Err(Error::unavailable(
+        if Target::find(&job.dispatch.catalog(), &*job.user()?, restore)? == *target {
+            Ok(pieces)
+        } else {
+            Err(Error::unavailable(
                 "the data cluster was changed during the restore",
-            )),
+            ))
         }
     };
     match prepared.await {
@@ -289,15 +293,18 @@ async fn log_rows(
     ids: &Renumbering,
     mut list: PieceList,
 ) -> Result<PieceList> {
-    let (told, mut done) = (job.begin("loading", "rows"), 0);
+    let told = job.begin("loading", "rows");
+    let mut done = 0;
     let definition = cluster.definition()?;
     let has_entry_limit = definition
         .replicas
         .values()
         .any(|it| it.engine != EngineKind::Sqlite);
-    let (mut writes, mut bytes) = (Vec::new(), 0);
+    let mut writes = Vec::new();
+    let mut bytes = 0;
     for table in staged.definitions.schema.tables.values() {
-        let (id, mut after) = (ids.table(table.id), None);
+        let id = ids.table(table.id);
+        let mut after = None;
         while let rows = page(job, staged, table, after.take(), has_entry_limit).await?
             && let Some(last) = rows.last()
         {
@@ -337,7 +344,8 @@ async fn page(
     after: Option<Row>,
     has_entry_limit: bool,
 ) -> Result<Vec<Row>> {
-    let (source, table) = (staged.source.clone(), table.clone());
+    let source = staged.source.clone();
+    let table = table.clone();
     let schema = staged.definitions.schema.clone();
     job.work(move || {
         let rows = source.lock().rows(&table, after).map_err(failed)?;

@@ -50,7 +50,8 @@ impl Reader {
 
     /// Reads the next part, and passes its rows on.
     pub fn read(&mut self, part: &Part<'_>, add: Add<'_>) -> Result<()> {
-        let (header, number) = (part.header, self.last.number.saturating_add(1));
+        let header = part.header;
+        let number = self.last.number.saturating_add(1);
         if header.backup != self.backup() {
             return Err(damaged(format!("part {number} belongs to another backup")));
         }

@@ -84,7 +84,8 @@ impl Target {
                     return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
                         .hint(format!("To replace its contents, name it {qualified}.")));
                 }
-                let (id, owner) = (found.id, found.owner);
+                let id = found.id;
+                let owner = found.owner;
                 return Ok(Target::Existing { id, owner });
             }
             [_] if restore.replace => return refuse(format!("must be owner of database {wanted}")),

@@ -51,7 +51,9 @@ pub(super) fn append(table: &Table, rows: &[Row], content: &mut Vec<u8>) {
 pub(super) fn read(mut content: &[u8], schema: &Schema, add: Add<'_>) -> Result<u64> {
     let table = schema.table(TableId(u32::from_be_bytes(take(&mut content)?)));
     let table = table.ok_or_else(|| damaged("it has rows of an unknown table"))?;
-    let (mut page, mut bytes, mut count) = (Vec::new(), 0, 0);
+    let mut page = Vec::new();
+    let mut bytes = 0;
+    let mut count = 0;
     while !content.is_empty() {
         let row = take_row(&mut content, table)?;
         (bytes, count) = (bytes + row_bytes(&row), count + 1);
@@ -66,7 +68,8 @@ pub(super) fn read(mut content: &[u8], schema: &Schema, add: Add<'_>) -> Result<
 }
 
 fn take_row(input: &mut &[u8], table: &Table) -> Result<Row> {
-    let (mut row, mut bytes) = (Vec::with_capacity(table.columns.len()), 0);
+    let mut row = Vec::with_capacity(table.columns.len());
+    let mut bytes = 0;
     for column in &table.columns {
         let wrong = |reason: &str| {
             damaged(format!(

@@ -73,8 +73,10 @@ impl Stage {
 
     /// Adds the next part. After an error the stage is useless.
     pub(super) fn add(&mut self, part: &Part<'_>) -> Result<()> {
-        let (path, disk) = (self.path(), self.directory.1.disk());
-        let (builder, size) = (&mut self.builder, &mut self.size);
+        let path = self.path();
+        let disk = self.directory.1.disk();
+        let builder = &mut self.builder;
+        let size = &mut self.size;
         self.reader.read(part, &mut |table: &Table, rows: &[Row]| {
             let builder = builder.as_mut().ok_or_else(wrong_call)?;
             builder.add(table, rows).map_err(refused)?;

@@ -43,7 +43,9 @@ pub struct Actor {
 /// A user and the roles of which it is a member, directly or not, the nearest first. With
 /// `inherited`, only those whose privileges it has without SET ROLE.
 pub fn memberships(users: &Users, user: UserId, inherited: bool) -> Vec<UserId> {
-    let (mut found, mut seen, mut at) = (vec![user], BTreeSet::from([user]), 0);
+    let mut found = vec![user];
+    let mut seen = BTreeSet::from([user]);
+    let mut at = 0;
     while let Some(id) = found.get(at) {
         let options = users.get(id).map(|it| &it.options);
         let options = options.filter(|it| !(inherited && it.no_inherit));
@@ -178,12 +180,13 @@ impl Actor {
     /// The owner of a view or routine, with whose rights it runs.
     pub fn owner_of(self: &Arc<Self>, schema: &Schema, oid: u32) -> Arc<Actor> {
         let owner = self.roles.owning(schema.owner_of(oid));
-        match self.role() == Some(owner) || self.is_system() {
-            true => self.clone(),
-            false => Arc::new(Actor {
+        if self.role() == Some(owner) || self.is_system() {
+            self.clone()
+        } else {
+            Arc::new(Actor {
                 login: self.login.clone(),
                 ..Actor::new(&self.roles, owner, self.filters_rows)
-            }),
+            })
         }
     }
 
@@ -238,15 +241,17 @@ impl Actor {
         let granted = self.roles.granted.iter();
         let own = granted.filter(|(id, _)| self.acts_as(Role::User(**id)));
         let own = own.fold(Privileges::NONE, |all, (_, it)| all | *it);
-        match own.contains(Privileges::CONNECT) {
-            true => own | Privileges::TEMPORARY,
-            false => own,
+        if own.contains(Privileges::CONNECT) {
+            own | Privileges::TEMPORARY
+        } else {
+            own
         }
     }
 
     /// Its privileges on an object as a whole, and those that it may grant.
     pub fn privileges(&self, schema: &Schema, oid: u32, kind: Kind) -> (Privileges, Privileges) {
-        let (all, owns) = (kind.privileges(), self.owns(schema, oid));
+        let all = kind.privileges();
+        let owns = self.owns(schema, oid);
         let (privileges, options) = match &schema.rights_of(oid).grants {
             _ if self.is_superuser => (all, all),
             Some(grants) => self.among(grants, owns),
@@ -308,9 +313,10 @@ impl Actor {
 
     /// Fails with 42501 unless [`Actor::may`].
     pub fn expect(&self, schema: &Schema, oid: u32, kind: Kind, wanted: Privileges) -> Result<()> {
-        match self.may(schema, oid, kind, wanted) {
-            true => Ok(()),
-            false => Err(denied(schema, oid)),
+        if self.may(schema, oid, kind, wanted) {
+            Ok(())
+        } else {
+            Err(denied(schema, oid))
         }
     }
 

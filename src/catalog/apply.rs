@@ -170,11 +170,11 @@ impl Schema {
                 table,
                 partitioning,
             } => {
-                match partitioning.key.is_some() || partitioning.parent.is_some() {
-                    true => self
-                        .partitioning
-                        .insert(*table, Arc::new(partitioning.clone())),
-                    false => self.partitioning.remove(table),
+                if partitioning.key.is_some() || partitioning.parent.is_some() {
+                    self.partitioning
+                        .insert(*table, Arc::new(partitioning.clone()))
+                } else {
+                    self.partitioning.remove(table)
                 };
             }
             SchemaChange::Rights(change) => self.change_rights(change),
@@ -371,9 +371,10 @@ impl Schema {
 
     /// Reserves the number of an object: numbers are never reused.
     pub(super) fn use_object(&mut self, id: ObjectId) {
-        let next = match id.is_temporary() {
-            true => &mut self.next_temporary,
-            false => &mut self.next_object,
+        let next = if id.is_temporary() {
+            &mut self.next_temporary
+        } else {
+            &mut self.next_object
         };
         *next = (id.0 + 1).max(*next);
     }
@@ -539,7 +540,8 @@ mod tests {
     fn comments_and_rights_go_with_their_objects() {
         use CommentTarget::{Column, Constraint, Relation};
 
-        let (table, constraint) = (TABLE, ObjectId(16390));
+        let table = TABLE;
+        let constraint = ObjectId(16390);
         let check = Check {
             id: constraint,
             name: "positive".to_owned(),
@@ -548,7 +550,8 @@ mod tests {
         };
         let mut changes = create();
         changes.push(SchemaChange::AddCheck { table, check });
-        let (own, sequence) = (ObjectId(TABLE.0), ObjectId(16385));
+        let own = ObjectId(TABLE.0);
+        let sequence = ObjectId(16385);
         let targets = [Relation(own), Relation(sequence), Constraint(constraint)];
         let columns = [1, 2, 9].map(|id| Column(table, ColumnId(id)));
         changes.extend(targets.into_iter().chain(columns).map(|on| {
@@ -606,7 +609,8 @@ mod tests {
             not_valid: false,
             expression: "a > 0".to_owned(),
         };
-        let (table, constraint) = (TABLE, check.id);
+        let table = TABLE;
+        let constraint = check.id;
         let with = first
             .apply(&[
                 SchemaChange::AddIndex { table, index },

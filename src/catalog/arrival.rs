@@ -69,7 +69,8 @@ impl Schema {
     /// The changes that give hidden relations their names. Tables come first, because the
     /// old tables that they displace take their indexes with them.
     pub fn reveal(&self, names: &Names) -> Vec<SchemaChange> {
-        let (mut tables, mut others) = (Vec::new(), Vec::new());
+        let mut tables = Vec::new();
+        let mut others = Vec::new();
         for (id, name) in names {
             let name = name.clone();
             if let Some(sequence) = self.sequences.get(id) {

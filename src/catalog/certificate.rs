@@ -7,18 +7,18 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serializer};
 
 pub(super) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
-    match serializer.is_human_readable() {
-        true => serializer.serialize_str(&BASE64.encode(bytes)),
-        false => serializer.serialize_bytes(bytes),
+    if serializer.is_human_readable() {
+        serializer.serialize_str(&BASE64.encode(bytes))
+    } else {
+        serializer.serialize_bytes(bytes)
     }
 }
 
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
-    match deserializer.is_human_readable() {
-        true => {
-            let text = String::deserialize(deserializer)?;
-            BASE64.decode(text).map_err(D::Error::custom)
-        }
-        false => serde_bytes::deserialize(deserializer),
+    if deserializer.is_human_readable() {
+        let text = String::deserialize(deserializer)?;
+        BASE64.decode(text).map_err(D::Error::custom)
+    } else {
+        serde_bytes::deserialize(deserializer)
     }
 }

@@ -23,7 +23,8 @@ impl Catalog {
         cluster: ClusterId,
         user: UserId,
     ) -> impl Iterator<Item = &(String, String)> {
-        let (cluster, user) = (Some(cluster), Some(user));
+        let cluster = Some(cluster);
+        let user = Some(user);
         let all = [(None, None), (cluster, None), (None, user), (cluster, user)];
         all.into_iter()
             .flat_map(|(cluster, user)| self.defaults_of(Sessions { cluster, user }))
@@ -53,7 +54,8 @@ impl Catalog {
 
     /// Removes the settings of users and data clusters that no longer exist.
     pub fn forget_defaults(&mut self) {
-        let (users, clusters) = (&self.users, &self.clusters);
+        let users = &self.users;
+        let clusters = &self.clusters;
         Arc::make_mut(&mut self.defaults).retain(|it| {
             it.of.user.is_none_or(|id| users.contains_key(&id))
                 && it.of.cluster.is_none_or(|id| clusters.contains_key(&id))

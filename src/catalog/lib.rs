@@ -53,8 +53,9 @@ use pyql_types::id::{
     Boot, ClusterId, Incarnation, Index, NodeId, ObjectId, ReplicaId, SchemaVersion, TransactionId,
     UserId,
 };
-use schema::Schema;
 use serde::{Deserialize, Serialize};
+
+use schema::Schema;
 use shared_map::SharedMap;
 
 /// The name of the data cluster that shows the system itself.

@@ -114,10 +114,8 @@ impl ShortName {
 
 impl From<String> for ShortName {
     fn from(text: String) -> ShortName {
-        let (mut bytes, length) = (
-            [0; NAME_BYTES_MAX],
-            text.floor_char_boundary(NAME_BYTES_MAX),
-        );
+        let mut bytes = [0; NAME_BYTES_MAX];
+        let length = text.floor_char_boundary(NAME_BYTES_MAX);
         bytes[..length].copy_from_slice(&text.as_bytes()[..length]);
         ShortName {
             bytes,

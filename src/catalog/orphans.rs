@@ -14,7 +14,8 @@ impl Schema {
     /// The oids of the objects that changes may drop, or whose columns, comments or rights they
     /// may change. `None` if that may be any.
     pub fn touched_by(&self, changes: &[SchemaChange]) -> Option<BTreeSet<u32>> {
-        let (mut oids, mut tables) = (BTreeSet::new(), BTreeSet::new());
+        let mut oids = BTreeSet::new();
+        let mut tables = BTreeSet::new();
         for change in changes {
             match change {
                 SchemaChange::CreateSequence(it) | SchemaChange::AlterSequence(it) => {

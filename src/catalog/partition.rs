@@ -102,7 +102,8 @@ impl Bound {
                 compare_limits(from, end).is_lt() && compare_limits(start, to).is_lt()
             }
             (Bound::Hash { .. }, Bound::Hash { .. }) => {
-                let (one, other) = (self.rank(), other.rank());
+                let one = self.rank();
+                let other = other.rank();
                 let modulus = one.0.min(other.0);
                 one.1 % modulus == other.1 % modulus
             }

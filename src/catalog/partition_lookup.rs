@@ -95,7 +95,8 @@ impl Schema {
 
     /// A table and its partitions, level by level.
     pub fn partition_tree(&self, table: TableId) -> Vec<TableId> {
-        let (mut all, mut at) = (vec![table], 0);
+        let mut all = vec![table];
+        let mut at = 0;
         while let Some(&next) = all.get(at) {
             let mut below: Vec<_> = self.partitions_of(next).iter().map(|it| it.0).collect();
             below.sort();
@@ -167,9 +168,10 @@ impl Schema {
 
     /// The stored table, if this one [includes its partitions](Table::with_partitions).
     pub fn without_partitions<'a>(&'a self, table: &'a Arc<Table>) -> &'a Arc<Table> {
-        match table.includes_partitions() {
-            true => self.table(table.id).unwrap_or(table),
-            false => table,
+        if table.includes_partitions() {
+            self.table(table.id).unwrap_or(table)
+        } else {
+            table
         }
     }
 }

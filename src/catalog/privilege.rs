@@ -213,7 +213,8 @@ impl Grants {
 
     /// The same with one role in the place of another.
     pub fn replacing(&self, old: Role, new: Role) -> Grants {
-        let (mut replaced, of) = (Grants::default(), |it| if it == old { new } else { it });
+        let mut replaced = Grants::default();
+        let of = |it| if it == old { new } else { it };
         for grant in &self.0 {
             replaced.add(Grant {
                 grantee: of(grant.grantee),

@@ -25,9 +25,10 @@ static OF_PUBLIC: LazyLock<Rights> = LazyLock::new(|| {
 impl Rights {
     /// The rights on an object for which none are recorded.
     pub(super) fn initial(oid: u32) -> &'static Rights {
-        match oid == Namespace::Public.oid() {
-            true => &OF_PUBLIC,
-            false => &USUAL,
+        if oid == Namespace::Public.oid() {
+            &OF_PUBLIC
+        } else {
+            &USUAL
         }
     }
 }
@@ -49,12 +50,16 @@ impl Schema {
     /// `None` for types, which have an owner but no privileges, and for unknown oids.
     pub fn privilege_kind(&self, oid: u32) -> Option<Kind> {
         let id = ObjectId(oid);
-        Some(match () {
-            () if self.heading(TableId(oid)).is_some() => Kind::Table,
-            () if self.sequences.contains_key(&id) => Kind::Sequence,
-            () if self.routines.contains_key(&id) => Kind::Routine,
-            () if self.namespaces().any(|it| it.oid() == oid) => Kind::Namespace,
-            () => return None,
+        Some(if self.heading(TableId(oid)).is_some() {
+            Kind::Table
+        } else if self.sequences.contains_key(&id) {
+            Kind::Sequence
+        } else if self.routines.contains_key(&id) {
+            Kind::Routine
+        } else if self.namespaces().any(|it| it.oid() == oid) {
+            Kind::Namespace
+        } else {
+            return None;
         })
     }
 

@@ -131,9 +131,10 @@ impl Routine {
 
     /// `pg_proc.prorettype`. A procedure returns even a single output as a record.
     pub fn declared_result(&self) -> u32 {
-        match self.is_procedure && self.outputs().next().is_some() {
-            true => Type::Record.oid(),
-            false => self.result,
+        if self.is_procedure && self.outputs().next().is_some() {
+            Type::Record.oid()
+        } else {
+            self.result
         }
     }
 

@@ -57,9 +57,10 @@ impl Schema {
 
     pub(super) fn row_type_with(&self, oid: u32) -> Option<Type> {
         let ty = self.table_of_type(oid)?.row_type()?;
-        Some(match ty.oid() == oid {
-            true => ty,
-            false => Type::Array(Box::new(ty)),
+        Some(if ty.oid() == oid {
+            ty
+        } else {
+            Type::Array(Box::new(ty))
         })
     }
 }

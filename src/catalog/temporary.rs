@@ -150,15 +150,16 @@ impl Schema {
 
     /// Fails if the values of a temporary table may no longer be valid for their types.
     pub fn expect_current_types(&self, table: &Table) -> Result<()> {
-        match table
+        if table
             .columns
             .iter()
             .all(|it| self.is_current_type(it.declared()))
         {
-            true => Ok(()),
-            false => Err(Error::unsupported(
+            Ok(())
+        } else {
+            Err(Error::unsupported(
                 "a temporary table whose column type another session has changed",
-            )),
+            ))
         }
     }
 

@@ -57,7 +57,8 @@ impl Nodes {
         login: Option<&(String, String)>,
     ) -> Result<(&str, String)> {
         let ask = async |place: usize| (place, self.ask_one(&self.urls[place], path, login).await);
-        let (mut places, mut asked) = (0..self.urls.len(), FuturesUnordered::new());
+        let mut places = 0..self.urls.len();
+        let mut asked = FuturesUnordered::new();
         let mut reasons = vec![String::new(); self.urls.len()];
         loop {
             asked.extend(places.next().map(&ask));

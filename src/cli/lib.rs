@@ -26,9 +26,10 @@ mod tls;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use logging::Logging;
 use pyql_base::error::Error;
 use pyql_base::runtime::Runtime;
+
+use logging::Logging;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -62,9 +62,10 @@ impl Logging {
 
     /// Tells why the command has failed.
     pub(super) fn report(&self, failure: &str) {
-        match self.format == Format::Json && tracing::event_enabled!(tracing::Level::ERROR) {
-            true => tracing::error!("{failure}"),
-            false => drop(writeln!(std::io::stderr(), "pyql: {failure}")),
+        if self.format == Format::Json && tracing::event_enabled!(tracing::Level::ERROR) {
+            tracing::error!("{failure}")
+        } else {
+            drop(writeln!(std::io::stderr(), "pyql: {failure}"))
         }
     }
 }

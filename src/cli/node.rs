@@ -102,7 +102,8 @@ impl Node {
         let password = secret(self.admin_password, self.admin_password_file.as_deref())?;
         let login = secret(self.join_token, self.join_token_file.as_deref())?.map(Login::Token);
         let login = login.or_else(|| {
-            let (user, password) = (ADMIN.to_owned(), password.clone()?);
+            let user = ADMIN.to_owned();
+            let password = password.clone()?;
             Some(Login::Password { user, password })
         });
         config.group = Some(GroupConfig {
@@ -150,7 +151,9 @@ async fn greet(node: &Running, runtime: &Runtime, password: Option<String>) -> R
         _ => "It leads.".to_owned(),
     };
     let generated = first_admin(node, runtime, password).await?;
-    let (id, pg, http) = (node.id(), node.pg, node.http);
+    let id = node.id();
+    let pg = node.pg;
+    let http = node.http;
     print(&format!(
         "pyql node {id} has started. {leader} PostgreSQL: {pg}. REST: {}://{http}\n",
         node.tls.scheme()

@@ -60,11 +60,12 @@ impl Recover {
             print(&format!("Database {name} {}.\n", explained(source)));
         }
         print(COSTS);
-        print(&match self.dry_run {
-            true => "\nNothing was changed.\n".to_owned(),
-            false => format!(
+        print(&if self.dry_run {
+            "\nNothing was changed.\n".to_owned()
+        } else {
+            format!(
                 "\nNode {survivor} is the only node of epoch {epoch}. Start it, and let new nodes join.\n"
-            ),
+            )
         });
         Ok(())
     }

@@ -190,7 +190,8 @@ impl Rest {
         if self.release {
             program.release().await?;
         }
-        let (address, database) = (program.http, &program.database);
+        let address = program.http;
+        let database = &program.database;
         let host = variable("PYQL_HOST").map(|host| format!("{host}:{}", address.port()));
         let reached = self.advertise.or(host).unwrap_or(address.to_string());
         let scheme = program.tls.scheme();
@@ -211,7 +212,8 @@ impl Rest {
         let joined = async {
             if let Some(joining) = &mut joining {
                 joining.address.clone_from(&reached);
-                let (cluster, service) = (&joining.cluster, &joining.service);
+                let cluster = &joining.cluster;
+                let service = &joining.service;
                 let has_joined = tokio::select! {
                     has_joined = program.join(joining, &runtime) => has_joined?,
                     never = point_to_progress(service, &runtime) => match never {},

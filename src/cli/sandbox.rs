@@ -73,7 +73,8 @@ impl Sandbox {
 
 /// Prints commands for psql and curl that can be pasted into a shell.
 fn greet(node: &Node, data: Option<&Path>) {
-    let (pg, http) = (node.pg, node.http);
+    let pg = node.pg;
+    let http = node.http;
     let kept = match data {
         Some(path) => format!("The data are kept in {}.", path.display()),
         None => "The data are removed at the end; use --data DIR to keep them.".to_owned(),

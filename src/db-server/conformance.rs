@@ -143,7 +143,8 @@ impl<R: Running> Pair<R> {
     }
 
     pub async fn change(&mut self, changes: &[SchemaChange], writes: &[Write]) {
-        let (id, before) = (self.id(), self.schema_version());
+        let id = self.id();
+        let before = self.schema_version();
         let content = Content::Schema {
             id,
             before,
@@ -248,7 +249,8 @@ impl<R: Running> Pair<R> {
                 .unwrap();
             let found = pages.try_concat().await.unwrap();
             // NaN is not equal to itself.
-            let (found, wanted) = (format!("{found:#?}"), format!("{expected:#?}"));
+            let found = format!("{found:#?}");
+            let wanted = format!("{expected:#?}");
             assert_eq!(found, wanted, "{} after {what}", table.name);
             count += expected.len();
         }

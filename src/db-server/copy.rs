@@ -54,7 +54,8 @@ impl Snapshot {
         pages: mpsc::Sender<Page>,
         tell: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<(), StorageError> {
-        let (mut rows, mut of_rows) = (0, 0);
+        let mut rows = 0;
+        let mut of_rows = 0;
         for table in self.schema.tables.values() {
             of_rows += self.session.count(table).await?;
         }

@@ -22,7 +22,8 @@ impl Snapshot {
             return Ok(None);
         };
         let mut adder = Adder::new(table, piece.limit, self.standing.applied);
-        let (mut after, mut limit) = (piece.after.clone(), FIRST_ROWS as u64);
+        let mut after = piece.after.clone();
+        let mut limit = FIRST_ROWS as u64;
         loop {
             let pages = self.session.scan(table, after, limit).await?;
             after = add(pages, limit, table, &mut adder).await?;

@@ -56,7 +56,9 @@ pub fn fitting(limit: usize, page: &[Row]) -> usize {
 
 /// Divides rows into parts of limited size.
 pub fn portions(rows: &[Row]) -> Vec<&[Row]> {
-    let (mut portions, mut start, mut bytes) = (Vec::new(), 0, 0);
+    let mut portions = Vec::new();
+    let mut start = 0;
+    let mut bytes = 0;
     for (place, row) in rows.iter().enumerate() {
         let size = row_bytes(row);
         if place - start >= PAGE_ROWS || (place > start && bytes + size > PAGE_BYTES) {

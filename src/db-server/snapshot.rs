@@ -120,7 +120,8 @@ impl Snapshot {
     /// Reads rows, about [`FOUND_BYTES`] at a time. What is left in `wanted` can be
     /// read with the next call.
     pub async fn find(&mut self, wanted: &mut Vec<Wanted>) -> Result<Vec<Found>, StorageError> {
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
         wanted.reverse();
         while bytes < FOUND_BYTES
             && let Some(next) = wanted.pop()
@@ -161,7 +162,8 @@ impl Snapshot {
         match wanted.rows {
             Which::All { after } => {
                 let mut pages = Pages::after(after);
-                let (mut rows, mut bytes) = (Vec::new(), 0);
+                let mut rows = Vec::new();
+                let mut bytes = 0;
                 while let Some((after, limit)) = pages.wanted() {
                     if bytes >= FOUND_BYTES {
                         let after = after.cloned();
@@ -193,7 +195,8 @@ impl Snapshot {
                 if conditions.iter().any(|it| it.place >= table.columns.len()) {
                     return Err(no_such_column());
                 }
-                let (mut rows, mut bytes) = (Vec::new(), 0);
+                let mut rows = Vec::new();
+                let mut bytes = 0;
                 while bytes < FOUND_BYTES {
                     let Some(page) = self.session.rows_where(&table, &conditions).await? else {
                         return Ok((rows, Vec::new()));

@@ -179,11 +179,12 @@ impl Writer {
     }
 
     fn expect_intact(&self) -> Result<(), StorageError> {
-        match self.is_damaged {
-            true => Err(StorageError::Tampered(
+        if self.is_damaged {
+            Err(StorageError::Tampered(
                 "the stored position or schema is damaged".to_owned(),
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -491,13 +492,15 @@ impl Writer {
         schema: &Schema,
         expects_more: bool,
     ) -> Result<(), StorageError> {
-        let (searches, mut all) = (self.partial.take_searches(), Vec::new());
+        let searches = self.partial.take_searches();
+        let mut all = Vec::new();
         for (search, values) in &searches {
             let (Search::Rows { table, .. } | Search::Entries { table, .. }) = search;
             let table = table_of(schema, *table)?;
-            let limit = match expects_more {
-                true => i64::MAX as u64,
-                false => self.partial.search_limit(table.id)?,
+            let limit = if expects_more {
+                i64::MAX as u64
+            } else {
+                self.partial.search_limit(table.id)?
             };
             all.extend(portions(values).into_iter().map(|values| Searched {
                 search,

@@ -282,22 +282,24 @@ pub fn check_user_name(name: &str) -> Result<()> {
         let message = format!("role name \"{name}\" is reserved");
         return Err(Error::new(SqlState::RESERVED_NAME, message));
     }
-    match name.is_empty() || name.contains('/') {
-        true => Err(Error::new(
+    if name.is_empty() || name.contains('/') {
+        Err(Error::new(
             SqlState::INVALID_NAME,
             "a user name is not empty and has no /",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 
 fn check_cluster_name(name: &str) -> Result<()> {
-    match name.is_empty() || name.contains('/') {
-        true => Err(Error::new(
+    if name.is_empty() || name.contains('/') {
+        Err(Error::new(
             SqlState::INVALID_NAME,
             "a data cluster's name is not empty and has no /",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

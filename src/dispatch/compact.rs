@@ -66,13 +66,12 @@ impl Dispatch {
             replicas.any(|it| it.state != ReplicaState::InSync || it.place.is_remote())
         });
         let end = state.applied;
-        let bytes_after = match is_bounded {
-            true => {
-                self.log
-                    .bytes_after(AWAY_BYTES_MAX, AWAY_ENTRIES_MAX)
-                    .await?
-            }
-            false => Index(0),
+        let bytes_after = if is_bounded {
+            self.log
+                .bytes_after(AWAY_BYTES_MAX, AWAY_ENTRIES_MAX)
+                .await?
+        } else {
+            Index(0)
         };
         let reach = Reach { end, bytes_after };
         // Few large entries fill the disk before idle replicas lag by many.

@@ -43,7 +43,8 @@ impl Dispatch {
     /// Collects the reads of all nodes for a statement in this data cluster.
     pub async fn gather_reads(&self, own: ClusterId) {
         let asked_at = self.runtime.unix_micros() + UNIX_EPOCH;
-        let (catalog, request) = (self.catalog(), Request::Report(own));
+        let catalog = self.catalog();
+        let request = Request::Report(own);
         // This node is among them, since its clients from before its election are still relayed.
         let nodes = catalog.nodes.keys();
         let reports = join_all(nodes.map(|it| self.ask_about_reads(*it, &request))).await;
@@ -69,7 +70,8 @@ impl Dispatch {
     }
 
     async fn ask_about_reads(&self, node: NodeId, request: &Request) -> Option<Report> {
-        let (peers, catalog) = (self.peers.as_ref()?, self.catalog());
+        let peers = self.peers.as_ref()?;
+        let catalog = self.catalog();
         let version = catalog.nodes.get(&node)?.version.as_ref();
         if !Version::knows(version, FORMAT_FOLLOWER_READS) || self.log.is_quiet(node) {
             return None;

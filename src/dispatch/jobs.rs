@@ -11,7 +11,8 @@ use super::Dispatch;
 impl Dispatch {
     /// The group as this node sees it, without asking anybody.
     pub fn quorum_view(&self) -> QuorumView {
-        let (voters, missing) = (self.log.voters(), self.log.missing());
+        let voters = self.log.voters();
+        let missing = self.log.missing();
         QuorumView {
             leader: self.log.leader(),
             term: self.log.term().0,
@@ -23,7 +24,8 @@ impl Dispatch {
 
     /// The jobs of the group and of these data clusters.
     pub fn jobs(&self, clusters: &[Arc<DataCluster>]) -> Vec<JobView> {
-        let (catalog, now) = (self.catalog(), self.runtime.now());
+        let catalog = self.catalog();
+        let now = self.runtime.now();
         let mut jobs = vec![self.compaction.view("compact_log", "entries", now)];
         self.note_additions();
         jobs.extend(self.additions.iter().map(|it| JobView {
@@ -48,7 +50,8 @@ impl Dispatch {
         let mut joining = self.node_views();
         joining.retain(|_, it| it.state == "joining");
         self.additions.retain(|id, _| joining.contains_key(id));
-        let (total, now) = (self.log.with_state(|it| it.applied.0), self.runtime.now());
+        let total = self.log.with_state(|it| it.applied.0);
+        let now = self.runtime.now();
         for (id, node) in joining {
             let done = node.behind.map_or(0, |it| total.saturating_sub(it));
             self.additions

@@ -53,9 +53,10 @@ impl Keeping {
 
     /// Lowers a floor to keep what is wanted.
     pub(super) async fn lower(&self, floor: Index, log: &Log, runtime: &Runtime) -> Result<Index> {
-        let floor = match self.wanted.age.is_zero() {
-            true => floor,
-            false => floor.min(self.last_unwanted(log, runtime).await?),
+        let floor = if self.wanted.age.is_zero() {
+            floor
+        } else {
+            floor.min(self.last_unwanted(log, runtime).await?)
         };
         let mut holds = self.holds.lock();
         holds.retain(|it| it.strong_count() > 0);
@@ -64,7 +65,8 @@ impl Keeping {
     }
 
     async fn last_unwanted(&self, log: &Log, runtime: &Runtime) -> Result<Index> {
-        let (now, found) = (runtime.now(), *self.found.lock());
+        let now = runtime.now();
+        let found = *self.found.lock();
         if let Some((_, index)) = found.filter(|it| now.since(it.0) < SEARCH_EVERY) {
             return Ok(index);
         }
@@ -78,7 +80,8 @@ impl Keeping {
 
 /// Finds the last entry before a time by bisection. One without a time counts as later.
 async fn last_before(log: &Log, time: i64) -> Result<Index> {
-    let (mut low, mut high) = (log.first_index().0, log.state().applied.0 + 1);
+    let mut low = log.first_index().0;
+    let mut high = log.state().applied.0 + 1;
     while low < high {
         let middle = low.midpoint(high);
         let entries = log.entries(Index(middle), 1).await?;

@@ -71,8 +71,9 @@ use pyql_peer::Peers;
 use pyql_system::System;
 use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId, UserId};
-pub use run::{Call, RunResult, is_answerable_again, schema_change_result};
 use tokio_util::sync::CancellationToken;
+
+pub use run::{Call, RunResult, is_answerable_again, schema_change_result};
 
 /// The number of the replica that a description is asked for. It does not exist.
 const NO_REPLICA: ReplicaId = ReplicaId(0);
@@ -173,7 +174,8 @@ impl Dispatch {
     /// catalog and starts the background tasks.
     pub async fn start(parts: &NodeParts) -> Result<Arc<Dispatch>> {
         let runtime = &parts.runtime;
-        let (node, boot) = (parts.log.node(), parts.log.boot());
+        let node = parts.log.node();
+        let boot = parts.log.boot();
         parts.log.confirm_election().await?;
         let opened = parts
             .log
@@ -416,7 +418,8 @@ impl Dispatch {
                 }))
             }
             (Place::Embedded(node), Some(peers)) => {
-                let (peers, node) = (peers.clone(), *node);
+                let peers = peers.clone();
+                let node = *node;
                 let line = Line::Node { peers, node };
                 let id = (cluster.id, replica.id);
                 Ok(Arc::new(self.remote(line, replica.place.engine(), id)))
@@ -481,9 +484,10 @@ impl Dispatch {
             let member = cluster.replicas.member(replica.id);
             member.is_some_and(|member| {
                 let status = member.status();
-                match cluster.replicas.answers_queries(&definition, &member) {
-                    true => status.lease_granted_at.is_some(),
-                    false => status.position.is_some(),
+                if cluster.replicas.answers_queries(&definition, &member) {
+                    status.lease_granted_at.is_some()
+                } else {
+                    status.position.is_some()
                 }
             })
         };
@@ -557,7 +561,8 @@ impl Dispatch {
     ) where
         F: Future<Output = ()> + Send + 'static,
     {
-        let (dispatch, stop) = (Arc::downgrade(self), self.tasks.token().clone());
+        let dispatch = Arc::downgrade(self);
+        let stop = self.tasks.token().clone();
         let runtime = self.runtime.clone();
         self.tasks.spawn(name, async move {
             loop {

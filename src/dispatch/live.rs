@@ -64,7 +64,8 @@ impl Live for Viewpoint {
 
     fn differences(&self) -> Vec<(ReplicaId, Difference)> {
         // They are rows of any table, whatever its privileges and policies are.
-        let (actor, shown) = (&self.context.actor, self.shown());
+        let actor = &self.context.actor;
+        let shown = self.shown();
         let is_open = |it: &Cluster| {
             let user = actor.user.as_ref();
             user.is_some_and(|user| it.is_shared_with(user.id))
@@ -101,9 +102,10 @@ impl Live for Viewpoint {
     }
 
     fn database(&self, id: ClusterId) -> Option<DatabaseCounts> {
-        let cluster = match id == self.own.id {
-            true => self.own.clone(),
-            false => self.dispatch.clusters.get(&id)?.clone(),
+        let cluster = if id == self.own.id {
+            self.own.clone()
+        } else {
+            self.dispatch.clusters.get(&id)?.clone()
         };
         let schema = cluster.definition().ok()?.schema.clone();
         Some(cluster.statistics.counts(|it| schema.table(it).is_some()))
@@ -114,7 +116,8 @@ impl Live for Viewpoint {
     }
 
     fn rows(&self, table: TableId) -> Option<u64> {
-        let (own, stored) = (&self.own, Stored::Table(table));
+        let own = &self.own;
+        let stored = Stored::Table(table);
         let measure = || own.statistics.size(&own.replicas, stored);
         Some(self.context.limits.run(measure).ok()??.rows)
     }

@@ -155,7 +155,8 @@ impl Dispatch {
     {
         let last = Arc::new(Mutex::new(None));
         self.repeat(what, LOOK_EVERY, move |it| {
-            let (last, stop) = (last.clone(), it.tasks.token().clone());
+            let last = last.clone();
+            let stop = it.tasks.token().clone();
             async move {
                 let done = stop.run_until_cancelled(work(it)).await;
                 let error = done.and_then(Result::err).map(|it| it.to_string());

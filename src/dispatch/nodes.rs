@@ -17,7 +17,8 @@ const SILENT_MAX: Duration = Duration::from_secs(2);
 impl Dispatch {
     /// The nodes of the group.
     pub(super) fn node_views(&self) -> BTreeMap<NodeId, NodeView> {
-        let (voters, followers) = (self.log.voters(), self.log.followers());
+        let voters = self.log.voters();
+        let followers = self.log.followers();
         let rolled_back = self.log.rolled_back();
         let view = |id: NodeId| {
             if id == self.node {

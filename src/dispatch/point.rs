@@ -98,10 +98,13 @@ impl Caller<'_> {
             Statement::Delete(it) if has_triggers(&it.table) => Ok(None),
             // If it had to wait for a TRUNCATE … RESTART IDENTITY, its sequence
             // values would be outdated.
-            Statement::Insert(insert) => match self.is_table_free(insert.table.id) {
-                true => self.insert(insert),
-                false => Ok(None),
-            },
+            Statement::Insert(insert) => {
+                if self.is_table_free(insert.table.id) {
+                    self.insert(insert)
+                } else {
+                    Ok(None)
+                }
+            }
             Statement::Update(update) => self.update(statement, update),
             Statement::Delete(delete) if delete.returning.is_none() => {
                 let rules = self
@@ -166,7 +169,8 @@ impl Caller<'_> {
         }
         let mut claims = vec![(ClaimKey::table(rules.table.id), Mode::Intent)];
         let mut complete = Vec::with_capacity(rows.len());
-        let (mut returned, mut total) = (Vec::<Row>::new(), Total::default());
+        let mut returned = Vec::<Row>::new();
+        let mut total = Total::default();
         let mut growth = 0;
         for row in rows {
             let mut row = row_of_values(insert, row, self.parameters, self.context)?;
@@ -236,7 +240,8 @@ impl Caller<'_> {
         if !replicas_can_check(update, &rules) {
             return Ok(None);
         }
-        let (mut set, mut total) = (Vec::with_capacity(update.set.len()), Total::default());
+        let mut set = Vec::with_capacity(update.set.len());
+        let mut total = Total::default();
         let mut growth = 0;
         for (place, expression) in &update.set {
             if rules.guards.iter().any(|(guarded, _)| guarded == place) {

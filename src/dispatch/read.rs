@@ -215,7 +215,8 @@ impl<'a> Search<'a> {
     /// The level for a strong read in a group that has waited for a lease in vain. On a slow
     /// network, leases may end before they arrive; a majority of the voters is then asked instead.
     async fn without_lease(&self, level: Level) -> Option<Level> {
-        let (log, replicas) = (&self.cluster.log, &self.cluster.replicas);
+        let log = &self.cluster.log;
+        let replicas = &self.cluster.replicas;
         let has_waited = self.reason.is_some()
             && self.cluster.runtime.now() + READ_WAIT_MAX >= self.deadline + LEASE;
         let is_sound = || {
@@ -351,9 +352,10 @@ pub fn candidates(cluster: &DataCluster, chosen: Option<Chosen>) -> Result<Vec<A
     if let Some(chosen) = chosen {
         let member = cluster.replicas.member(chosen.of(&definition)?.id);
         let is_damaged = |member: &Arc<Member>| member.damaged.load(Ordering::Relaxed);
-        return match member.as_ref().is_some_and(is_damaged) {
-            true => Err(chosen.unusable("damaged")),
-            false => Ok(member.into_iter().collect()),
+        return if member.as_ref().is_some_and(is_damaged) {
+            Err(chosen.unusable("damaged"))
+        } else {
+            Ok(member.into_iter().collect())
         };
     }
     let in_sync = definition.in_sync();
@@ -447,7 +449,9 @@ pub async fn snapshot_of(
         return Ok(None);
     }
     if transaction.snapshot_index().is_none() {
-        let (cluster, chosen, user) = (&transaction.cluster, transaction.replica, transaction.user);
+        let cluster = &transaction.cluster;
+        let chosen = transaction.replica;
+        let user = transaction.user;
         let watch = cluster.claims.watch_from(cluster.replicas.stable());
         let schema = transaction.stored_schema(planned).clone();
         let held = hold_snapshot(cluster, chosen, Level::Strong, schema.version, user).await?;

@@ -14,7 +14,8 @@ impl Dispatch {
     pub(super) fn start_resting(self: &Arc<Self>) {
         let seen = Mutex::new(Weak::new());
         self.repeat("rest", LOOK_EVERY, move |dispatch| {
-            let (now, catalog) = (dispatch.runtime.now(), dispatch.catalog());
+            let now = dispatch.runtime.now();
+            let catalog = dispatch.catalog();
             let before = std::mem::replace(&mut *seen.lock(), Arc::downgrade(&catalog));
             let has_changed = before.as_ptr() != Arc::as_ptr(&catalog);
             for cluster in &dispatch.clusters {

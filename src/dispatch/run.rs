@@ -143,9 +143,10 @@ impl Dispatch {
         caller: &mut (dyn Caller + 'static),
     ) -> Result<RunResult, Refused> {
         let cluster = transaction.cluster.clone();
-        let plan = match call.plan.system {
-            true => Arc::new(self.inlined(&self.view(&cluster, call)?, call.plan)?),
-            false => call.plan.clone(),
+        let plan = if call.plan.system {
+            Arc::new(self.inlined(&self.view(&cluster, call)?, call.plan)?)
+        } else {
+            call.plan.clone()
         };
         let call = Call {
             plan: &plan,
@@ -352,9 +353,10 @@ impl Dispatch {
                 ..
             }) => {
                 let query = call.plan.shared_query(query);
-                let rows = match call.plan.needs_session {
-                    true => Box::pin(evaluator.query_with_calls(query)).await?,
-                    false => evaluator.rows_locked(query).await?,
+                let rows = if call.plan.needs_session {
+                    Box::pin(evaluator.query_with_calls(query)).await?
+                } else {
+                    evaluator.rows_locked(query).await?
                 };
                 Box::pin(evaluator.transaction.cluster.replicas.confirm_lead()).await?;
                 return Ok(RunResult::Rows(RowStream::Ready(rows)));
@@ -404,7 +406,8 @@ impl Dispatch {
             .as_ref()
             .is_some_and(|it| it.is_used());
         if has_temporary || !transaction.deferred.is_empty() {
-            let (schema, context) = (transaction.with_temporary(schema.clone()), context.clone());
+            let schema = transaction.with_temporary(schema.clone());
+            let context = context.clone();
             let mut evaluator = Evaluator::new(transaction, schema, context, wait_limits.clone());
             evaluator.check_deferred(None).await?;
             evaluator.act_on_commit().await?;
@@ -423,10 +426,8 @@ impl Dispatch {
     ) -> Result<Option<Index>, Refused> {
         self.complete(&mut transaction, context, schema, wait_limits)
             .await?;
-        let (temporary, counters) = (
-            transaction.temporary.take(),
-            transaction.sequences.take_temporary(),
-        );
+        let temporary = transaction.temporary.take();
+        let counters = transaction.sequences.take_temporary();
         // The snapshots of the other levels are strong reads.
         let unconfirmed = (transaction.has_evaluated
             && transaction.isolation == Isolation::ReadCommitted)
@@ -451,7 +452,8 @@ fn returns_many_values(plan: &Plan) -> bool {
 }
 
 fn evaluator<'a>(call: &Call<'_>, transaction: &'a mut OpenTransaction) -> Evaluator<'a> {
-    let (schema, context) = (call.schema.clone(), call.context.clone());
+    let schema = call.schema.clone();
+    let context = call.context.clone();
     Evaluator {
         parameters: call.parameters.clone(),
         tables: call.plan.tables.clone(),

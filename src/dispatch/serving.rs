@@ -100,7 +100,8 @@ impl Serving {
     /// Completes when there is a later leader than `leader`, or this node is cut off. A
     /// connection to a node that is lost may stay open.
     pub async fn replaced(&self, leader: NodeId) {
-        let (mut role, log) = (self.role.subscribe(), &self.parts.log);
+        let mut role = self.role.subscribe();
+        let log = &self.parts.log;
         let term = log.term();
         let replaced = role.wait_for(|role| match role {
             Role::Leads(dispatch) => dispatch.node != leader,
@@ -150,13 +151,13 @@ impl Serving {
         &self,
         prepare: impl Fn(Arc<Dispatch>) -> F,
     ) {
-        let (log, stopped) = (&self.parts.log, &self.parts.stopped);
-        let (mut leadership, mut isolation) = (log.watch_leadership(), log.isolation());
+        let log = &self.parts.log;
+        let stopped = &self.parts.stopped;
+        let mut leadership = log.watch_leadership();
+        let mut isolation = log.isolation();
         while !stopped.is_cancelled() {
-            let (now, cut) = (
-                *leadership.borrow_and_update(),
-                isolation.borrow_and_update().clone(),
-            );
+            let now = *leadership.borrow_and_update();
+            let cut = isolation.borrow_and_update().clone();
             let role = match cut.check() {
                 Err(error) => Role::CutOff(error),
                 Ok(()) if now.leads && !self.parts.shutdown.is_cancelled() => self
@@ -221,9 +222,12 @@ impl Serving {
         let begun = begun.await;
         // A restarted node may believe for a moment that it still leads.
         let leads = self.parts.log.is_leader() && self.parts.log.check_tenure().is_ok();
-        begun.inspect_err(|error| match leads {
-            true => tracing::error!(%error, "the node cannot begin to lead"),
-            false => tracing::info!(%error, "another node leads"),
+        begun.inspect_err(|error| {
+            if leads {
+                tracing::error!(%error, "the node cannot begin to lead")
+            } else {
+                tracing::info!(%error, "another node leads")
+            }
         })
     }
 }

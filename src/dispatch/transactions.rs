@@ -45,12 +45,11 @@ fn of_cluster(cluster: &DataCluster, sessions: &[SessionView]) -> Vec<Transactio
         Awaited::Schema => "schema".to_owned(),
         Awaited::Row => "row".to_owned(),
     };
-    let (now, micros) = (
-        cluster.runtime.now(),
-        cluster.runtime.unix_micros() + UNIX_EPOCH,
-    );
+    let now = cluster.runtime.now();
+    let micros = cluster.runtime.unix_micros() + UNIX_EPOCH;
     let view = |(owner, claimant): (Owner, Claimant)| {
-        let (client, wait) = (clients.get(&owner).copied(), claimant.wait.as_ref());
+        let client = clients.get(&owner).copied();
+        let wait = claimant.wait.as_ref();
         let of_block = client
             .and_then(|it| it.began)
             .map(|at| (micros - at).max(0) as f64 / 1e6);

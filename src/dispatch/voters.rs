@@ -50,7 +50,8 @@ impl Dispatch {
     /// node, and with 55000 if the group needs it.
     pub async fn dismiss(&self, id: NodeId) -> Result<()> {
         let _alone = self.admitting.lock().await;
-        let (catalog, missing) = (self.catalog(), self.log.missing());
+        let catalog = self.catalog();
+        let missing = self.log.missing();
         if catalog.is_leaving(&Place::Embedded(id)) {
             return Ok(());
         }
@@ -117,7 +118,8 @@ impl Dispatch {
         self.note_additions();
         self.log.complete_change().await?;
         self.log.readmit_rolled_back().await?;
-        let (catalog, members) = (self.catalog(), self.log.members());
+        let catalog = self.catalog();
+        let members = self.log.members();
         for id in members.iter().filter(|it| catalog.was_removed(**it)) {
             self.log.remove_learner(*id).await?;
         }
@@ -157,7 +159,8 @@ impl Dispatch {
 
     async fn continue_removal(&self, id: NodeId) -> Result<()> {
         self.check_majority(id, |it| it != id)?;
-        let (catalog, place) = (self.catalog(), Place::Embedded(id));
+        let catalog = self.catalog();
+        let place = Place::Embedded(id);
         if id == self.node {
             // The next leader has to read somewhere.
             if catalog
@@ -185,7 +188,8 @@ impl Dispatch {
 
     /// Gives a vote to the learner that catches up first, if one is free.
     async fn promote_one(&self) -> Result<()> {
-        let (catalog, voters) = (self.catalog(), self.log.voters());
+        let catalog = self.catalog();
+        let voters = self.log.voters();
         let mut waits = Vec::new();
         for node in catalog.nodes.values() {
             let id = node.id;

@@ -74,7 +74,8 @@ impl Called<'_> {
                 offset,
                 bytes,
             } => {
-                let (path, beside) = (self.path(copy), self.beside.to_owned());
+                let path = self.path(copy);
+                let beside = self.beside.to_owned();
                 let write = move || {
                     if offset == 0 {
                         // Copies that broke off would fill the disk.

@@ -80,7 +80,8 @@ impl Calls {
     /// Completes when a call or its answer must have been lost. Their bytes may need the
     /// time `transfer`.
     async fn watch(&self, id: CallId, transfer: Duration, told: &Copied) -> Fault {
-        let (mut heard, mut missed) = (self.runtime.now(), None);
+        let mut heard = self.runtime.now();
+        let mut missed = None;
         loop {
             self.runtime.sleep(PROGRESS_EVERY).await;
             let progress = self.ask_within(TRAVEL_MAX, Request::Progress(id)).await;

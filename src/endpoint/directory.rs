@@ -8,7 +8,8 @@ use pyql_base::runtime::{DirectoryLock, Runtime, Unprotected};
 /// Creates or checks a directory for secrets, and locks it against other
 /// processes.
 pub fn open(data: &Path, runtime: &Runtime) -> Result<DirectoryLock> {
-    let (disk, shown) = (runtime.disk(), data.display());
+    let disk = runtime.disk();
+    let shown = data.display();
     let refused = |message| Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
     disk.private_directory(data).map_err(|error| match error {
         Unprotected::Failed(error) => failed("make", data, &error),

@@ -23,8 +23,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use idle::Idle;
-use job::{Job, Pin, Reply};
 use parking_lot::Mutex;
 use pyql_base::runtime::{Next, Runtime, SharedWorker, Worker};
 use pyql_catalog::schema::Schema;
@@ -46,9 +44,7 @@ use pyql_types::Row;
 use pyql_types::difference::{Difference, Written};
 use pyql_types::id::{ClusterId, Incarnation, Index, SchemaVersion, Term, UserId};
 use pyql_vfs::wal_index;
-use source::File;
 use tokio::sync::oneshot;
-use writer_thread::{Shared, WriterThread};
 
 use super::gate::Gate;
 use super::kept::Kept;
@@ -57,6 +53,11 @@ use super::{
     Applied, Apply, Copied, CopySource, Endpoint, Fault, Grant, HashRequest, Level, Position,
     Queries, Read, ReadError, ReadNow, RowStream, Rows, SnapshotId, Stamp, Subject, TableHash,
 };
+
+use idle::Idle;
+use job::{Job, Pin, Reply};
+use source::File;
+use writer_thread::{Shared, WriterThread};
 
 /// The interval at which commits are synced to disk and the size of the
 /// write-ahead log is checked.
@@ -123,7 +124,8 @@ impl Embedded {
     pub async fn open(config: EmbeddedConfig, runtime: &Runtime) -> Result<Embedded, Fault> {
         let gate = Arc::new(Gate::new(runtime.clone(), config.born));
         let checkpointer = Arc::new(Mutex::new(None));
-        let (path, user_copies) = (config.path.clone(), config.user_copies.clone());
+        let path = config.path.clone();
+        let user_copies = config.user_copies.clone();
         let reader = Arc::new(Reader::new(path.clone(), SlowReads::on(runtime)));
         let recent = Arc::<Recent>::default();
         let writer = {
@@ -152,8 +154,11 @@ impl Embedded {
             jobs.into_iter().for_each(|job| writer.serve(job));
             Next::JobOrTimeout(checks.pause(CHECK_PERIOD))
         });
-        let (durable_gate, shared) = (Arc::clone(&gate), Arc::clone(&checkpointer));
-        let (disk, place, fetched) = (runtime.disk(), path.clone(), Arc::clone(&reads));
+        let durable_gate = Arc::clone(&gate);
+        let shared = Arc::clone(&checkpointer);
+        let disk = runtime.disk();
+        let place = path.clone();
+        let fetched = Arc::clone(&reads);
         let checkpoints = runtime.worker("replica-checkpoint", move |_: Vec<()>| {
             fetched.forget_idle();
             let free = disk.available(&place);
@@ -177,9 +182,10 @@ impl Embedded {
             checkpointer,
             kept,
             idle,
-            background: match runtime.is_simulated() {
-                true => Background::inline(),
-                false => Background::threads(),
+            background: if runtime.is_simulated() {
+                Background::inline()
+            } else {
+                Background::threads()
             },
         };
         // The first job starts the worker's timer.
@@ -227,9 +233,10 @@ impl Embedded {
         urgent: bool,
         job: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
     ) -> Result<T, StorageError> {
-        match urgent {
-            true => self.runtime.blocking(job).await,
-            false => self.background.run(job).await,
+        if urgent {
+            self.runtime.blocking(job).await
+        } else {
+            self.background.run(job).await
         }
     }
 
@@ -242,9 +249,10 @@ impl Embedded {
 
     fn send(&self, job: Job) {
         // A user's file may be on any disk.
-        match job.is_small() && self.user_copies.is_none() {
-            true => self.writer.run_or_send(job, WriterThread::serve_briefly),
-            false => self.writer.send(job),
+        if job.is_small() && self.user_copies.is_none() {
+            self.writer.run_or_send(job, WriterThread::serve_briefly)
+        } else {
+            self.writer.send(job)
         }
     }
 }
@@ -253,9 +261,12 @@ impl Embedded {
 /// file when it is due or when the disk is nearly full.
 fn checkpoint(gate: &Gate, checkpointer: &mut Checkpointer, short: bool) {
     let done = gate.make_durable(|| checkpointer.make_durable());
-    let moved = done.and_then(|()| match short {
-        true => checkpointer.cut(),
-        false => checkpointer.run_if_due(),
+    let moved = done.and_then(|()| {
+        if short {
+            checkpointer.cut()
+        } else {
+            checkpointer.run_if_due()
+        }
     });
     if let Err(error) = moved {
         tracing::warn!(%error, "checkpoint");
@@ -293,9 +304,10 @@ impl Embedded {
         let length = |path: &Path| disk.length(path).unwrap_or(0);
         let needed = length(&self.path) + length(&beside(&self.path, "-wal")) + COPY_LEAVES;
         let free = self.path.parent().and_then(|place| disk.available(place));
-        match free.is_some_and(|free| free < needed) {
-            true => Err(Fault::Failed("the disk has no room for a copy".to_owned())),
-            false => Ok(()),
+        if free.is_some_and(|free| free < needed) {
+            Err(Fault::Failed("the disk has no room for a copy".to_owned()))
+        } else {
+            Ok(())
         }
     }
 }
@@ -393,7 +405,8 @@ impl Endpoint for Embedded {
     }
 
     async fn read(&self, request: Read) -> Result<Rows, ReadError> {
-        let (level, incarnation) = (request.level, request.incarnation);
+        let level = request.level;
+        let incarnation = request.incarnation;
         let held = request.snapshot.is_some();
         let losses = wal_index::losses();
         if !held {
@@ -469,7 +482,8 @@ impl Endpoint for Embedded {
             None => copy::copy_out,
         };
         self.check_disk_space()?;
-        let (gate, before) = (self.gate.clone(), self.applied());
+        let gate = self.gate.clone();
+        let before = self.applied();
         let copied = self.background.run(move || {
             let pace = RefCell::new(Pace::of_share(COPY_SHARE));
             let copied = copy_out(&path, &target, &|rows, of_rows| {
@@ -510,7 +524,8 @@ impl Endpoint for Embedded {
     }
 
     async fn keep_differences(&self, source: &CopySource, since: Written) -> Result<u64, Fault> {
-        let (own, agreed) = (self.path.clone(), source.path.clone());
+        let own = self.path.clone();
+        let agreed = source.path.clone();
         let now = self.runtime.unix_micros();
         let find = move || difference::find(&own, &agreed, &since, now);
         let found = self.background.run(find).await.map_err(failed)?;
@@ -531,7 +546,8 @@ impl Endpoint for Embedded {
         let path = self.path.clone();
         let opened = self.beside(request.urgent, move || Waiting::open(&path));
         let waiting = opened.await;
-        let (from, at) = (request.from, request.at);
+        let from = request.from;
+        let at = request.at;
         let pin = Pin {
             incarnation: request.incarnation,
             from,
@@ -542,7 +558,8 @@ impl Endpoint for Embedded {
         let pinned = self.runtime.timeout(PIN_WAIT, pinned).await;
         let late = |_| Fault::Failed(format!("it does not come to entry {at}"));
         let pinned = pinned.map_err(late)??;
-        let (after, limit) = (request.after, request.limit);
+        let after = request.after;
+        let limit = request.limit;
         let losses = wal_index::losses();
         let sum = self.beside(request.urgent, move || match request.subject {
             Subject::Table(table) => pinned.sum(&hash::Piece {

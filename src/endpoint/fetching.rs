@@ -22,7 +22,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use contents::Contents;
 use parking_lot::Mutex;
 use pyql_base::error::Error;
 use pyql_base::limits::{Limits, NodeLimits, TemporaryFile};
@@ -38,12 +37,14 @@ use pyql_types::fetch::{Outdated, Wanted, Which};
 use pyql_types::id::{Incarnation, Index, SchemaVersion, TableId, UserId};
 use pyql_types::{Row, Value};
 use pyql_vfs::wal_index;
-use queue::Queue;
 
 use super::calls::{Calls, unexpected};
 use super::gate::Gate;
 use super::message::{Answer, Fetch, Fetched, FetchedSnapshot, Request};
 use super::{Fault, Level, Read, ReadError, Rows, SnapshotId};
+
+use contents::Contents;
+use queue::Queue;
 
 /// The time limit for the replica to return some rows.
 const FETCH_MAX: Duration = Duration::from_secs(60);
@@ -231,7 +232,8 @@ impl Fetching {
         read: ReadRequest,
         (level, index): (Level, Index),
     ) -> Result<Rows, ReadError> {
-        let (query, losses) = (read.query.clone(), wal_index::losses());
+        let query = read.query.clone();
+        let losses = wal_index::losses();
         let (snapshot, answer) = cache.rows.reader().read(read, keep).await?;
         if wal_index::losses() != losses {
             return Err(ReadError::CannotServe("the index of its log was truncated"));
@@ -346,7 +348,8 @@ impl Fetching {
         }
         let directory = self.directory.clone();
         let name = format!("rows-{:016x}", self.runtime.random_u64());
-        let (disk, slow) = (self.runtime.disk(), SlowReads::on(&self.runtime));
+        let disk = self.runtime.disk();
+        let slow = SlowReads::on(&self.runtime);
         let created = self.runtime.blocking(move || {
             let made = disk.create_directory(&directory);
             made.map_err(|error| StorageError::failed(error.to_string()))?;
@@ -433,8 +436,10 @@ impl Fetching {
             is_new: schema.is_none_or(|schema| schema.version != need.schema),
         };
         let snapshot = self.fetch(request).await?;
-        let (applied, schema) = (snapshot.applied, snapshot.schema.clone());
-        let (widened, forgotten) = (snapshot.widened.clone(), snapshot.forgotten.clone());
+        let applied = snapshot.applied;
+        let schema = snapshot.schema.clone();
+        let widened = snapshot.widened.clone();
+        let forgotten = snapshot.forgotten.clone();
         if !snapshot.is_unchanged()
             && let Err(error) = self.store(cache, state, snapshot, need.limits).await?
         {
@@ -492,7 +497,8 @@ impl Fetching {
             cache.evictions.fetch_add(1, Ordering::SeqCst);
         }
         let mut counted = TemporaryFile::new(limits);
-        let (mut outdated, mut found) = (snapshot.outdated, snapshot.found);
+        let mut outdated = snapshot.outdated;
+        let mut found = snapshot.found;
         outdated.extend(snapshot.forgotten.into_iter().map(|table| Outdated {
             table,
             all: true,
@@ -504,9 +510,10 @@ impl Fetching {
             let rows: usize = found.iter().map(|it| it.rows.len()).sum();
             let rows_of = cache.clone();
             let change = move || rows_of.rows.change(changing, &outdated, &found);
-            let size = match keys + rows <= INLINE_ROWS {
-                true => change(),
-                false => self.runtime.blocking(change).await,
+            let size = if keys + rows <= INLINE_ROWS {
+                change()
+            } else {
+                self.runtime.blocking(change).await
             };
             let size = size.map_err(failed)?;
             let fits = counted.resize(size).and_then(|()| state.file.resize(size));
@@ -531,7 +538,8 @@ impl Fetching {
             tables: &snapshot.changed.into_iter().collect(),
             schema: None,
         });
-        let (rows_of, applied) = (cache.clone(), snapshot.applied);
+        let rows_of = cache.clone();
+        let applied = snapshot.applied;
         let committed = rows_of.rows.commit(changing, applied);
         committed.map(Ok).map_err(failed)
     }
@@ -595,9 +603,10 @@ fn keep(cache: &Arc<Cache>, schema: SchemaVersion) -> Admit {
     let cache = cache.clone();
     Arc::new(move |snapshot| {
         let _kept = &cache;
-        match snapshot.schema == schema {
-            true => Ok(()),
-            false => Err(ReadFailure::Schema(snapshot.schema)),
+        if snapshot.schema == schema {
+            Ok(())
+        } else {
+            Err(ReadFailure::Schema(snapshot.schema))
         }
     })
 }
@@ -605,13 +614,15 @@ fn keep(cache: &Arc<Cache>, schema: SchemaVersion) -> Admit {
 /// Like [`keep`], for a snapshot that is opened later. Until then, a request for another
 /// query may remove rows that the cache has now.
 fn until_eviction(cache: &Arc<Cache>, schema: SchemaVersion) -> Admit {
-    let (keep, cache) = (keep(cache, schema), cache.clone());
+    let keep = keep(cache, schema);
+    let cache = cache.clone();
     let evictions = cache.evictions.load(Ordering::SeqCst);
     Arc::new(move |snapshot| {
         keep(snapshot)?;
-        match cache.evictions.load(Ordering::SeqCst) == evictions {
-            true => Ok(()),
-            false => Err(ReadFailure::CannotServe("its rows must be fetched again")),
+        if cache.evictions.load(Ordering::SeqCst) == evictions {
+            Ok(())
+        } else {
+            Err(ReadFailure::CannotServe("its rows must be fetched again"))
         }
     })
 }

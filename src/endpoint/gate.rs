@@ -245,7 +245,8 @@ impl Gate {
         &self,
         sync: impl FnOnce() -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let (incarnation, applied) = (self.incarnation(), self.applied());
+        let incarnation = self.incarnation();
+        let applied = self.applied();
         if self.durable() == applied {
             return Ok(());
         }

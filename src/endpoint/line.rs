@@ -7,8 +7,6 @@ mod resolver;
 
 use std::sync::Arc;
 
-pub use detour::{DETOUR, Detour, Detoured};
-pub use program::{CONNECT_MAX, PAIRED_ELSEWHERE, ProgramLine, is_address};
 use pyql_peer::Peers;
 use pyql_types::id::NodeId;
 use uuid::Uuid;
@@ -16,6 +14,9 @@ use uuid::Uuid;
 use super::Fault;
 use super::message::{self, Answer, Call, Outcome, PATH, Request};
 use super::reads::Reads;
+
+pub use detour::{DETOUR, Detour, Detoured};
+pub use program::{CONNECT_MAX, PAIRED_ELSEWHERE, ProgramLine, is_address};
 
 /// The connection to the process that serves a replica.
 pub enum Line {

@@ -22,7 +22,6 @@ use pyql_types::id::{ClusterId, Index};
 use pyql_types::piece;
 use pyql_types::piece::Pieces;
 use pyql_types::write::Write;
-use seed::Bringing;
 use tokio::sync::{Mutex, Semaphore, oneshot};
 
 use super::answer::Called;
@@ -35,6 +34,8 @@ use super::message::{
 use super::running::Running;
 use super::user_database::{Opened, UserDatabase};
 use super::{Apply, Delivery, DeliveryContent, Endpoint, Fault};
+
+use seed::Bringing;
 
 /// The maximum number of calls that run or wait. The leader has few at a time,
 /// and gives up waiting when the database does not respond.
@@ -81,7 +82,8 @@ impl Program {
         directory: PathBuf,
         allows_unguarded: bool,
     ) -> ErrorResult<Arc<Program>> {
-        let (disk, pieces) = (runtime.disk(), pieces(&directory));
+        let disk = runtime.disk();
+        let pieces = pieces(&directory);
         let removed = disk.remove_directory(&pieces);
         let made = removed.and_then(|()| disk.create_directory(&pieces));
         made.map_err(|error| failed("use", &directory, &error))?;
@@ -143,19 +145,19 @@ impl Program {
             Err(_) => Err(Fault::Unreachable("too many calls wait".to_owned())),
             Ok(_place) if matches!(call.request, Request::Fetch(_)) => self.serve(call).await,
             Ok(place) => {
-                let (program, name) = (self.clone(), "serve the leader");
+                let program = self.clone();
+                let name = "serve the leader";
                 let is_long = bytes.len() > SHORT_CALL_BYTES || call.request.is_long();
                 let (answer, answered) = oneshot::channel();
                 let served = Box::pin(async move {
                     let _ = answer.send(program.serve(call).await);
                     drop(place);
                 });
-                match is_long {
-                    true => {
-                        let long = self.runtime.spawn_long(name, served);
-                        self.tasks.spawn(name, async { drop(long.await) })
-                    }
-                    false => self.tasks.spawn(name, served),
+                if is_long {
+                    let long = self.runtime.spawn_long(name, served);
+                    self.tasks.spawn(name, async { drop(long.await) })
+                } else {
+                    self.tasks.spawn(name, served)
                 };
                 let ended = |_| Fault::Failed("the call was not carried out".to_owned());
                 answered.await.map_err(ended).and_then(|outcome| outcome)
@@ -427,10 +429,8 @@ mod tests {
     #[tokio::test]
     async fn copies_of_an_earlier_process_are_removed() {
         let directory = tempfile::tempdir().unwrap();
-        let (path, own) = (
-            directory.path().join("own.db"),
-            directory.path().join("own"),
-        );
+        let path = directory.path().join("own.db");
+        let own = directory.path().join("own");
         std::fs::write(&path, "").unwrap();
         let files = || std::fs::read_dir(&own).unwrap().count();
         let start = async || {

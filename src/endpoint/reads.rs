@@ -160,7 +160,8 @@ impl Reads {
 
     /// Returns changes of the rows that the leader has, and rows that it lacks.
     async fn fetch(self: &Arc<Self>, request: Fetch) -> Result<Fetched, Fault> {
-        let (level, incarnation) = (request.level, request.incarnation);
+        let level = request.level;
+        let incarnation = request.incarnation;
         if let Err(failure) = self.gate.enter(level, incarnation).await {
             return refused(failure);
         }
@@ -306,9 +307,10 @@ impl Changes {
     fn of(request: &Fetch, schema: &Schema, applied: Index, recent: &Recent) -> Changes {
         let mut changes = Changes::default();
         for table in &request.known {
-            let most = match request.partial.contains(table) {
-                true => CHANGES_MAX,
-                false => usize::MAX,
+            let most = if request.partial.contains(table) {
+                CHANGES_MAX
+            } else {
+                usize::MAX
             };
             changes.add(*table, most, (request.since, applied), schema, recent);
         }

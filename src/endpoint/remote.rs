@@ -266,7 +266,8 @@ impl Remote {
     }
 
     async fn part(&self, path: &Path, offset: u64) -> Result<Vec<u8>, Fault> {
-        let (disk, path) = (self.runtime.disk(), path.to_owned());
+        let disk = self.runtime.disk();
+        let path = path.to_owned();
         let read = move || disk.read_part(&path, offset, PART_BYTES);
         let read = self.runtime.blocking(read).await;
         read.map_err(|error| Fault::Failed(format!("a copy cannot be read: {error}")))
@@ -295,7 +296,8 @@ impl Remote {
             let _ = self.runtime.disk().remove(&received);
             return Err(fault);
         }
-        let (target, applied) = (path.to_owned(), head.index);
+        let target = path.to_owned();
+        let applied = head.index;
         let rewritten = self.runtime.blocking(move || {
             let rewritten = untrusted::rewrite(&received, &target, &expected.schema, applied);
             copy::discard(&received);
@@ -322,7 +324,9 @@ impl Remote {
                 Answer::Part(part) if !part.is_empty() => part,
                 _ => return Err(Fault::Failed("a copy broke off".to_owned())),
             };
-            let (disk, path, from) = (self.runtime.disk(), path.to_owned(), offset);
+            let disk = self.runtime.disk();
+            let path = path.to_owned();
+            let from = offset;
             offset += part.len() as u64;
             let written = self
                 .runtime
@@ -373,9 +377,10 @@ impl Endpoint for Remote {
 
     async fn apply(&self, request: Apply) -> Result<Applied, Fault> {
         self.stable_at(request.stable);
-        let applied = match self.calls.line.has_log() {
-            true => self.ask(Request::Apply(order(request))).await?,
-            false => self.deliver(request).await?,
+        let applied = if self.calls.line.has_log() {
+            self.ask(Request::Apply(order(request))).await?
+        } else {
+            self.deliver(request).await?
         };
         match applied {
             Answer::Applied(applied) => Ok(applied),
@@ -388,9 +393,10 @@ impl Endpoint for Remote {
     }
 
     fn queries(&self) -> Queries {
-        match self.calls.line.has_log() {
-            true => Queries::OnItsNode,
-            false => Queries::FetchRows,
+        if self.calls.line.has_log() {
+            Queries::OnItsNode
+        } else {
+            Queries::FetchRows
         }
     }
 

@@ -27,7 +27,6 @@ use pyql_sqlite::{StorageError, copy, difference};
 use pyql_types::difference::{Difference, Written};
 use pyql_types::id::{ClusterId, Index, Term};
 use pyql_types::write::Outcome;
-use source::Readers;
 use tokio::sync::{Mutex, MutexGuard, oneshot};
 
 use super::gate::Gate;
@@ -38,6 +37,8 @@ use super::{
     Applied, Apply, Copied, CopySource, Endpoint, Fault, Grant, HashRequest, Position, Stamp,
     Subject, TableHash,
 };
+
+use source::Readers;
 
 /// The interval at which the server is asked how much of its log is on disk.
 const DURABLE_PERIOD: Duration = Duration::from_millis(500);
@@ -202,11 +203,13 @@ impl InServer {
     }
 
     async fn position_in(&self, state: &mut State) -> Result<Position, Fault> {
-        let (now, due) = (self.runtime.now(), self.is_due(state));
+        let now = self.runtime.now();
+        let due = self.is_due(state);
         let writer = self.writer(state).await?;
-        let durable = match due {
-            true => Some(writer.durable().await.map_err(failed)?),
-            false => None,
+        let durable = if due {
+            Some(writer.durable().await.map_err(failed)?)
+        } else {
+            None
         };
         let standing = writer.standing();
         if let Some(durable) = durable {
@@ -445,7 +448,8 @@ impl Endpoint for InServer {
 
     async fn keep_differences(&self, source: &CopySource, since: Written) -> Result<u64, Fault> {
         let own = self.copy_out(Arc::default()).await?.path;
-        let (agreed, kept) = (source.path.clone(), self.kept.clone());
+        let agreed = source.path.clone();
+        let kept = self.kept.clone();
         let now = self.runtime.unix_micros();
         let find = move || {
             let found = difference::find(&own, &agreed, &since, now);
@@ -493,7 +497,8 @@ impl Endpoint for InServer {
                 snapshot.sum(&piece).await
             }
             Subject::Outcomes => {
-                let (after, limit) = (request.after.as_deref(), request.limit);
+                let after = request.after.as_deref();
+                let limit = request.limit;
                 let sum = snapshot.outcomes_sum(request.at, after, limit).await;
                 sum.map(Some)
             }

@@ -377,7 +377,8 @@ impl UserDatabase for SqliteFile {
     }
 
     async fn examine(&self, own: &[String], runtime: &Runtime) -> Result<Existing, StorageError> {
-        let (path, own) = (self.path.clone(), own.to_vec());
+        let path = self.path.clone();
+        let own = own.to_vec();
         runtime
             .blocking(move || user_file::examine(&path, &own))
             .await

@@ -176,9 +176,10 @@ impl ReadConnection {
     /// Ends the transaction that keeps a snapshot, if there is one.
     pub(super) fn end_snapshot(&self) -> Result<(), Failure> {
         self.kept.set(None);
-        match self.connection.is_autocommit() {
-            true => Ok(()),
-            false => self.execute("COMMIT"),
+        if self.connection.is_autocommit() {
+            Ok(())
+        } else {
+            self.execute("COMMIT")
         }
     }
 

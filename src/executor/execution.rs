@@ -62,9 +62,10 @@ pub(super) struct HashMemory(isize);
 impl HashMemory {
     #[inline]
     pub(crate) fn check(&self) -> Result<()> {
-        match memory::of_thread() > self.0 {
-            true => Err(Error::new(HASH_TOO_LARGE, "a hash table is too large")),
-            false => Ok(()),
+        if memory::of_thread() > self.0 {
+            Err(Error::new(HASH_TOO_LARGE, "a hash table is too large"))
+        } else {
+            Ok(())
         }
     }
 }

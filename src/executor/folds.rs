@@ -230,7 +230,8 @@ type Held = (Vec<Value>, Vec<Value>);
 /// that equal rows are adjacent.
 fn in_order(fold: &Fold, a: &Held, b: &Held) -> Ordering {
     for (place, key) in fold.order.iter().enumerate() {
-        let (a, b) = (&a.0[place], &b.0[place]);
+        let a = &a.0[place];
+        let b = &b.0[place];
         let ordering = match (a.is_null(), b.is_null()) {
             (true, true) => Ordering::Equal,
             (true, false) if key.nulls_first => Ordering::Less,

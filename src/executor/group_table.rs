@@ -130,7 +130,8 @@ impl Groups {
         let mut foldings = other.foldings.into_iter();
         for (key, row) in keys.into_iter().zip(other.rows) {
             spend(MERGE_UNITS * (1 + width))?;
-            let (foldings, new) = (foldings.by_ref().take(width), self.rows.len());
+            let foldings = foldings.by_ref().take(width);
+            let new = self.rows.len();
             let group = match key {
                 Key::None => 0,
                 Key::Integer(key) => *self.by_integer.entry(key).or_insert(new),

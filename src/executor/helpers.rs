@@ -22,7 +22,8 @@ pub(super) fn offer(
     snapshot: Snapshot,
     turn: &Arc<Turn>,
 ) -> Helped {
-    let (connections, own) = (connections.clone(), turn.clone());
+    let connections = connections.clone();
+    let own = turn.clone();
     let start = move |scan: &Arc<Scan>, execution: &Arc<Execution>, sql: &Arc<str>| {
         let allowed = execution.context.variables.get(HELPERS_MAX);
         let allowed = allowed.and_then(|it| it.parse().ok()).unwrap_or(usize::MAX);

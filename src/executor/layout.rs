@@ -90,7 +90,8 @@ fn check_column_names(table: &Table) -> Result<()> {
 fn check_key_types(table: &Table) -> Result<()> {
     let key = key_columns(table);
     for column in &table.columns {
-        let (ty, element) = (&column.ty, column.ty.element());
+        let ty = &column.ty;
+        let element = column.ty.element();
         if element.shape().is_none() || ty.is_enum() || ty.is_of_extension() {
             continue;
         }
@@ -117,7 +118,8 @@ fn check_foreign_types(table: &Table, key: &ForeignKey, schema: &Schema) -> Resu
         let (Some(own), Some(referred)) = (table.column(*own), parent.column(*referred)) else {
             continue;
         };
-        let (own, referred) = (&own.ty, &referred.ty);
+        let own = &own.ty;
+        let referred = &referred.ty;
         let exact = |ty: &Type| ty.is_integer() || matches!(ty, Type::Numeric(_));
         let float = |ty: &Type| matches!(ty, Type::Float4 | Type::Float8);
         let text = |ty: &Type| ty.is_string() && *ty != Type::Name;

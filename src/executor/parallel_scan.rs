@@ -168,7 +168,8 @@ pub(super) struct Ranges {
 impl Ranges {
     /// Begins or joins the scan of a table with this first and last key.
     pub(crate) fn begin(keys: [i64; 2], execution: &Arc<Execution>, sql: &Arc<str>) -> Ranges {
-        let (mut scan, mut helper) = (Arc::<Scan>::default(), None);
+        let mut scan = Arc::<Scan>::default();
+        let mut helper = None;
         ROLE.with_borrow_mut(|role| {
             let Some(role) = role else { return };
             if let Some(start) = &role.start {
@@ -231,7 +232,8 @@ mod tests {
 
     #[test]
     fn ranges_have_each_key_once() {
-        let (least, most) = (i64::MIN, i64::MAX);
+        let least = i64::MIN;
+        let most = i64::MAX;
         for keys in [
             [5, 5],
             [-3, 9],

@@ -39,9 +39,10 @@ pub enum Failure {
 impl Failure {
     /// Converts the error of one of our SQL functions.
     fn of_function(error: Error) -> Failure {
-        match scope::is_too_long(&error) {
-            true => Failure::Interrupted,
-            false => Failure::Statement(error),
+        if scope::is_too_long(&error) {
+            Failure::Interrupted
+        } else {
+            Failure::Statement(error)
         }
     }
 }
@@ -88,11 +89,13 @@ pub fn run(
 ) -> Result<(), Failure> {
     let rendered = &execution.rendered;
     let entered = execution::enter(execution.clone());
-    let (parameters, context) = (&execution.parameters, || execution.context.clone());
+    let parameters = &execution.parameters;
+    let context = || execution.context.clone();
     let Some(sorting) = &rendered.sorting else {
         return run_native(connection, rendered, parameters, &context, take);
     };
-    let (restart, mut has_rows) = (execution.context.restart_point(), false);
+    let restart = execution.context.restart_point();
+    let mut has_rows = false;
     let ran = run_native(connection, rendered, parameters, &context, &mut |row| {
         has_rows = true;
         take(row)
@@ -120,7 +123,8 @@ pub(super) fn run_part(
 ) -> Result<(), Failure> {
     let _entered = execution::enter(execution.clone());
     let prepared = scope::counting_allocations(|| connection.prepare_cached(sql));
-    let (mut statement, context) = (prepared.map_err(refused)?, || execution.context.clone());
+    let mut statement = prepared.map_err(refused)?;
+    let context = || execution.context.clone();
     bind(
         &mut statement,
         &execution.rendered,
@@ -281,9 +285,10 @@ fn bad_offset(text: &str) -> String {
     if text.ends_with("number") {
         return "invalid preceding or following size in window function".to_owned();
     }
-    let end = match text.contains("starting") {
-        true => "starting",
-        false => "ending",
+    let end = if text.contains("starting") {
+        "starting"
+    } else {
+        "ending"
     };
     format!("frame {end} offset must not be negative")
 }

@@ -140,9 +140,10 @@ pub enum SlowReads {
 
 impl SlowReads {
     pub fn on(runtime: &Runtime) -> SlowReads {
-        match runtime.is_simulated() {
-            true => SlowReads::Inline,
-            false => SlowReads::Threads,
+        if runtime.is_simulated() {
+            SlowReads::Inline
+        } else {
+            SlowReads::Threads
         }
     }
 }
@@ -278,7 +279,8 @@ impl Reader {
             gathered: Vec::new(),
             ended: false,
         };
-        let (user, unwanted) = (&request.context.actor.login, stream.unwanted());
+        let user = &request.context.actor.login;
+        let unwanted = stream.unwanted();
         let job = Box::new(move |turn: &Arc<Turn>| stream.run(&source, turn));
         slow.run(user, unwanted, job)
             .map_err(|_| ReadFailure::CannotServe("too many slow queries"))?;
@@ -518,7 +520,9 @@ impl Stream {
         turn: &Arc<Turn>,
     ) -> Result<Vec<Vec<Row>>, ReadFailure> {
         let mut gathered: Vec<Vec<Row>> = Vec::new();
-        let (mut batch, mut bytes, mut gathered_bytes) = (Vec::new(), 0, 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        let mut gathered_bytes = 0;
         let mut pass = |batch: Vec<Row>, bytes: usize| {
             scope::hand_over_rows();
             if gathered.is_empty() {
@@ -530,9 +534,10 @@ impl Stream {
                 gathered.push(batch);
             }
             gathered_bytes += bytes;
-            match gathered_bytes <= GATHERED_BYTES_MAX {
-                true => Ok(()),
-                false => Err(Failure::Statement(too_much_left())),
+            if gathered_bytes <= GATHERED_BYTES_MAX {
+                Ok(())
+            } else {
+                Err(Failure::Statement(too_much_left()))
             }
         };
         let mut take = |row: Row| {
@@ -582,9 +587,10 @@ impl Stream {
         source: &SourceConnection,
         turn: &Arc<Turn>,
     ) -> Result<Sending, Failure> {
-        let places = match bytes > LARGE_BATCH_BYTES {
-            true => BATCHES_AHEAD,
-            false => 1,
+        let places = if bytes > LARGE_BATCH_BYTES {
+            BATCHES_AHEAD
+        } else {
+            1
         };
         let cancelled = self.cancel.is_cancelled() || self.closing.is_cancelled();
         if !cancelled

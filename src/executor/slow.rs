@@ -259,8 +259,10 @@ impl Turn {
         if (self.unwanted)() {
             return true;
         }
-        let (now, mut time) = (Instant::now(), self.time.lock());
-        let (slice, must_yield) = (now - time.since, now - time.yielded >= YIELD_AFTER);
+        let now = Instant::now();
+        let mut time = self.time.lock();
+        let slice = now - time.since;
+        let must_yield = now - time.yielded >= YIELD_AFTER;
         if must_yield {
             time.yielded = now;
         }

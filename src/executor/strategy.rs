@@ -108,7 +108,9 @@ fn measure(
     let whole = read_whole(connection, searching).ok()?;
     // This form may exceed a limit of SQLite that the other one keeps.
     scope::counting_allocations(|| connection.prepare_cached(&rendered.sql)).ok()?;
-    let (mut all, mut anyway, mut bytes) = (0_u64, 0_u64, 0_u64);
+    let mut all = 0_u64;
+    let mut anyway = 0_u64;
+    let mut bytes = 0_u64;
     for (relation, table) in &rendered.scanned {
         let size = sizes.get(table)?;
         all += size.rows;
@@ -146,7 +148,8 @@ fn read_whole(
 ) -> rusqlite::Result<BTreeSet<RelationId>> {
     let explain = format!("EXPLAIN QUERY PLAN {}", rendered.sql);
     let mut statement = scope::counting_allocations(|| connection.prepare(&explain))?;
-    let (mut steps, mut whole) = (statement.raw_query(), BTreeSet::new());
+    let mut steps = statement.raw_query();
+    let mut whole = BTreeSet::new();
     while let Some(step) = steps.next()? {
         let step: String = step.get(3)?;
         let is_whole = step.contains(" AUTOMATIC ")

@@ -62,8 +62,11 @@ unsafe impl<'vtab, const WIDTH: usize> VTab<'vtab> for Table<WIDTH> {
     /// The plan's text has `column operator collation` for each further argument. Its number
     /// is 1 for ascending and -1 for descending keys.
     fn best_index(&self, info: &mut IndexInfo) -> rusqlite::Result<bool> {
-        let (mut source, mut places, mut conditions) = (None, Vec::new(), Vec::new());
-        let (mut rows, mut may_use_key) = (ESTIMATED_ROWS, true);
+        let mut source = None;
+        let mut places = Vec::new();
+        let mut conditions = Vec::new();
+        let mut rows = ESTIMATED_ROWS;
+        let mut may_use_key = true;
         for (place, constraint) in info
             .constraints()
             .enumerate()
@@ -211,7 +214,9 @@ fn narrow(
     first_key: usize,
 ) -> Option<()> {
     let mut words = condition.split(' ');
-    let (column, operator, collation) = (words.next()?, words.next()?, words.next()?);
+    let column = words.next()?;
+    let operator = words.next()?;
+    let collation = words.next()?;
     let place = column
         .parse()
         .ok()

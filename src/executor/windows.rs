@@ -120,9 +120,10 @@ impl Frame {
         }
         // The result is the same as for no rows: NULL for all aggregates that
         // are evaluated here.
-        match empty {
-            true => Ok(Value::Null),
-            false => accumulator.finish(),
+        if empty {
+            Ok(Value::Null)
+        } else {
+            accumulator.finish()
         }
     }
 }

@@ -96,9 +96,10 @@ unsafe impl<'vtab, const WIDTH: usize> VTab<'vtab> for Written<WIDTH> {
         }
         let columns: Vec<String> = equal.iter().map(|(_, column)| column.to_string()).collect();
         info.set_idx_str(&columns.join(","));
-        let rows = match equal.is_empty() {
-            true => ESTIMATED_ROWS,
-            false => ESTIMATED_FOUND,
+        let rows = if equal.is_empty() {
+            ESTIMATED_ROWS
+        } else {
+            ESTIMATED_FOUND
         };
         info.set_estimated_rows(rows);
         info.set_estimated_cost(rows as f64);

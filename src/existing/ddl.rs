@@ -150,7 +150,8 @@ impl Existing {
     }
 
     fn steps(&self) -> Vec<Step> {
-        let (types, when) = (self.creating(&self.needed_types()), When::BeforeRows);
+        let types = self.creating(&self.needed_types());
+        let when = When::BeforeRows;
         let types = types
             .into_iter()
             .map(|(object, sql)| Step { object, sql, when });
@@ -176,7 +177,8 @@ impl Existing {
         }
         for sequence in &self.sequences {
             if let Some((table, column)) = &sequence.owner {
-                let (name, of) = (public(&sequence.name), public(table));
+                let name = public(&sequence.name);
+                let of = public(table);
                 let sql = format!("ALTER SEQUENCE {name} OWNED BY {of}.{}", quote(column));
                 add(format!("sequence {} of table {table}", sequence.name), sql);
             }
@@ -215,7 +217,8 @@ impl Existing {
         };
         for sequence in self.all_sequences() {
             let name = public(&sequence.name).replace('\'', "''");
-            let (last, called) = (sequence.last, sequence.called);
+            let last = sequence.last;
+            let called = sequence.called;
             let sql = format!("SELECT pg_catalog.setval('{name}', {last}, {called})");
             add(format!("sequence {}", sequence.name), sql);
         }
@@ -309,7 +312,8 @@ fn definition(column: &Column) -> String {
         } else {
             "BY DEFAULT"
         };
-        let (name, options) = (public(&identity.sequence.name), numbers(&identity.sequence));
+        let name = public(&identity.sequence.name);
+        let options = numbers(&identity.sequence);
         text.push_str(&format!(
             " GENERATED {when} AS IDENTITY (SEQUENCE NAME {name} {options})"
         ));

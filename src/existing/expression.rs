@@ -11,12 +11,13 @@ mod term;
 mod tests;
 mod walk;
 
-pub use parse::Dialect;
 use pyql_expression::function::string::quote_literal;
 use pyql_types::Type;
-use term::{Kind, Term, is_number};
 
 use super::Column;
+
+pub use parse::Dialect;
+use term::{Kind, Term, is_number};
 
 fn translate(sql: &str, dialect: Dialect, columns: &[Column]) -> Option<Term> {
     walk::Walk::new(dialect, columns).term(&parse::parse(sql, dialect)?)

@@ -16,11 +16,12 @@ mod types;
 
 use std::fmt;
 
-pub use catalog::unknown_type;
-pub use ddl::applied;
 use pyql_catalog::schema::{Action, Namespace, Schema};
 use pyql_types::Type;
 use pyql_types::name::quote;
+
+pub use catalog::unknown_type;
+pub use ddl::applied;
 pub use types::TypeDefinition;
 
 /// The maximum length of a name in PostgreSQL.

@@ -127,7 +127,8 @@ fn literal(
 }
 
 fn cannot(from: &Type, to: &Type, strength: Strength) -> Error {
-    let (from, to) = (type_name(from), type_name(to));
+    let from = type_name(from);
+    let to = type_name(to);
     match strength {
         Strength::Explicit => Error::new(
             SqlState::CANNOT_COERCE,
@@ -359,7 +360,8 @@ pub fn common_type(types: &[Type], what: &str) -> Result<Type> {
         .filter(|ty| **ty != Type::Unknown)
         .find(is_unfit)
     {
-        let (from, to) = (type_name(unfit), type_name(&chosen));
+        let from = type_name(unfit);
+        let to = type_name(&chosen);
         let message = format!("{what} could not convert type {from} to {to}");
         return Err(Error::new(SqlState::CANNOT_COERCE, message));
     }

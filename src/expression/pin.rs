@@ -124,17 +124,18 @@ fn replace(
     if !walk::names_outside(expression) {
         found.push(total.evaluate(expression, parameters, context)?);
         let parameter = ExpressionKind::Parameter(found.len() - 1);
-        expression.kind = match expression.ty == Type::Unknown || expression.ty.is_record() {
-            true => parameter,
+        expression.kind = if expression.ty == Type::Unknown || expression.ty.is_record() {
+            parameter
+        } else {
             // The SQL sent to replicas must state the type: in `date - $1`, an
             // untyped parameter would be taken for a date.
-            false => ExpressionKind::Cast {
+            ExpressionKind::Cast {
                 operand: Box::new(Expression {
                     kind: parameter,
                     ty: expression.ty.clone(),
                 }),
                 explicit: true,
-            },
+            }
         };
         return Ok(true);
     }

@@ -144,9 +144,10 @@ impl Replay {
                 place,
             });
         }
-        match ends || state.wanted.len() >= state.room {
-            true => Err(round_ends()),
-            false => Ok(None),
+        if ends || state.wanted.len() >= state.room {
+            Err(round_ends())
+        } else {
+            Ok(None)
         }
     }
 
@@ -184,9 +185,10 @@ impl Replay {
     pub fn step(&self) -> Result<()> {
         let mut state = self.0.lock();
         state.guessed_steps += usize::from(state.is_guessing());
-        match state.guessed_steps > GUESSED_STEPS_MAX * state.room {
-            true => Err(round_ends()),
-            false => Ok(()),
+        if state.guessed_steps > GUESSED_STEPS_MAX * state.room {
+            Err(round_ends())
+        } else {
+            Ok(())
         }
     }
 
@@ -228,15 +230,16 @@ impl Replay {
     /// Fails if the last round has left out a call that has changed something.
     pub fn check_complete(&self) -> Result<()> {
         let state = self.0.lock();
-        match state
+        if state
             .calls
             .iter()
             .any(|it| it.changes && it.made < it.results.len())
         {
-            true => Err(Error::unsupported(
+            Err(Error::unsupported(
                 "a function that writes, in a query whose calls cannot be repeated,",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }
@@ -322,7 +325,8 @@ mod tests {
 
     /// Calls a routine with 100 numbers, of which 50 differ. Returns the numbers of rounds and runs.
     fn work(collecting: Collecting, repetition: Repetition) -> (usize, usize) {
-        let (replay, mut runs) = (Replay::new(collecting), 0);
+        let replay = Replay::new(collecting);
+        let mut runs = 0;
         for round in 1.. {
             replay.rewind((0, 0));
             let _ = (0..100).try_for_each(|it| {

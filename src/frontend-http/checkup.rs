@@ -103,7 +103,8 @@ async fn node(State(http): State<Arc<Http>>, _: Operator) -> Response {
 }
 
 async fn vitals(http: &Http) -> Vitals {
-    let (quorum, dispatch) = (http.check_quorum().await, &http.dispatch);
+    let quorum = http.check_quorum().await;
+    let dispatch = &http.dispatch;
     Vitals {
         in_quorum: quorum.in_quorum,
         ready: quorum.ready,
@@ -147,10 +148,8 @@ async fn group(
 
 async fn examine_program(http: &Http, cluster: ClusterId, program: &Program) -> ExaminedProgram {
     let runtime = http.dispatch.runtime();
-    let (sent, asked) = (
-        runtime.unix_micros(),
-        http.dispatch.ask_program(cluster, program.clone()),
-    );
+    let sent = runtime.unix_micros();
+    let asked = http.dispatch.ask_program(cluster, program.clone());
     let (machine, failure) = match runtime.timeout(ANSWER_MAX, asked).await {
         Ok(Ok(description)) => (description.machine, None),
         Ok(Err(fault)) => (None, Some(fault.to_string())),
@@ -169,18 +168,22 @@ async fn examine_program(http: &Http, cluster: ClusterId, program: &Program) -> 
 
 async fn examine(http: &Http, node: &Node, headers: &HeaderMap) -> Examined {
     let runtime = http.dispatch.runtime();
-    let (is_own, sent) = (node.id == http.dispatch.node(), runtime.unix_micros());
-    let answer = match is_own {
-        true => Some(Some(vitals(http).await)),
-        false => {
-            let asked = runtime.timeout(ANSWER_MAX, ask(http, node.id, headers));
-            asked.await.unwrap_or(None)
-        }
+    let is_own = node.id == http.dispatch.node();
+    let sent = runtime.unix_micros();
+    let answer = if is_own {
+        Some(Some(vitals(http).await))
+    } else {
+        let asked = runtime.timeout(ANSWER_MAX, ask(http, node.id, headers));
+        asked.await.unwrap_or(None)
     };
-    let (answers, vitals) = (answer.is_some(), answer.flatten());
-    let clock = vitals.as_ref().map(|it| match is_own {
-        true => [0, 0],
-        false => [runtime.unix_micros(), sent].map(|own| it.time.saturating_sub(own)),
+    let answers = answer.is_some();
+    let vitals = answer.flatten();
+    let clock = vitals.as_ref().map(|it| {
+        if is_own {
+            [0, 0]
+        } else {
+            [runtime.unix_micros(), sent].map(|own| it.time.saturating_sub(own))
+        }
     });
     Examined {
         id: node.id.0,

@@ -108,9 +108,10 @@ impl Front {
             }
         };
         let answer = route(self.routes(dispatch.clone()), request).await;
-        match attempt.is_some() && !answer.status().is_success() && dispatch.check_term().is_err() {
-            true => StatusCode::MISDIRECTED_REQUEST.into_response(),
-            false => answer,
+        if attempt.is_some() && !answer.status().is_success() && dispatch.check_term().is_err() {
+            StatusCode::MISDIRECTED_REQUEST.into_response()
+        } else {
+            answer
         }
     }
 
@@ -154,10 +155,8 @@ impl Answer for Front {
         request.headers_mut().remove(ATTEMPT);
         // The leader gets the same id.
         let id = request_id::ensure(request.headers_mut());
-        let (is_probe, metrics) = (
-            system::is_probe(request.uri().path()),
-            &self.serving.parts().metrics,
-        );
+        let is_probe = system::is_probe(request.uri().path());
+        let metrics = &self.serving.parts().metrics;
         let mut failure = match self.answer_client(request).await {
             Ok(answer) if is_probe => return answer,
             Ok(answer) => {

@@ -137,9 +137,10 @@ async fn set_embedded(
     let embedded = embedded.ok_or_else(missing)?;
     let set = http.dispatch.set_embedded(&cluster, embedded).await;
     set.map_err(|error| Failure::request(&error))?;
-    let message = match embedded {
-        true => format!("the nodes keep replicas of cluster {name}"),
-        false => format!("cluster {name} lives on joined databases alone"),
+    let message = if embedded {
+        format!("the nodes keep replicas of cluster {name}")
+    } else {
+        format!("cluster {name} lives on joined databases alone")
     };
     Ok(ok(&json!({ "message": message })))
 }

@@ -51,16 +51,17 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use axum::http::StatusCode;
 use axum::{Router, middleware};
-use credentials::Passwords;
-pub use front::Front;
 use parking_lot::Mutex;
-use plans::PlanCache;
 use pyql_backup::Backups;
 use pyql_base::tls::ListenerTls;
 use pyql_dispatch::{Dispatch, Quorum};
 use pyql_frontend::logins::Logins;
-use server::around;
 use tokio::net::TcpListener;
+
+use credentials::Passwords;
+pub use front::Front;
+use plans::PlanCache;
+use server::around;
 
 /// How long the result of a quorum check is reused. This is safe because reads
 /// and writes check the leadership again themselves.

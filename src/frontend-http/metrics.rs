@@ -13,7 +13,8 @@ use super::Http;
 
 /// Renders what the node has counted, and what it knows of the group.
 pub(super) async fn render(State(http): State<Arc<Http>>) -> String {
-    let (quorum, dispatch) = (http.recent_quorum().await, &http.dispatch);
+    let quorum = http.recent_quorum().await;
+    let dispatch = &http.dispatch;
     let mut page = dispatch.metrics().render();
     errors(&mut page, dispatch.metrics());
     node(&mut page, dispatch, &quorum);
@@ -48,7 +49,8 @@ fn errors(page: &mut Page, metrics: &Metrics) {
 }
 
 fn node(page: &mut Page, dispatch: &Dispatch, quorum: &Quorum) {
-    let (view, log) = (dispatch.quorum_view(), &dispatch.log);
+    let view = dispatch.quorum_view();
+    let log = &dispatch.log;
     page.gauge(
         "in_quorum",
         "Whether this node is part of a majority with a leader.",
@@ -101,7 +103,8 @@ fn node(page: &mut Page, dispatch: &Dispatch, quorum: &Quorum) {
 }
 
 fn replicas(page: &mut Page, dispatch: &Dispatch) {
-    let (catalog, now) = (dispatch.catalog(), dispatch.runtime().unix_micros());
+    let catalog = dispatch.catalog();
+    let now = dispatch.runtime().unix_micros();
     let replicas = catalog
         .clusters
         .values()

@@ -159,7 +159,8 @@ enum Received<'a> {
 
 /// Receives a body as far as there is room for it. `None` if it breaks off.
 async fn receive(mut body: Incoming, room: &Semaphore) -> Option<Received<'_>> {
-    let (mut bytes, mut share) = (BytesMut::new(), room.try_acquire_many(0).ok()?);
+    let mut bytes = BytesMut::new();
+    let mut share = room.try_acquire_many(0).ok()?;
     while let Some(frame) = body.frame().await {
         bytes.extend_from_slice(frame.ok()?.data_ref().map_or(&[], |it| it));
         let lacking = bytes.len().saturating_sub(OWN_BYTES + share.num_permits());
@@ -181,7 +182,8 @@ async fn send_until_answered(
     body: &[u8],
     attempt: &mut Attempt,
 ) -> Result<Response> {
-    let (log, runtime) = (&serving.parts().log, &serving.parts().runtime);
+    let log = &serving.parts().log;
+    let runtime = &serving.parts().runtime;
     let path: Vec<&str> = parts.uri.path().split('/').collect();
     let only_reads = parts.method == Method::GET;
     let creates = matches!(
@@ -197,7 +199,8 @@ async fn send_until_answered(
         );
     let mut deadline = None;
     while deadline.is_none_or(|it| runtime.now() < it) {
-        let (leader, opening) = (serving.known_leader().await?, log.state().opening);
+        let leader = serving.known_leader().await?;
+        let opening = log.state().opening;
         attempt.opening = attempt.opening.max(opening.map_or(Index(0), |it| it.index));
         // Only a later opening keeps a lost attempt out of the log.
         let is_settled = |lost| {

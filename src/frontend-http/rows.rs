@@ -111,7 +111,8 @@ async fn delete_word(
     caller: Caller,
     Path((cluster, table, word)): NamesAndWord,
 ) -> Result<Response, Failure> {
-    let (change, body) = ((Change::DeleteKey(&word), Route::Word), Body(Vec::new()));
+    let change = (Change::DeleteKey(&word), Route::Word);
+    let body = Body(Vec::new());
     write(&http, &caller, &cluster, &table, change, &body).await
 }
 

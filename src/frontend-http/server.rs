@@ -194,9 +194,10 @@ impl<A: Answer> Server<A> {
                 return Ok(error::needs_tls());
             }
             let Ok(busy) = busy else {
-                return Ok(match answering.is_probe(request.uri().path()) {
-                    true => answering.answer(request).await,
-                    false => error::too_many_requests(),
+                return Ok(if answering.is_probe(request.uri().path()) {
+                    answering.answer(request).await
+                } else {
+                    error::too_many_requests()
                 });
             };
             let response = answering.answer(request).await;
@@ -242,7 +243,8 @@ pub async fn route(routes: Router, request: hyper::Request<Incoming>) -> Respons
 /// to JSON.
 pub async fn around(mut request: Request, next: Next) -> Response {
     let id = request_id::ensure(request.headers_mut());
-    let (method, path) = (request.method().clone(), request.uri().path());
+    let method = request.method().clone();
+    let path = request.uri().path();
     let logged = tracing::info_span!("http", request_id = id.to_str().ok(), %method, path);
     let traced = request_id::span(&request, &id);
     let answering = async {

@@ -47,13 +47,14 @@ pub(super) async fn own_status(
         let message = format!("node {} was removed from its group", http.dispatch.node());
         return Failure::read(&Error::unavailable(message)).into_response();
     }
-    let (dispatch, in_quorum) = (&http.dispatch, http.check_quorum().await.in_quorum);
-    let (catalog, view, missing) = (
-        dispatch.catalog(),
-        dispatch.quorum_view(),
-        dispatch.log.missing(),
-    );
-    let (mut nodes, mut clusters, mut replicas) = (Vec::new(), Vec::new(), Vec::new());
+    let dispatch = &http.dispatch;
+    let in_quorum = http.check_quorum().await.in_quorum;
+    let catalog = dispatch.catalog();
+    let view = dispatch.quorum_view();
+    let missing = dispatch.log.missing();
+    let mut nodes = Vec::new();
+    let mut clusters = Vec::new();
+    let mut replicas = Vec::new();
     let rolled_back = dispatch.log.rolled_back();
     for (id, node) in &catalog.nodes {
         let is_asked = *id == dispatch.node();

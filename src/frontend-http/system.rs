@@ -239,7 +239,8 @@ fn both_sides(
             (replica_entries(&catalog, &cluster), cluster.name.clone())
         }
     };
-    let (mut in_sync, mut out_of_sync) = (Map::new(), Map::new());
+    let mut in_sync = Map::new();
+    let mut out_of_sync = Map::new();
     for entry in entries {
         let side = if entry.in_sync {
             &mut in_sync

@@ -77,7 +77,9 @@ async fn register(
         return Err(extra_field(&http, extra));
     }
     let field = |name| body.get(name).and_then(Json::as_text).unwrap_or_default();
-    let (name, email, password) = (field("username"), field("email"), field("password"));
+    let name = field("username");
+    let email = field("email");
+    let password = field("password");
     check_name(name).map_err(&wrong)?;
     if !rights::is_email(email) {
         return Err(wrong("enter a valid email".to_owned()));

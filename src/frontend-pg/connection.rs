@@ -328,19 +328,20 @@ impl Connection {
             // A disabled branch is still evaluated, and making a timer reads the clock.
             let check_due = async { tokio::time::sleep(ACCESS_CHECK_INTERVAL).await };
             tokio::select! {
-                biased;
-                filled = self.wire.fill() => filled?,
-                () = &mut self.asked_to_leave, if !is_leaving => match self.may_finish() {
-                    true => is_leaving = true,
-                    false => return Err(shut_down()),
-                },
-                () = self.closing[0].cancelled(), if is_leaving => return Err(shut_down()),
-                () = self.closing[1].cancelled(), if is_leaving => return Err(shut_down()),
-                Some(()) = arrived => Box::pin(self.notify()).await?,
-                () = check_due, if self.session.may_hold_locks() || inbox.is_some() => {
-                    Box::pin(self.check_idle()).await?;
-                }
-            }
+                            biased;
+                            filled = self.wire.fill() => filled?,
+                            () = &mut self.asked_to_leave, if !is_leaving => if self.may_finish() {
+            is_leaving = true;
+            } else {
+            return Err(shut_down());
+            },
+                            () = self.closing[0].cancelled(), if is_leaving => return Err(shut_down()),
+                            () = self.closing[1].cancelled(), if is_leaving => return Err(shut_down()),
+                            Some(()) = arrived => Box::pin(self.notify()).await?,
+                            () = check_due, if self.session.may_hold_locks() || inbox.is_some() => {
+                                Box::pin(self.check_idle()).await?;
+                            }
+                        }
         }
     }
 
@@ -360,9 +361,10 @@ impl Connection {
         }
         self.session.release_if_revoked().map_err(Stop::Fatal)?;
         // The log keeps only recent notifications, so a listener on a quiet channel must move on.
-        match self.is_ready && self.session.inbox().is_some() {
-            true => self.notify().await,
-            false => Ok(()),
+        if self.is_ready && self.session.inbox().is_some() {
+            self.notify().await
+        } else {
+            Ok(())
         }
     }
 

@@ -131,7 +131,8 @@ impl Encoder<'_> {
                 self.columns.len()
             )));
         }
-        let (start, encoding) = (out.len(), self.io.settings.encoding);
+        let start = out.len();
+        let encoding = self.io.settings.encoding;
         out.extend_from_slice(&[b'D', 0, 0, 0, 0]);
         out.extend_from_slice(&(row.len() as u16).to_be_bytes());
         for (place, (value, column)) in row.iter().zip(self.columns).enumerate() {

@@ -130,9 +130,10 @@ impl Connection {
                 }
             }
         }
-        let state = match ended {
-            true => State::Finished { tag },
-            false => State::Rows { source, tag },
+        let state = if ended {
+            State::Finished { tag }
+        } else {
+            State::Rows { source, tag }
         };
         self.finish(name, state);
         Ok(taken)

@@ -19,7 +19,8 @@ pub(super) fn try_message<E>(
     tag: u8,
     body: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
 ) -> Result<(), E> {
-    let (start, mut outcome) = (out.len(), Ok(()));
+    let start = out.len();
+    let mut outcome = Ok(());
     put_message(out, tag, |out| outcome = body(out));
     outcome.inspect_err(|_| out.truncate(start))
 }

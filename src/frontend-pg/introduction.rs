@@ -255,15 +255,13 @@ mod tests {
             modes: None,
             statements: Vec::new(),
         });
-        let (news, mut out) = (
-            News {
-                state: None,
-                stable: Index(7),
-                progress,
-                heard: None,
-            },
-            Vec::new(),
-        );
+        let news = News {
+            state: None,
+            stable: Index(7),
+            progress,
+            heard: None,
+        };
+        let mut out = Vec::new();
         news.put(&mut out);
         let read: News = rmp_serde::from_slice(&out[5..]).unwrap();
         let named = [news, read].map(|it| rmp_serde::to_vec_named(&it).unwrap());

@@ -44,11 +44,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use attachment::Attachments;
-use cancel::{Cancels, RecentCancels};
-use client_socket::ClientSocket;
-use error::Stop;
-use introduction::{DOES_NOT_LEAD, Introduction, LEADS};
 use pyql_base::tls::ListenerTls;
 use pyql_dispatch::serving::Serving;
 use pyql_frontend::Limits;
@@ -56,13 +51,19 @@ use pyql_frontend::logins::Logins;
 use pyql_frontend::waiting::{Connections, Place};
 use pyql_peer::multiplex::Stream;
 use rand::RngCore;
-use relay::Relay;
-use startup::{Protection, Started};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
+
+use attachment::Attachments;
+use cancel::{Cancels, RecentCancels};
+use client_socket::ClientSocket;
+use error::Stop;
+use introduction::{DOES_NOT_LEAD, Introduction, LEADS};
+use relay::Relay;
+use startup::{Protection, Started};
 use wire::Wire;
 
 /// `superuser_reserved_connections`: the number of sessions that are reserved

@@ -148,9 +148,10 @@ pub(super) fn with_utf8(body: &[u8], strings: usize, encoding: Encoding) -> Resu
 /// Fails if a statement is not safe in the encoding in which the client has written it.
 #[inline]
 pub(super) fn check_quotes(sql: &str, encoding: Encoding) -> Result<()> {
-    match encoding.converts() && encoding.hides_backslashes() {
-        true => refuse_escaped_quotes(sql),
-        false => Ok(()),
+    if encoding.converts() && encoding.hides_backslashes() {
+        refuse_escaped_quotes(sql)
+    } else {
+        Ok(())
     }
 }
 

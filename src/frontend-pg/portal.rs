@@ -313,12 +313,13 @@ fn of_parameter(error: Error, portal: &str, place: usize, format: Format) -> Err
         && error.state() != SqlState::UNTRANSLATABLE_CHARACTER;
     let value = if decoded { " = '...'" } else { "" };
     let number = place + 1;
-    let error = match error.message() == binary::TRAILING {
-        true => Error::new(
+    let error = if error.message() == binary::TRAILING {
+        Error::new(
             error.state(),
             format!("{} in bind parameter {number}", binary::TRAILING),
-        ),
-        false => error,
+        )
+    } else {
+        error
     };
     error.context(match portal {
         "" => format!("unnamed portal parameter ${number}{value}"),

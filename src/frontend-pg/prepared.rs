@@ -67,9 +67,10 @@ impl Prepared {
 
     /// Returns the types of the parameters that the client provides.
     pub(super) fn parameters(&self) -> &[Type] {
-        match self.literals.is_empty() {
-            true => &self.plan.parameters,
-            false => &[],
+        if self.literals.is_empty() {
+            &self.plan.parameters
+        } else {
+            &[]
         }
     }
 }
@@ -116,9 +117,10 @@ impl Connection {
     }
 
     fn prepare(&mut self, sql: &str, types: Vec<Option<Type>>) -> Result<Prepared> {
-        let (plan, literals) = match types.is_empty() {
-            true => self.plan_literals(sql)?,
-            false => (self.plan(sql, &types)?, Vec::new()),
+        let (plan, literals) = if types.is_empty() {
+            self.plan_literals(sql)?
+        } else {
+            (self.plan(sql, &types)?, Vec::new())
         };
         let bytes = PLAN_BYTES + sql.len() * PLAN_BYTES_PER_BYTE + row_bytes(&literals);
         Ok(Prepared {
@@ -163,7 +165,8 @@ impl Connection {
         let prepared = self.prepare(message.sql, types)?;
         refuse_if_failed(&self.session, &prepared.plan)?;
         if !message.name.is_empty() {
-            let (sql, plan) = (&prepared.sql, &prepared.plan);
+            let sql = &prepared.sql;
+            let plan = &prepared.plan;
             self.session.list_statement(message.name, sql, plan);
         }
         self.statements.insert(message.name, Arc::new(prepared));

@@ -86,9 +86,10 @@ impl Connection {
                 }
                 end => end?,
             };
-            match last {
-                true => self.end_query(&end).await?,
-                false => self.put_end(&end),
+            if last {
+                self.end_query(&end).await?
+            } else {
+                self.put_end(&end)
             }
         }
         Ok(())
@@ -127,9 +128,10 @@ impl Connection {
             return Err(Error::new(SqlState::UNDEFINED_PARAMETER, message).into());
         }
         let described = self.described(&plan)?;
-        let formats = match self.session.fetches_binary(&plan) {
-            true => Formats::All(Format::Binary),
-            false => Formats::TEXT,
+        let formats = if self.session.fetches_binary(&plan) {
+            Formats::All(Format::Binary)
+        } else {
+            Formats::TEXT
         };
         let reply = self.run_plan(&plan, literals).await?;
         self.simple_reply(&described, &formats, reply).await

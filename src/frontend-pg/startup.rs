@@ -202,7 +202,8 @@ async fn cancel(server: &Server, protection: &Protection, packet: &[u8]) {
         here.await;
         return;
     }
-    let (role, peers) = (server.serving.role(), &server.serving.parts().peers);
+    let role = server.serving.role();
+    let peers = &server.serving.parts().peers;
     match (role, peers) {
         (Role::Follows(leader), Some(peers)) => {
             tokio::join!(here, introduction::cancel(peers, leader, false, packet));
@@ -387,7 +388,8 @@ impl Parameters {
             version: reader.i32()? as u32,
             ..Parameters::default()
         };
-        let (major, minor) = (parameters.version >> 16, parameters.version & 0xffff);
+        let major = parameters.version >> 16;
+        let minor = parameters.version & 0xffff;
         if major != 3 {
             return Err(Stop::Fatal(Error::unsupported(format_args!(
                 "frontend protocol {major}.{minor}"

@@ -17,6 +17,7 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
+
 use waiting::{Connections, Place};
 
 /// The first pause after a failed accept. It doubles up to

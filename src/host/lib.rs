@@ -16,7 +16,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dashmap::DashMap;
-use delivery::{DELIVERY_BYTES_MAX, delivery};
 use futures::future::join_all;
 use pyql_base::error::{Error, SqlState};
 use pyql_base::limits::NodeLimits;
@@ -30,6 +29,8 @@ use pyql_endpoint::running::Running;
 use pyql_endpoint::{Apply, Delivery, Endpoint, Fault, message};
 use pyql_log::Log;
 use pyql_types::id::{ClusterId, Index, ReplicaId};
+
+use delivery::{DELIVERY_BYTES_MAX, delivery};
 
 /// The time limit for this node to reach the leader's position in the log.
 const REACH_MAX: Duration = Duration::from_secs(1);
@@ -89,9 +90,11 @@ impl Host {
             has_warned_of_memory: AtomicBool::new(false),
             opening: tokio::sync::Mutex::new(()),
         });
-        let (stop, sweeping) = (tasks.token().clone(), host.clone());
+        let stop = tasks.token().clone();
+        let sweeping = host.clone();
         tasks.spawn("remove dropped replicas", async move {
-            let (mut left, mut swept) = (found::replicas(&sweeping.directory), None);
+            let mut left = found::replicas(&sweeping.directory);
+            let mut swept = None;
             let pause = || stop.run_until_cancelled(sweeping.runtime.sleep(SWEEP_EVERY));
             while pause().await.is_some() {
                 // A replica may be opened after the entry that has dropped it.

@@ -80,7 +80,8 @@ impl Channels {
         session: Owner,
         missed: impl FnOnce(u64) -> Option<Vec<Arc<Notification>>>,
     ) -> Option<Arc<Inbox>> {
-        let (mut state, inbox) = (self.0.lock(), Arc::<Inbox>::default());
+        let mut state = self.0.lock();
+        let inbox = Arc::<Inbox>::default();
         for notification in missed(state.delivered)?
             .iter()
             .filter(|it| channels.contains(&it.channel))

@@ -125,7 +125,8 @@ impl DataCluster {
         peers: Option<Arc<Peers>>,
         tasks: TaskSet,
     ) -> Arc<DataCluster> {
-        let (runtime, log) = (replicas.runtime.clone(), replicas.log.clone());
+        let runtime = replicas.runtime.clone();
+        let log = replicas.log.clone();
         let counters = Arc::new(Counters::new(&definition.counters));
         let id = definition.id;
         let sequencer =

@@ -82,7 +82,8 @@ impl Gathering {
 }
 
 async fn yield_to_others<T>(queue: &mpsc::Receiver<T>) {
-    let (mut came, mut idle) = (queue.len(), 0);
+    let mut came = queue.len();
+    let mut idle = 0;
     for _ in 0..TURNS_MAX {
         tokio::task::yield_now().await;
         idle = if queue.len() == came { idle + 1 } else { 0 };
@@ -110,12 +111,15 @@ mod tests {
             let (submit, mut queue) = mpsc::channel(8);
             let mut clients = Vec::new();
             let mut write = |client| {
-                let (submit, pause) = (submit.clone(), runtime.sleep(pause(client)));
+                let submit = submit.clone();
+                let pause = runtime.sleep(pause(client));
                 let writes = pause.then(move |()| async move { submit.send(client).await });
                 clients.push(runtime.spawn("client", writes));
             };
             (0..8).for_each(&mut write);
-            let (mut gathering, mut written, began) = (Gathering::default(), 0, runtime.now());
+            let mut gathering = Gathering::default();
+            let mut written = 0;
+            let began = runtime.now();
             for _ in 0..ENTRIES {
                 let mut entry = Vec::from_iter(queue.recv().await);
                 gathering.gather(&runtime, &mut queue, &mut entry, 8).await;

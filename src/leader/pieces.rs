@@ -130,7 +130,8 @@ fn split_write(write: Write) -> Vec<Write> {
 /// Splits items into groups of about half an entry's size.
 fn cut<T>(items: Vec<T>, size: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     let mut pieces = Vec::new();
-    let (mut piece, mut bytes) = (Vec::new(), 0);
+    let mut piece = Vec::new();
+    let mut bytes = 0;
     for item in items {
         bytes += size(&item);
         piece.push(item);

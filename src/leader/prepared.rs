@@ -36,12 +36,13 @@ impl PreparedOwners {
         let (owner, is_busy) = all
             .entry(name.to_owned())
             .or_insert_with(|| (restore(), false));
-        match std::mem::replace(is_busy, true) {
-            false => Ok(*owner),
-            true => Err(Error::new(
+        if std::mem::replace(is_busy, true) {
+            Err(Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 format!("prepared transaction with identifier \"{name}\" is busy"),
-            )),
+            ))
+        } else {
+            Ok(*owner)
         }
     }
 

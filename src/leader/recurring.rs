@@ -68,7 +68,8 @@ mod tests {
 
     #[test]
     fn the_time_left_follows_the_pace_or_the_last_run() {
-        let (job, start) = (Recurring::default(), Instant::current());
+        let job = Recurring::default();
+        let start = Instant::current();
         let at = |seconds| start + Duration::from_secs(seconds);
         let left = |seconds| job.view("", "", at(seconds)).seconds_left;
         job.advance(10, 50, at(0));

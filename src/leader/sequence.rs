@@ -192,9 +192,10 @@ fn advance(sequence: &Sequence, last: i64) -> Result<i64> {
         None if sequence.cycle && sequence.increment > 0 => Ok(sequence.min),
         None if sequence.cycle => Ok(sequence.max),
         None => {
-            let (end, bound) = match sequence.increment > 0 {
-                true => ("maximum", sequence.max),
-                false => ("minimum", sequence.min),
+            let (end, bound) = if sequence.increment > 0 {
+                ("maximum", sequence.max)
+            } else {
+                ("minimum", sequence.min)
             };
             let message = format!(
                 "nextval: reached {end} value of sequence \"{}\" ({bound})",
@@ -265,9 +266,10 @@ impl SessionSequences {
     }
 
     fn counters_of(&self, sequence: ObjectId) -> &Counters {
-        match sequence.is_temporary() {
-            true => &self.temporary,
-            false => &self.counters,
+        if sequence.is_temporary() {
+            &self.temporary
+        } else {
+            &self.counters
         }
     }
 }
@@ -316,7 +318,9 @@ impl Sequences for SessionSequences {
     fn set(&self, id: ObjectId, value: i64, called: bool) -> Result<i64> {
         let sequence = self.writable(id, "setval")?;
         if !(sequence.min..=sequence.max).contains(&value) {
-            let (name, min, max) = (&sequence.name, sequence.min, sequence.max);
+            let name = &sequence.name;
+            let min = sequence.min;
+            let max = sequence.max;
             let message = format!(
                 "setval: value {value} is out of bounds for sequence \"{name}\" ({min}..{max})"
             );

@@ -122,27 +122,28 @@ impl Sequencer {
         let mut is_proposed = false;
         loop {
             tokio::select! {
-                biased;
-                decided = &mut decided => {
-                    let took = self.replicas.runtime.now().since(submitted);
-                    self.replicas.metrics.answer.record(took);
-                    return decided.map_err(|_| match taken.swap(true, Ordering::AcqRel) {
-                        true => outcome_unknown().into(),
-                        false => self.not_logged().into(),
-                    });
-                }
-                Ok(refused) = &mut refusal, if !refusal.is_terminated() => {
-                    self.replicas.forget(id);
-                    return Err(refused);
-                }
-                () = cancel.cancelled(), if !is_proposed => {
-                    is_proposed = taken.swap(true, Ordering::AcqRel);
-                    if !is_proposed {
-                        self.replicas.forget(id);
-                        return Err(cancelled().into());
-                    }
-                }
-            }
+                            biased;
+                            decided = &mut decided => {
+                                let took = self.replicas.runtime.now().since(submitted);
+                                self.replicas.metrics.answer.record(took);
+                                return decided.map_err(|_| if taken.swap(true, Ordering::AcqRel) {
+            outcome_unknown().into()
+            } else {
+            self.not_logged().into()
+            });
+                            }
+                            Ok(refused) = &mut refusal, if !refusal.is_terminated() => {
+                                self.replicas.forget(id);
+                                return Err(refused);
+                            }
+                            () = cancel.cancelled(), if !is_proposed => {
+                                is_proposed = taken.swap(true, Ordering::AcqRel);
+                                if !is_proposed {
+                                    self.replicas.forget(id);
+                                    return Err(cancelled().into());
+                                }
+                            }
+                        }
         }
     }
 }
@@ -175,7 +176,8 @@ struct Worker {
 
 impl Worker {
     async fn run(mut self, mut queue: mpsc::Receiver<Submission>, stop: CancellationToken) {
-        let (mut waiting, mut gathering) = (Vec::new(), Gathering::default());
+        let mut waiting = Vec::new();
+        let mut gathering = Gathering::default();
         let runtime = self.replicas.runtime.clone();
         loop {
             tokio::select! {
@@ -220,7 +222,8 @@ impl Worker {
                 continue;
             };
             self.counters.adopt(&order.counters);
-            let (id, receipt) = (order.id, order.receipt);
+            let id = order.id;
+            let receipt = order.receipt;
             match order.content {
                 Content::Schema {
                     entry: mut schema,
@@ -337,14 +340,15 @@ impl Worker {
                     .flat_map(Write::tables)
                     .any(|t| t == table)
         };
-        match read.tables.iter().any(changed) {
-            false => Ok(()),
-            true => Err(Error::new(
+        if read.tables.iter().any(changed) {
+            Err(Error::new(
                 SqlState::SERIALIZATION_FAILURE,
                 "could not serialize access due to read/write dependencies among transactions",
             )
             .hint("The transaction might succeed if retried.")
-            .into()),
+            .into())
+        } else {
+            Ok(())
         }
     }
 
@@ -437,7 +441,8 @@ impl Worker {
         pieced: PieceList,
         tables: BTreeSet<TableId>,
     ) {
-        let (id, of) = (admitted.transaction.id, pieced.of);
+        let id = admitted.transaction.id;
+        let of = pieced.of;
         self.replicas.metrics.logged(1);
         let mut batch = self.batch(vec![admitted.transaction]);
         batch.pieces = Some(pieced);

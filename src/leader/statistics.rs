@@ -15,10 +15,11 @@ use pyql_expression::monitor::Stored;
 use pyql_system::statistics::{DatabaseCounts, RowCounts};
 use pyql_types::id::TableId;
 use pyql_types::write::Write;
-pub use statements::Statements;
 
 use super::claim::Owner;
 use super::replica::Replicas;
+
+pub use statements::Statements;
 
 /// Sessions count in so many places, so that they seldom share one.
 const SHARDS: usize = 16;
@@ -138,7 +139,8 @@ impl Statistics {
             let mut members = definition.in_sync().filter_map(|it| replicas.member(it.id));
             members.find_map(|it| it.endpoint.measure(&definition.schema, stored))
         });
-        let (size, took) = (size.transpose()?, replicas.runtime.now().since(began));
+        let size = size.transpose()?;
+        let took = replicas.runtime.now().since(began);
         if let Some(size) = size.filter(|_| took > QUICK_MEASURE) {
             let until = began + took * SIZE_REUSE;
             self.sizes.lock().insert(stored, (size, until));

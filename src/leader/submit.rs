@@ -24,9 +24,11 @@ pub async fn submit(
     cancel: &CancellationToken,
 ) -> Result<(Index, Outcome), Refused> {
     count_rows(cluster, &order.content);
-    let (own, cancel) = (cluster.clone(), cancel.clone());
+    let own = cluster.clone();
+    let cancel = cancel.clone();
     let submitted = async move {
-        let (id, since) = (order.id, own.log.with_state(|it| it.applied));
+        let id = order.id;
+        let since = own.log.with_state(|it| it.applied);
         let mut decided = own.sequencer.submit(order, &cancel).await;
         if let (Err(Refused::Error(error)), Some(peers)) = (&decided, &own.peers)
             && error.state() == SqlState::OUTCOME_UNKNOWN

@@ -42,7 +42,8 @@ pub(super) async fn ask(
     (cluster, transaction): (ClusterId, TransactionId),
     since: Index,
 ) -> Option<Result<Decided>> {
-    let (log, runtime) = (&replicas.log, &replicas.runtime);
+    let log = &replicas.log;
+    let runtime = &replicas.runtime;
     let asked = async {
         let end = next_opening(log).await?;
         let Some(index) = find(log, transaction, since, end).await.ok()? else {
@@ -79,7 +80,8 @@ pub(super) async fn ask(
 
 /// Waits for an opening after that of this term, and returns its index.
 async fn next_opening(log: &Log) -> Option<Index> {
-    let (own, mut applied) = (log.opening()?, log.applied());
+    let own = log.opening()?;
+    let mut applied = log.applied();
     loop {
         if let Some(next) = log.state().opening.filter(|it| it.index > own) {
             return Some(next.index);

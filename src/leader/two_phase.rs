@@ -153,7 +153,8 @@ async fn take_step(
     step: Step,
     writes: Vec<Write>,
 ) -> Result<()> {
-    let (name, (tell, told)) = (name.to_owned(), oneshot::channel());
+    let name = name.to_owned();
+    let (tell, told) = oneshot::channel();
     let cluster = participant.cluster.clone();
     cluster.clone().tasks.spawn("two-phase commit", async move {
         let has_rows = !writes.is_empty();
@@ -167,7 +168,8 @@ async fn take_step(
 }
 
 async fn log(participant: Participant, step: Step, writes: Vec<Write>) -> Result<Index> {
-    let (cluster, stable) = (&participant.cluster, participant.cluster.replicas.stable());
+    let cluster = &participant.cluster;
+    let stable = participant.cluster.replicas.stable();
     let order = Order {
         id: cluster.ids.next(),
         content: Content::Writes(writes),
@@ -229,13 +231,14 @@ fn logged(cluster: &DataCluster, name: &str) -> Option<Arc<PreparedTransaction>>
 }
 
 fn check_right(Participant { cluster, user, .. }: &Participant, preparer: UserId) -> Result<()> {
-    match user.id == preparer || cluster.definition()?.is_administered_by(user) {
-        true => Ok(()),
-        false => Err(Error::new(
+    if user.id == preparer || cluster.definition()?.is_administered_by(user) {
+        Ok(())
+    } else {
+        Err(Error::new(
             SqlState::INSUFFICIENT_PRIVILEGE,
             "permission denied to finish prepared transaction",
         )
-        .hint("Must be an admin, the owner of the database or the user that prepared the transaction.")),
+        .hint("Must be an admin, the owner of the database or the user that prepared the transaction."))
     }
 }
 

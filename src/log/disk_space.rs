@@ -137,9 +137,10 @@ impl Room {
 
     /// Fails with 53100 while writes are refused.
     pub(super) fn check(&self) -> Result<(), Error> {
-        match self.full.load(Ordering::Relaxed) {
-            false => Ok(()),
-            true => Err(self.disk_full()),
+        if self.full.load(Ordering::Relaxed) {
+            Err(self.disk_full())
+        } else {
+            Ok(())
         }
     }
 
@@ -157,15 +158,16 @@ impl Room {
     }
 
     fn disk_full(&self) -> Error {
-        let (message, advice) = match self.limited.load(Ordering::Relaxed) {
-            false => (
-                "the disk of the log is full",
-                "Nothing was written. Writes are accepted again when there is free space.",
-            ),
-            true => (
+        let (message, advice) = if self.limited.load(Ordering::Relaxed) {
+            (
                 LIMITED,
                 "Nothing was written. Start pyql again with a higher limit.",
-            ),
+            )
+        } else {
+            (
+                "the disk of the log is full",
+                "Nothing was written. Writes are accepted again when there is free space.",
+            )
         };
         Error::new(SqlState::DISK_FULL, message).hint(advice)
     }

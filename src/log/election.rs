@@ -164,9 +164,10 @@ impl Hearing {
 
     /// Fails with 57P03 while this node wants another one to lead.
     pub(super) fn check_resigned(&self) -> Result<()> {
-        match self.resigned.load(Ordering::Relaxed) {
-            false => Ok(()),
-            true => Err(Error::unavailable("another node is about to lead")),
+        if self.resigned.load(Ordering::Relaxed) {
+            Err(Error::unavailable("another node is about to lead"))
+        } else {
+            Ok(())
         }
     }
 

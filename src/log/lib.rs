@@ -23,6 +23,7 @@ mod election;
 mod leadership;
 mod membership;
 mod network;
+mod open;
 mod pieces;
 mod presence;
 mod raft;
@@ -41,21 +42,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use apply::{LoggedReceipt, Opening, Signals, State, preview};
-pub use budget::encoded_size;
 use futures::FutureExt;
-pub use leadership::Leadership;
-pub use network::{Call, PendingAnswer, Transport, no_transport};
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::{BasicNode, Raft};
-pub use presence::Isolation;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::{Instant, Runtime, TaskSet};
 use pyql_types::id::{Boot, ClusterId, Index, NodeId, Term, TransactionId};
 use pyql_types::piece::Pieces;
 use pyql_types::receipt::Relayed;
-pub use recovery::StoppedLog;
-pub use start::LogConfig;
 use tokio::sync::watch;
 
 use self::budget::Budget;
@@ -63,16 +57,22 @@ use self::command::{Answer, Command, PieceList};
 use self::contact::Contacts;
 use self::disk_space::CHECK_INTERVAL;
 use self::election::Hearing;
-use self::leadership::watch_leadership;
 use self::network::Network;
 use self::pieces::LogPieces;
 use self::presence::Presence;
 use self::raft::{Group, Proposal};
-use self::start::{identify, raft_config};
 use self::state_machine::StateMachine;
-use self::store::{Identity, Store};
+use self::store::Identity;
 use self::tenure::Tenure;
 use self::witness::Witness;
+
+pub use apply::{LoggedReceipt, Opening, Signals, State, preview};
+pub use budget::encoded_size;
+pub use leadership::Leadership;
+pub use network::{Call, PendingAnswer, Transport, no_transport};
+pub use presence::Isolation;
+pub use recovery::StoppedLog;
+pub use start::LogConfig;
 
 /// The maximum size of a command: far more than a sequencer puts into one
 /// entry, but small enough for the memory of all nodes.
@@ -140,79 +140,6 @@ pub struct LogEntry {
 }
 
 impl Log {
-    /// Opens a node's log and joins the Raft group. With `single_voter_init`
-    /// this node is the leader when the function returns, unless there are other
-    /// voters. Fails with XX001 if the log lacks entries that replicas have applied.
-    pub async fn open(config: LogConfig, runtime: Runtime) -> Result<Arc<Log>> {
-        let at_least = config.at_least;
-        if at_least > Index(0) && !store::exists(&runtime.disk(), &config.directory) {
-            return Err(lost_entries(&config.directory, at_least, None));
-        }
-        let fresh = runtime.random_uuid();
-        let (node, group, init) = (config.node.0, config.group, config.single_voter_init);
-        let identity = move |stored| identify(stored, node, group, init.then_some(fresh));
-        let (store, identity) = Store::open(&runtime, &config.directory, identity)
-            .await
-            .map_err(|error| unreadable(&config.directory, &error))?;
-        if at_least > Index(0) && store.end() <= at_least.0 {
-            return Err(lost_entries(&config.directory, at_least, Some(store.end())));
-        }
-        let found_end = Index(store.end().saturating_sub(1));
-        let machine = StateMachine::load(&runtime, &store)
-            .await
-            .map_err(|error| unreadable(&config.directory, &error))?;
-        let boot = Boot(runtime.random_u64());
-        let witness = Witness::load(&store, boot).await.map_err(fatal)?;
-        let (leaders, leadership) = watch::channel(Leadership::default());
-        let network = Network {
-            identity,
-            hearing: Hearing::new(&runtime, leadership.clone()),
-            transport: config.transport.clone(),
-            boots: Arc::default(),
-            witness: witness.clone(),
-            contacts: Arc::default(),
-            tasks: TaskSet::new(&runtime),
-        };
-        let (contacts, tasks) = (network.contacts.clone(), network.tasks.clone());
-        let settings = Arc::new(raft_config(identity)?);
-        let raft = Raft::new(
-            identity.node,
-            settings,
-            network.clone(),
-            store,
-            machine.clone(),
-        )
-        .await
-        .map_err(fatal)?;
-        machine.set_running();
-        watch_leadership(&raft, leaders, &tasks);
-        let log = Arc::new(Log {
-            boot,
-            witness,
-            hearing: network.hearing.clone(),
-            runtime,
-            identity,
-            raft,
-            machine,
-            found_end,
-            leadership,
-            contacts,
-            presence: Arc::default(),
-            budget: Arc::default(),
-            tenure: None,
-            tasks,
-        });
-        log.watch_floor();
-        log.watch_room();
-        log.keep_witness();
-        log.watch_presence(network.clone());
-        log.watch_elections(network);
-        if init {
-            log.lead_alone(&config).await?;
-        }
-        Ok(log)
-    }
-
     /// Whether a directory has a log.
     pub fn exists(runtime: &Runtime, directory: &Path) -> bool {
         store::exists(&runtime.disk(), directory)
@@ -590,7 +517,8 @@ impl Log {
 
     /// Checks the free disk space at intervals.
     fn watch_room(&self) {
-        let (runtime, room) = (self.runtime.clone(), self.machine.store().room().clone());
+        let runtime = self.runtime.clone();
+        let room = self.machine.store().room().clone();
         let token = self.tasks.token().clone();
         let hearing = self.hearing.clone();
         self.tasks.spawn("log-room", async move {
@@ -661,33 +589,6 @@ fn compacted(from: Index) -> Error {
         SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
         format!("the log no longer contains entry {from}"),
     )
-}
-
-/// The error if the log has fewer entries than the replicas have applied. The
-/// operator must decide before anything is written. `end` is the index after
-/// the last entry; `None` means that there is no log.
-fn lost_entries(directory: &Path, at_least: Index, end: Option<u64>) -> Error {
-    let place = directory.display();
-    let what = match end {
-        None => format!("there is no log in {place}"),
-        Some(end) => format!("the log in {place} ends before entry {end}"),
-    };
-    let message = format!(
-        "{what}, but replicas beside it have applied entry {at_least}: entries that were \
-         acknowledged are lost. Put the log back, or move the replicas' files away to go on without \
-         them. Nothing was changed"
-    );
-    Error::new(SqlState::DATA_CORRUPTED, message)
-}
-
-/// The error if the log cannot be opened, with what an operator can do if it is
-/// damaged.
-fn unreadable(directory: &Path, error: &str) -> Error {
-    let place = directory.display();
-    fatal(format!(
-        "{error}. If a file in {place} is damaged, restore the directory from a backup; without one, \
-         move it and the files of the replicas away to start with an empty database"
-    ))
 }
 
 /// The error if the log cannot continue.

@@ -93,10 +93,8 @@ impl Others {
             return None;
         }
         for set in voters.iter().filter(|it| !it.is_empty()) {
-            let (reached, all) = (
-                set.iter().filter(|it| !self.is_missing(**it)).count(),
-                set.len(),
-            );
+            let reached = set.iter().filter(|it| !self.is_missing(**it)).count();
+            let all = set.len();
             if reached <= all / 2 {
                 return Some(format!(
                     "node {own} is not in quorum: it reaches {reached} of {all} voters, which is no majority"
@@ -194,10 +192,8 @@ impl Log {
 
     /// Decides whether this node is cut off, and returns the other nodes.
     fn begin_round(&self) -> BTreeMap<u64, String> {
-        let (own, stored) = (
-            self.node().0,
-            self.raft.metrics().borrow().membership_config.clone(),
-        );
+        let own = self.node().0;
+        let stored = self.raft.metrics().borrow().membership_config.clone();
         let is_removed = self.removed().is_cancelled();
         let nodes = stored.nodes().filter(|(id, _)| **id != own && !is_removed);
         let nodes: BTreeMap<_, _> = nodes.map(|(id, node)| (*id, node.addr.clone())).collect();

@@ -74,7 +74,8 @@ impl StoppedLog {
 
     /// Appends [`Command::Recover`] and the new membership. The log must then be closed.
     pub async fn recover(&self, sources: Vec<(ClusterId, uuid::Uuid)>) -> Result<()> {
-        let (state, node) = (self.state(), self.node);
+        let state = self.state();
+        let node = self.node;
         let term = state.term.0 + SKIPPED_TERMS;
         let entry = |offset: u64, payload| Entry {
             log_id: LogId::new(CommittedLeaderId::new(term, node), state.applied.0 + offset),

@@ -132,7 +132,8 @@ impl StateMachine {
 
     fn publish(&self) {
         let state = self.0.contents.lock().machine.state();
-        let (applied, floor) = (state.applied, state.floor);
+        let applied = state.applied;
+        let floor = state.floor;
         self.0.published.store(Arc::new(state));
         self.0.applied.send_replace(applied);
         if floor > Index(0) && self.0.store.first() <= floor.0 {

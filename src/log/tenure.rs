@@ -86,16 +86,18 @@ impl Log {
     /// Fails with 57P03 if nothing can be proposed through this object, as far as is known.
     pub fn check_tenure(&self) -> Result<()> {
         self.hearing.check_resigned()?;
-        let (isolation, now) = (self.isolation().borrow().clone(), self.leadership());
+        let isolation = self.isolation().borrow().clone();
+        let now = self.leadership();
         isolation.check()?;
         let lasts = |it: &Arc<Tenure>| {
             now.leads
                 && (it.term, it.isolations) == (now.term, isolation.count)
                 && !it.has_failed.load(Ordering::Acquire)
         };
-        match self.tenure.as_ref().is_none_or(lasts) {
-            true => Ok(()),
-            false => Err(Error::unavailable("this node no longer leads")),
+        if self.tenure.as_ref().is_none_or(lasts) {
+            Ok(())
+        } else {
+            Err(Error::unavailable("this node no longer leads"))
         }
     }
 
@@ -172,10 +174,14 @@ impl Log {
     }
 
     fn has_majority_with_space(&self, full: &[u64]) -> bool {
-        let (voters, missing) = (self.voters(), self.missing());
-        let able = voters.keys().filter(|it| match **it == self.node() {
-            true => !self.hearing.has_full_disk(),
-            false => !full.contains(&it.0) && !missing.contains_key(it),
+        let voters = self.voters();
+        let missing = self.missing();
+        let able = voters.keys().filter(|it| {
+            if **it == self.node() {
+                !self.hearing.has_full_disk()
+            } else {
+                !full.contains(&it.0) && !missing.contains_key(it)
+            }
         });
         able.count() > voters.len() / 2
     }
@@ -186,7 +192,8 @@ impl Log {
         if !self.is_leader() || self.voters().len() < 2 {
             return;
         }
-        let (mut leadership, term) = (self.watch_leadership(), self.term());
+        let mut leadership = self.watch_leadership();
+        let term = self.term();
         self.hearing.resign(true);
         let _resigned = Resigned(self);
         self.raft.runtime_config().heartbeat(false);

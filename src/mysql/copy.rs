@@ -40,7 +40,8 @@ pub(super) async fn replace(
         moves: Vec::new(),
         dropped,
     };
-    let (mut loaded, mut copied) = (Vec::new(), 0);
+    let mut loaded = Vec::new();
+    let mut copied = 0;
     for table in schema.tables.values() {
         let mut count = |rows: usize| {
             copied += rows as u64;

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use failure::reported;
 use mysql_async::prelude::Queryable;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
@@ -30,6 +29,8 @@ use super::errors::error_number;
 use super::session::Session;
 use super::{existing, release};
 use crate::errors::storage_error;
+
+use failure::reported;
 
 /// The time limit for a connection that answers. Requests fail after it while the server is away.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
@@ -264,13 +265,13 @@ impl Database for MysqlDatabase {
         let _place = self.pool.places.take().await?;
         let mut session = self.pool.connect().await.map_err(unusable)?;
         let sql = define::create_table(&mut session, table, schema).await?;
-        session
-            .run(&sql)
-            .await
-            .map_err(|error| match failure::has_ended(&error) {
-                true => outcome_unknown(error),
-                false => failure::reported_or(&error, SqlState::INVALID_TABLE_DEFINITION),
-            })
+        session.run(&sql).await.map_err(|error| {
+            if failure::has_ended(&error) {
+                outcome_unknown(error)
+            } else {
+                failure::reported_or(&error, SqlState::INVALID_TABLE_DEFINITION)
+            }
+        })
     }
 
     async fn select(&self, statement: Translation) -> Result<Selected> {

@@ -65,7 +65,8 @@ pub async fn set_write_to(session: &mut Session, place: &str) -> Result<()> {
 
 /// Adds the triggers to a table whose oid is `id`.
 pub(super) async fn watch(session: &mut Session, table: &str, id: u32) -> Result<()> {
-    let (number, table) = (session.runtime.random_u64(), quote(table));
+    let number = session.runtime.random_u64();
+    let table = quote(table);
     // Each session has its own mark, so that editors never wait for each other.
     let triggers = ["insert", "update", "delete"].map(|event| {
         format!(

@@ -14,8 +14,6 @@ mod scan;
 mod table;
 mod types;
 
-pub(super) use listed::Catalog;
-use listed::Findings;
 use pyql_base::runtime::Runtime;
 use pyql_db_server::connection::Result;
 use pyql_existing::Existing;
@@ -23,6 +21,9 @@ use pyql_existing::Existing;
 use super::config::Config;
 use super::requirements;
 use super::session::Session;
+
+pub(super) use listed::Catalog;
+use listed::Findings;
 
 /// Describes all tables but pyql's own, without reading rows. So each `tinyint(1)` is taken for a
 /// boolean, each `time` for a time of day, and each `bigint unsigned` for a `bigint`.

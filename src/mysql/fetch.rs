@@ -79,7 +79,8 @@ impl<'a> Matching<'a> {
         if first.len() < Self::ROWS_MAX {
             return Ok(self.keep(self.layout.read(first)?));
         }
-        let (mut found, mut pages) = (Vec::new(), Pages::after(None));
+        let mut found = Vec::new();
+        let mut pages = Pages::after(None);
         while !self.open.is_empty()
             && let Some(rows) = self
                 .layout
@@ -132,22 +133,21 @@ impl Layout {
             );
         }
         let usable = places.iter().enumerate().filter_map(|(at, place)| {
-            let (stored, ty) = (
-                self.columns[*place].as_ref()?,
-                &self.table.columns[*place].ty,
-            );
+            let stored = self.columns[*place].as_ref()?;
+            let ty = &self.table.columns[*place].ty;
             let is_comparable =
                 stored.native.keeps_equality(ty) && lists.iter().all(|it| is_short(&it[at]));
             (stored.is_hashed || is_comparable).then_some((at, stored, ty))
         });
         let usable: Vec<_> = usable.collect();
         let lists = lists.iter().map(|list| {
-            let literals = usable
-                .iter()
-                .map(|(at, stored, ty)| match stored.is_hashed {
-                    true => hash(&list[*at]),
-                    false => stored.native.nearest(&list[*at], ty).0,
-                });
+            let literals = usable.iter().map(|(at, stored, ty)| {
+                if stored.is_hashed {
+                    hash(&list[*at])
+                } else {
+                    stored.native.nearest(&list[*at], ty).0
+                }
+            });
             literals.collect()
         });
         let columns: Vec<String> = usable
@@ -170,10 +170,8 @@ impl Layout {
     /// A condition for the rows that satisfy all of these.
     pub(super) fn all_of(&self, conditions: &[Condition]) -> String {
         let terms = conditions.iter().filter_map(|it| {
-            let (stored, ty) = (
-                self.columns[it.place].as_ref()?,
-                &self.table.columns[it.place].ty,
-            );
+            let stored = self.columns[it.place].as_ref()?;
+            let ty = &self.table.columns[it.place].ty;
             let operator = match it.comparison {
                 Comparison::Equal => {
                     return Some(self.one_of(&[it.place], &[&vec![it.value.clone()]]));
@@ -230,7 +228,9 @@ impl Layout {
         } else {
             ""
         };
-        let (select, later, order) = (self.select(), later.as_deref().unwrap_or(ALL), joined(key));
+        let select = self.select();
+        let later = later.as_deref().unwrap_or(ALL);
+        let order = joined(key);
         let sql = format!(
             "{select} {index} WHERE {condition} AND {later} ORDER BY {order} LIMIT {limit}"
         );

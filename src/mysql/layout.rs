@@ -150,7 +150,10 @@ impl Layout {
     /// Gives room to the columns from first to last, so that a new one changes no other.
     fn fit_columns(&self, indexes: &[StoredIndex], key_bytes: usize) -> Vec<Option<Stored>> {
         let mut names = Names::of_columns();
-        let (mut page, mut declared, mut count, mut definition) = (key_bytes, 0, 0, 0);
+        let mut page = key_bytes;
+        let mut declared = 0;
+        let mut count = 0;
+        let mut definition = 0;
         let in_page = |native: Native| {
             native
                 .bytes()
@@ -171,9 +174,10 @@ impl Layout {
                         .any(|(id, _)| *id == column.id)
                 };
                 let is_hashed = !native.keeps_equality(&column.ty) && is_indexed();
-                let name = match column.hidden {
-                    true => column.name.clone(),
-                    false => names.take(&column.name, column.id.0.into()),
+                let name = if column.hidden {
+                    column.name.clone()
+                } else {
+                    names.take(&column.name, column.id.0.into())
                 };
                 if self.is_ordered || !self.key.contains(&place) {
                     // In the last quarter of the page, texts take as little of it as they can.
@@ -242,14 +246,14 @@ impl Layout {
 
     /// The quoted columns of the server's primary key.
     pub(super) fn primary_key(&self) -> Vec<String> {
-        match self.is_ordered {
-            true => vec![ORDER.to_owned()],
-            false => self
-                .key
+        if self.is_ordered {
+            vec![ORDER.to_owned()]
+        } else {
+            self.key
                 .iter()
                 .flat_map(|place| &self.columns[*place])
                 .map(|it| quote(&it.name))
-                .collect(),
+                .collect()
         }
     }
 
@@ -289,9 +293,10 @@ impl Stored {
 
     /// The quoted column by which equal values are found.
     pub(super) fn indexed(&self) -> String {
-        match self.is_hashed {
-            true => format!("_pyql_hash_{}", self.id.0),
-            false => quote(&self.name),
+        if self.is_hashed {
+            format!("_pyql_hash_{}", self.id.0)
+        } else {
+            quote(&self.name)
         }
     }
 }

@@ -42,12 +42,13 @@ pub(crate) mod testing;
 mod tests;
 mod writing;
 
-pub use config::Config;
-pub use edits::set_write_to;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
 use pyql_db_server::connection::{Reading, Result, Server, Writing};
 use pyql_types::id::Index;
+
+pub use config::Config;
+pub use edits::set_write_to;
 pub use requirements::can_guard;
 
 #[async_trait::async_trait]

@@ -28,9 +28,10 @@ const RESERVED: [&str; 6] = [
 
 pub(super) fn table_name(table: &Table) -> String {
     let name = table.flat_name();
-    match is_table_name(&name) {
-        true => name.into_owned(),
-        false => format!("{OWN}table_{}", table.id),
+    if is_table_name(&name) {
+        name.into_owned()
+    } else {
+        format!("{OWN}table_{}", table.id)
     }
 }
 
@@ -77,9 +78,10 @@ impl Names {
     pub(super) fn take(&mut self, name: &str, id: u32) -> String {
         let folded = folded(name);
         let is_free = !folded.starts_with(OWN) && !RESERVED.contains(&folded.as_str());
-        match is_name(name) && is_free && self.taken.insert(folded) {
-            true => name.to_owned(),
-            false => format!("{OWN}{}_{id}", self.kind),
+        if is_name(name) && is_free && self.taken.insert(folded) {
+            name.to_owned()
+        } else {
+            format!("{OWN}{}_{id}", self.kind)
         }
     }
 }

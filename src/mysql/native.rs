@@ -162,10 +162,8 @@ impl Native {
                 (printed(&Value::Time(nearest), ty), nearest == *time)
             }
             (Native::Datetime(digits), Value::Timestamp(time) | Value::Timestamptz(time)) => {
-                let (first, end) = (
-                    DAYS.0 * MICROSECONDS_PER_DAY,
-                    (DAYS.1 + 1) * MICROSECONDS_PER_DAY,
-                );
+                let first = DAYS.0 * MICROSECONDS_PER_DAY;
+                let end = (DAYS.1 + 1) * MICROSECONDS_PER_DAY;
                 let nearest = cut((*time).clamp(first, end - 1), digits);
                 (
                     printed(&Value::Timestamp(nearest), &Type::TIMESTAMP),
@@ -211,7 +209,9 @@ pub(super) fn read(bytes: &[u8], ty: &Type) -> Option<Value> {
 /// Reads `2024-02-29`, with or without ` 12:00:00` and `.5`.
 fn civil(text: &str) -> Option<Civil> {
     let number = |from: usize, to: usize| text.get(from..to)?.parse::<u32>().ok();
-    let (year, month, day) = (number(0, 4)? as i32, number(5, 7)?, number(8, 10)?);
+    let year = number(0, 4)? as i32;
+    let month = number(5, 7)?;
+    let day = number(8, 10)?;
     let mut time = 0;
     if text.len() > 10 {
         time =
@@ -246,10 +246,8 @@ fn nearest_decimal(number: &Numeric, precision: u16, scale: i16) -> (Literal<'st
     } else {
         ""
     };
-    let (whole, fraction) = (
-        "9".repeat(usize::from(precision) - scale as usize),
-        "9".repeat(scale as usize),
-    );
+    let whole = "9".repeat(usize::from(precision) - scale as usize);
+    let fraction = "9".repeat(scale as usize);
     (Literal::Number(format!("{sign}{whole}.{fraction}")), false)
 }
 

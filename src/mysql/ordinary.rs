@@ -7,9 +7,6 @@ mod field;
 
 use std::sync::Arc;
 
-pub(super) use contents::Contents;
-use expression::Expressions;
-pub(super) use field::Field;
 use pyql_catalog::schema::{
     Action, Check, Column, CommentTarget, ForeignKey, Index, IndexKey, Schema, Sequence, Table,
 };
@@ -21,6 +18,10 @@ use pyql_types::name::{joined, quote};
 use super::layout::{KEY_BYTES_MAX, Layout, PREFIX_CHARACTERS};
 use super::names::{Names, OWN, unreserved};
 use super::native::Literal;
+
+pub(super) use contents::Contents;
+use expression::Expressions;
+pub(super) use field::Field;
 
 /// The maximum number of characters in the comment of a column.
 const COMMENT_CHARACTERS_MAX: usize = 1024;
@@ -47,7 +48,9 @@ impl Ordinary {
         is_mariadb: bool,
     ) -> Ordinary {
         let layout = Layout::of(table);
-        let (mut fields, mut others, mut left_out) = (Vec::new(), Vec::new(), Vec::new());
+        let mut fields = Vec::new();
+        let mut others = Vec::new();
+        let mut left_out = Vec::new();
         if layout.name.starts_with(OWN) {
             left_out.push(format!("the name {}", quote(&table.name)));
         }
@@ -97,10 +100,12 @@ impl Ordinary {
 
     /// The complete definition of each of the fields.
     pub(super) fn columns(&mut self) -> Vec<String> {
-        let (mut all, mut left_out) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut left_out = Vec::new();
         let counted = self.counted().map(|(field, _)| field.column.id);
         for field in &self.fields {
-            let (column, mut sql) = (&field.column, field.definition());
+            let column = &field.column;
+            let mut sql = field.definition();
             let mut leave_out =
                 |what: &str| left_out.push(format!("{what} of column {}", quote(&column.name)));
             if counted == Some(column.id) {
@@ -164,7 +169,8 @@ impl Ordinary {
     }
 
     pub(super) fn indexes(&mut self) -> Vec<String> {
-        let (mut all, mut names) = (Vec::new(), Names::of_indexes());
+        let mut all = Vec::new();
+        let mut names = Names::of_indexes();
         for index in self.table.indexes.iter().filter(|it| !it.options.primary) {
             let name = quote(&unreserved(&names.take(&index.name, index.id.0)));
             match self.index_parts(index) {
@@ -195,9 +201,10 @@ impl Ordinary {
             };
             let name = quote(&field.name);
             let is_whole = index.unique || field.bytes.is_some_and(|bytes| bytes <= share);
-            Some(match is_whole {
-                true => format!("{name}{order}"),
-                false => format!("{name}({}){order}", PREFIX_CHARACTERS.min(share / 4)),
+            Some(if is_whole {
+                format!("{name}{order}")
+            } else {
+                format!("{name}({}){order}", PREFIX_CHARACTERS.min(share / 4))
             })
         });
         parts.collect::<Option<Vec<_>>>().map(joined)
@@ -233,7 +240,8 @@ impl Ordinary {
             return None;
         }
         for (own, other) in key.columns.iter().zip(&key.parent_columns) {
-            let (own, other) = (self.field(*own)?, parent.field(*other)?);
+            let own = self.field(*own)?;
+            let other = parent.field(*other)?;
             if own.declared != other.declared && !(own.is_string() && other.is_string()) {
                 return None;
             }

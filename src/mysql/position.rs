@@ -102,11 +102,12 @@ impl State {
                 "another program has written to {table}"
             )));
         }
-        match self.position.applied < applied {
-            true => Err(StorageError::Tampered(
+        if self.position.applied < applied {
+            Err(StorageError::Tampered(
                 "the position in the database went back".to_owned(),
-            )),
-            false => Ok(self.position),
+            ))
+        } else {
+            Ok(self.position)
         }
     }
 }

@@ -76,7 +76,8 @@ impl Reading for Reader {
     }
 
     async fn open_snapshot(&mut self) -> Result<LogPosition> {
-        let (shared, session) = (self.session.config.shared.clone(), &mut self.session);
+        let shared = self.session.config.shared.clone();
+        let session = &mut self.session;
         let _unchanged = shared.tables.read().await;
         shared.snapshots.lock().insert(session.name);
         session

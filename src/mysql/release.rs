@@ -82,9 +82,10 @@ pub(super) async fn drop_drafts(session: &mut Session) -> Result<()> {
 pub(super) async fn finish(session: &mut Session) {
     let dropped = async {
         let all = room::tables(session).await?;
-        match all.iter().any(|it| it == "_pyql_position") {
-            true => Ok(()),
-            false => switch::drop_spares(session).await,
+        if all.iter().any(|it| it == "_pyql_position") {
+            Ok(())
+        } else {
+            switch::drop_spares(session).await
         }
     };
     if let Err(error) = dropped.await {
@@ -100,8 +101,9 @@ fn draft(table: &Ordinary) -> String {
 async fn choose_types(session: &mut Session, schema: &Arc<Schema>) -> Result<Tables> {
     let mut tables = Tables::new();
     for (id, table) in schema.tables.iter() {
-        let (layout, mut pages, mut contents) =
-            (Layout::of(table), Pages::after(None), Contents::default());
+        let layout = Layout::of(table);
+        let mut pages = Pages::after(None);
+        let mut contents = Contents::default();
         while let Some(rows) = layout.next_page(session, ALL, &mut pages).await? {
             rows.iter()
                 .for_each(|row| contents.add(table, row, session.is_mariadb));
@@ -130,7 +132,8 @@ fn widen(tables: &mut Tables, schema: &Schema) -> bool {
     for table in schema.tables.values() {
         for key in &table.foreign_keys {
             for (own, other) in key.columns.iter().zip(&key.parent_columns) {
-                let (child, parent) = ((table.id, *own), (key.parent, *other));
+                let child = (table.id, *own);
+                let parent = (key.parent, *other);
                 changed |= [widen(child, parent), widen(parent, child)].contains(&Some(true));
             }
         }
@@ -145,7 +148,8 @@ fn has_others(table: &Ordinary) -> bool {
 
 /// Creates the empty table. Returns the clauses of ALTER TABLE for what it still lacks.
 async fn create(session: &mut Session, table: &mut Ordinary) -> Result<Vec<String>> {
-    let (columns, key) = (table.columns(), table.primary_key());
+    let columns = table.columns();
+    let key = table.primary_key();
     let table = &*table;
     let options = session.table_options();
     let statement = |mut parts: Vec<String>| {
@@ -181,7 +185,8 @@ async fn create(session: &mut Session, table: &mut Ordinary) -> Result<Vec<Strin
 }
 
 async fn copy_rows(session: &mut Session, table: &Ordinary) -> Result<()> {
-    let (layout, mut pages) = (Layout::of(&table.table), Pages::after(None));
+    let layout = Layout::of(&table.table);
+    let mut pages = Pages::after(None);
     let changed =
         || StorageError::failed(format!("another program writes to table {}", table.name));
     while let Some(rows) = layout.next_page(session, ALL, &mut pages).await? {

@@ -47,7 +47,8 @@ const TRIGGER: &str = "CREATE TRIGGER _pyql_never AFTER INSERT ON _pyql_none FOR
 
 /// Fails with a line for each unsuitable setting, or else for the missing privileges.
 pub(super) async fn check(session: &mut Session) -> Result<()> {
-    let (mut unmet, mut missing) = (Vec::new(), Vec::new());
+    let mut unmet = Vec::new();
+    let mut missing = Vec::new();
     for (condition, text) in SETTINGS {
         if session.value(&format!("SELECT {condition}")).await? == Some(1) {
             unmet.push(text.to_owned());

@@ -91,9 +91,10 @@ pub async fn replica(session: &mut Session) -> Result<Option<(ClusterId, Arc<Sch
         return Ok(None);
     }
     // The program must start, so that a damaged replica can be repaired.
-    let schema = match has("_pyql_schema") {
-        true => unless_damaged(position::load_schema(session).await)?,
-        false => None,
+    let schema = if has("_pyql_schema") {
+        unless_damaged(position::load_schema(session).await)?
+    } else {
+        None
     };
     Ok(position::load_cluster(session)
         .await?

@@ -135,10 +135,8 @@ impl Session {
 
     /// Runs the queued statements, and returns the rows of each query among them.
     pub(super) async fn send(&mut self) -> Result<Vec<Vec<Record>>> {
-        let (sql, mut results) = (
-            std::mem::take(&mut self.queue),
-            std::mem::take(&mut self.results),
-        );
+        let sql = std::mem::take(&mut self.queue);
+        let mut results = std::mem::take(&mut self.results);
         if !sql.is_empty() {
             let mut connection = self.connection.take().ok_or_else(closed)?;
             let answer = self
@@ -175,7 +173,8 @@ impl Session {
             .map_err(storage_error)?;
         loop {
             let reading = async {
-                let (mut page, mut bytes) = (Vec::new(), 0);
+                let mut page = Vec::new();
+                let mut bytes = 0;
                 while page.len() < PAGE_ROWS
                     && bytes < PAGE_BYTES
                     && let Some(row) = answer.next().await?.map(Record)
@@ -306,9 +305,10 @@ async fn open(config: &Config, name: SessionName) -> Result<(Conn, bool)> {
         .map(Record);
     let version = found.as_ref().and_then(|it| it.text(0)).unwrap_or_default();
     let is_mariadb = version.contains("MariaDB");
-    let (oldest, time_limit) = match is_mariadb {
-        true => (MARIADB_MIN, "max_statement_time"),
-        false => (MYSQL_MIN, "max_execution_time"),
+    let (oldest, time_limit) = if is_mariadb {
+        (MARIADB_MIN, "max_statement_time")
+    } else {
+        (MYSQL_MIN, "max_execution_time")
     };
     if connection.server_version() < oldest {
         return Err(StorageError::failed(format!(

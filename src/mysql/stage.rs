@@ -90,7 +90,8 @@ impl Stage {
         }) else {
             return Ok(());
         };
-        let (old, new) = (table_of(schemas.before, id), table_of(schemas.after, id));
+        let old = table_of(schemas.before, id);
+        let new = table_of(schemas.after, id);
         let staged = self.tables.entry(id).or_insert_with(|| {
             let rows = schemas.before.table(id).map(|it| Arc::new(Layout::of(it)));
             Staged {
@@ -126,7 +127,8 @@ impl Stage {
             }
             SchemaChange::DropPrimaryKey { hidden, .. } => {
                 // The rows are numbered in the order of the old key, as on every replica.
-                let (old, mut last) = (old?, 0);
+                let old = old?;
+                let mut last = 0;
                 self.rows_of(session, old).await?;
                 let mut number = |_: &Row| {
                     last += 1;
@@ -154,7 +156,8 @@ impl Stage {
                 | SchemaChange::AddPrimaryKey { .. }
                 | SchemaChange::DropPrimaryKey { .. }
         );
-        let (old, new) = (table_of(schemas.before, id)?, schemas.after.table(id));
+        let old = table_of(schemas.before, id)?;
+        let new = schemas.after.table(id);
         let stays_in =
             |table: &Table, id| !is_rewritten && entries::indexes(table).any(|it| it.id == id);
         for index in entries::indexes(old) {
@@ -212,10 +215,8 @@ impl Stage {
         let Some(source) = staged.rows.replace(target.clone()) else {
             return Ok(target);
         };
-        let (to_old, to_new) = (
-            projection(&source.table, old, &fills),
-            projection(&source.table, new, &fills),
-        );
+        let to_old = projection(&source.table, old, &fills);
+        let to_new = projection(&source.table, new, &fills);
         let mut pages = Pages::after(None);
         while let Some(mut rows) = source.next_page(session, ALL, &mut pages).await? {
             for row in &mut rows {

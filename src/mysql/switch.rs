@@ -56,9 +56,10 @@ pub(super) struct Move {
 
 impl Move {
     pub(super) fn new(session: &Session, from: &str, to: &str, clauses: Vec<String>) -> Move {
-        let comment = match from.starts_with(SPARE) && clauses.is_empty() {
-            true => comment(from),
-            false => comment(&spare_name(session)),
+        let comment = if from.starts_with(SPARE) && clauses.is_empty() {
+            comment(from)
+        } else {
+            comment(&spare_name(session))
         };
         Move {
             from: from.to_owned(),
@@ -242,7 +243,8 @@ pub(super) async fn end_snapshots(session: &mut Session) -> Result<()> {
 
 /// Creates an empty table under a spare name. It is dropped unless a switch renames it.
 pub(super) async fn create_spare(session: &mut Session, layout: Layout) -> Result<Layout> {
-    let (name, options) = (spare_name(session), session.table_options());
+    let name = spare_name(session);
+    let options = session.table_options();
     let sql = format!(
         "CREATE TABLE {name} ({}) {options} COMMENT '{}'",
         layout.definition(),

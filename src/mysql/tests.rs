@@ -67,7 +67,8 @@ async fn other_programs_read_native_values() {
 #[tokio::test]
 async fn tables_may_exceed_the_limits_of_the_server() {
     let mut pair = Pair::new("").await;
-    let (short, wide) = ("x".repeat(39), "\u{1f600}".repeat(63));
+    let short = "x".repeat(39);
+    let wide = "\u{1f600}".repeat(63);
     for (ty, count, value) in [
         ("text", 300, &*short),
         ("varchar(63)", 200, &wide),
@@ -106,7 +107,8 @@ async fn large_values_are_stored() {
     let mut pair =
         Pair::new("CREATE TABLE t (id numeric PRIMARY KEY, f float4, t text, b bytea, a text[])")
             .await;
-    let (quotes, array) = ("'".repeat(8 << 20), format!("{{{}}}", "x".repeat(1 << 20)));
+    let quotes = "'".repeat(8 << 20);
+    let array = format!("{{{}}}", "x".repeat(1 << 20));
     assert!(add(&mut pair, "t", &["-1", "0.1", &quotes, "\\xff00", &array]).await);
     assert_eq!(pair.compare("a large row").await, 1);
 }

@@ -202,7 +202,8 @@ impl Writing for Writer {
     }
 
     async fn search(&mut self, all: &[Searched<'_>]) -> Result<Vec<Vec<Row>>> {
-        let (mut layouts, mut sent) = (Vec::new(), Vec::new());
+        let mut layouts = Vec::new();
+        let mut sent = Vec::new();
         for searched in all {
             layouts.push(self.rows_of(searched.table).await?);
         }

@@ -38,19 +38,21 @@ pub(super) fn raise_format(data: &Path, runtime: &Runtime, format: u32) -> Resul
     // Two tasks of a starting node raise it, and would write the same temporary file.
     static WRITING: Mutex<()> = Mutex::new(());
     let _alone = WRITING.lock();
-    match format > kept_format(data, runtime)? {
-        true => keep(
+    if format > kept_format(data, runtime)? {
+        keep(
             runtime,
             &data.join(FORMAT_FILE),
             format.to_string().as_bytes(),
-        ),
-        false => Ok(()),
+        )
+    } else {
+        Ok(())
     }
 }
 
 /// Fails if this program might misread the data: it would skip the fields that it does not know.
 fn check_format(data: &Path, runtime: &Runtime) -> Result<()> {
-    let (needed, own) = (kept_format(data, runtime)?, Version::current());
+    let needed = kept_format(data, runtime)?;
+    let own = Version::current();
     if own.format >= needed {
         return Ok(());
     }

@@ -55,7 +55,8 @@ impl Kept {
     /// Why the id can no longer be used. Without its log, a node could vote twice in a term, or
     /// for a leader that lacks acknowledged writes.
     pub(super) fn obstacle(&self, runtime: &Runtime, data: &Path) -> Option<String> {
-        let (id, log) = (self.id, data.join("log"));
+        let id = self.id;
+        let log = data.join("log");
         if self.is_removed() {
             return Some(format!("node {id} was removed from its group"));
         }
@@ -71,7 +72,8 @@ impl Kept {
 
     /// Moves the node's files to [`FORMER`]. This file goes last, so that a crash repeats the rest.
     pub(super) fn set_aside(&self, runtime: &Runtime, data: &Path) -> Result<()> {
-        let (disk, former) = (runtime.disk(), data.join(FORMER));
+        let disk = runtime.disk();
+        let former = data.join(FORMER);
         let target = former.join(self.id.to_string());
         let moving = || {
             if !disk.exists(&target) {
@@ -79,7 +81,8 @@ impl Kept {
                 disk.create_directory(&target)?;
             }
             for name in ["log", "replicas", CERTIFICATE_FILE, FILE] {
-                let (from, to) = (data.join(name), target.join(name));
+                let from = data.join(name);
+                let to = target.join(name);
                 if disk.exists(&from) && !disk.exists(&to) {
                     disk.rename(&from, &to)?;
                     disk.sync_parent(&from)?;

@@ -48,16 +48,16 @@ async fn get(runtime: &Runtime, api: &str, resource: &str) -> Result<Json> {
     };
     let variable =
         |name: &str| std::env::var(name).map_err(|_| unavailable(&format!("{name} is not set")));
-    let (host, port) = (
-        variable("KUBERNETES_SERVICE_HOST")?,
-        variable("KUBERNETES_SERVICE_PORT")?,
-    );
+    let host = variable("KUBERNETES_SERVICE_HOST")?;
+    let port = variable("KUBERNETES_SERVICE_PORT")?;
     let host = if host.contains(':') {
         format!("[{host}]")
     } else {
         host
     };
-    let (namespace, token, roots) = (file("namespace")?, file("token")?, file("ca.crt")?);
+    let namespace = file("namespace")?;
+    let token = file("token")?;
+    let roots = file("ca.crt")?;
     let url = format!("https://{host}:{port}/{api}/namespaces/{namespace}/{resource}");
     // This fails if another part of the process has chosen a provider.
     let _ = rustls::crypto::ring::default_provider().install_default();

@@ -24,12 +24,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::refused_certificate;
-pub use config::{GroupConfig, Joining, NodeConfig};
-use directory::{check_citext, open_directory, raise_format};
 use futures::future::{OptionFuture, join};
-use group::Membership;
-use places::Places;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::{DirectoryLock, Runtime, TaskSet, Threads};
@@ -53,6 +48,12 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::peer_port as peer;
+
+use config::refused_certificate;
+pub use config::{GroupConfig, Joining, NodeConfig};
+use directory::{check_citext, open_directory, raise_format};
+use group::Membership;
+use places::Places;
 
 /// The time limit for the front ends to finish their clients at shutdown.
 const DRAIN_MAX: Duration = Duration::from_secs(12);
@@ -108,7 +109,8 @@ impl Node {
             return Err(error);
         }
         membership.learn(&log.state().catalog);
-        let (tasks, clients) = (TaskSet::new(runtime), TaskSet::new(runtime));
+        let tasks = TaskSet::new(runtime);
+        let clients = TaskSet::new(runtime);
         let parts = Arc::new(parts(config, runtime, log, &membership, &tasks));
         *parts.metrics.certificate_ends.lock() = tls.ends();
         let serving = Serving::new(parts.clone());
@@ -183,13 +185,15 @@ impl Node {
     }
 
     fn follow_elections(&self, membership: &Arc<Membership>) {
-        let (serving, member) = (self.serving.clone(), membership.clone());
+        let serving = self.serving.clone();
+        let member = membership.clone();
         self.tasks.spawn("follow elections", async move {
             let prepare = |dispatch| prepare(dispatch, member.clone());
             serving.follow(prepare).await;
         });
         if membership.peers.is_some() {
-            let (serving, member) = (self.serving.clone(), membership.clone());
+            let serving = self.serving.clone();
+            let member = membership.clone();
             let known = async move {
                 let watching =
                     OptionFuture::from(member.pod.as_ref().map(|it| it.watch_others(&serving)));

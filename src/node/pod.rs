@@ -202,10 +202,8 @@ impl Pod {
         let Some(dispatch) = serving.dispatch().filter(|_| !missing.is_empty()) else {
             return Ok(());
         };
-        let (wanted, catalog) = (
-            wanted_pods(&self.runtime, &self.set).await?,
-            dispatch.catalog(),
-        );
+        let wanted = wanted_pods(&self.runtime, &self.set).await?;
+        let catalog = dispatch.catalog();
         for node in catalog.nodes.values() {
             if let Some((set, ordinal, domain)) = split(&node.address)
                 && set == self.set

@@ -72,14 +72,16 @@ struct Survivor<'a> {
 
 impl Survivor<'_> {
     async fn recover(&self, is_dry_run: bool) -> Result<Recovery> {
-        let (state, survivor) = (self.log.state(), self.kept.id);
+        let state = self.log.state();
+        let survivor = self.kept.id;
         if !state.catalog.nodes.contains_key(&survivor) {
             return Err(refused(format!(
                 "node {survivor} is not a member according to its own log"
             )));
         }
         self.check_majority_is_lost().await?;
-        let (mut clusters, mut sources) = (Vec::new(), Vec::new());
+        let mut clusters = Vec::new();
+        let mut sources = Vec::new();
         for cluster in state.catalog.clusters.values() {
             let (source, endpoint) = self.source(cluster);
             clusters.push((cluster.name.clone(), source));
@@ -108,7 +110,8 @@ impl Survivor<'_> {
         let peers = Peers::open(self.data, self.runtime).map_err(refused_certificate)?;
         peers.learn(&self.kept.nodes);
         peers.learn(&self.log.state().catalog.reachable());
-        let (voters, mut reached) = (self.log.voters(), 0);
+        let voters = self.log.voters();
+        let mut reached = 0;
         for voter in &voters {
             reached += usize::from(*voter == self.kept.id || peers.connect(*voter).await.is_ok());
         }

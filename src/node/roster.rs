@@ -63,7 +63,8 @@ impl Membership {
     }
 
     async fn follow_catalog(&self, parts: &NodeParts, peers: &Peers) {
-        let (mut written, mut format) = (None, 0);
+        let mut written = None;
+        let mut format = 0;
         loop {
             let catalog = parts.log.state().catalog.clone();
             peers.learn(&catalog.reachable());
@@ -128,8 +129,10 @@ impl Membership {
     /// Has this node removed. It votes until then, since the others may be no majority without it.
     pub(super) async fn leave(&self, parts: &NodeParts) {
         let Some(peers) = &self.peers else { return };
-        let (log, runtime) = (&parts.log, &parts.runtime);
-        let (deadline, mut reason) = (runtime.now() + LEAVE_MAX, "no leader answers".to_owned());
+        let log = &parts.log;
+        let runtime = &parts.runtime;
+        let deadline = runtime.now() + LEAVE_MAX;
+        let mut reason = "no leader answers".to_owned();
         while !log.removed().is_cancelled() {
             if runtime.now() >= deadline {
                 return tracing::error!(reason, "this node stops before it was removed");

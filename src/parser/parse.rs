@@ -44,18 +44,19 @@ mod utility;
 mod view;
 mod write;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::spend;
+
+use crate::syntax::{Expr, Name, Path, Place, Query, Statement, TypeName};
+
 use keywords::Class;
 pub use keywords::{literal, needs_quotes};
 pub use lexer::{MAX_IDENTIFIER_BYTES, position, refuse_escaped_quotes};
 use lexer::{Spanned, Token};
 pub use parameterize::{Literal, Parameterized};
 pub use policy::parse_condition;
-use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::spend;
 pub use redact::without_constants;
 pub use script::{parse_body, validate as validate_script};
-
-use crate::syntax::{Expr, Name, Path, Place, Query, Statement, TypeName};
 
 /// The maximum length of the text of one request.
 pub const MAX_STATEMENT_BYTES: usize = 64 << 20;
@@ -273,9 +274,10 @@ impl<'a> Parser<'a> {
             None if self.semicolon.is_some() => "syntax error at or near \";\"".to_owned(),
             None => "syntax error at end of input".to_owned(),
         };
-        let blanks = match self.at_end() {
-            true => self.semicolon.unwrap_or(0),
-            false => 0,
+        let blanks = if self.at_end() {
+            self.semicolon.unwrap_or(0)
+        } else {
+            0
         };
         let position = self.position() + blanks;
         Error::new(SqlState::SYNTAX_ERROR, message).with_position(Some(position))

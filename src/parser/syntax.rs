@@ -22,6 +22,12 @@ mod user_type;
 mod view;
 mod write;
 
+use pyql_catalog::schema::Action;
+
+use crate::admin::AdminStatement;
+use crate::command::{SessionStatement, TransactionStatement as Transaction};
+use crate::keywords::{ExplainFormat, JoinKind, LockStrength, LockWait, SetOperator};
+
 pub use clause::{
     Comment, CommentObject, Cycle, GroupBy, GroupItem, Over, Sample, Search, WindowBound,
     WindowFrame, WindowSpec,
@@ -32,7 +38,6 @@ pub use index::{CreateIndex, KeyOptions};
 pub use maintenance::{Maintained, Maintenance};
 pub use namespace::NamespaceStatement;
 pub use partition::{BoundValues, PartitionAction, PartitionBound, PartitionBy};
-use pyql_catalog::schema::Action;
 pub use rights::{
     Grant, Objects, Owned, PolicyAction, PolicyClauses, RightsStatement, TableRights,
 };
@@ -48,10 +53,6 @@ pub use write::{
     Assignment, ConflictTarget, Copy, CopySource, Delete, Insert, Merge, MergeAction, MergeClause,
     OnConflict, Overriding, Step, Update,
 };
-
-use crate::admin::AdminStatement;
-use crate::command::{SessionStatement, TransactionStatement as Transaction};
-use crate::keywords::{ExplainFormat, JoinKind, LockStrength, LockWait, SetOperator};
 
 /// A byte offset into the statement's text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

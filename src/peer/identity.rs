@@ -25,7 +25,8 @@ pub(super) struct PeerIdentity {
 impl PeerIdentity {
     /// Reads the file, or creates it with a new key.
     pub(super) fn open(data: &Path, runtime: &Runtime) -> Result<PeerIdentity, TlsError> {
-        let (disk, path) = (runtime.disk(), data.join(CERTIFICATE_FILE));
+        let disk = runtime.disk();
+        let path = data.join(CERTIFICATE_FILE);
         let text = match disk.read(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {

@@ -161,9 +161,10 @@ pub fn cause(error: &dyn std::error::Error) -> &dyn std::error::Error {
 
 /// The REST address of a node with `http://`, unless it names a scheme.
 pub fn with_scheme(url: &str) -> String {
-    match url.contains("://") {
-        true => url.to_owned(),
-        false => format!("http://{url}"),
+    if url.contains("://") {
+        url.to_owned()
+    } else {
+        format!("http://{url}")
     }
 }
 

@@ -23,21 +23,22 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use pyql_base::runtime::Runtime;
+use pyql_base::tls::TlsError;
+use pyql_catalog::{KnownNode, PeerAddress};
+use pyql_types::id::NodeId;
+use rustls::ServerConfig;
+use tokio::sync::watch;
+use tokio_rustls::TlsAcceptor;
+
 pub use client::{Answer, Body, body, says_removed};
 use client::{Client, client};
 pub use connect::Protocol;
 pub use identity::CERTIFICATE_FILE;
 use identity::PeerIdentity;
-use pyql_base::runtime::Runtime;
-use pyql_base::tls::TlsError;
-use pyql_catalog::{KnownNode, PeerAddress};
-use pyql_types::id::NodeId;
 pub use roster::Roster;
-use rustls::ServerConfig;
 pub use sessions::SessionStream;
 use sessions::Sessions;
-use tokio::sync::watch;
-use tokio_rustls::TlsAcceptor;
 use trust::{Known, KnownClients};
 
 /// The path of the log's calls.

@@ -22,8 +22,9 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, BytesMut};
 use parking_lot::Mutex;
 use pyql_base::runtime::Runtime;
-pub use stream::{Delivery, Stream};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+pub use stream::{Delivery, Stream};
 
 /// The number of bytes of a stream that may be sent but not yet read.
 const WINDOW_BYTES: usize = 256 << 10;
@@ -208,7 +209,9 @@ impl Multiplexer {
         mut from: impl AsyncRead + Unpin,
         mut accept: impl FnMut(Stream),
     ) -> io::Result<()> {
-        let (mut input, mut woken, mut opened) = (BytesMut::new(), Vec::new(), Vec::new());
+        let mut input = BytesMut::new();
+        let mut woken = Vec::new();
+        let mut opened = Vec::new();
         loop {
             input.reserve(FRAME_BYTES_MAX);
             if from.read_buf(&mut input).await? == 0 {
@@ -269,8 +272,9 @@ impl State {
     ) -> io::Result<()> {
         self.silent_pings = 0;
         while let Some((mut header, rest)) = input.split_at_checked(HEADER_BYTES) {
-            let (kind, number, length) =
-                (header.get_u8(), header.get_u64(), header.get_u32() as usize);
+            let kind = header.get_u8();
+            let number = header.get_u64();
+            let length = header.get_u32() as usize;
             if length > WINDOW_BYTES {
                 return Err(io::ErrorKind::InvalidData.into());
             }

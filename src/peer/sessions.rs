@@ -59,7 +59,8 @@ impl Sessions {
             return Ok(Either::Left(stream));
         }
         let turn = Some(newest).filter(|it| !matches!(**it, Newest::Unshared));
-        let (identity, known) = (self.identity.clone(), self.known.clone());
+        let identity = self.identity.clone();
+        let known = self.known.clone();
         let (answer, answered) = oneshot::channel();
         self.tasks.spawn("sessions", async move {
             let offered = [Protocol::Sessions, Protocol::Postgresql];

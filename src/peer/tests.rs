@@ -56,7 +56,8 @@ async fn serve(listener: TcpListener, peers: Arc<Peers>) {
 
 #[tokio::test]
 async fn nodes_accept_only_those_that_they_know() {
-    let ((_first, server), (directory, client)) = (open(), open());
+    let (_first, server) = open();
+    let (directory, client) = open();
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("it listens");
     let address = listener
         .local_addr()
@@ -86,7 +87,8 @@ async fn nodes_accept_only_those_that_they_know() {
 
 #[tokio::test]
 async fn sessions_share_a_connection() {
-    let ((_first, server), (_second, client)) = (open(), open());
+    let (_first, server) = open();
+    let (_second, client) = open();
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("it listens");
     let address = listener
         .local_addr()

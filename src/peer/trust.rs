@@ -66,9 +66,10 @@ impl ServerCertVerifier for OneServer {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match certificate.as_ref() == self.0 {
-            true => Ok(ServerCertVerified::assertion()),
-            false => Err(refused()),
+        if certificate.as_ref() == self.0 {
+            Ok(ServerCertVerified::assertion())
+        } else {
+            Err(refused())
         }
     }
 
@@ -123,9 +124,10 @@ impl ClientCertVerifier for KnownClients {
     ) -> Result<ClientCertVerified, Error> {
         let known = self.0.read();
         let mut certificates = known.values().map(|node| &node.peer.certificate);
-        match certificates.any(|known| certificate.as_ref() == known) {
-            true => Ok(ClientCertVerified::assertion()),
-            false => Err(refused()),
+        if certificates.any(|known| certificate.as_ref() == known) {
+            Ok(ClientCertVerified::assertion())
+        } else {
+            Err(refused())
         }
     }
 

@@ -151,7 +151,8 @@ pub(crate) fn moved(expression: &Expression, from: RelationId, to: RelationId) -
 /// Copies the conditions that reveal nothing into the barriers of a query, at any depth.
 pub(crate) fn pass_conditions(query: &mut Query) {
     if let Body::Select(select) = &mut query.body {
-        let (own, filter) = (visit::relations_of(&select.from), select.filter.as_ref());
+        let own = visit::relations_of(&select.from);
+        let filter = select.filter.as_ref();
         let terms: Vec<_> = filter.into_iter().flat_map(terms).collect();
         for item in &mut select.from {
             pass_into(item, &terms, &own);
@@ -210,9 +211,10 @@ fn terms(condition: &Expression) -> Vec<&Expression> {
 /// They are given by the relations inside them. Those inside a barrier stay.
 pub(crate) fn remove_needless(query: &mut Query, barriers: &[RelationId]) {
     fn remove(query: &mut Query, barriers: &[RelationId]) {
-        match is_among(query, barriers) {
-            true => query.offset = None,
-            false => visit::subqueries_mut(query, &mut |it| remove(it, barriers)),
+        if is_among(query, barriers) {
+            query.offset = None;
+        } else {
+            visit::subqueries_mut(query, &mut |it| remove(it, barriers))
         }
     }
     if filters_silently(query, barriers) {
@@ -287,7 +289,8 @@ fn is_silent(expression: &Expression, inner: &dyn Fn(&Query) -> bool) -> bool {
         E::Constant(_) | E::Parameter(_) | E::Column { .. } => true,
         E::And(_) | E::Or(_) | E::Not(_) | E::IsNull { .. } | E::IsTruth { .. } => true,
         E::Cast { operand, .. } => {
-            let (from, to) = (&operand.ty, &part.ty);
+            let from = &operand.ty;
+            let to = &part.ty;
             from.is_integer() && to.is_integer() && from.length() <= to.length()
                 || to.modifier() < 0 && is_plain(from) && coerce::is_relabel(from, to)
         }

@@ -107,9 +107,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-pub use canonical::mean_the_same;
-pub use composite::row_type;
-pub use lone::{argument, table_expression};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
 use pyql_catalog::actor::denied;
@@ -129,12 +126,16 @@ use pyql_types::datetime::parse::names_current_time;
 use pyql_types::id::TableId;
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value};
-use scope::{CommonEntry, Scope};
-pub use trigger_condition::{NEW, OLD, trigger_condition};
-pub use variable::plan_in_script;
 
 use super::statement::Statement as Planned;
 use super::{Plan, reach, reads};
+
+pub use canonical::mean_the_same;
+pub use composite::row_type;
+pub use lone::{argument, table_expression};
+use scope::{CommonEntry, Scope};
+pub use trigger_condition::{NEW, OLD, trigger_condition};
+pub use variable::plan_in_script;
 
 /// The maximum depth of nested expressions and queries.
 const MAX_DEPTH: usize = 1000;
@@ -352,9 +353,10 @@ impl<'a> Binder<'a> {
             })?);
         }
         let schema = self.binding.schema;
-        let calls = match schema.routines.is_empty() {
-            true => reads::Calls::default(),
-            false => reads::calls(&statement),
+        let calls = if schema.routines.is_empty() {
+            reads::Calls::default()
+        } else {
+            reads::calls(&statement)
         };
         let checks_in_session = reach::checks_in_session(&statement, schema);
         Ok(Plan {
@@ -492,9 +494,10 @@ impl<'a> Binder<'a> {
 
     /// The schema that has the objects of a namespace.
     fn definitions(&self, namespace: Namespace) -> &'a Arc<Schema> {
-        match namespace.is_system() {
-            true => self.binding.system,
-            false => self.binding.schema,
+        if namespace.is_system() {
+            self.binding.system
+        } else {
+            self.binding.schema
         }
     }
 
@@ -518,7 +521,8 @@ impl<'a> Binder<'a> {
                 "improper qualified name (too many dotted names)",
             ));
         };
-        let (actor, all) = (&self.binding.context.actor, self.binding.schema);
+        let actor = &self.binding.context.actor;
+        let all = self.binding.schema;
         match all.namespace_named(&schema.text) {
             Some(it) if !self.stored && !actor.may_use(all, it) => {
                 Err(denied(all, it.oid()).with_position(self.position(qualifiers[0].place)))

@@ -238,9 +238,10 @@ pub fn of_locks(query: &Query) -> Result<(Arc<Query>, Vec<LockedKey>)> {
                 return Err(Error::unsupported("FOR UPDATE of a subquery or function"));
             };
             // Each partition may have another key.
-            let places = match table.includes_partitions() {
-                true => (0..table.columns.len()).collect(),
-                false => table.key_positions(),
+            let places = if table.includes_partitions() {
+                (0..table.columns.len()).collect()
+            } else {
+                table.key_positions()
             };
             let first = width + added.len();
             let expressions = places.iter().map(|place| {

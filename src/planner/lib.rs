@@ -25,7 +25,6 @@ mod testing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-use evaluation::Evaluation;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::actor::Actor;
 use pyql_catalog::authors::Authors;
@@ -34,6 +33,8 @@ use pyql_expression::visit;
 use pyql_parser::script;
 use pyql_types::Type;
 use pyql_types::id::{SchemaVersion, TableId};
+
+use evaluation::Evaluation;
 use statement::Statement;
 
 /// A planned statement.
@@ -103,9 +104,10 @@ impl Plan {
                 && new.ty.same_base(&old.ty)
                 && new.ty.modifier() == old.ty.modifier()
         });
-        match same {
-            true => Ok(()),
-            false => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, CHANGED_RESULT)),
+        if same {
+            Ok(())
+        } else {
+            Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, CHANGED_RESULT))
         }
     }
 

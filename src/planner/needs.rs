@@ -15,9 +15,6 @@ mod place;
 
 use std::collections::BTreeMap;
 
-pub use joined::Joined;
-use place::{Place, indexes, may_order, may_search};
-pub use place::{VALUES_MAX, is_ordered_alike};
 use pyql_catalog::schema::Table;
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::evaluate;
@@ -30,6 +27,10 @@ use pyql_types::id::TableId;
 use pyql_types::{Row, Type, Value};
 
 use super::point::{self, comparison, equality, is_fixed, own_column};
+
+pub use joined::Joined;
+use place::{Place, indexes, may_order, may_search};
+pub use place::{VALUES_MAX, is_ordered_alike};
 
 /// The rows that a query needs.
 #[derive(Default)]
@@ -117,7 +118,8 @@ impl Needs<'_> {
         for item in &select.from {
             self.from(item, &terms, &mut places);
         }
-        let (mut known, mut others) = (Vec::new(), Vec::new());
+        let mut known = Vec::new();
+        let mut others = Vec::new();
         for place in places {
             let rows = self.search(place.table, place.relation, &place.terms);
             let rows = rows.or_else(|| self.conditions(&place));
@@ -346,7 +348,8 @@ mod tests {
 
     /// The searches of a query: the columns and the values, or `all`.
     fn searches(schema: &mut Arc<Schema>, sql: &str) -> String {
-        let (context, system) = (context(), Arc::new(Schema::empty()));
+        let context = context();
+        let system = Arc::new(Schema::empty());
         let mut described = Vec::new();
         for parsed in parse(sql).unwrap() {
             let binding = Binding {
@@ -373,7 +376,8 @@ mod tests {
                         let From::Table { alias, .. } = &keys.from[0] else {
                             panic!("{:?}", keys.from);
                         };
-                        let (of, place) = (name(joined.table), joined.place);
+                        let of = name(joined.table);
+                        let place = joined.place;
                         described.push(format!("{of} [{place}] from {alias}"));
                     }
                 }

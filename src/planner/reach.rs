@@ -59,7 +59,8 @@ impl Reach {
     }
 
     fn of_all(mut due: Vec<ObjectId>, schema: &Schema) -> Reach {
-        let (mut reach, mut seen) = (Reach::default(), BTreeSet::new());
+        let mut reach = Reach::default();
+        let mut seen = BTreeSet::new();
         while let Some(id) = due.pop() {
             let mut uses = Uses::default();
             match (schema.routines.get(&id), schema.views.get(&TableId(id.0))) {
@@ -155,7 +156,8 @@ fn reaches_session(
 
 /// The tables to which a statement may write, also as partitions and by foreign-key actions.
 pub(crate) fn written_tables(statement: &Statement, schema: &Schema) -> BTreeSet<TableId> {
-    let (mut due, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut due = Vec::new();
+    let mut seen = BTreeSet::new();
     add_targets(statement, &mut due);
     while let Some((table, has_actions)) = due.pop() {
         if !seen.insert((table, has_actions)) {

@@ -114,11 +114,12 @@ pub fn self_contained(mut query: Query, commons: &[CommonTable]) -> Result<Query
             query.with.insert(0, common.clone());
         }
     }
-    match visit::depends_on_outside(&query) {
-        true => Err(Error::unsupported(
+    if visit::depends_on_outside(&query) {
+        Err(Error::unsupported(
             "a subquery that locks rows and depends on the query around it",
-        )),
-        false => Ok(query),
+        ))
+    } else {
+        Ok(query)
     }
 }
 
@@ -129,13 +130,12 @@ pub fn constant_rows(rows: Vec<Row>, columns: Vec<OutputColumn>) -> Query {
         let typed = typed.map(|(value, column)| Expression::constant(value, column.ty.clone()));
         typed.collect::<Vec<_>>()
     };
-    let body = match rows.is_empty() {
-        true => {
-            let nulls = constants(vec![Value::Null; columns.len()]);
-            let never = Expression::constant(Value::Bool(false), Type::Bool);
-            Body::Select(Box::new(plain(nulls, Vec::new(), Some(never))))
-        }
-        false => Body::Values(rows.into_iter().map(constants).collect()),
+    let body = if rows.is_empty() {
+        let nulls = constants(vec![Value::Null; columns.len()]);
+        let never = Expression::constant(Value::Bool(false), Type::Bool);
+        Body::Select(Box::new(plain(nulls, Vec::new(), Some(never))))
+    } else {
+        Body::Values(rows.into_iter().map(constants).collect())
     };
     Query {
         body,

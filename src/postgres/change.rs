@@ -78,10 +78,8 @@ pub(super) async fn finish(
     for index in &table.indexes {
         add_index(session, schema, table, index).await?;
     }
-    let (trigger, privileges) = (
-        edits::create_trigger(table),
-        privileges::restore(table.namespace, &table.name),
-    );
+    let trigger = edits::create_trigger(table);
+    let privileges = privileges::restore(table.namespace, &table.name);
     session.run(&format!("{trigger}; {privileges}")).await
 }
 
@@ -294,7 +292,8 @@ impl Step<'_> {
             let change = format!("ADD COLUMN {}", definition(&column));
             return self.alter(id, &change).await;
         }
-        let (name, fill) = (quote(&column.name), literal(fill, &column.ty));
+        let name = quote(&column.name);
+        let fill = literal(fill, &column.ty);
         let change = format!("ADD COLUMN {} DEFAULT {fill}", definition(column));
         self.alter(id, &change).await?;
         self.alter(id, &format!("ALTER COLUMN {name} DROP DEFAULT"))
@@ -309,7 +308,8 @@ impl Step<'_> {
         column: ColumnId,
         using: &str,
     ) -> Result<(), StorageError> {
-        let (old, new) = (self.table_before(id)?, self.table_after(id)?);
+        let old = self.table_before(id)?;
+        let new = self.table_after(id)?;
         let place = new.position(column);
         let place = place.ok_or_else(|| StorageError::failed("no such column"))?;
         let ty = &new.columns[place].ty;
@@ -369,7 +369,8 @@ impl Step<'_> {
 
     /// Replaces the hidden key by a declared one.
     async fn declare_key(&mut self, id: TableId) -> Result<(), StorageError> {
-        let (old, new) = (self.table_before(id)?, self.table_after(id)?);
+        let old = self.table_before(id)?;
+        let new = self.table_after(id)?;
         let hidden = names(&old, &key_columns(&old));
         self.alter(id, &format!("DROP COLUMN {hidden}")).await?;
         self.take_key(&old, &new).await
@@ -378,15 +379,18 @@ impl Step<'_> {
     /// Replaces the declared key by a hidden one. It numbers the rows in the
     /// order of the old key, so that every replica uses the same numbers.
     async fn hide_key(&mut self, id: TableId) -> Result<(), StorageError> {
-        let (old, new) = (self.table_before(id)?, self.table_after(id)?);
+        let old = self.table_before(id)?;
+        let new = self.table_after(id)?;
         let PrimaryKey::Hidden { column, .. } = &new.key else {
             return Err(StorageError::failed("the new key is not hidden"));
         };
         let column = new.column(*column);
         let column = column.ok_or_else(|| StorageError::failed("no such column"))?;
-        let (name, table) = (quote(&column.name), old.qualified());
+        let name = quote(&column.name);
+        let table = old.qualified();
         let old_key = key_columns(&old);
-        let (key, order) = (names(&old, &old_key), stored::key_order(&old));
+        let key = names(&old, &old_key);
+        let order = stored::key_order(&old);
         let parts = old_key.iter().filter_map(|id| old.column(*id));
         let same = parts.map(|it| quote(&it.name));
         let same: Vec<String> = same.map(|it| format!("t.{it} = n.{it}")).collect();
@@ -459,7 +463,8 @@ impl Step<'_> {
             (_, Some(index)) => &index.name,
             _ => return Ok(()),
         };
-        let (old, new) = (table.namespace.qualify(old), quote(name));
+        let old = table.namespace.qualify(old);
+        let new = quote(name);
         make_room(self.session, table.namespace, name).await?;
         self.session
             .run(&format!("ALTER INDEX {old} RENAME TO {new}"))

@@ -230,7 +230,8 @@ impl Database for PostgresDatabase {
         let rows = rows.map_err(|_| Error::unavailable(NO_ANSWER))?;
         let rows = rows.map_err(reported)?;
         let (sender, receiver) = mpsc::channel(BATCHES);
-        let (idle, known) = (self.idle.clone(), types.clone());
+        let idle = self.idle.clone();
+        let known = types.clone();
         let clock = self.runtime.clone();
         // The task ends with the response. The connection is closed if it still has
         // rows.
@@ -320,14 +321,15 @@ fn with_known_types(sql: &str, prepared: &Statement) -> Option<String> {
     let names: Vec<String> = (1..=columns.len())
         .map(|place| format!("c{place}"))
         .collect();
-    let selected = names
-        .iter()
-        .zip(columns)
-        .map(|(name, column)| match is_known(column) {
-            true => name.clone(),
-            false => format!("{name}::text"),
-        });
-    let (selected, names) = (selected.collect::<Vec<_>>().join(", "), names.join(", "));
+    let selected = names.iter().zip(columns).map(|(name, column)| {
+        if is_known(column) {
+            name.clone()
+        } else {
+            format!("{name}::text")
+        }
+    });
+    let selected = selected.collect::<Vec<_>>().join(", ");
+    let names = names.join(", ");
     Some(format!("SELECT {selected} FROM ({sql}) AS r ({names})"))
 }
 

@@ -23,7 +23,8 @@ pub(crate) fn storage_error(error: tokio_postgres::Error) -> StorageError {
         return StorageError::Failed(format!("{error}{source}"));
     };
     let detail = found.detail().map(|it| format!(": {it}"));
-    let (code, detail) = (found.code().code(), detail.unwrap_or_default());
+    let code = found.code().code();
+    let detail = detail.unwrap_or_default();
     let message = format!("{}{detail} (SQLSTATE {code})", found.message());
     // Every write was checked before. If a table or column is missing or has
     // another type, or a constraint is violated, another program has

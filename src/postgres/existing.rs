@@ -16,11 +16,12 @@ use pyql_sqlite::StorageError;
 use pyql_types::Type;
 use pyql_types::name::{public, quote};
 use tokio_postgres::Row;
-pub(super) use types::read_types;
-use unsupported::find_unsupported;
 
 use super::session::Session;
 use crate::errors::Fields;
+
+pub(super) use types::read_types;
+use unsupported::find_unsupported;
 
 /// Tables and their columns. Those of extensions are not read, and neither are
 /// the parts of partitioned tables.

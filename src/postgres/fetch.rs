@@ -96,8 +96,10 @@ fn search_column(
     limit: u64,
 ) -> (String, Vec<Parameter>) {
     let column = &table.columns[place];
-    let (name, list) = (quote(&column.name), array_type(&column.ty));
-    let (columns, from) = (all_names(table), table.qualified());
+    let name = quote(&column.name);
+    let list = array_type(&column.ty);
+    let columns = all_names(table);
+    let from = table.qualified();
     let sql = format!("SELECT {columns} FROM {from} WHERE {name} = ANY ($2::{list})");
     (
         sql,
@@ -176,19 +178,23 @@ impl RowsWhere {
         table: &Table,
         conditions: &[Condition],
     ) -> Result<RowsWhere, StorageError> {
-        let (mut terms, mut parameters) = (Vec::new(), Vec::new());
+        let mut terms = Vec::new();
+        let mut parameters = Vec::new();
         for (condition, number) in conditions.iter().zip(1..) {
             let column = table.columns.get(condition.place);
             let column =
                 column.ok_or_else(|| StorageError::failed("a table without this column"))?;
             // The value may be outside of the range of a smaller type.
-            let ty = match column.ty.is_integer() {
-                true => Type::Int8,
-                false => column.ty.without_modifier(),
+            let ty = if column.ty.is_integer() {
+                Type::Int8
+            } else {
+                column.ty.without_modifier()
             };
-            let (name, operator) = (quote(&column.name), condition.comparison.operator());
+            let name = quote(&column.name);
+            let operator = condition.comparison.operator();
             let value = format!("${number}::{}", stored::server_type(&ty));
-            let (name, value) = (stored::compared(&name, &ty), stored::compared(&value, &ty));
+            let name = stored::compared(&name, &ty);
+            let value = stored::compared(&value, &ty);
             terms.push(format!("{name} {operator} {value}"));
             parameters.push(Parameter::value(&condition.value, &ty));
         }

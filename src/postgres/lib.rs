@@ -42,12 +42,13 @@ mod values;
 mod write;
 mod writing;
 
-pub use config::Config;
-pub use edits::set_write_to;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
 use pyql_db_server::connection::{Reading, Result, Server, Writing, failed};
 use pyql_types::id::Index;
+
+pub use config::Config;
+pub use edits::set_write_to;
 pub use room::describe;
 use session::Session;
 

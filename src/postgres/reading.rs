@@ -146,7 +146,8 @@ impl Reading for Reader {
 }
 
 async fn next_page(mut stream: Pin<&mut Fuse<RowStream>>, table: &Table) -> Result<Vec<Row>> {
-    let (mut page, mut bytes) = (Vec::new(), 0);
+    let mut page = Vec::new();
+    let mut bytes = 0;
     while bytes < READ_BYTES
         && let Some(row) = stream.next().await
     {

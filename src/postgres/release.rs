@@ -50,7 +50,8 @@ pub(super) async fn release(
         drop_entries(session, table).await?;
         if let PrimaryKey::Hidden { column, .. } = &table.key {
             // Its owner could not insert rows without it.
-            let (name, hidden) = (table.qualified(), names(table, &[*column]));
+            let name = table.qualified();
+            let hidden = names(table, &[*column]);
             let drop = format!("ALTER TABLE {name} DROP COLUMN {hidden}");
             session.run(&drop).await?;
         }
@@ -79,7 +80,8 @@ fn completion(schema: &Arc<Schema>, counters: &Counters, own: &Existing) -> Vec<
     let mut statements = Vec::new();
     let mut path = vec!["public".to_owned()];
     for (name, extension) in &schema.extensions {
-        let (name, namespace) = (quote(name), quote(extension.namespace.name()));
+        let name = quote(name);
+        let namespace = quote(extension.namespace.name());
         statements.push(format!(
             "CREATE EXTENSION IF NOT EXISTS {name} SCHEMA {namespace}"
         ));
@@ -92,7 +94,8 @@ fn completion(schema: &Arc<Schema>, counters: &Counters, own: &Existing) -> Vec<
         let is_used = counters.contains_key(&sequence.id)
             || !columns_of(sequence, schema, &context).is_empty();
         if is_used && !is_of_identity(sequence, schema) {
-            let (name, ty) = (sequence.qualified(), &sequence.ty);
+            let name = sequence.qualified();
+            let ty = &sequence.ty;
             // The one from which the tables came may still be there.
             let create = "CREATE SEQUENCE IF NOT EXISTS";
             statements.push(format!("{create} {name} AS {ty} {}", options(sequence)));
@@ -116,12 +119,14 @@ fn completion(schema: &Arc<Schema>, counters: &Counters, own: &Existing) -> Vec<
         if let Some((table, column)) = sequence.owner.filter(|_| !is_of_identity(sequence, schema))
             && let Some(table) = schema.table(table)
         {
-            let (column, table) = (names(table, &[column]), table.qualified());
+            let column = names(table, &[column]);
+            let table = table.qualified();
             statements.push(format!("ALTER SEQUENCE {name} OWNED BY {table}.{column}"));
         }
         if let Some(counter) = counters.get(&sequence.id) {
-            let (name, last, called) =
-                (quote_literal(&name), counter.last_value, counter.is_called);
+            let name = quote_literal(&name);
+            let last = counter.last_value;
+            let called = counter.is_called;
             statements.push(format!("SELECT setval({name}, {last}, {called})"));
         }
         statements.extend(position(sequence, schema, &context));
@@ -164,10 +169,8 @@ fn add_views(schema: &Schema, context: &Context, statements: &mut Vec<String>) {
         .position(|(view, _)| waiting.iter().all(|(it, _)| !view.depends_on(it.id.0)))
     {
         let (view, heading) = waiting.remove(at);
-        let (name, query) = (
-            heading.qualified(),
-            shown::view_query(view, context, false, 0),
-        );
+        let name = heading.qualified();
+        let query = shown::view_query(view, context, false, 0);
         statements.push(format!(
             "CREATE VIEW {name} AS {}",
             query.trim_end_matches(';')
@@ -200,7 +203,8 @@ fn add_columns(table: &Table, schema: &Schema, context: &Context, statements: &m
             } else {
                 "BY DEFAULT"
             };
-            let (name, options) = (sequence.qualified(), options(sequence));
+            let name = sequence.qualified();
+            let options = options(sequence);
             statements.push(format!(
                 "{change} ADD GENERATED {when} AS IDENTITY (SEQUENCE NAME {name} {options})"
             ));
@@ -216,7 +220,8 @@ fn add_indexes(table: &Table, context: &Context, statements: &mut Vec<String>) {
         && !include.is_empty()
         && let Some(definition) = definitions::constraint(context, table, *id)
     {
-        let (of, name) = (table.qualified(), quote(name));
+        let of = table.qualified();
+        let name = quote(name);
         statements.push(format!(
             "ALTER TABLE {of} DROP CONSTRAINT {name}, ADD CONSTRAINT {name} {definition}"
         ));
@@ -231,7 +236,8 @@ fn add_indexes(table: &Table, context: &Context, statements: &mut Vec<String>) {
         let is_complete = is_plain && citext.is_none() && !has_side_table(index);
         // On a server without citext this fails, and the index over `fold_case` stays.
         let required = citext.map_or_else(String::new, |it| format!("SELECT NULL::{}; ", it.ty));
-        let (name, of) = (quote(&index.name), table.qualified());
+        let name = quote(&index.name);
+        let of = table.qualified();
         let qualified = table.namespace.qualify(&index.name);
         let drop = format!("{required}DROP INDEX IF EXISTS {qualified}");
         if index.constraint && index.unique && !index.options.deferrable && is_complete {
@@ -262,7 +268,8 @@ fn add_constraint(
     statements: &mut Vec<String>,
 ) {
     if let Some(definition) = definitions::constraint(context, table, id) {
-        let (of, name) = (table.qualified(), quote(name));
+        let of = table.qualified();
+        let name = quote(name);
         statements.push(format!(
             "ALTER TABLE {of} ADD CONSTRAINT {name} {definition}"
         ));
@@ -327,11 +334,14 @@ fn commented(target: CommentTarget, schema: &Schema) -> Option<String> {
     let mut tables = schema.tables.values();
     match target {
         CommentTarget::Relation(id) => {
-            let kind = match () {
-                () if tables.any(|table| table.id.0 == id.0) => "TABLE",
-                () if schema.view_headings().any(|view| view.id.0 == id.0) => "VIEW",
-                () if schema.sequences.contains_key(&id) => "SEQUENCE",
-                () => "INDEX",
+            let kind = if tables.any(|table| table.id.0 == id.0) {
+                "TABLE"
+            } else if schema.view_headings().any(|view| view.id.0 == id.0) {
+                "VIEW"
+            } else if schema.sequences.contains_key(&id) {
+                "SEQUENCE"
+            } else {
+                "INDEX"
             };
             let relation = schema.relation_with(id.0)?;
             Some(format!(
@@ -350,7 +360,8 @@ fn commented(target: CommentTarget, schema: &Schema) -> Option<String> {
             let keys = table.foreign_keys.iter().map(|it| (it.id, &it.name));
             let mut constraints = checks.chain(keys);
             let (_, name) = constraints.find(|(it, _)| *it == id)?;
-            let (name, table) = (quote(name), table.qualified());
+            let name = quote(name);
+            let table = table.qualified();
             Some(format!("CONSTRAINT {name} ON {table}"))
         }),
         CommentTarget::Schema | CommentTarget::Namespace(_) | CommentTarget::Database => None,

@@ -15,7 +15,8 @@ const MODEL: &str = "pg_temp._pyql_model";
 /// Replaces a table by a partitioned one with its columns and indexes. `None` if it is not
 /// partitioned.
 pub(super) fn replacement(table: &Table, context: &Context) -> Option<Vec<String>> {
-    let (name, key) = (table.qualified(), key_text(table.id, context)?);
+    let name = table.qualified();
+    let key = key_text(table.id, context)?;
     let mut statements = vec![
         format!(
             "CREATE TABLE {MODEL} (LIKE {name}); DROP TABLE {name}; \
@@ -45,10 +46,8 @@ pub(super) fn attachment(table: &Table, context: &Context) -> Option<String> {
     let parent = schema
         .table(schema.partition_parent(table.id)?.0)?
         .qualified();
-    let (name, bound) = (
-        table.qualified(),
-        bound_text(schema, table.id, context.io())?,
-    );
+    let name = table.qualified();
+    let bound = bound_text(schema, table.id, context.io())?;
     Some(format!(
         "ALTER TABLE {parent} ATTACH PARTITION {name} {bound}"
     ))

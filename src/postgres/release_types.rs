@@ -46,7 +46,9 @@ pub(super) fn statements(schema: &Schema, brought: &Existing) -> Vec<String> {
             .iter()
             .filter(|it| stored::is_text(it.declared()))
         {
-            let (of, name, ty) = (table.qualified(), quote(&column.name), column.declared());
+            let of = table.qualified();
+            let name = quote(&column.name);
+            let ty = column.declared();
             statements.push(format!(
                 "ALTER TABLE {of} ALTER {name} TYPE {ty} USING {name}::{ty}"
             ));
@@ -65,7 +67,9 @@ fn checks(types: &[&Arc<UserType>], not_valid: bool) -> impl Iterator<Item = Str
             .iter()
             .filter(move |it| it.not_valid == not_valid);
         checks.map(move |it| {
-            let (ty, name, condition) = (user.ty(), quote(&it.name), &it.expression);
+            let ty = user.ty();
+            let name = quote(&it.name);
+            let condition = &it.expression;
             format!("ALTER DOMAIN {ty} ADD CONSTRAINT {name} CHECK ({condition}){end}")
         })
     })

@@ -57,10 +57,8 @@ pub(super) async fn make_room(
         _ => "TABLE",
     };
     tracing::info!(name, kind, "moved out of the way of a replica's table");
-    let (place, other) = (
-        namespace.qualify(name),
-        quote(&format!("kept_{oid}_{name}")),
-    );
+    let place = namespace.qualify(name);
+    let other = quote(&format!("kept_{oid}_{name}"));
     let rename = format!("ALTER {kind} {place} RENAME TO {other}");
     if kind == "INDEX" {
         // Its schema is that of its table.
@@ -136,10 +134,8 @@ async fn free_names(
     for row in session.fetch(sql, vec![table]).await? {
         let (name, kind, oid): (&str, &str, i64) = (row.field(0)?, row.field(1)?, row.field(2)?);
         let kind = if kind == "S" { "SEQUENCE" } else { "INDEX" };
-        let (place, other) = (
-            namespace.qualify(name),
-            quote(&format!("kept_{oid}_{name}")),
-        );
+        let place = namespace.qualify(name);
+        let other = quote(&format!("kept_{oid}_{name}"));
         let rename = format!("ALTER {kind} {place} RENAME TO {other}");
         session.run(&rename).await?;
     }

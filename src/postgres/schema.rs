@@ -29,9 +29,10 @@ pub(super) fn create_side_table(index: ObjectId) -> String {
 
 /// The type of an array of these values.
 pub(super) fn array_type(ty: &Type) -> String {
-    match stored::is_listed_as_text(ty) {
-        true => "text[]".to_owned(),
-        false => format!("{}[]", ty.without_modifier()),
+    if stored::is_listed_as_text(ty) {
+        "text[]".to_owned()
+    } else {
+        format!("{}[]", ty.without_modifier())
     }
 }
 
@@ -56,7 +57,8 @@ pub(super) fn create_table(table: &Table, name: &str) -> String {
 
 pub(super) fn definition(column: &Column) -> String {
     let not_null = if column.not_null { " NOT NULL" } else { "" };
-    let (name, ty) = (quote(&column.name), column_type(&column.ty));
+    let name = quote(&column.name);
+    let ty = column_type(&column.ty);
     format!("{name} {ty}{not_null}")
 }
 
@@ -99,10 +101,8 @@ fn folded_key(table: &Table) -> Option<String> {
         .key_positions()
         .into_iter()
         .map(|at| &table.columns[at]);
-    let (of, keys) = (
-        table.qualified(),
-        joined(columns.map(|it| stored::compared(&quote(&it.name), &it.ty))),
-    );
+    let of = table.qualified();
+    let keys = joined(columns.map(|it| stored::compared(&quote(&it.name), &it.ty)));
     Some(format!(
         "; CREATE INDEX IF NOT EXISTS {name} ON {of} ({keys})"
     ))
@@ -138,7 +138,8 @@ pub(super) fn create_index(table: &Table, index: &Index) -> Option<String> {
         let name = stored::compared(&quote(&column.name), &column.ty);
         if index.options.method == IndexMethod::Hash {
             // It has only this column, whose values may be too long for a B-tree.
-            let (index, table) = (quote(&index.name), table.qualified());
+            let index = quote(&index.name);
+            let table = table.qualified();
             return Some(format!(
                 "CREATE INDEX {index} ON {table} USING hash ({name})"
             ));

@@ -56,15 +56,17 @@ impl Seed {
              SET LOCAL bytea_output = hex"
         );
         session.run(&begin).await?;
-        let locked = match names.is_empty() {
-            true => all_tables(config, runtime).await?,
-            false => names.to_vec(),
+        let locked = if names.is_empty() {
+            all_tables(config, runtime).await?
+        } else {
+            names.to_vec()
         };
         lock(&mut session, &locked, "SHARE ROW EXCLUSIVE").await?;
         let mut found = read_snapshot(&mut session).await?;
-        match names.is_empty() {
-            true => found.tables.retain(|table| locked.contains(&table.name)),
-            false => found.choose(names),
+        if names.is_empty() {
+            found.tables.retain(|table| locked.contains(&table.name))
+        } else {
+            found.choose(names)
         }
         let seed = Seed {
             rows: estimate_rows(&mut session, &found.tables).await?,

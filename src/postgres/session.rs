@@ -158,7 +158,8 @@ impl Session {
     /// Ends the sessions that have snapshots, and prevents others until the end
     /// of the transaction.
     pub(super) async fn exclude_snapshots(&mut self) -> Result<(), StorageError> {
-        let (class, object) = (LOCK_CLASS, SNAPSHOT_LOCK);
+        let class = LOCK_CLASS;
+        let object = SNAPSHOT_LOCK;
         self.run(&format!(
             "SELECT pg_terminate_backend(pid) FROM pg_locks \
              WHERE locktype = 'advisory' AND classid = {class}::oid AND objid = {object}::oid \

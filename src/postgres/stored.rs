@@ -112,7 +112,8 @@ pub(super) static CREATE_FOLD_CASE: std::sync::LazyLock<String> = std::sync::Laz
 
 /// The condition that a column of `t` equals the value from a list.
 pub(super) fn equals_listed(quoted: &str, number: usize, ty: &Type) -> String {
-    let (column, value) = (format!("t.{quoted}"), listed(number, ty));
+    let column = format!("t.{quoted}");
+    let value = listed(number, ty);
     format!("{} = {}", compared(&column, ty), compared(&value, ty))
 }
 

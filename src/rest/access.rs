@@ -123,7 +123,8 @@ impl Access {
         if self.is_tls_only.swap(true, Ordering::Relaxed) {
             return;
         }
-        let (runtime, file) = (Runtime::current(), self.tls_only_file.clone());
+        let runtime = Runtime::current();
+        let file = self.tls_only_file.clone();
         let disk = runtime.disk();
         if let Err(error) = runtime.blocking(move || disk.write(&file, b"")).await {
             tracing::warn!(%error, "after a restart, TLS is optional until a node calls");

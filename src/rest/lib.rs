@@ -34,10 +34,8 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Router, middleware};
-pub use config::{Config, Place};
 use hyper::Request;
 use hyper::body::Incoming;
-use local::Local;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::{DirectoryLock, Runtime, TaskSet};
 use pyql_base::tls::ListenerTls;
@@ -45,11 +43,14 @@ use pyql_endpoint::directory;
 use pyql_frontend_http::error::{Failure, ok};
 use pyql_frontend_http::server;
 use pyql_frontend_http::server::{Answer, around, route};
-pub use replica::{Brought, Joining};
 use serde_json::json;
-use served::Served;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
+
+pub use config::{Config, Place};
+use local::Local;
+pub use replica::{Brought, Joining};
+use served::Served;
 
 /// The maximum number of connections of clients.
 const CONNECTIONS: usize = 1024;
@@ -136,7 +137,8 @@ impl Program {
         let connections = CONNECTIONS.min(files);
         let serving = server::serve(listener, answering, tls.clone(), connections, shutdown);
         tasks.spawn("http", serving);
-        let (stop, replica) = (tasks.token().clone(), served.replica.clone());
+        let stop = tasks.token().clone();
+        let replica = served.replica.clone();
         let clock = runtime.clone();
         tasks.spawn("unlock tables", async move {
             loop {

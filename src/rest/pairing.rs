@@ -38,7 +38,8 @@ impl Pairing {
         let internal = |error: TlsError| Error::internal(error.to_string());
         let own = Key::of_server(secret).map_err(internal)?;
         let unpaired = Client::with_token(token).and_then(|it| own.acceptor(Some(it)));
-        let (disk, file) = (runtime.disk(), data.join(PAIRING_FILE));
+        let disk = runtime.disk();
+        let file = data.join(PAIRING_FILE);
         let mut paired = None;
         if disk.exists(&file) {
             let key = disk
@@ -92,7 +93,9 @@ impl Pairing {
         self.paired.store(Some(Arc::new(acceptor)));
         tracing::info!("paired: only these nodes can call the replica");
         let runtime = Runtime::current();
-        let (disk, path, key) = (runtime.disk(), file.clone(), key.to_owned());
+        let disk = runtime.disk();
+        let path = file.clone();
+        let key = key.to_owned();
         if let Err(error) = runtime
             .blocking(move || disk.write(&path, key.as_bytes()))
             .await
@@ -103,9 +106,11 @@ impl Pairing {
 
     /// Lets the token introduce nodes again.
     pub(super) async fn end(&self) {
-        let (file, runtime) = (self.file.lock().await, Runtime::current());
+        let file = self.file.lock().await;
+        let runtime = Runtime::current();
         self.paired.store(None);
-        let (disk, path) = (runtime.disk(), file.clone());
+        let disk = runtime.disk();
+        let path = file.clone();
         if let Err(error) = runtime.blocking(move || disk.remove(&path)).await {
             tracing::warn!(%error, "after a restart, the program is paired again");
         }

@@ -85,7 +85,8 @@ async fn open_channel(State(served): State<Arc<Served>>, node: Node, request: Re
     let Ok(place) = served.channels.clone().try_acquire_owned() else {
         return StatusCode::TOO_MANY_REQUESTS.into_response();
     };
-    let (serving, stop) = (served.clone(), served.tasks.token().clone());
+    let serving = served.clone();
+    let stop = served.tasks.token().clone();
     served.tasks.spawn("channel", async move {
         stop.run_until_cancelled(serve_channel(&serving, node, request))
             .await;

@@ -81,20 +81,22 @@ impl Served {
 
     /// Fails if a path names another database.
     pub(super) fn check_name(&self, name: &str) -> Result<(), Failure> {
-        match name == self.name {
-            true => Ok(()),
-            false => Err(missing(format!("database {name} was not found"))),
+        if name == self.name {
+            Ok(())
+        } else {
+            Err(missing(format!("database {name} was not found")))
         }
     }
 
     /// Refuses changes of a replica, which would be undone.
     pub(super) fn refuse_replica(&self) -> Result<(), Failure> {
-        match self.replica.is_replica() {
-            false => Ok(()),
-            true => Err(Failure::error(
+        if self.replica.is_replica() {
+            Err(Failure::error(
                 StatusCode::CONFLICT,
                 "the database is a replica of a data cluster: send writes to a node",
-            )),
+            ))
+        } else {
+            Ok(())
         }
     }
 

@@ -137,7 +137,8 @@ impl Session {
 
     fn update_activity(&self, change: impl FnOnce(&mut Activity, i64)) {
         let Some(present) = &self.present else { return };
-        let (now, mut activity) = (self.now(), present.presence.activity.lock());
+        let now = self.now();
+        let mut activity = present.presence.activity.lock();
         let began = self
             .block
             .time()

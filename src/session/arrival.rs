@@ -183,7 +183,8 @@ impl Session {
         statements: &[String],
         is_allowed: impl Fn(&SchemaChange) -> bool,
     ) -> Result<(Arc<Schema>, SchemaStatement)> {
-        let (mut schema, mut all) = (schema.clone(), SchemaStatement::default());
+        let mut schema = schema.clone();
+        let mut all = SchemaStatement::default();
         for sql in statements {
             let (plan, _) =
                 self.within_limits(sql, || self.new_plan(sql, &[], &schema, &Ok(())))?;

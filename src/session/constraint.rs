@@ -71,15 +71,17 @@ fn deferrable_keys(
         let mut fixed = false;
         for table in home.into_iter().flat_map(tables) {
             for key in table.foreign_keys.iter().filter(|key| key.name == *name) {
-                match key.deferrable {
-                    true => found.push(key.id),
-                    false => fixed = true,
+                if key.deferrable {
+                    found.push(key.id)
+                } else {
+                    fixed = true;
                 }
             }
             for trigger in constraint_triggers(schema, table, name) {
-                match trigger.options.deferrable {
-                    true => found.push(trigger.id),
-                    false => fixed = true,
+                if trigger.options.deferrable {
+                    found.push(trigger.id)
+                } else {
+                    fixed = true;
                 }
             }
             let primary = match &table.key {

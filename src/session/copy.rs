@@ -120,20 +120,18 @@ impl Session {
             let message = format!("COPY from stdin failed: {reason}");
             return Err(Error::new(SqlState::QUERY_CANCELED, message));
         }
-        let ended = match self.block.is_failed() {
-            true => Err(Error::new(
+        let ended = if self.block.is_failed() {
+            Err(Error::new(
                 SqlState::IN_FAILED_SQL_TRANSACTION,
                 "the COPY has failed",
-            )),
-            false => {
-                self.check_access().inspect_err(|_| self.block.fail())?;
-                let callers = self.add_authors(&copying.authors);
-                let end =
-                    async |evaluator: &mut Evaluator<'_>| evaluator.copy_end(&mut copying).await;
-                let ended = self.with_evaluator(end).await;
-                self.authors = callers;
-                ended
-            }
+            ))
+        } else {
+            self.check_access().inspect_err(|_| self.block.fail())?;
+            let callers = self.add_authors(&copying.authors);
+            let end = async |evaluator: &mut Evaluator<'_>| evaluator.copy_end(&mut copying).await;
+            let ended = self.with_evaluator(end).await;
+            self.authors = callers;
+            ended
         };
         if let Err(error) = ended {
             self.fail();

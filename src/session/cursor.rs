@@ -18,8 +18,9 @@ use pyql_planner::Plan;
 use pyql_planner::evaluation::LockedKey;
 use pyql_planner::statement::Statement;
 use pyql_types::Row;
-pub(super) use rows::{Budget, CursorRows, Keep};
 use tokio_util::sync::CancellationToken;
+
+pub(super) use rows::{Budget, CursorRows, Keep};
 
 /// An open cursor.
 pub(super) struct Cursor {
@@ -71,7 +72,8 @@ impl Cursor {
             _ => Err("is not a simply updatable scan of"),
         };
         let key = key.map_err(|why| refused(&format!("{why} table \"{}\"", table.name)))?;
-        let (hidden, width) = (self.rows.hidden(), self.plan.columns.len());
+        let hidden = self.rows.hidden();
+        let width = self.plan.columns.len();
         let values = key.places.iter().map(|at| hidden?.get(at - width).cloned());
         let values: Option<Row> = values.collect();
         values.ok_or_else(|| refused("is not positioned on a row"))

@@ -33,11 +33,12 @@ fn usual_name(name: &str) -> String {
 }
 
 fn refuse_without_default(name: &str) -> Result<()> {
-    match WITHOUT_DEFAULT.contains(&name) {
-        true => Err(Error::unsupported(format!(
+    if WITHOUT_DEFAULT.contains(&name) {
+        Err(Error::unsupported(format!(
             "a default for the setting {name}"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 

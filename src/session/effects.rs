@@ -304,7 +304,8 @@ impl Effects for SessionEffects {
     }
 
     fn lock(&self, lock: AdvisoryLock, waits: bool) -> Result<bool> {
-        let (mut state, step) = (self.running()?, LockStep::Lock(lock));
+        let mut state = self.running()?;
+        let step = LockStep::Lock(lock);
         if state.statement.repeats(step) {
             return Ok(true);
         }
@@ -330,7 +331,8 @@ impl Effects for SessionEffects {
     }
 
     fn unlock(&self, lock: AdvisoryLock) -> Result<bool> {
-        let (mut state, step) = (self.running()?, LockStep::Unlock(lock));
+        let mut state = self.running()?;
+        let step = LockStep::Unlock(lock);
         if state.statement.repeats(step) {
             return Ok(true);
         }

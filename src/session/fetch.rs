@@ -119,7 +119,8 @@ impl Session {
     ) -> Result<Reply> {
         let token = self.token();
         let cursor = self.cursors.get_mut(name).ok_or_else(|| no_cursor(name))?;
-        let (rows, width) = (&mut cursor.rows, cursor.plan.columns.len());
+        let rows = &mut cursor.rows;
+        let width = cursor.plan.columns.len();
         let (passed, taken) = match count {
             FetchCount::ALL if !move_only => {
                 let (taken, rest) = rows.take_all(&token).await?;
@@ -134,12 +135,13 @@ impl Session {
             FetchCount::Absolute(place) => rows.absolute(place, !move_only, &token).await?,
             FetchCount::Relative(by) => rows.relative(by, !move_only, &token).await?,
         };
-        Ok(match move_only {
-            true => done(format!("MOVE {passed}")),
-            false => Reply::Rows {
+        Ok(if move_only {
+            done(format!("MOVE {passed}"))
+        } else {
+            Reply::Rows {
                 rows: RowStream::Ready(shown(taken, width)),
                 tag: Tag::Counted("FETCH"),
-            },
+            }
         })
     }
 

@@ -143,9 +143,10 @@ impl Session {
             .get(&state.user)
             .cloned()
             .ok_or_else(|| no_access(&state.database))?;
-        let cluster = match catalog.system_cluster == Some(state.cluster) {
-            true => dispatch.cluster_named(SYSTEM_CLUSTER, &user)?,
-            false => dispatch.cluster(state.cluster).map_err(|_| dropped())?,
+        let cluster = if catalog.system_cluster == Some(state.cluster) {
+            dispatch.cluster_named(SYSTEM_CLUSTER, &user)?
+        } else {
+            dispatch.cluster(state.cluster).map_err(|_| dropped())?
         };
         let variables = SessionVariables::of(&state.settings, &state.initial_settings);
         let mut session = Session::over(
@@ -192,7 +193,8 @@ impl Session {
         let user = dispatch.catalog().users.get(&state.user)?.clone();
         let variables = SessionVariables::of(&state.settings, &state.initial_settings);
         let database = state.database.clone();
-        let (dispatch, cluster) = (dispatch.clone(), cluster.clone());
+        let dispatch = dispatch.clone();
+        let cluster = cluster.clone();
         let mut session = Session::over(dispatch, cluster, user, database, variables);
         // The leader has already reported the settings.
         session.take_reports();

@@ -136,10 +136,8 @@ async fn finish(
         .cluster(cluster)
         .cloned()
         .ok_or_else(dropped)?;
-    let (applicant, arrival) = (
-        &joining.applicant,
-        cluster.schema.arrivals.get(&found.database),
-    );
+    let applicant = &joining.applicant;
+    let arrival = cluster.schema.arrivals.get(&found.database);
     let mut notes = Vec::new();
     if let (Some(Arrival::Named(brought)), None) = (arrival, found.cluster) {
         let left = found

@@ -69,23 +69,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-pub use ahead::has_committed_after;
-use arrival::hiding::Hiding;
-pub use audit::LOGGED_STATEMENTS;
-use block::{Block, Resent};
-use cancel::Cancel;
-pub use cancel::Canceller;
-use counting::Counting;
-use cursor::{Budget, Cursor};
-pub use defaults::checked_default;
-use effects::{LockStep, OwnEffects};
-pub use following::SessionState;
-pub use logged::LoggedStatements;
-use monitor::Observer;
 use parking_lot::Mutex;
-use parsed::ParsedSettings;
-use plans::Plans;
-use prepared::Prepared;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{Kept, Limits};
 use pyql_base::runtime::Instant;
@@ -116,12 +100,29 @@ use pyql_types::id::Index;
 use pyql_types::receipt::Relayed;
 use pyql_types::settings::Settings;
 use pyql_types::signal::Turn;
+use tokio_util::sync::CancellationToken;
+use xxhash_rust::xxh3::xxh3_64;
+
+pub use ahead::has_committed_after;
+use arrival::hiding::Hiding;
+pub use audit::LOGGED_STATEMENTS;
+use block::{Block, Resent};
+use cancel::Cancel;
+pub use cancel::Canceller;
+use counting::Counting;
+use cursor::{Budget, Cursor};
+pub use defaults::checked_default;
+use effects::{LockStep, OwnEffects};
+pub use following::SessionState;
+pub use logged::LoggedStatements;
+use monitor::Observer;
+use parsed::ParsedSettings;
+use plans::Plans;
+use prepared::Prepared;
 pub use repeat::Recalled;
 pub use reply::{Notice, Reply, Tag, TransactionStatus};
-use tokio_util::sync::CancellationToken;
 pub use trace::SPANS;
 use variables::{LOG_STATEMENT, REPLICATION_ROLE, SessionVariables};
-use xxhash_rust::xxh3::xxh3_64;
 
 /// A client's session. It runs one statement at a time.
 pub struct Session {
@@ -480,21 +481,21 @@ impl Session {
 
     async fn execute_plan(&mut self, plan: &Arc<Plan>, parameters: Arc<[Value]>) -> Result<Reply> {
         let renewed;
-        let plan = match plan.is_for(&self.actor) {
-            true => plan,
-            false => {
-                renewed = self.plan_again(plan)?;
-                &renewed
-            }
+        let plan = if plan.is_for(&self.actor) {
+            plan
+        } else {
+            renewed = self.plan_again(plan)?;
+            &renewed
         };
         let callers = self.add_authors(&plan.authors);
-        let reply = match self.resent.is_current
+        let reply = if self.resent.is_current
             || self.resent.only_answers
             || self.parsed.request_id.is_some()
             || self.block.recorded.client.is_some()
         {
-            true => Box::pin(self.execute_once(plan, parameters)).await,
-            false => self.execute_any(plan, parameters).await,
+            Box::pin(self.execute_once(plan, parameters)).await
+        } else {
+            self.execute_any(plan, parameters).await
         };
         self.authors = callers;
         reply.map_err(|error| self.discreet(error))

@@ -126,11 +126,12 @@ impl Session {
 
 /// Replaces the error of a cancelled statement if the time limit was the cause.
 fn timeout_error(error: Error, timed_out: bool) -> Error {
-    match timed_out && error.state() == SqlState::QUERY_CANCELED {
-        true => Error::new(
+    if timed_out && error.state() == SqlState::QUERY_CANCELED {
+        Error::new(
             SqlState::QUERY_CANCELED,
             "canceling statement due to statement timeout",
-        ),
-        false => error,
+        )
+    } else {
+        error
     }
 }

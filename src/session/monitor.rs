@@ -33,11 +33,12 @@ impl Observer {
         };
         let may = |user: &User| is_admin(user) || *other.user == user.name;
         self.dispatch.catalog().check_authors(authors, may)?;
-        match may(&*self.current_user()?) {
-            true => Ok(Some(other)),
-            false => Err(denied(
+        if may(&*self.current_user()?) {
+            Ok(Some(other))
+        } else {
+            Err(denied(
                 "must be an admin to interrupt the session of another user",
-            )),
+            ))
         }
     }
 

@@ -54,8 +54,9 @@ fn notice_state(message: &str) -> SqlState {
 fn warning_state(message: &str) -> Option<SqlState> {
     let rest = message.strip_prefix("no privileges ");
     let rest = rest.or_else(|| message.strip_prefix("not all privileges "))?;
-    Some(match rest.starts_with("were granted") {
-        true => SqlState::PRIVILEGE_NOT_GRANTED,
-        false => SqlState::PRIVILEGE_NOT_REVOKED,
+    Some(if rest.starts_with("were granted") {
+        SqlState::PRIVILEGE_NOT_GRANTED
+    } else {
+        SqlState::PRIVILEGE_NOT_REVOKED
     })
 }

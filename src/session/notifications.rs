@@ -72,9 +72,10 @@ impl Session {
             .filter_map(action)
             .collect();
         let audited = std::mem::take(&mut self.block.audited);
-        let committed = match actions.is_empty() {
-            true => self.commit_block().await,
-            false => Box::pin(self.commit_with(actions)).await,
+        let committed = if actions.is_empty() {
+            self.commit_block().await
+        } else {
+            Box::pin(self.commit_with(actions)).await
         };
         for entry in audited {
             entry.end_with(committed.as_ref().err());
@@ -113,7 +114,9 @@ impl Session {
 
     /// Returns the notifications without duplicates.
     async fn check_actions(&self, actions: &[Action]) -> Result<Vec<Arc<Notification>>> {
-        let (mut seen, mut notifications, mut listens) = (HashSet::new(), Vec::new(), 0);
+        let mut seen = HashSet::new();
+        let mut notifications = Vec::new();
+        let mut listens = 0;
         for action in actions {
             match action {
                 // The first attempt of a repeated transaction has sent them.

@@ -115,12 +115,13 @@ impl Session {
             access.extend((!is_revoke).then_some(user));
         }
         if self.in_block() {
-            return match access == cluster.access {
-                true => Ok(()),
-                false => Err(Error::new(
+            return if access == cluster.access {
+                Ok(())
+            } else {
+                Err(Error::new(
                     SqlState::ACTIVE_SQL_TRANSACTION,
                     "the sharing of a database cannot change inside a transaction block",
-                )),
+                ))
             };
         }
         self.dispatch
@@ -166,7 +167,8 @@ impl Session {
             ));
         }
         check_user_name(to)?;
-        let (id, name) = (user, to.to_owned());
+        let id = user;
+        let name = to.to_owned();
         self.change_roles(Command::RenameUser { id, name }).await
     }
 

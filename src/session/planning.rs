@@ -68,9 +68,10 @@ impl Session {
         types: &[Type],
         work: impl Fn() -> Result<T> + Sync,
     ) -> Result<T> {
-        match types.iter().any(Type::is_costly_to_read) {
-            true => self.with_deadline(|| self.limits.run(work)),
-            false => work(),
+        if types.iter().any(Type::is_costly_to_read) {
+            self.with_deadline(|| self.limits.run(work))
+        } else {
+            work()
         }
     }
 
@@ -107,7 +108,8 @@ impl Session {
         sql: &str,
         variables: &Arc<[Named]>,
     ) -> Result<(Arc<Plan>, bool)> {
-        let (schema, access) = (self.schema()?, self.check_access());
+        let schema = self.schema()?;
+        let access = self.check_access();
         let planned = self.within_limits(sql, || {
             self.new_plan_by(sql, &schema, &access, |parsed, binding| {
                 bind::plan_in_script(parsed, binding, variables)
@@ -169,9 +171,10 @@ impl Session {
     /// one plan. Returns the plan and the values of the literals.
     pub fn plan_literals(&mut self, sql: &str) -> Result<(Arc<Plan>, Vec<Value>)> {
         let mut read = std::mem::take(&mut self.parameterized);
-        let planned = match read.read(sql) {
-            true => self.plan_parameterized(sql, &read),
-            false => self.plan(sql, &[]).map(|plan| (plan, Vec::new())),
+        let planned = if read.read(sql) {
+            self.plan_parameterized(sql, &read)
+        } else {
+            self.plan(sql, &[]).map(|plan| (plan, Vec::new()))
         };
         self.parameterized = read;
         planned
@@ -218,9 +221,10 @@ impl Session {
         };
         Io {
             settings: &self.settings,
-            transaction_time: match types.iter().all(is_timeless) {
-                true => 0,
-                false => self.transaction_time(),
+            transaction_time: if types.iter().all(is_timeless) {
+                0
+            } else {
+                self.transaction_time()
             },
         }
     }

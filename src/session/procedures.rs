@@ -159,9 +159,10 @@ impl Session {
             return Err(error.hint("Connect to the database whose replicas are to change."));
         }
         self.check_authors(|author| cluster.is_administered_by(author))?;
-        match cluster.is_administered_by(self.current_user()?) {
-            true => Ok(cluster),
-            false => Err(not_owner(&cluster.name)),
+        if cluster.is_administered_by(self.current_user()?) {
+            Ok(cluster)
+        } else {
+            Err(not_owner(&cluster.name))
         }
     }
 }

@@ -140,9 +140,10 @@ impl Quantity {
 
     /// Formats a limit of the range as in `pg_settings`.
     pub(super) fn shown_bound(&self, bound: f64) -> String {
-        match self.real {
-            true => six_digits(bound),
-            false => format!("{bound:.0}"),
+        if self.real {
+            six_digits(bound)
+        } else {
+            format!("{bound:.0}")
         }
     }
 
@@ -196,9 +197,10 @@ fn split(text: &str) -> Option<(f64, &str)> {
     }
     let (number, rest) = unsigned.split_at(end);
     let octal = end == whole && number.len() > 1 && number.starts_with('0');
-    let value = match octal {
-        true => i64::from_str_radix(number, 8).ok()? as f64,
-        false => number.parse::<f64>().ok()?,
+    let value = if octal {
+        i64::from_str_radix(number, 8).ok()? as f64
+    } else {
+        number.parse::<f64>().ok()?
     };
     Some((sign * value, rest.trim_start()))
 }
@@ -218,9 +220,12 @@ pub(super) fn six_digits(number: f64) -> String {
         return scientific;
     };
     let power: i32 = exponent.parse().unwrap_or(0);
-    let trimmed = |text: &str| match text.contains('.') {
-        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
-        false => text.to_owned(),
+    let trimmed = |text: &str| {
+        if text.contains('.') {
+            text.trim_end_matches('0').trim_end_matches('.').to_owned()
+        } else {
+            text.to_owned()
+        }
     };
     if (-4..6).contains(&power) {
         let decimals = usize::try_from(5 - power).unwrap_or(0);

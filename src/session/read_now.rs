@@ -60,9 +60,10 @@ impl Session {
             read::read_now(&self.cluster.replicas, definition, &read)
         })?;
         self.end_timing(plan, began);
-        match self.block.is_open() {
-            true => self.block.queried = true,
-            false => self.count_end(true),
+        if self.block.is_open() {
+            self.block.queried = true;
+        } else {
+            self.count_end(true)
         }
         self.seen = self.seen.max(self.cluster.replicas.stable());
         Some(Reply::Rows {

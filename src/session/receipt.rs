@@ -64,7 +64,8 @@ impl Session {
         parameters: Arc<[Value]>,
     ) -> Result<Reply> {
         let is_alone = self.begin_if_alone();
-        let (variables, before) = (self.variables.clone(), self.block.recorded.mark());
+        let variables = self.variables.clone();
+        let before = self.block.recorded.mark();
         let outer = self.may_commit;
         self.may_commit |=
             is_alone || self.block.is_pipeline && self.in_implicit_block() && self.call_depth == 0;
@@ -100,7 +101,9 @@ impl Session {
 
     /// Returns the receipt of a transaction block that ends, if it needs one.
     pub(super) fn receipt(&mut self, recorded: Recorded) -> Option<Arc<Receipt>> {
-        let (relayed, client, signal) = (self.relayed, recorded.client, recorded.signal);
+        let relayed = self.relayed;
+        let client = recorded.client;
+        let signal = recorded.signal;
         self.end_part_of_request();
         let results = if recorded.lacks_results {
             Vec::new()

@@ -69,9 +69,10 @@ impl Session {
     pub async fn recall(&mut self, since: Index) -> Result<Recalled> {
         let log = &self.cluster.log;
         self.resent.covers_catalog = log.has_catalog_receipts_after(since);
-        let nothing = match self.resent.covers_catalog {
-            true => Recalled::Nothing,
-            false => Recalled::NoRows,
+        let nothing = if self.resent.covers_catalog {
+            Recalled::Nothing
+        } else {
+            Recalled::NoRows
         };
         let Some(own) = self.relayed else {
             return Ok(nothing);
@@ -132,9 +133,10 @@ impl Session {
     pub fn explain_by_failover(&mut self, error: &Error) -> Option<Error> {
         if self.block.recorded.is_recalled {
             let is_of_catalog = std::mem::take(&mut self.block.recorded).is_of_catalog;
-            return Some(match is_of_catalog {
-                true => unknown_change(),
-                false => Error::lost_answer(),
+            return Some(if is_of_catalog {
+                unknown_change()
+            } else {
+                Error::lost_answer()
             });
         }
         // Savepoints and portals were lost with their transaction.
@@ -154,10 +156,10 @@ impl Session {
     /// Fails if a request id was set after the writes that it should name.
     pub(super) fn check_request_id(&self) -> Result<()> {
         let recorded = &self.block.recorded;
-        match recorded.has_written && recorded.client.is_none() && self.parsed.request_id.is_some()
-        {
-            true => Err(late_request_id()),
-            false => Ok(()),
+        if recorded.has_written && recorded.client.is_none() && self.parsed.request_id.is_some() {
+            Err(late_request_id())
+        } else {
+            Ok(())
         }
     }
 
@@ -314,10 +316,8 @@ impl Session {
             return Ok(());
         }
         self.enter_transaction(&Statement::Empty, false)?;
-        let (claim, limits) = (
-            ClaimKey::of(TableId(0), REQUEST_IDS, &[Value::Uuid(key.to_le_bytes())]),
-            self.wait_limits(),
-        );
+        let claim = ClaimKey::of(TableId(0), REQUEST_IDS, &[Value::Uuid(key.to_le_bytes())]);
+        let limits = self.wait_limits();
         if let Some(transaction) = self.block.open_transaction() {
             // Again for each write, since a rollback to a savepoint may have released it.
             transaction

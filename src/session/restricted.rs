@@ -18,7 +18,8 @@ impl Session {
         owner: Role,
         work: impl AsyncFnOnce(&mut Session) -> Result<Reply, Refused>,
     ) -> Result<Reply, Refused> {
-        let (settings, caller) = (self.save_settings(), self.act_as(Some(owner)));
+        let settings = self.save_settings();
+        let caller = self.act_as(Some(owner));
         let was_restricted = std::mem::replace(&mut self.is_restricted, true);
         let ran = work(self).await;
         let (statement, due) = self.effects.suspend_statement();
@@ -36,12 +37,13 @@ impl Session {
 
     /// Fails in restricted work. `action` completes "cannot".
     pub(super) fn check_unrestricted(&self, action: &str) -> Result<()> {
-        match self.is_restricted {
-            true => Err(Error::new(
+        if self.is_restricted {
+            Err(Error::new(
                 SqlState::INSUFFICIENT_PRIVILEGE,
                 format!("cannot {action} within security-restricted operation"),
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

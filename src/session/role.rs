@@ -114,9 +114,10 @@ impl Session {
             let violated = keys.filter(|it| report.constraint.as_ref() == Some(&it.name));
             violated.map(|it| it.parent).chain([table.id])
         });
-        match tables.all(|it| self.actor.sees_all_of(&schema, it)) {
-            true => error.clone(),
-            false => error.clone().without_detail(),
+        if tables.all(|it| self.actor.sees_all_of(&schema, it)) {
+            error.clone()
+        } else {
+            error.clone().without_detail()
         }
     }
 }
@@ -127,9 +128,10 @@ fn taking(own: Actor, name: &str) -> Result<Actor> {
         return Ok(own);
     }
     let other = found(&own.roles, name)?;
-    match other.user.iter().any(|it| own.is_member_of(it.id)) {
-        true => Ok(other),
-        false => Err(refused(format!("permission denied to set role \"{name}\""))),
+    if other.user.iter().any(|it| own.is_member_of(it.id)) {
+        Ok(other)
+    } else {
+        Err(refused(format!("permission denied to set role \"{name}\"")))
     }
 }
 

@@ -82,7 +82,8 @@ impl Session {
         let Some(draft) = &self.block.draft else {
             return Ok(());
         };
-        let (commands, base) = (self.role_changes(), self.dispatch.catalog());
+        let commands = self.role_changes();
+        let base = self.dispatch.catalog();
         let Some(last) = commands.last().cloned() else {
             self.block.draft = None;
             return Ok(());
@@ -113,7 +114,8 @@ impl Session {
     pub(super) async fn log_role_changes(&mut self) -> Result<Commands> {
         // Whatever can fail the commit is to do so before anything is logged.
         let schema = self.schema()?;
-        let (context, limits) = (self.context(&schema), self.wait_limits());
+        let context = self.context(&schema);
+        let limits = self.wait_limits();
         if let Some(transaction) = &mut self.block.transaction {
             let completed = self
                 .dispatch

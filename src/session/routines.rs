@@ -115,9 +115,10 @@ impl Session {
     }
 
     pub(super) fn check_depth(&self) -> Result<()> {
-        match self.call_depth < DEPTH_MAX {
-            true => Ok(()),
-            false => Err(too_deep()),
+        if self.call_depth < DEPTH_MAX {
+            Ok(())
+        } else {
+            Err(too_deep())
         }
     }
 
@@ -127,18 +128,17 @@ impl Session {
         plan: &Arc<Plan>,
         parameters: Arc<[Value]>,
     ) -> Result<Reply> {
-        let plan = match plan.schema_version == self.schema()?.planning_version() {
-            true => plan.clone(),
-            false => self.plan_again(plan)?,
+        let plan = if plan.schema_version == self.schema()?.planning_version() {
+            plan.clone()
+        } else {
+            self.plan_again(plan)?
         };
         let Statement::Procedure(call) = &plan.statement else {
             return Err(Error::internal("CALL without a procedure"));
         };
         self.check_depth()?;
-        let (types, mut values) = (
-            call.arguments.columns.iter().map(|it| it.ty.clone()),
-            Vec::new(),
-        );
+        let types = call.arguments.columns.iter().map(|it| it.ty.clone());
+        let mut values = Vec::new();
         if !call.arguments.columns.is_empty() {
             let mut host = InSession(self);
             values = host
@@ -173,10 +173,12 @@ impl Session {
 
     /// Calls the deferred triggers: all, or those that SET CONSTRAINTS has made immediate.
     pub(super) async fn call_deferred(&mut self, all: bool) -> Result<()> {
-        let (mut next, deferral) = (0, (!all).then(|| self.block.deferral.clone()));
+        let mut next = 0;
+        let deferral = (!all).then(|| self.block.deferral.clone());
         while let Some((at, invocation)) = self.block.deferred.take(next, deferral.as_ref()) {
             next = at + 1;
-            let (schema, firing) = (self.schema()?, invocation.firing.as_ref());
+            let schema = self.schema()?;
+            let firing = invocation.firing.as_ref();
             let exists = |it: &Firing| {
                 schema
                     .triggers_of(it.table.id)

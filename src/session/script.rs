@@ -50,7 +50,8 @@ impl Session {
         owner: Option<&'a str>,
     ) -> BoxFuture<'a, Result<Reply>> {
         Box::pin(async move {
-            let (name, outside) = (quote(name.unwrap_or(&self.actor.name)), self.definer);
+            let name = quote(name.unwrap_or(&self.actor.name));
+            let outside = self.definer;
             // The statements inside run as the schema's owner, but this user has written them.
             let callers = self.add_authors(&Authors::from_iter([self.user.id]));
             let ran = self.fill_schema(&name, inside, owner).await;

@@ -28,7 +28,8 @@ impl Session {
             }
             _ => {}
         }
-        let (token, modes) = (self.token(), self.block.modes);
+        let token = self.token();
+        let modes = self.block.modes;
         for cursor in self
             .cursors
             .values_mut()
@@ -63,21 +64,20 @@ impl Session {
             error.state(),
             SqlState::SERIALIZATION_FAILURE | SqlState::CANNOT_CONNECT_NOW
         );
-        match self.has_committed_part && invites && self.cluster.log.check_tenure().is_err() {
-            true => Error::new(
+        if self.has_committed_part && invites && self.cluster.log.check_tenure().is_err() {
+            Error::new(
                 SqlState::OUTCOME_UNKNOWN,
                 "the leader was lost after the statement had committed a part of its work",
-            ),
-            false => error,
+            )
+        } else {
+            error
         }
     }
 
     pub(super) async fn open_in_script(&mut self, opening: Opening) -> Result<String> {
         let unnamed = || format!("<unnamed portal {}>", self.cursors_opened + 1);
-        let (name, text) = (
-            opening.name.unwrap_or_else(unnamed),
-            opening.plan.text.clone(),
-        );
+        let name = opening.name.unwrap_or_else(unnamed);
+        let text = opening.plan.text.clone();
         if self.cursors.contains_key(&name) {
             let message = format!("cursor \"{name}\" already in use");
             return Err(Error::new(SqlState::DUPLICATE_CURSOR, message));

@@ -104,7 +104,8 @@ impl Session {
             return Ok(None);
         };
         let schema = self.schema()?;
-        let (mut row, mut total) = (Vec::with_capacity(targets.len()), Total::default());
+        let mut row = Vec::with_capacity(targets.len());
+        let mut total = Total::default();
         for target in targets {
             let context = self.context(&schema);
             let Some((own, arguments)) = own_call(target) else {

@@ -26,12 +26,12 @@ impl Session {
     }
 
     pub(super) fn held_locks(&self) -> Vec<HeldLock> {
-        match self.effects.has_locked() {
-            true => self
-                .cluster
+        if self.effects.has_locked() {
+            self.cluster
                 .advisory
-                .held(self.effects.owner, LOGGED_LOCKS_MAX + 1),
-            false => Vec::new(),
+                .held(self.effects.owner, LOGGED_LOCKS_MAX + 1)
+        } else {
+            Vec::new()
         }
     }
 
@@ -58,7 +58,8 @@ impl Session {
         else {
             return;
         };
-        let (session, process) = (relayed.session, self.effects.state.lock().process);
+        let session = relayed.session;
+        let process = self.effects.state.lock().process;
         let logged = logged_locks::log(&self.cluster, session, process, held.clone()).await;
         let held = logged.ok().map(|()| held);
         let may_have_some = held.as_ref().is_none_or(|it| !it.is_empty());
@@ -87,9 +88,10 @@ impl Session {
                 moves: false,
             });
         }
-        match self.cluster.advisory.return_to(self.effects.owner, told) {
-            true => Ok(()),
-            false => Err(lost("its advisory locks")),
+        if self.cluster.advisory.return_to(self.effects.owner, told) {
+            Ok(())
+        } else {
+            Err(lost("its advisory locks"))
         }
     }
 

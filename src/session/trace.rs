@@ -140,9 +140,10 @@ impl Origin {
                 )
             };
         }
-        match error.state() == SqlState::INTERNAL_ERROR && !error.report().is_raised {
-            true => log!(Level::WARN, error.message()),
-            false => log!(Level::INFO, Empty),
+        if error.state() == SqlState::INTERNAL_ERROR && !error.report().is_raised {
+            log!(Level::WARN, error.message())
+        } else {
+            log!(Level::INFO, Empty)
         }
     }
 }

@@ -46,15 +46,12 @@ impl Session {
         if !self.in_implicit_block() {
             return Ok(());
         }
-        match self.block.failed {
-            true => {
-                self.end_rolled_back();
-                Ok(())
-            }
-            false => {
-                let committed = self.end_committed().await;
-                committed.map_err(|error| self.unless_partly_committed(error))
-            }
+        if self.block.failed {
+            self.end_rolled_back();
+            Ok(())
+        } else {
+            let committed = self.end_committed().await;
+            committed.map_err(|error| self.unless_partly_committed(error))
         }
     }
 
@@ -165,9 +162,10 @@ impl Session {
         }
         let modes = self.block.modes;
         let failed = self.block.failed;
-        match failed {
-            true => self.end_rolled_back(),
-            false => self.end_committed().await?,
+        if failed {
+            self.end_rolled_back()
+        } else {
+            self.end_committed().await?
         }
         if and_chain {
             self.begin(modes)?;
@@ -414,10 +412,11 @@ impl Session {
         } else {
             modes.read_only = Some(boolean(name, value)?);
         }
-        match self.block.is_open() {
-            true => self.set_modes(modes),
+        if self.block.is_open() {
+            self.set_modes(modes)
+        } else {
             // Outside a block, the setting only applies to this statement.
-            false => Ok(done("SET")),
+            Ok(done("SET"))
         }
     }
 

@@ -29,9 +29,10 @@ impl Session {
             self.end_rolled_back();
             return Ok(done("ROLLBACK"));
         }
-        let prepared = match self.block.recorded.is_recalled {
-            true => Ok(()),
-            false => self.prepare_block(name).await,
+        let prepared = if self.block.recorded.is_recalled {
+            Ok(())
+        } else {
+            self.prepare_block(name).await
         };
         // The rows are with the prepared transaction now, and the settings stay as after a commit.
         let outside = self.block.outside.take_if(|_| prepared.is_ok());
@@ -47,7 +48,8 @@ impl Session {
         self.check_preparable(name)?;
         self.enter_transaction(&Statement::Empty, false)?;
         let schema = self.schema()?;
-        let (context, limits) = (self.context(&schema), self.wait_limits());
+        let context = self.context(&schema);
+        let limits = self.wait_limits();
         let transaction = self.block.transaction.take();
         let mut transaction =
             transaction.ok_or_else(|| Error::internal("no transaction is open"))?;
@@ -97,7 +99,8 @@ impl Session {
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
         let recorded = std::mem::take(&mut self.block.recorded);
-        let (is_recalled, participant) = (recorded.is_recalled, self.participant(recorded));
+        let is_recalled = recorded.is_recalled;
+        let participant = self.participant(recorded);
         if !is_recalled {
             two_phase::finish(participant, name, commits).await?;
         }

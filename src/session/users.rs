@@ -198,7 +198,8 @@ impl Session {
         is_revoke: bool,
     ) -> Result<()> {
         self.ensure_predefined(roles).await?;
-        let (roles, grantees) = (self.roles(roles)?, self.roles(members)?);
+        let roles = self.roles(roles)?;
+        let grantees = self.roles(members)?;
         let catalog = self.catalog();
         let found =
             |ids: &[UserId]| Vec::from_iter(ids.iter().filter_map(|it| catalog.users.get(it)));
@@ -282,9 +283,10 @@ impl Session {
 
     /// The same unless the statement concerns the current user.
     pub(super) fn need_admin_unless(&self, user: UserId) -> Result<()> {
-        match self.actor.user.as_ref().is_some_and(|it| it.id == user) {
-            true => self.check_authors(|author| author.id == user || is_admin(author)),
-            false => self.need_admin(),
+        if self.actor.user.as_ref().is_some_and(|it| it.id == user) {
+            self.check_authors(|author| author.id == user || is_admin(author))
+        } else {
+            self.need_admin()
         }
     }
 
@@ -331,16 +333,20 @@ async fn not_of_nothing(
             format!("the iterations of a SCRAM verifier must be between 1 and {MAX_ITERATIONS}");
         return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
     }
-    let check = move || match password::check("", &verifier) {
-        true => None,
-        false => Some(verifier),
+    let check = move || {
+        if password::check("", &verifier) {
+            None
+        } else {
+            Some(verifier)
+        }
     };
     Ok(dispatch.runtime().blocking(check).await)
 }
 
 fn kind(admin: bool) -> UserKind {
-    match admin {
-        true => UserKind::Admin,
-        false => UserKind::User,
+    if admin {
+        UserKind::Admin
+    } else {
+        UserKind::User
     }
 }

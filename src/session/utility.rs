@@ -260,7 +260,8 @@ impl Session {
             let planned = self.plan(&format!("{before} {}\n{after}", plan.text), &types);
             plan = planned.map_err(Error::without_position)?;
         }
-        let (expected, given) = (plan.parameters.len(), arguments.len());
+        let expected = plan.parameters.len();
+        let given = arguments.len();
         if expected != given {
             let message = format!("wrong number of parameters for prepared statement \"{name}\"");
             return Err(Error::new(SqlState::SYNTAX_ERROR, message)

@@ -52,9 +52,12 @@ pub(super) fn normalise(
 ) -> Result<String> {
     let value = checked_length(value)?;
     let lower = value.to_ascii_lowercase();
-    let detailed = |detail: String| match detail.is_empty() {
-        true => invalid(definition, &value),
-        false => invalid(definition, &value).detail(detail),
+    let detailed = |detail: String| {
+        if detail.is_empty() {
+            invalid(definition, &value)
+        } else {
+            invalid(definition, &value).detail(detail)
+        }
     };
     Ok(match definition.kind {
         Kind::Name => plain_name(&value),
@@ -71,9 +74,10 @@ pub(super) fn normalise(
             }
         },
         Kind::Existing { what, names, list } => {
-            let given = match list {
-                true => identifiers(&value),
-                false => Some(vec![value.clone()]),
+            let given = if list {
+                identifiers(&value)
+            } else {
+                Some(vec![value.clone()])
             };
             let given = given.ok_or_else(|| detailed("List syntax is invalid.".to_owned()))?;
             if let Some(missing) = given.iter().find(|name| !names.contains(&name.as_str())) {
@@ -118,12 +122,13 @@ fn invalid(definition: &Definition, value: &str) -> Error {
 }
 
 pub(super) fn checked_length(value: &str) -> Result<String> {
-    match value.len() <= VALUE_BYTES_MAX {
-        true => Ok(value.to_owned()),
-        false => Err(Error::new(
+    if value.len() <= VALUE_BYTES_MAX {
+        Ok(value.to_owned())
+    } else {
+        Err(Error::new(
             SqlState::INVALID_PARAMETER_VALUE,
             "the value is too long",
-        )),
+        ))
     }
 }
 
@@ -168,12 +173,13 @@ fn word(words: &'static [&'static str], lower: &str) -> Option<&'static str> {
 /// dates only in the format of locale C.
 fn locale(definition: &Definition, value: String) -> Result<String> {
     let english = definition.name == "lc_messages" && value.starts_with("en");
-    match english || ["C", "POSIX", "C.UTF-8", "C.utf8"].contains(&value.as_str()) {
-        true => Ok(value),
-        false => Err(Error::unsupported(format!(
+    if english || ["C", "POSIX", "C.UTF-8", "C.utf8"].contains(&value.as_str()) {
+        Ok(value)
+    } else {
+        Err(Error::unsupported(format!(
             "{} other than C",
             definition.name
-        ))),
+        )))
     }
 }
 
@@ -218,12 +224,11 @@ pub(super) fn boolean(name: &str, value: &str) -> Result<bool> {
     let is = |word: &str, least: usize| lower.len() >= least && word.starts_with(&lower);
     let on = is("true", 1) || is("yes", 1) || is("on", 2) || lower == "1";
     let off = is("false", 1) || is("no", 1) || is("off", 2) || lower == "0";
-    match on || off {
-        true => Ok(on),
-        false => {
-            let message = format!("parameter \"{name}\" requires a Boolean value");
-            Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
-        }
+    if on || off {
+        Ok(on)
+    } else {
+        let message = format!("parameter \"{name}\" requires a Boolean value");
+        Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
     }
 }
 
@@ -311,7 +316,8 @@ fn fixed_zone(hours: f64) -> Result<String, String> {
 /// both. The error is the detail of the error message.
 pub(super) fn date_style(text: &str, now: DateStyle) -> Result<DateStyle, String> {
     let words = identifiers(text).ok_or("List syntax is invalid.")?;
-    let (mut format, mut order) = (None, None);
+    let mut format = None;
+    let mut order = None;
     let mut weak_order = None;
     for word in &words {
         let (named_format, named_order) = match word.as_str() {

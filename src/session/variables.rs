@@ -213,7 +213,8 @@ impl SessionVariables {
                 let own = values.get(definition.name);
                 own.map_or_else(|| default.to_owned(), String::clone)
             };
-            let (value, reset) = (of(&self.values), of(&self.initial));
+            let value = of(&self.values);
+            let reset = of(&self.initial);
             let mut setting = Setting {
                 name: definition.name,
                 description: definition.description,
@@ -249,12 +250,16 @@ impl SessionVariables {
         const OF_USER: [&str; 2] = ["is_superuser", "session_authorization"];
         let name = definition.name;
         let initial = self.initial.get(name);
-        match () {
-            () if self.from_session.contains(name) => "session",
-            () if self.from_client.contains(name) => "client",
-            () if OF_USER.contains(&name) => "default",
-            () if initial.is_some_and(|value| value != definition.default) => "command line",
-            () => "default",
+        if self.from_session.contains(name) {
+            "session"
+        } else if self.from_client.contains(name) {
+            "client"
+        } else if OF_USER.contains(&name) {
+            "default"
+        } else if initial.is_some_and(|value| value != definition.default) {
+            "command line"
+        } else {
+            "default"
         }
     }
 

@@ -97,7 +97,8 @@ impl Session {
         if let Reply::Rows { rows, .. } | Reply::CopyOut { rows, .. } = &mut reply
             && let RowStream::Flowing(batches) = rows
         {
-            let (mut all, mut bytes) = (Vec::new(), 0);
+            let mut all = Vec::new();
+            let mut bytes = 0;
             while let Some(batch) = batches.recv().await.transpose()? {
                 bytes += batch.iter().map(|row| row_bytes(row)).sum::<usize>();
                 self.limits.check_gathered(bytes)?;
@@ -139,7 +140,8 @@ impl Session {
 
     async fn wait_for_lock(&mut self, lock: AdvisoryLock) -> Result<()> {
         let transaction = self.block.open_transaction().map(|it| it.owner);
-        let (locks, owner) = (&self.cluster.advisory, self.effects.owner);
+        let locks = &self.cluster.advisory;
+        let owner = self.effects.owner;
         let waited = self
             .wait_limits()
             .wait(&self.cluster, locks.wait(owner, transaction, lock))
@@ -150,7 +152,8 @@ impl Session {
 
     /// Waits a little for sessions to end, so that the next statement does not find them.
     async fn wait_for_end(&self, processes: &[i32]) -> Result<()> {
-        let (runtime, presences) = (self.dispatch.runtime(), self.dispatch.presences());
+        let runtime = self.dispatch.runtime();
+        let presences = self.dispatch.presences();
         let deadline = runtime.now() + TERMINATION_MAX;
         while processes.iter().any(|it| presences.get(*it).is_some()) && runtime.now() < deadline {
             check_cancel(&self.token())?;

@@ -184,7 +184,8 @@ impl World {
 
     /// Reads without a note in the history.
     pub(super) async fn read_at(&self, node: u64, may_be_stale: bool) -> Option<Lists> {
-        let (process, state) = (self.process(node), self.session.get()?.clone());
+        let process = self.process(node);
+        let state = self.session.get()?.clone();
         let serving = process.node.get()?.clone();
         let read = process.run(async move {
             let mut session = match serving.dispatch() {

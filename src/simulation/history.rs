@@ -44,9 +44,10 @@ pub(super) fn check(history: &[Operation], key: usize, list: &[u64]) -> Verdict 
         }
         known.push(length);
     }
-    match written == list.len() {
-        true => Ok(()),
-        false => Err(format!("written by nobody: a part of {list:?}")),
+    if written == list.len() {
+        Ok(())
+    } else {
+        Err(format!("written by nobody: a part of {list:?}"))
     }
 }
 

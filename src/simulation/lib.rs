@@ -22,6 +22,7 @@ use pyql_base::runtime::scheduler::{Pid, Summary};
 use pyql_base::runtime::{Instant, Rule, Runtime, STACK_BYTES, scheduler};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
+
 use world::World;
 
 /// The virtual time after which a run is taken to hang.

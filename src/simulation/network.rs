@@ -84,7 +84,8 @@ fn call(world: &Weak<World>, to: u64, is_log: bool, bytes: Vec<u8>) -> PendingAn
 async fn exchange(world: Arc<World>, call: Message, bytes: Vec<u8>) -> Option<Vec<u8>> {
     travel(&world, call).await?;
     let process = world.process(call.to);
-    let (node, program) = (process.node.get().cloned(), process.program.get().cloned());
+    let node = process.node.get().cloned();
+    let program = process.program.get().cloned();
     let answer = process.run(async move {
         match node {
             Some(node) if call.is_log => node.parts().log.receive(&bytes).boxed().await,

@@ -86,7 +86,8 @@ impl Process {
 
     /// Puts a node together as `Node::start` does. The first one founds the group.
     pub(super) async fn start_node(self: Arc<Self>, transport: Transport) {
-        let (runtime, data) = (Runtime::current(), &self.directory);
+        let runtime = Runtime::current();
+        let data = &self.directory;
         let config = LogConfig {
             node: NodeId(self.pid.machine),
             at_least: found::applied_by_most(&data.join("replicas")),

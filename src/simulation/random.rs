@@ -56,7 +56,8 @@ enum Fault {
 /// A run either compacts the log or lets replicas go back: both together may lose data by design.
 fn choose(world: &World, compacts: bool) -> Fault {
     use Fault::*;
-    let (other, hang) = (world.any(&world.machines()), Hang(world.any(&TASKS)));
+    let other = world.any(&world.machines());
+    let hang = Hang(world.any(&TASKS));
     let past = if compacts { Compact } else { GoBack };
     world.any(&[
         Crash,
@@ -144,7 +145,8 @@ async fn inject(world: &Arc<World>, fault: Fault, at: u64) {
 
 /// Compacts the log as if it were too long to keep anything for replicas that are away.
 fn compact(world: &World, leader: u64) {
-    let (process, replicas) = (world.process(leader), world.replicas(leader).unwrap());
+    let process = world.process(leader);
+    let replicas = world.replicas(leader).unwrap();
     let compacted = async move {
         let end = replicas.log.state().applied;
         let floor = replicas.floor(Reach {
@@ -182,7 +184,8 @@ async fn faults_under_load(world: Arc<World>) -> Verdict {
     if world.chance(25) {
         world.add_program(world.chance(50)).await?;
     }
-    let (stop, compacts) = (CancellationToken::new(), world.chance(50));
+    let stop = CancellationToken::new();
+    let compacts = world.chance(50);
     let clients = [true, true, true, false, false].map(|writes| {
         world
             .runtime

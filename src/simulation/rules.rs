@@ -73,7 +73,8 @@ async fn write(world: &Arc<World>, node: u64) -> Verdict {
 
 /// Tells a node a stable index, as sessions at the leader do.
 fn tell_stable(world: &World, node: u64, stable: Index) {
-    let (id, pid) = (world.definition(1).id, world.process(node).pid);
+    let id = world.definition(1).id;
+    let pid = world.process(node).pid;
     if let Some(cluster) = pid.enter(|| world.serving(node).following().followed(id)) {
         cluster.replicas.learn_stable(stable);
     }
@@ -84,7 +85,8 @@ fn tell_stable(world: &World, node: u64, stable: Index) {
 fn a_transaction_of_an_earlier_term_is_fenced() {
     needs(Rule::Fence, "two holders of a lock", |world| async move {
         world.found(3).await?;
-        let (serving, process) = (world.serving(1), world.process(1));
+        let serving = world.serving(1);
+        let process = world.process(1);
         let before = world.definition(1).last_write;
         let committed = process.run(async move {
             let old = &mut session(&serving.dispatch().unwrap());
@@ -241,8 +243,10 @@ fn a_new_leader_evaluates_after_the_writes_of_the_old_one() {
     needs(Rule::Unclaimed, "lost", |world| async move {
         let _logged = crash_after_logging(&world, Way::Point).await?;
         world.process(2).pid.fail();
-        let (dispatch, clock) = (world.dispatch(world.leader().await).unwrap(), world.clone());
-        let (process, recovers) = (world.process(2), world.clone());
+        let dispatch = world.dispatch(world.leader().await).unwrap();
+        let clock = world.clone();
+        let process = world.process(2);
+        let recovers = world.clone();
         world.spawn(async move {
             recovers.sleep(50).await;
             recovers.recover(2).await;

@@ -235,9 +235,10 @@ impl World {
     /// Ends the faults of a machine.
     pub(super) async fn recover(self: &Arc<Self>, machine: u64) {
         let process = self.process(machine);
-        match process.crashed.is_cancelled() {
-            true => self.start(machine).await,
-            false => process.pid.recover(),
+        if process.crashed.is_cancelled() {
+            self.start(machine).await
+        } else {
+            process.pid.recover()
         }
     }
 
@@ -311,7 +312,8 @@ impl World {
     /// Adds the replica of a program, beside those of the nodes or instead of them.
     pub(super) async fn add_program(self: &Arc<Self>, embedded: bool) -> Verdict {
         self.start(PROGRAM).await;
-        let (dispatch, cluster) = (self.dispatch(1).unwrap(), self.definition(1).id);
+        let dispatch = self.dispatch(1).unwrap();
+        let cluster = self.definition(1).id;
         let place = Place::Remote(Program {
             address: "program:1".to_owned(),
             engine: EngineKind::Sqlite,
@@ -337,7 +339,8 @@ impl World {
         let [leader] = self.leaders()[..] else {
             return false;
         };
-        let (cluster, replicas) = (self.definition(leader), self.replicas(leader).unwrap());
+        let cluster = self.definition(leader);
+        let replicas = self.replicas(leader).unwrap();
         let wanted = if cluster.no_embedded {
             1
         } else {

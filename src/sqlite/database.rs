@@ -13,8 +13,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-pub(super) use define::create_table;
-use failure::reported;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
@@ -30,10 +28,13 @@ use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags, Statement, params_from_iter};
 use tokio::sync::mpsc;
 use uuid::Uuid;
-use value::{bound, received};
-pub(super) use value::{numeric as exact_number, of_type, ordinary};
 
 use super::existing::{self, column_type};
+
+pub(super) use define::create_table;
+use failure::reported;
+use value::{bound, received};
+pub(super) use value::{numeric as exact_number, of_type, ordinary};
 
 /// The time that a statement waits for the locks of other programs.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(3);

@@ -45,9 +45,11 @@ pub fn find(
     written: &Written,
     noticed: i64,
 ) -> Result<Found, StorageError> {
-    let (own, agreed) = (file::open_reader(own)?, file::open_reader(agreed)?);
+    let own = file::open_reader(own)?;
+    let agreed = file::open_reader(agreed)?;
     own.execute_batch("BEGIN")?;
-    let (own_schema, schema) = (stored_schema::load(&own)?, stored_schema::load(&agreed)?);
+    let own_schema = stored_schema::load(&own)?;
+    let schema = stored_schema::load(&agreed)?;
     let mut search = Search {
         written,
         noticed,
@@ -129,7 +131,8 @@ impl Search<'_> {
 
     fn keep(&mut self, table: &Table, held: Option<&Row>, agreed: Option<&Row>) {
         let printed = |row: &Row| print(table, row);
-        let (held, agreed) = (held.map(printed), agreed.map(printed));
+        let held = held.map(printed);
+        let agreed = agreed.map(printed);
         let bytes: usize = held.iter().chain(&agreed).map(String::len).sum();
         let found = &mut self.found;
         if found.kept.len() >= KEPT_MAX || found.bytes + bytes > KEPT_BYTES_MAX {

@@ -17,10 +17,11 @@ use pyql_planner::pyql::RESERVED_PREFIX;
 use pyql_types::Type;
 use pyql_types::name::quote;
 use rusqlite::{Connection, OptionalExtension, Row, params};
-pub(super) use token::after_name;
-use token::{Token, tokens};
 
 use super::StorageError;
+
+pub(super) use token::after_name;
+use token::{Token, tokens};
 
 /// What the names of tables begin with that were in the way of a replica's.
 pub(super) const KEPT: &str = "_pyql_kept_";
@@ -155,7 +156,8 @@ impl Reader<'_> {
             };
             Ok((column, row.get::<_, i64>(4)?))
         })?;
-        let (mut columns, mut key) = (Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut key = Vec::new();
         for (mut column, place) in read {
             let object = format!("column {} of table {table}", column.name);
             if place > 0 {
@@ -190,19 +192,19 @@ impl Reader<'_> {
 
     /// The numbering of a column that is the table's rowid.
     fn numbering(&self, table: &str, column: &str) -> Result<Identity, StorageError> {
-        let (schema, name) = (quote(self.schema), quote(table));
+        let schema = quote(self.schema);
+        let name = quote(table);
         let last = format!("SELECT max(rowid) FROM {schema}.{name}");
         let last: Option<i64> = self.connection.query_row(&last, [], |row| row.get(0))?;
         // The table exists only if some column is AUTOINCREMENT.
         let sql = "SELECT 1 FROM pragma_table_list WHERE schema = ?1 AND name = 'sqlite_sequence'";
         let counted = self.connection.prepare(sql)?.exists([self.schema])?;
-        let drawn: Option<i64> = match counted {
-            true => {
-                let sql = format!("SELECT seq FROM {schema}.sqlite_sequence WHERE name = ?1");
-                let mut found = self.connection.prepare(&sql)?;
-                found.query_row([table], |row| row.get(0)).optional()?
-            }
-            false => None,
+        let drawn: Option<i64> = if counted {
+            let sql = format!("SELECT seq FROM {schema}.sqlite_sequence WHERE name = ?1");
+            let mut found = self.connection.prepare(&sql)?;
+            found.query_row([table], |row| row.get(0)).optional()?
+        } else {
+            None
         };
         let name = format!("{table}_{column}_seq");
         Ok(Identity::counting(

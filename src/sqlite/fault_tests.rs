@@ -42,9 +42,10 @@ fn table() -> Table {
 /// In memory if possible, since a test run syncs many thousand times.
 fn directory() -> tempfile::TempDir {
     let memory = Path::new("/dev/shm");
-    let made = match memory.is_dir() {
-        true => tempfile::tempdir_in(memory),
-        false => tempfile::tempdir(),
+    let made = if memory.is_dir() {
+        tempfile::tempdir_in(memory)
+    } else {
+        tempfile::tempdir()
     };
     made.unwrap()
 }
@@ -263,7 +264,8 @@ fn any_fault_of_the_file_system_leaves_the_same_chain() {
     };
     // A failure concerns one file, so that several can be tried at once.
     let try_some = || {
-        let (mut calls, mut wrong) = (0, Vec::new());
+        let mut calls = 0;
+        let mut wrong = Vec::new();
         loop {
             let next = left.lock().pop();
             let Some((operation, code, manner)) = next else {
@@ -295,7 +297,8 @@ fn any_fault_of_the_file_system_leaves_the_same_chain() {
         }
     };
     let threads = std::thread::available_parallelism().map_or(1, |count| count.get());
-    let (mut calls, mut wrong) = (0, Vec::new());
+    let mut calls = 0;
+    let mut wrong = Vec::new();
     std::thread::scope(|scope| {
         let running: Vec<_> = (0..threads).map(|_| scope.spawn(try_some)).collect();
         for thread in running {

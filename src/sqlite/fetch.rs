@@ -58,7 +58,8 @@ impl Snapshot {
     /// Reads rows, about [`FOUND_BYTES`] at a time. What is left in `wanted` can be read
     /// with the next call.
     pub fn find(&mut self, wanted: &mut Vec<Wanted>) -> Result<Vec<Found>, StorageError> {
-        let (mut found, mut room) = (Vec::new(), FOUND_BYTES);
+        let mut found = Vec::new();
+        let mut room = FOUND_BYTES;
         while room > 0
             && let Some(next) = wanted.last_mut()
         {
@@ -153,11 +154,13 @@ fn select(
         let marks = vec!["?"; after.len()].join(", ");
         terms.push(format!("({key}) > ({marks})"));
     }
-    let filter = match terms.is_empty() {
-        true => String::new(),
-        false => format!("WHERE {}", terms.join(" AND ")),
+    let filter = if terms.is_empty() {
+        String::new()
+    } else {
+        format!("WHERE {}", terms.join(" AND "))
     };
-    let (columns, name) = (all_names(table), quote(&table.flat_name()));
+    let columns = all_names(table);
+    let name = quote(&table.flat_name());
     Ok(format!(
         "SELECT {columns} FROM {name} {filter} ORDER BY {key}"
     ))

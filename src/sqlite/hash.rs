@@ -295,9 +295,10 @@ impl Lookup<'_> {
         let values = self.places.iter().filter_map(|place| row.get(*place));
         let bound: Vec<_> = values.map(values::encode).collect();
         let bound: Vec<&dyn ToSql> = bound.iter().map(|value| value as &dyn ToSql).collect();
-        match self.statement.exists(bound.as_slice()).map_err(damage)? {
-            true => Ok(()),
-            false => Err(lacks_a_row(self.table)),
+        if self.statement.exists(bound.as_slice()).map_err(damage)? {
+            Ok(())
+        } else {
+            Err(lacks_a_row(self.table))
         }
     }
 }
@@ -324,9 +325,10 @@ pub(super) fn damage(error: rusqlite::Error) -> StorageError {
                 | SystemIoFailure
         )
     );
-    match failed {
-        true => StorageError::from(error),
-        false => StorageError::Unreadable(super::describe(&error)),
+    if failed {
+        StorageError::from(error)
+    } else {
+        StorageError::Unreadable(super::describe(&error))
     }
 }
 

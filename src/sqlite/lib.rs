@@ -85,9 +85,10 @@ impl From<rusqlite::Error> for StorageError {
             Sqlite::FromSqlConversionFailure(..) => true,
             _ => false,
         };
-        match unreadable {
-            true => StorageError::Unreadable(describe(&error)),
-            false => StorageError::Failed(describe(&error)),
+        if unreadable {
+            StorageError::Unreadable(describe(&error))
+        } else {
+            StorageError::Failed(describe(&error))
         }
     }
 }

@@ -166,9 +166,10 @@ impl RowCache {
 
 impl Writer {
     fn of(&self, changing: Changing) -> Result<&Writer, StorageError> {
-        match changing == self.last && self.database.in_transaction() {
-            true => Ok(self),
-            false => Err(StorageError::failed("another change of the rows has begun")),
+        if changing == self.last && self.database.in_transaction() {
+            Ok(self)
+        } else {
+            Err(StorageError::failed("another change of the rows has begun"))
         }
     }
 

@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub use layout::Layout;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::Table;
@@ -28,6 +27,8 @@ use rusqlite::types::{ToSqlOutput, Value as SqlValue};
 use rusqlite::{Connection, params_from_iter};
 
 use super::file::beside;
+
+pub use layout::Layout;
 
 /// The page cache of the connection that writes, in KiB.
 const WRITER_CACHE_KIB: i64 = 16_384;
@@ -164,7 +165,8 @@ impl Scratch {
         live: bool,
     ) -> Result<Vec<(Vec<Value>, Option<Row>)>> {
         let writer = self.writer.lock();
-        let (latest, columns) = (layout.latest(), layout.columns());
+        let latest = layout.latest();
+        let columns = layout.columns();
         let key = layout.names(layout.key.iter().copied());
         let mut conditions = vec![if live { "_pyql_live" } else { "1" }.to_owned()];
         if let Some(after) = after {
@@ -179,7 +181,8 @@ impl Scratch {
         let mut statement = writer.prepare_cached(&sql).map_err(broken)?;
         let after = after.unwrap_or_default().iter().map(values::encode);
         let mut stored = statement.query(params_from_iter(after)).map_err(broken)?;
-        let (mut versions, mut bytes) = (Vec::new(), 0);
+        let mut versions = Vec::new();
+        let mut bytes = 0;
         while let Some(stored) = stored.next().map_err(broken)? {
             let row = layout.version(stored)?.row;
             bytes += row.as_ref().map_or(0, |row| estimated_bytes(row));
@@ -252,7 +255,8 @@ impl Scratch {
     pub fn empty(&mut self, table: TableId, number: u64) -> Result<()> {
         self.begin()?;
         let layout = self.layout(table)?;
-        let (latest, older) = (layout.latest(), layout.older());
+        let latest = layout.latest();
+        let older = layout.older();
         let columns = layout.columns();
         let writer = self.writer.lock();
         writer
@@ -283,7 +287,8 @@ impl Scratch {
             self.tables.insert(layout.table.id, layout);
         }
         for layout in self.tables.values() {
-            let (latest, older) = (layout.latest(), layout.older());
+            let latest = layout.latest();
+            let older = layout.older();
             let columns = layout.columns();
             self.writer
                 .lock()

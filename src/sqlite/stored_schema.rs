@@ -88,7 +88,8 @@ mod tests {
             let sql = "SELECT layout FROM _pyql_position";
             connection.query_row(sql, [], |row| row.get(0)).unwrap()
         };
-        let (mut schema, mut layouts) = (Schema::empty(), Vec::new());
+        let mut schema = Schema::empty();
+        let mut layouts = Vec::new();
         for id in 20_000..20_070 {
             let create = |id| {
                 let table = testing::table_of(id, &format!("t{id}"), &[("id", Type::Int8)]);

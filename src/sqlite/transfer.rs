@@ -178,7 +178,8 @@ impl Source {
         let after = piece.after.iter().flatten().map(values::encode);
         let limit = rusqlite::types::ToSqlOutput::from(i64::MAX);
         let mut rows = statement.query(params_from_iter(after.chain([limit])))?;
-        let (mut read, mut bytes) = (Vec::new(), 0);
+        let mut read = Vec::new();
+        let mut bytes = 0;
         while let Some(row) = rows.next()? {
             let row = stored_row(row, table);
             let row = row.map_err(|error| StorageError::Unreadable(error.to_string()))?;

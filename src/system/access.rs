@@ -29,7 +29,8 @@ impl CatalogView {
 
     /// Whether the user owns a relation or has a privilege on it, or on this one of its columns.
     pub(crate) fn is_accessible(&self, table: &Table, column: Option<ColumnId>) -> bool {
-        let (actor, schema) = (&self.context.actor, &self.schema);
+        let actor = &self.context.actor;
+        let schema = &self.schema;
         let held = match column {
             Some(column) => actor.on_column(schema, table.id, column).0 & Privileges::OF_COLUMN,
             None => actor.on_any_column(schema, table.id).0,

@@ -90,9 +90,10 @@ impl Inlining<'_> {
         let cells = |row: &Row| {
             let cells = table.columns.iter().enumerate();
             let cell = |(at, column): (usize, &pyql_catalog::schema::Column)| {
-                let value = match used.contains(&(*relation, at)) {
-                    true => row[at].clone(),
-                    false => Value::Null,
+                let value = if used.contains(&(*relation, at)) {
+                    row[at].clone()
+                } else {
+                    Value::Null
                 };
                 Expression::constant(value, column.ty.clone())
             };
@@ -104,13 +105,14 @@ impl Inlining<'_> {
             origin: None,
             domain: None,
         });
-        let query = match rows.is_empty() {
-            true => no_rows(table),
-            false => Query {
+        let query = if rows.is_empty() {
+            no_rows(table)
+        } else {
+            Query {
                 body: Body::Values(rows.iter().map(cells).collect()),
                 columns: columns.collect(),
                 ..Query::nothing()
-            },
+            }
         };
         *from = From::Subquery {
             relation: *relation,

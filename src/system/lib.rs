@@ -29,7 +29,6 @@ pub mod work;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use filled::{Filled, Kept};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits;
 use pyql_catalog::budget::Limit;
@@ -51,6 +50,8 @@ use pyql_types::difference::Difference;
 use pyql_types::id::{ClusterId, ColumnId, NodeId, ReplicaId, TableId, UserId};
 use pyql_types::two_phase::PreparedTransaction;
 use pyql_types::{Row, Type, Value};
+
+use filled::{Filled, Kept};
 use relation::Relation;
 pub use work::SessionView;
 
@@ -175,9 +176,10 @@ impl CatalogView {
 
     /// The name by which the session's user connects to a data cluster.
     fn database_name(&self, cluster: &Cluster) -> String {
-        match cluster.id == self.cluster.id {
-            true => self.context.database.to_string(),
-            false => self.catalog.name_for(cluster, &self.user),
+        if cluster.id == self.cluster.id {
+            self.context.database.to_string()
+        } else {
+            self.catalog.name_for(cluster, &self.user)
         }
     }
 

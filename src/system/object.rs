@@ -211,9 +211,10 @@ impl ShownIndex<'_> {
 fn expression_name(text: &str) -> String {
     let name = text.split('(').next().unwrap_or_default().trim();
     let word = |c: char| c.is_alphanumeric() || c == '_';
-    match !name.is_empty() && text.ends_with(')') && name.chars().all(word) {
-        true => name.to_lowercase(),
-        false => "expr".to_owned(),
+    if !name.is_empty() && text.ends_with(')') && name.chars().all(word) {
+        name.to_lowercase()
+    } else {
+        "expr".to_owned()
     }
 }
 

@@ -67,7 +67,8 @@ fn origin(schema: &Schema, table: TableId, object: ObjectId) -> Option<u32> {
 }
 
 fn class(schema: &Schema, table: &Table, id: ObjectId, _: &Row) -> Differences {
-    let (is_table, partitions) = (id.0 == table.id.0, schema.partitions_of(table.id));
+    let is_table = id.0 == table.id.0;
+    let partitions = schema.partitions_of(table.id);
     let bound = bound_text(schema, table.id, Io::stored()).filter(|_| is_table);
     let has_partitions = partitions
         .iter()
@@ -92,17 +93,16 @@ fn class(schema: &Schema, table: &Table, id: ObjectId, _: &Row) -> Differences {
 
 fn attribute(schema: &Schema, table: &Table, id: ObjectId, row: &Row) -> Differences {
     let is_column = matches!(&row[1], Value::Text(name) if table.column_named(name).is_some());
-    match id.0 == table.id.0 && is_column && schema.partition_parent(table.id).is_some() {
-        true => vec![("attislocal", Value::Bool(false)), ("attinhcount", int(1))],
-        false => Vec::new(),
+    if id.0 == table.id.0 && is_column && schema.partition_parent(table.id).is_some() {
+        vec![("attislocal", Value::Bool(false)), ("attinhcount", int(1))]
+    } else {
+        Vec::new()
     }
 }
 
 fn constraint(schema: &Schema, table: &Table, id: ObjectId, _: &Row) -> Differences {
-    let (origin, check) = (
-        origin(schema, table.id, id),
-        table.checks.iter().find(|it| it.id == id),
-    );
+    let origin = origin(schema, table.id, id);
+    let check = table.checks.iter().find(|it| it.id == id);
     let parent = schema
         .partition_parent(table.id)
         .and_then(|it| schema.table(it.0));

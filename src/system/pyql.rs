@@ -138,7 +138,8 @@ fn sequences(view: &CatalogView) -> Vec<Row> {
 }
 
 fn nodes(view: &CatalogView) -> Vec<Row> {
-    let (nodes, states) = (view.catalog.nodes.values(), view.live.nodes());
+    let nodes = view.catalog.nodes.values();
+    let states = view.live.nodes();
     nodes
         .map(|node| {
             let seen = states.get(&node.id);

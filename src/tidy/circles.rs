@@ -225,7 +225,8 @@ struct Found {
 
 impl House {
     fn read() -> House {
-        let (mut files, mut found) = (BTreeMap::new(), BTreeMap::new());
+        let mut files = BTreeMap::new();
+        let mut found = BTreeMap::new();
         for (place, text) in sources() {
             if is_test(&place) || place.starts_with("tidy") || place.ends_with("main.rs") {
                 continue;
@@ -328,9 +329,10 @@ fn read(text: &str) -> Found {
             tree.push(' ');
         }
         let tree = tree.split(';').next().unwrap_or_default();
-        let paths = match public {
-            true => &mut found.handed_on,
-            false => &mut found.used,
+        let paths = if public {
+            &mut found.handed_on
+        } else {
+            &mut found.used
         };
         expand(&[], tree, paths);
     }
@@ -358,7 +360,8 @@ fn expand(before: &[String], tree: &str, paths: &mut Vec<Path>) {
         }
         return;
     };
-    let (mut depth, mut from) = (0, 0);
+    let mut depth = 0;
+    let mut from = 0;
     for (at, letter) in inner.char_indices() {
         match letter {
             '{' => depth += 1,

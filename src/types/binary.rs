@@ -131,14 +131,16 @@ fn receive_defined(input: &mut &[u8], defined: &Defined) -> Result<Value> {
         return defined.word(take_text(input)?);
     }
     let mismatch = |message: String| Error::new(SqlState::DATATYPE_MISMATCH, message);
-    let (count, expected) = (take_i32(input)?, defined.attributes().count());
+    let count = take_i32(input)?;
+    let expected = defined.attributes().count();
     if usize::try_from(count) != Ok(expected) {
         return Err(mismatch(format!(
             "wrong number of columns: {count}, expected {expected}"
         )));
     }
     let values = defined.attributes().map(|(_, _, declared)| {
-        let (oid, ty) = (u32::from_be_bytes(take(input)?), declared.base());
+        let oid = u32::from_be_bytes(take(input)?);
+        let ty = declared.base();
         if oid != ty.oid() && oid != declared.oid() {
             return Err(mismatch(format!(
                 "binary data has type {oid} instead of expected {}",
@@ -316,7 +318,8 @@ fn receive_array(input: &mut &[u8], element: &Type) -> Result<Array> {
     let mut dimensions = Vec::with_capacity(count);
     let mut total = i64::from(count > 0);
     for _ in 0..count {
-        let (length, lower) = (take_i32(input)?, take_i32(input)?);
+        let length = take_i32(input)?;
+        let lower = take_i32(input)?;
         total *= i64::from(length);
         if length < 0 || total > array::MAXIMUM_ELEMENTS as i64 {
             return Err(invalid("array size exceeds the maximum allowed"));
@@ -341,12 +344,13 @@ fn receive_array(input: &mut &[u8], element: &Type) -> Result<Array> {
 
 fn receive_time(input: &mut &[u8]) -> Result<i64> {
     let time = i64::from_be_bytes(take(input)?);
-    match (0..=datetime::MICROSECONDS_PER_DAY).contains(&time) {
-        true => Ok(time),
-        false => Err(Error::new(
+    if (0..=datetime::MICROSECONDS_PER_DAY).contains(&time) {
+        Ok(time)
+    } else {
+        Err(Error::new(
             SqlState::DATETIME_FIELD_OVERFLOW,
             "time out of range",
-        )),
+        ))
     }
 }
 
@@ -400,7 +404,8 @@ fn receive_digits(input: &mut &[u8], length: u16) -> Result<BigInt> {
     let mut left = u32::from(length);
     while left > 0 {
         // Four digits fit into a machine word.
-        let (count, mut word) = (left.min(4), 0_u64);
+        let count = left.min(4);
+        let mut word = 0_u64;
         for _ in 0..count {
             let digit = u16::from_be_bytes(take(input)?);
             if u32::from(digit) >= BASE {
@@ -434,7 +439,8 @@ fn send_numeric(number: &Numeric, out: &mut Vec<u8>) {
     // Groups of four digits are aligned to the decimal point: pad the fraction.
     let padding = (BASE_DIGITS - i64::from(scale) % BASE_DIGITS) % BASE_DIGITS;
     let fraction_groups = (i64::from(scale) + padding) / BASE_DIGITS;
-    let (magnitude, filling) = (digits.magnitude(), 10_u64.pow(padding as u32));
+    let magnitude = digits.magnitude();
+    let filling = 10_u64.pow(padding as u32);
     let small = magnitude.to_u64().and_then(|it| it.checked_mul(filling));
     let mut groups: Vec<u16> = match small {
         Some(mut rest) => {

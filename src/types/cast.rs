@@ -155,9 +155,10 @@ pub fn fit_text(text: &str, to: &Type, explicit: bool) -> Result<Value> {
 
 /// Fails with 22008 if the result is past the last timestamp.
 fn round_timestamp(time: i64, digits: u8) -> Result<i64> {
-    match is_infinite(time) {
-        true => Ok(time),
-        false => datetime::check_timestamp(round_to_digits(time, digits)),
+    if is_infinite(time) {
+        Ok(time)
+    } else {
+        datetime::check_timestamp(round_to_digits(time, digits))
     }
 }
 
@@ -328,9 +329,12 @@ fn numeric_to(number: &Numeric, to: &Type) -> Result<Option<Value>> {
 
 fn time_to(value: &Value, to: &Type, io: Io<'_>) -> Result<Option<Value>> {
     let zone = || Zone::of(&io.settings.time_zone);
-    let time_of_day = |timestamp: i64| match is_infinite(timestamp) {
-        true => Value::Null,
-        false => Value::Time(timestamp.rem_euclid(MICROSECONDS_PER_DAY)),
+    let time_of_day = |timestamp: i64| {
+        if is_infinite(timestamp) {
+            Value::Null
+        } else {
+            Value::Time(timestamp.rem_euclid(MICROSECONDS_PER_DAY))
+        }
     };
     Ok(Some(match (value, to) {
         (Value::Date(days), Type::Timestamp(_)) => {

@@ -326,11 +326,12 @@ fn take_array(input: &mut &[u8], depth: usize) -> Result<Array> {
         dimensions.push((take_i32(input)?, take_i32(input)?));
     }
     let values = take_list(input, depth + 1)?;
-    let expected = match dimensions.is_empty() {
-        true => Some(0),
-        false => dimensions.iter().try_fold(1_i64, |product, (length, _)| {
+    let expected = if dimensions.is_empty() {
+        Some(0)
+    } else {
+        dimensions.iter().try_fold(1_i64, |product, (length, _)| {
             product.checked_mul(i64::from(*length)).filter(|p| *p > 0)
-        }),
+        })
     };
     if expected != Some(values.len() as i64) {
         return Err(corrupt("dimensions"));

@@ -223,9 +223,10 @@ fn write_rounded(value: f64, digits: i32, out: &mut String) {
     let digits = digits.max(1);
     let text = format!("{value:.*e}", digits as usize - 1);
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
-    let mantissa = match mantissa.contains('.') {
-        true => mantissa.trim_end_matches('0').trim_end_matches('.'),
-        false => mantissa,
+    let mantissa = if mantissa.contains('.') {
+        mantissa.trim_end_matches('0').trim_end_matches('.')
+    } else {
+        mantissa
     };
     write_digits(&format!("{mantissa}e{exponent}"), digits, out);
 }

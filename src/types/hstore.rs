@@ -145,7 +145,8 @@ impl<'a> Reader<'a> {
 
     /// Reads a quoted text, or at least one character up to a blank or `end`.
     fn word(&mut self, end: char) -> Result<String> {
-        let (is_quoted, mut word) = (self.rest.next_if_eq(&'"').is_some(), String::new());
+        let is_quoted = self.rest.next_if_eq(&'"').is_some();
+        let mut word = String::new();
         loop {
             match self.next()? {
                 '"' if is_quoted => return Ok(word),

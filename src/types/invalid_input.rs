@@ -226,7 +226,8 @@ fn record_panic(done: std::thread::Result<()>, what: &str, wrong: &mut Vec<Strin
 
 #[test]
 fn damaged_input_of_every_type_does_not_panic() {
-    let (types, settings) = (types(), settings());
+    let types = types();
+    let settings = settings();
     let mut random = Random(15);
     let mut wrong = Vec::new();
     for ty in &types {

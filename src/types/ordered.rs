@@ -49,10 +49,8 @@ fn put(value: &Value, out: &mut Vec<u8>) {
         Value::Array(array) => {
             put_list(&array.unpadded().values, out);
             out.push(array.dimensions.len() as u8);
-            let (lengths, bounds) = (
-                array.dimensions.iter().map(|it| it.0),
-                array.dimensions.iter().map(|it| it.1),
-            );
+            let lengths = array.dimensions.iter().map(|it| it.0);
+            let bounds = array.dimensions.iter().map(|it| it.1);
             out.extend(
                 lengths
                     .chain(bounds)

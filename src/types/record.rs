@@ -17,7 +17,8 @@ pub(super) fn split(literal: &str, count: usize) -> Result<Vec<Option<String>>> 
         if place > 0 && rest.next() != Some(',') {
             return Err(malformed("Too few columns."));
         }
-        let (mut field, mut is_quoted) = (None::<String>, false);
+        let mut field = None::<String>;
+        let mut is_quoted = false;
         while is_quoted || !matches!(rest.peek(), Some(',' | ')')) {
             let text = field.get_or_insert_default();
             match rest.next() {
@@ -33,8 +34,9 @@ pub(super) fn split(literal: &str, count: usize) -> Result<Vec<Option<String>>> 
     if rest.next() != Some(')') {
         return Err(malformed("Too many columns."));
     }
-    match rest.all(|it| it.is_ascii_whitespace()) {
-        true => Ok(fields),
-        false => Err(malformed("Junk after right parenthesis.")),
+    if rest.all(|it| it.is_ascii_whitespace()) {
+        Ok(fields)
+    } else {
+        Err(malformed("Junk after right parenthesis."))
     }
 }

@@ -290,7 +290,8 @@ mod tests {
             connection.execute_batch(log).expect("a log");
             connection
         };
-        let (one, other) = (open(), open());
+        let one = open();
+        let other = open();
         one.execute_batch("CREATE TABLE t (a INTEGER PRIMARY KEY, b)")
             .expect("a table");
         let count = |connection: &Connection| -> i64 {

@@ -31,10 +31,8 @@ fn migration(step: u64) -> String {
 
 pub(crate) async fn killed_at_each_step(seed: u64) -> Vec<String> {
     let place = Place::with(Engine::Mysql).await;
-    let (proxied, client) = (
-        found(&place, "steps", false).await,
-        place.client("steps").await,
-    );
+    let proxied = found(&place, "steps", false).await;
+    let client = place.client("steps").await;
     run(&client, TABLES).await;
     let stride = if std::env::var_os("PYQL_TEST_ALL").is_some() {
         1
@@ -77,10 +75,8 @@ pub(crate) async fn killed_at_each_step(seed: u64) -> Vec<String> {
         ) {
             wrong.push(format!("step {step}: the client was told something else"));
         }
-        let (added, sum) = (
-            format!("SELECT sum(c{step}) FROM idle"),
-            if is_applied { "500" } else { "42703" },
-        );
+        let added = format!("SELECT sum(c{step}) FROM idle");
+        let sum = if is_applied { "500" } else { "42703" };
         check(
             &client,
             &[(DIFFERENCES, "0 0 0 0"), (&added, sum)],

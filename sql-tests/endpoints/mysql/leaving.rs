@@ -82,7 +82,8 @@ const USES: [(&str, &str); 19] = [
 const STEPS_MAX: u32 = 100;
 
 pub(crate) async fn leave_and_return() -> Result<Vec<String>, String> {
-    let (place, mut wrong) = (Place::with(Engine::Mysql).await, Vec::new());
+    let place = Place::with(Engine::Mysql).await;
+    let mut wrong = Vec::new();
     let program = place
         .join_new(Engine::Mysql, "company", "first", &[])
         .await?;
@@ -153,7 +154,8 @@ fn differs(place: &Place, database: &str, sql: &str, expected: &str) -> Option<S
 
 /// The server cuts `--release` off after one change, then after two, and so on.
 async fn interrupted(place: &Place) -> Result<Vec<String>, String> {
-    let (server, mut wrong) = (place.mysql(), Vec::new());
+    let server = place.mysql();
+    let mut wrong = Vec::new();
     let program = place.join_new(Engine::Mysql, "cut", "cut", &[]).await?;
     place.is_in_sync("cut").await?;
     let tables = "CREATE TABLE t (id serial PRIMARY KEY); CREATE TABLE u (t int REFERENCES t);

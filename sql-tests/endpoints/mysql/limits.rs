@@ -19,7 +19,8 @@ pub(super) async fn are_hidden(place: &Place) -> Vec<String> {
     let url = server.url("tight").replace("root", "plain");
     let flags = ["--no-embedded", "--allow-unguarded"];
     let joined = place.join_at(&url, "tight", "tight", &flags).await;
-    let (mut program, client) = (joined.expect("it can join"), place.client("tight").await);
+    let mut program = joined.expect("it can join");
+    let client = place.client("tight").await;
     consists_of(&client, "mysql in_sync").await;
     let mut wrong = unusual_names(&client).await;
 
@@ -54,7 +55,8 @@ async fn unusual_names(client: &Client) -> Vec<String> {
         columns.join(", ")
     );
     run(client, &tables).await;
-    let (read, mut wrong) = (format!("SELECT {last} FROM wide"), Vec::new());
+    let read = format!("SELECT {last} FROM wide");
+    let mut wrong = Vec::new();
     let uses = [
         (read.as_str(), "t"),
         (r#"SELECT length("b:c`:d") FROM "ä""#, "300000"),

@@ -22,18 +22,14 @@ async fn walk() -> Result<Vec<String>, String> {
     create_stores(&place).await;
     let _mariadb = place.join("store", &["--action", "init"]).await?;
     place.is_in_sync("store").await?;
-    let (client, load) = (
-        place.client("store").await,
-        Load::start(&place, "store", 0).await,
-    );
+    let client = place.client("store").await;
+    let load = Load::start(&place, "store", 0).await;
     let _postgres = place
         .join_new(Engine::Postgres, "store", "store", &[])
         .await?;
     consists_of(&client, "sqlite in_sync mysql in_sync postgres in_sync").await;
-    let (ids, script) = (
-        answer(&client, "SELECT id FROM pyql.replicas").await,
-        place.directory.path().join("use.sql"),
-    );
+    let ids = answer(&client, "SELECT id FROM pyql.replicas").await;
+    let script = place.directory.path().join("use.sql");
     for id in ids.split(' ') {
         place.is_in_sync("store").await?;
         compare(&place, &script, &format!("SET pyql.replica = {id};"))?;

@@ -106,7 +106,8 @@ fn rows<'a>(port: u16, commands: impl Iterator<Item = &'a str>) -> Vec<BTreeSet<
 }
 
 pub(crate) async fn listings_match() -> Vec<String> {
-    let (place, mut wrong) = (start().await, Vec::new());
+    let place = start().await;
+    let mut wrong = Vec::new();
     let uncomment = "psql -Xq -f sql-tests/catalog/no_comments.sql";
     assert_eq!(client(place.port(), DATABASE, uncomment), "");
     let [ours, theirs] =

@@ -24,10 +24,11 @@ use pyql_planner::bind::{Binding, table_expression};
 use pyql_planner::constraints::Rules;
 use pyql_types::hstore;
 use pyql_types::id::TableId;
-use types::{check_name, check_user_type, expect};
 
 use super::changes::{after_rows, before_rows};
 use super::format::{DAMAGED, damaged};
+
+use types::{check_name, check_user_type, expect};
 
 /// The ids of stored objects are less than this.
 pub(super) const IDS_END: u32 = 1 << 28;
@@ -146,10 +147,8 @@ fn check_names(schema: &Schema) -> Result<()> {
         check_name(name)?;
         expect(known.contains(namespace), name, "is in an unknown schema")
     };
-    let (hidden, mut names) = (
-        schema.sequences.values().filter(|it| it.hidden),
-        HashSet::new(),
-    );
+    let hidden = schema.sequences.values().filter(|it| it.hidden);
+    let mut names = HashSet::new();
     let hidden: HashSet<u32> = hidden.map(|it| it.id.0).collect();
     for it in schema.relations().filter(|it| !hidden.contains(&it.oid)) {
         check(it.name, it.namespace)?;
@@ -160,9 +159,10 @@ fn check_names(schema: &Schema) -> Result<()> {
         )?;
     }
     schema.types.values().try_for_each(|it| {
-        match it.ty().is_of_extension() && it.namespace.is_system() {
-            true => check_name(&it.defined.name),
-            false => check(&it.defined.name, &it.namespace),
+        if it.ty().is_of_extension() && it.namespace.is_system() {
+            check_name(&it.defined.name)
+        } else {
+            check(&it.defined.name, &it.namespace)
         }
     })?;
     schema

@@ -119,7 +119,8 @@ fn has_key(table: &Table, schema: &Schema) -> bool {
 }
 
 fn is_index_of(index: &Index, table: &Table, schema: &Schema) -> bool {
-    let (options, count) = (&index.options, index.columns.len());
+    let options = &index.options;
+    let count = index.columns.len();
     let lengths = [
         options.classes.len(),
         options.collations.len(),

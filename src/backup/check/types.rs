@@ -20,9 +20,10 @@ const CHARACTERS_MAX: u32 = 10_485_760;
 
 /// Fails with a sentence about an object unless something holds.
 pub(super) fn expect(holds: bool, name: &str, otherwise: &str) -> Result<()> {
-    match holds {
-        true => Ok(()),
-        false => Err(damaged(format!("{name} {otherwise}"))),
+    if holds {
+        Ok(())
+    } else {
+        Err(damaged(format!("{name} {otherwise}")))
     }
 }
 

@@ -50,16 +50,18 @@ impl Kept {
         if session.bytes.abs_diff(session.counted) < STEP && !must_return {
             return Ok(());
         }
-        let (counted, bytes_now) = (session.counted, session.bytes);
+        let counted = session.counted;
+        let bytes_now = session.bytes;
         session.counted = bytes_now;
         let fits = node.count_kept(&self.limits.user, counted, bytes_now);
-        match fits || bytes <= before {
-            true => Ok(()),
-            false => Err(out_of_memory(
+        if fits || bytes <= before {
+            Ok(())
+        } else {
+            Err(out_of_memory(
                 "Cursors, transactions, prepared statements and variables keep too much memory."
                     .to_owned(),
                 "Close those that are no longer needed.",
-            )),
+            ))
         }
     }
 

@@ -26,13 +26,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-pub use kept::Kept;
 use parking_lot::Mutex;
-pub use scope::{append, check_allocation, check_value, push, spend};
-pub use sort::sorted;
 
 use crate::error::{Error, Result, SqlState};
 use crate::runtime::{Instant, apart};
+
+pub use kept::Kept;
+pub use scope::{append, check_allocation, check_value, push, spend};
+pub use sort::sorted;
 
 /// The memory that every statement may use, which includes SQLite's page cache.
 pub const STATEMENT_BYTES_MIN: usize = 16 << 20;
@@ -67,9 +68,10 @@ pub fn apart_if_large<T: Send>(
     bytes: usize,
     work: impl FnOnce() -> T + Send,
 ) -> Result<T> {
-    match bytes < LARGE_BYTES {
-        true => Ok(work()),
-        false => apart(&Arc::from(user), work).map_err(not_started),
+    if bytes < LARGE_BYTES {
+        Ok(work())
+    } else {
+        apart(&Arc::from(user), work).map_err(not_started)
     }
 }
 
@@ -121,12 +123,13 @@ impl NodeLimits {
     /// Fails if the process would exceed its limit by allocating so many more
     /// bytes.
     pub fn check_available(&self, more: usize) -> Result<()> {
-        match memory::of_process().saturating_add(more) > self.process_bytes {
-            true => Err(out_of_memory(
+        if memory::of_process().saturating_add(more) > self.process_bytes {
+            Err(out_of_memory(
                 "All clients together need more memory than the server gives them.".to_owned(),
                 "Try again when fewer large statements run.",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }
@@ -340,9 +343,10 @@ impl Limits {
             return Ok(());
         };
         // Small statements continue even if large ones use all the memory.
-        match held > STATEMENT_BYTES_MIN {
-            true => node.check_available(more),
-            false => Ok(()),
+        if held > STATEMENT_BYTES_MIN {
+            node.check_available(more)
+        } else {
+            Ok(())
         }
     }
 
@@ -376,13 +380,12 @@ impl Limits {
         }
         self.shrink_temporary(bytes);
         let state = SqlState::CONFIGURATION_LIMIT_EXCEEDED;
-        Err(match used > limit {
-            true => {
-                let limit = limit / KIB;
-                let message = format!("temporary file size exceeds temp_file_limit ({limit}kB)");
-                Error::new(state, message)
-            }
-            false => Error::new(state, "temporary files of all sessions take too much room"),
+        Err(if used > limit {
+            let limit = limit / KIB;
+            let message = format!("temporary file size exceeds temp_file_limit ({limit}kB)");
+            Error::new(state, message)
+        } else {
+            Error::new(state, "temporary files of all sessions take too much room")
         })
     }
 
@@ -414,9 +417,10 @@ impl TemporaryFile {
     /// Registers a new length of the file. Fails with 53400 if the length
     /// exceeds a limit.
     pub fn resize(&mut self, bytes: u64) -> Result<()> {
-        match bytes > self.bytes {
-            true => self.limits.grow_temporary(bytes - self.bytes)?,
-            false => self.limits.shrink_temporary(self.bytes - bytes),
+        if bytes > self.bytes {
+            self.limits.grow_temporary(bytes - self.bytes)?
+        } else {
+            self.limits.shrink_temporary(self.bytes - bytes)
         }
         self.bytes = bytes;
         Ok(())

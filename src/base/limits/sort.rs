@@ -47,7 +47,8 @@ fn merge<T>(
     compare: &impl Fn(&T, &T) -> Ordering,
 ) -> Result<Vec<T>> {
     let mut merged = Vec::with_capacity(first.len() + second.len());
-    let (mut first, mut second) = (first.into_iter().peekable(), second.into_iter().peekable());
+    let mut first = first.into_iter().peekable();
+    let mut second = second.into_iter().peekable();
     while let (Some(a), Some(b)) = (first.peek(), second.peek()) {
         spend(4)?;
         let next = match compare(a, b) {

@@ -33,11 +33,12 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use rand::RngCore;
+
 pub use access::Unprotected;
 pub use apart::{apart, lower_priority};
 pub use disk::{DirectoryLock, Disk, FileLock};
 pub use pause::idle_pause;
-use rand::RngCore;
 #[cfg(any(test, feature = "testing"))]
 pub use rule::Rule;
 pub use shared_worker::SharedWorker;

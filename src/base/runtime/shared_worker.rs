@@ -135,9 +135,11 @@ mod tests {
 
     #[test]
     fn rare_slow_jobs_cause_no_pause_and_frequent_ones_get_little_time() {
-        let (start, took) = (Instant::current(), Duration::from_millis(10));
+        let start = Instant::current();
+        let took = Duration::from_millis(10);
         let slow_jobs = |every: Duration| {
-            let (mut from, mut count) = (start - PAUSE_FORGIVEN, 0);
+            let mut from = start - PAUSE_FORGIVEN;
+            let mut count = 0;
             for now in (0..1000).map(|it| start + every * it) {
                 if from <= now {
                     (from, count) = (after_pause(from, now, took), count + 1);

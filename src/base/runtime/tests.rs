@@ -32,8 +32,9 @@ fn simulated_events(seed: u64) -> Vec<String> {
             let worker = Arc::new(worker);
             let tasks: Vec<_> = (0..4)
                 .map(|task| {
-                    let (runtime, events, worker) =
-                        (runtime.clone(), events.clone(), worker.clone());
+                    let runtime = runtime.clone();
+                    let events = events.clone();
+                    let worker = worker.clone();
                     runtime.clone().spawn("recorder", async move {
                         for _ in 0..10 {
                             let wait = Duration::from_micros(runtime.random_u64() % 50);
@@ -179,7 +180,8 @@ fn long_work_leaves_the_runtime_free() {
     let runtime = Runtime::real();
     threads.expect("it starts").block_on(async {
         let done = Arc::new(std::sync::atomic::AtomicBool::new(false));
-        let (seen, clock) = (done.clone(), runtime.clone());
+        let seen = done.clone();
+        let clock = runtime.clone();
         // Neither ends if the first one keeps the only thread.
         let long = runtime.spawn_long("long", async move {
             while !seen.load(std::sync::atomic::Ordering::Relaxed) {

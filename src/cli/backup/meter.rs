@@ -34,7 +34,8 @@ impl Meter {
 
     /// `total` is 0 if it is not known.
     pub(super) fn show(&mut self, phase: &str, (done, total): (u64, u64), unit: &str) {
-        let (now, is_terminal) = (self.runtime.now(), is_terminal());
+        let now = self.runtime.now();
+        let is_terminal = is_terminal();
         if phase != self.phase || done < self.began.1 {
             (self.phase, self.began) = (phase.to_owned(), (now, done));
         }
@@ -50,9 +51,10 @@ impl Meter {
         self.shown = now;
         let pace = (done - self.began.1, now.since(self.began.0));
         let line = plain(&line(phase, (done, total), unit, pace));
-        match is_terminal {
-            true => drop(write!(std::io::stderr(), "{CLEAR_LINE}{line}")),
-            false => say(&line),
+        if is_terminal {
+            drop(write!(std::io::stderr(), "{CLEAR_LINE}{line}"))
+        } else {
+            say(&line)
         }
     }
 }
@@ -107,9 +109,10 @@ fn clear() {
 /// Prints a line to standard error.
 pub(super) fn say(text: &str) {
     clear();
-    match is_logged() {
-        true => tracing::info!(target: PROGRESS, "{}", plain(text)),
-        false => drop(writeln!(std::io::stderr(), "{}", plain(text))),
+    if is_logged() {
+        tracing::info!(target: PROGRESS, "{}", plain(text))
+    } else {
+        drop(writeln!(std::io::stderr(), "{}", plain(text)))
     }
 }
 

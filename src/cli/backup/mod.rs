@@ -17,21 +17,22 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use meter::{plain, say};
-use node::NodeFlags;
-use parts::Parts;
 use pyql_backup::format::{DAMAGED, shown_time};
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
+
+use super::run::print;
+use super::times::duration;
+
+use meter::{plain, say};
+use node::NodeFlags;
+use parts::Parts;
 pub(super) use restore::Restore;
 use s3::S3Flags;
 use shelf::Stored;
 use store::{STANDARD, Store};
 use take::Taking;
 use transport::wrong;
-
-use super::run::print;
-use super::times::duration;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -98,19 +99,18 @@ impl Backup {
             }
             None => {}
         }
-        let (cluster, to) = (
-            self.cluster.unwrap_or_default(),
-            self.to.unwrap_or_default(),
-        );
+        let cluster = self.cluster.unwrap_or_default();
+        let to = self.to.unwrap_or_default();
         let taking = Taking {
             node: self.node.connect(&runtime)?,
             cluster,
             keep: self.keep,
         };
         if to == STANDARD {
-            return match self.every.is_some() || self.keep.is_some() {
-                true => Err(wrong("--every and --keep need a directory or S3")),
-                false => taking.write_output().await,
+            return if self.every.is_some() || self.keep.is_some() {
+                Err(wrong("--every and --keep need a directory or S3"))
+            } else {
+                taking.write_output().await
             };
         }
         if self.every.is_some() {

@@ -131,7 +131,8 @@ impl Node {
     }
 
     async fn call(&self, method: Method, path: &str, body: Bytes) -> Result<Vec<u8>> {
-        let (mut deadline, mut tried) = (None, 0);
+        let mut deadline = None;
+        let mut tried = 0;
         loop {
             let error = match self.call_once(method.clone(), path, body.clone()).await {
                 Err(error) if is_unanswered(&error) => error,
@@ -147,7 +148,8 @@ impl Node {
                 return Err(error);
             }
             if tried == self.nodes.urls.len() {
-                let (reason, seconds) = (error.message(), RETRIES_MAX.as_secs());
+                let reason = error.message();
+                let seconds = RETRIES_MAX.as_secs();
                 say(&format!("{reason}; trying again for {seconds} s"));
             }
             self.runtime.sleep(RETRY).await;
@@ -169,7 +171,8 @@ impl Node {
         let answer = request.timeout(limit).send().await;
         let answer = answer.map_err(|error| unanswered(url, error))?;
         self.has_answered.store(true, Ordering::Relaxed);
-        let (status, body) = (answer.status(), body_of(url, answer).await?);
+        let status = answer.status();
+        let body = body_of(url, answer).await?;
         if status.is_success() {
             return Ok(body);
         }

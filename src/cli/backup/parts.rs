@@ -51,7 +51,8 @@ impl<'a> Parts<'a> {
 
     /// Reads all parts as a restore does, and returns the number of rows.
     pub(super) async fn verify(mut self, runtime: &Runtime) -> Result<u64> {
-        let (system, mut meter) = (System::new().schema().clone(), Meter::new(runtime));
+        let system = System::new().schema().clone();
+        let mut meter = Meter::new(runtime);
         let mut reader = Reader::new(&Part::open(&self.read(0).await?.1)?, system)?;
         while !reader.is_complete() {
             let (_, bytes) = self.read(reader.last.number + 1).await?;

@@ -85,7 +85,8 @@ impl Restore {
 
 async fn restore(node: &Node, mut parts: Parts<'_>, restore: &message::Restore) -> Result<()> {
     let (header, first) = parts.read(0).await?;
-    let (head, mut meter) = (Part::open(&first)?.head()?, Meter::new(&node.runtime));
+    let head = Part::open(&first)?.head()?;
+    let mut meter = Meter::new(&node.runtime);
     say(&format!(
         "restoring {}/{} as of {}",
         head.owner,

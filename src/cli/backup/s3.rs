@@ -74,9 +74,10 @@ impl S3 {
         let region = flags.s3_region.clone();
         let amazon = format!("https://s3.{region}.amazonaws.com");
         // Certificates do not cover the host names of buckets with dots.
-        let style = match flags.s3_endpoint.is_some() || name.contains('.') {
-            true => UrlStyle::Path,
-            false => UrlStyle::VirtualHost,
+        let style = if flags.s3_endpoint.is_some() || name.contains('.') {
+            UrlStyle::Path
+        } else {
+            UrlStyle::VirtualHost
         };
         let endpoint = Url::parse(flags.s3_endpoint.as_ref().unwrap_or(&amazon)).ok();
         let bucket = endpoint.and_then(|it| Bucket::new(it, style, name.to_owned(), region).ok());
@@ -96,7 +97,9 @@ impl S3 {
     }
 
     pub(super) async fn list(&self, folder: &str, folders: bool) -> Result<Vec<String>> {
-        let (prefix, mut names, mut token) = (self.key(folder, ""), Vec::new(), None::<String>);
+        let prefix = self.key(folder, "");
+        let mut names = Vec::new();
+        let mut token = None::<String>;
         for _ in 0..PAGES_MAX {
             let mut action = self.bucket.list_objects_v2(Some(&self.credentials));
             action.with_prefix(prefix.as_str());
@@ -110,13 +113,13 @@ impl S3 {
             let page =
                 ListObjectsV2::parse_response(&String::from_utf8_lossy(&body.unwrap_or_default()));
             let page = page.map_err(|_| self.failed("its listing cannot be read"))?;
-            let keys: Vec<String> = match folders {
-                true => page
-                    .common_prefixes
+            let keys: Vec<String> = if folders {
+                page.common_prefixes
                     .into_iter()
                     .map(|it| it.prefix)
-                    .collect(),
-                false => page.contents.into_iter().map(|it| it.key).collect(),
+                    .collect()
+            } else {
+                page.contents.into_iter().map(|it| it.key).collect()
             };
             let own = keys.iter().filter_map(|it| it.strip_prefix(&prefix));
             names.extend(
@@ -189,7 +192,8 @@ impl S3 {
             .send()
             .await
             .map_err(|error| unanswered(&name, error))?;
-        let (status, body) = (answer.status(), body_of(&name, answer).await?);
+        let status = answer.status();
+        let body = body_of(&name, answer).await?;
         if status.is_success() {
             return Ok(Some(body));
         }

@@ -99,7 +99,8 @@ impl Taking {
     /// Writes backups until a signal comes. The first is due an interval after the last one
     /// in the place.
     pub(super) async fn repeat(&self, store: &Store, interval: Duration) -> Result<()> {
-        let (runtime, all) = (&self.node.runtime, shelf::list(store).await?);
+        let runtime = &self.node.runtime;
+        let all = shelf::list(store).await?;
         // A wrong password is to be noticed now, and not when the first backup is due.
         if let Err(error) = self.node.progress(runtime.random_uuid()).await
             && error.state() == SqlState::INVALID_AUTHORIZATION_SPECIFICATION
@@ -113,7 +114,8 @@ impl Taking {
         let age = age
             .and_then(|it| u64::try_from(it).ok())
             .map_or(interval, Duration::from_micros);
-        let (mut pause, mut signal) = (interval.saturating_sub(age), pin!(wait_for_signal()));
+        let mut pause = interval.saturating_sub(age);
+        let mut signal = pin!(wait_for_signal());
         loop {
             let round = async {
                 runtime.sleep(pause).await;
@@ -214,7 +216,8 @@ impl Taking {
 
     /// Lets the leader copy the data cluster.
     async fn begin(&self) -> Result<Begun> {
-        let (node, id) = (&self.node, self.node.runtime.random_uuid());
+        let node = &self.node;
+        let id = self.node.runtime.random_uuid();
         node.begin(id, &self.request()).await?;
         let progress = node.follow(id, &mut Meter::new(&node.runtime)).await?;
         if let Some(failure) = progress.failure {
@@ -257,7 +260,9 @@ fn expect_restorable(is_restorable: bool) -> Result<()> {
 }
 
 fn summary(head: &Head) -> String {
-    let (rows, index, time) = (head.rows, head.index, shown_time(head.time));
+    let rows = head.rows;
+    let index = head.index;
+    let time = shown_time(head.time);
     format!(
         "backed up {}: {rows} rows as of {time}, log index {index}",
         head.name

@@ -20,9 +20,10 @@ pub(super) async fn examine(
 ) -> Result<()> {
     let sent = runtime.unix_micros();
     let checkup: Checkup = ask(nodes, checkup::GROUP, login).await.map_err(|error| {
-        let hint = match error.kind().is_retryable() {
-            true => "Start the nodes, or name one that runs with --url.",
-            false => "Checking a group needs the name and the password of an admin.",
+        let hint = if error.kind().is_retryable() {
+            "Start the nodes, or name one that runs with --url."
+        } else {
+            "Checking a group needs the name and the password of an admin."
         };
         error.hint(hint)
     })?;
@@ -40,9 +41,10 @@ pub(super) async fn examine(
     // The rest may take a while.
     print(&report(&checks));
     let printed = checks.len();
-    let of_leader = match machines::has_leader(&checkup) {
-        true => ask::<Status>(nodes, "/pyql/status", login).await,
-        false => Err(Error::unavailable("there is no leader")),
+    let of_leader = if machines::has_leader(&checkup) {
+        ask::<Status>(nodes, "/pyql/status", login).await
+    } else {
+        Err(Error::unavailable("there is no leader"))
     };
     match of_leader {
         Ok(status) => checks.extend([

@@ -38,21 +38,19 @@ pub(super) fn has_leader(checkup: &Checkup) -> bool {
 
 pub(super) fn nodes(checkup: &Checkup) -> Vec<Finding> {
     let voters = checkup.nodes.iter().filter(|it| it.is_voter);
-    let (all, answering) = (
-        voters.clone().count(),
-        voters.filter(|it| it.answers).count(),
-    );
-    let (needed, has_leader) = (all / 2 + 1, has_leader(checkup));
+    let all = voters.clone().count();
+    let answering = voters.filter(|it| it.answers).count();
+    let needed = all / 2 + 1;
+    let has_leader = has_leader(checkup);
     let mut findings = Vec::new();
     if !has_leader {
         let text = format!("no leader: {answering} of {all} voters answer, {needed} are needed");
         findings.push(Finding::problem(
             text,
-            match answering < needed {
-                true => {
-                    "Start the missing nodes. If they are lost for good, see `pyql recover --help`."
-                }
-                false => "An election takes seconds. If this lasts, read the logs of the nodes.",
+            if answering < needed {
+                "Start the missing nodes. If they are lost for good, see `pyql recover --help`."
+            } else {
+                "An election takes seconds. If this lasts, read the logs of the nodes."
             },
         ));
     }
@@ -226,7 +224,8 @@ pub(super) fn certificates(checkup: &Checkup) -> Vec<Finding> {
             .filter_map(|(id, it)| Some((id, it.certificate_ends?.saturating_sub(checkup.time))))
     };
     let findings = left().filter_map(|(id, left)| {
-        let (name, days) = (format!("the certificate of node {id}"), left / DAY);
+        let name = format!("the certificate of node {id}");
+        let days = left / DAY;
         Some(match days {
             _ if left < 0 => Finding::problem(format!("{name} has ended"), ADVICE),
             ..2 => Finding::problem(format!("{name} ends within two days"), ADVICE),

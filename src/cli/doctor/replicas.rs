@@ -44,7 +44,8 @@ pub(super) fn replicas(status: &Status) -> Vec<Finding> {
 
 fn replica(replica: &Replica) -> Option<Finding> {
     const WAIT: &str = "Nothing to do but wait; `pyql status --watch` shows the progress.";
-    let (cluster, address) = (&replica.cluster, &replica.address);
+    let cluster = &replica.cluster;
+    let address = &replica.address;
     let mut text = match replica.id {
         Some(id) => format!(
             "replica {id} of {cluster} at {address} is {}",
@@ -89,7 +90,8 @@ fn replica(replica: &Replica) -> Option<Finding> {
 pub(super) fn transactions(status: &Status) -> Vec<Finding> {
     let findings = status.transactions.iter().filter_map(|it| {
         let seconds = it.seconds.filter(|it| *it > TRANSACTION_SECONDS_MAX)?;
-        let (cluster, state) = (it.cluster.as_deref().unwrap_or("pyql"), &it.state);
+        let cluster = it.cluster.as_deref().unwrap_or("pyql");
+        let state = &it.state;
         let advice = match it.pid {
             Some(pid) => format!("If it is forgotten: SELECT pg_terminate_backend({pid})."),
             None => "`pyql status` shows what it locks.".to_owned(),

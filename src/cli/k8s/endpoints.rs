@@ -92,11 +92,12 @@ fn label(text: &str, signs: &str) -> Result<String, String> {
     let is_valid = text.starts_with(is_plain)
         && text.ends_with(is_plain)
         && text.chars().all(|it| is_plain(it) || signs.contains(it));
-    match is_valid && text.len() <= NAME_MAX {
-        true => Ok(text.to_owned()),
-        false => Err(format!(
+    if is_valid && text.len() <= NAME_MAX {
+        Ok(text.to_owned())
+    } else {
+        Err(format!(
             "expected up to {NAME_MAX} letters and digits, with any of \"{signs}\" in between"
-        )),
+        ))
     }
 }
 

@@ -7,10 +7,11 @@ use std::io::{self, Write};
 use std::process::{Command, Stdio};
 
 use clap::{Args, Subcommand};
-use objects::{ENDPOINTS, Manifest, NODES, REPLICA_CLASS, secret, volume};
 use pyql_base::error::{Error, Result, SqlState};
 
 use super::run::print;
+
+use objects::{ENDPOINTS, Manifest, NODES, REPLICA_CLASS, secret, volume};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -68,9 +69,10 @@ impl Generator {
     fn manifests(self) -> Result<Vec<Manifest>> {
         Ok(match self {
             Generator::GeneratePvs { count, rest } => {
-                let (app, name, class) = match rest {
-                    true => (ENDPOINTS, "pyql-rest-pv", REPLICA_CLASS),
-                    false => (NODES, "pyql-pv-volume", "pyql-pv-manual-sc"),
+                let (app, name, class) = if rest {
+                    (ENDPOINTS, "pyql-rest-pv", REPLICA_CLASS)
+                } else {
+                    (NODES, "pyql-pv-volume", "pyql-pv-manual-sc")
                 };
                 (0..count)
                     .map(|number| volume(app, &format!("{name}-{number:02}"), class))

@@ -128,12 +128,14 @@ pub async fn conditions_select_the_same_rows_everywhere<R: Running>() {
     let mut embedded = fetch::Snapshot::open(pair.embedded.path()).unwrap();
     for (ty, values) in VALUES {
         let table = pair.table(&format!("of_{ty}"));
-        let (rows, column) = (pair.rows(&table), table.columns[1].ty.clone());
+        let rows = pair.rows(&table);
+        let column = table.columns[1].ty.clone();
         assert!(is_ordered_alike(&column), "{ty}");
         // Integers are compared with those of all sizes.
-        let (values, of) = match column.is_integer() {
-            true => (VALUES[3].1, Type::Int8),
-            false => (values, column.clone()),
+        let (values, of) = if column.is_integer() {
+            (VALUES[3].1, Type::Int8)
+        } else {
+            (values, column.clone())
         };
         for (comparison, text) in COMPARISONS
             .iter()
@@ -213,11 +215,14 @@ pub async fn many_rows_are_read_in_parts<R: Running>() {
     let mut embedded = fetch::Snapshot::open(pair.embedded.path()).unwrap();
     assert!(!embedded.is_small(table.id).unwrap());
     for of_file in [true, false] {
-        let (mut wanted, mut ids, mut calls) = (wanted.clone(), BTreeSet::new(), 0);
+        let mut wanted = wanted.clone();
+        let mut ids = BTreeSet::new();
+        let mut calls = 0;
         while !wanted.is_empty() {
-            let found = match of_file {
-                true => embedded.find(&mut wanted).unwrap(),
-                false => snapshot.find(&mut wanted).await.unwrap(),
+            let found = if of_file {
+                embedded.find(&mut wanted).unwrap()
+            } else {
+                snapshot.find(&mut wanted).await.unwrap()
             };
             for found in found {
                 ids.extend(found.rows.iter().map(|row| format!("{:?}", row[0])));

@@ -14,7 +14,9 @@ CREATE TABLE refers (a numeric REFERENCES t, b bytea UNIQUE)";
 
 async fn filled<R: Running>() -> Pair<R> {
     let mut pair = Pair::<R>::new(TABLES).await;
-    let (table, loose, refers) = (pair.table("t"), pair.table("loose"), pair.table("refers"));
+    let table = pair.table("t");
+    let loose = pair.table("loose");
+    let refers = pair.table("refers");
     let mut writes = Vec::new();
     for number in 0..500 {
         let key = format!("{}.{}", number / 10, number % 10);
@@ -134,7 +136,8 @@ pub async fn schema_changes_end_snapshots<R: Running>() {
     pair.define("ALTER TABLE t DROP COLUMN f").await;
     assert!(held.sum(&piece).await.is_err());
     // After TRUNCATE it has ended, too, or still has the rows.
-    let (mut held, table) = (snapshot(&pair).await, pair.table("loose").id);
+    let mut held = snapshot(&pair).await;
+    let table = pair.table("loose").id;
     let emptied = [pair.transaction(vec![Write::Truncate {
         tables: vec![table],
     }])];

@@ -35,7 +35,8 @@ fn many(table: &Table, numbers: std::ops::Range<i64>, second: impl Fn(i64) -> Va
 
 pub async fn pieces_are_one_transaction<R: Running>() {
     let mut pair = Pair::<R>::new(TABLES).await;
-    let (parent, child) = (pair.table("p"), pair.table("c"));
+    let parent = pair.table("p");
+    let child = pair.table("c");
     let name = |n: i64| Value::text(format!("n{n}"));
     let first = [pair.transaction(vec![many(&parent, 0..10, name)])];
     pair.apply(&first).await;
@@ -77,7 +78,8 @@ pub async fn pieces_are_one_transaction<R: Running>() {
 /// second one writes.
 pub async fn a_later_piece_leaves_a_child_without_parent<R: Running>() {
     let mut pair = Pair::<R>::new(TABLES).await;
-    let (parent, child) = (pair.table("p"), pair.table("c"));
+    let parent = pair.table("p");
+    let child = pair.table("c");
     let name = |n: i64| Value::text(format!("n{n}"));
     let family = vec![
         many(&parent, 1..2, name),
@@ -201,7 +203,8 @@ pub async fn rows_may_have_several_parents<R: Running>() {
          CREATE TABLE c (id int PRIMARY KEY, p int REFERENCES p, q int REFERENCES p)",
     )
     .await;
-    let (parent, child) = (pair.table("p"), pair.table("c"));
+    let parent = pair.table("p");
+    let child = pair.table("c");
     let parents = ["1", "2", "3"].map(|id| insert(&parent, &[id]));
     let children = [["1", "1", "2"], ["2", "1", "3"]].map(|row| insert(&child, &row));
     let filled = [pair.transaction([&parents[..], &children].concat())];

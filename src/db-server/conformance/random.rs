@@ -186,9 +186,10 @@ impl Generator {
 
     /// The key of a row that probably exists.
     fn key(&mut self, table: &Table, rows: &[Row]) -> Row {
-        match rows.is_empty() || self.below(8) == 0 {
-            true => key_of(table, &self.row(table)),
-            false => key_of(table, &rows[self.below(rows.len())]),
+        if rows.is_empty() || self.below(8) == 0 {
+            key_of(table, &self.row(table))
+        } else {
+            key_of(table, &rows[self.below(rows.len())])
         }
     }
 
@@ -286,7 +287,8 @@ impl Generator {
     /// Writes that give rows parents which exist, or delete a parent together
     /// with its children, sometimes all but one.
     fn family(&mut self, family: &Family<'_>) -> Vec<Write> {
-        let ((parent, parents), (leaf, leaves)) = (family.parent, family.leaf);
+        let (parent, parents) = family.parent;
+        let (leaf, leaves) = family.leaf;
         if parents.is_empty() {
             return Vec::new();
         }
@@ -324,7 +326,8 @@ async fn history<R: Running>(seed: u64, outcomes: &mut BTreeMap<SqlState, usize>
         let tables: Vec<Arc<Table>> = pair.embedded.schema().tables.values().cloned().collect();
         let rows: Vec<Vec<Row>> = tables.iter().map(|it| pair.rows(it)).collect();
         let place = |name: &str| tables.iter().position(|it| it.name == name).unwrap();
-        let (parent, leaf) = (place("parent"), place("leaf"));
+        let parent = place("parent");
+        let leaf = place("leaf");
         let family = Family {
             parent: (&tables[parent], &rows[parent]),
             leaf: (&tables[leaf], &rows[leaf]),

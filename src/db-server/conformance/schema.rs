@@ -12,7 +12,8 @@ pub async fn tables_change_in_the_same_way<R: Running>() {
          CREATE TABLE loose (a text, b int)",
     )
     .await;
-    let (table, loose) = (pair.table("t"), pair.table("loose"));
+    let table = pair.table("t");
+    let loose = pair.table("loose");
     let rows = [
         ["5", "Five", "1.50", "2024-02-29 12:00+00"],
         ["3", "\\N", "-7", "infinity"],

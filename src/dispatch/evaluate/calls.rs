@@ -48,9 +48,10 @@ impl Evaluator<'_> {
 
     /// Checks the constraints that concern a row alone.
     pub(super) async fn check_rules(&mut self, rules: &Rules, row: &Row) -> Result<()> {
-        match rules.needs_session {
-            true => Box::pin(self.computed(|context, _| rules.check(row, context))).await,
-            false => rules.check(row, &self.context),
+        if rules.needs_session {
+            Box::pin(self.computed(|context, _| rules.check(row, context))).await
+        } else {
+            rules.check(row, &self.context)
         }
     }
 
@@ -78,9 +79,10 @@ impl Evaluator<'_> {
         &mut self,
         question: Question,
     ) -> Result<(Index, Vec<Row>), Refused> {
-        match self.calls_in(&question.query) {
-            true => Box::pin(self.read_in_rounds(question)).await,
-            false => read::read_all(&self.transaction.cluster, &question).await,
+        if self.calls_in(&question.query) {
+            Box::pin(self.read_in_rounds(question)).await
+        } else {
+            read::read_all(&self.transaction.cluster, &question).await
         }
     }
 
@@ -89,7 +91,8 @@ impl Evaluator<'_> {
         &mut self,
         mut question: Question,
     ) -> Result<(Index, Vec<Row>), Refused> {
-        let (cluster, user) = (self.transaction.cluster.clone(), self.transaction.user);
+        let cluster = self.transaction.cluster.clone();
+        let user = self.transaction.user;
         let mut _closer = None;
         if question.snapshot.is_none() {
             let held =
@@ -112,10 +115,8 @@ impl Evaluator<'_> {
     /// Runs a query that calls routines, which may even change the schema.
     pub async fn query_with_calls(&mut self, query: Arc<Query>) -> Result<Vec<Row>, Refused> {
         self.only_reads = true;
-        let (place, mark) = (
-            self.transaction.place(),
-            self.caller.as_ref().map(|it| it.mark()),
-        );
+        let place = self.transaction.place();
+        let mark = self.caller.as_ref().map(|it| it.mark());
         let expressions = query
             .without_clauses()
             .filter(|all| all.iter().all(is_evaluable));
@@ -149,10 +150,8 @@ impl Evaluator<'_> {
     }
 
     fn replaying(&self, collecting: Collecting) -> (Context, Arc<Replay>) {
-        let (mut context, replay) = (
-            self.context.over(&self.context.schema),
-            Arc::new(Replay::new(collecting)),
-        );
+        let mut context = self.context.over(&self.context.schema);
+        let replay = Arc::new(Replay::new(collecting));
         context.calling.replay = Some(replay.clone());
         (context, replay)
     }

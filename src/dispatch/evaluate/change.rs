@@ -78,7 +78,8 @@ impl Evaluator<'_> {
                 .before_row(rules, Some(&old), new.as_mut(), &[])
                 .await?
             {
-                let (checks, row) = ((change.checks, CheckedRow::OfView), new.unwrap_or(old));
+                let checks = (change.checks, CheckedRow::OfView);
+                let row = new.unwrap_or(old);
                 self.check_row(checks, (change.relation, change.table), &row)
                     .await?;
                 done.rows += 1;
@@ -101,11 +102,11 @@ impl Evaluator<'_> {
         portions: bool,
         done: &mut Done,
     ) -> Attempt<()> {
-        let (mut changes, mut beside, mut growth) = (Vec::new(), Vec::new(), 0);
-        let (set, read) = (
-            places(change.set.unwrap_or_default()),
-            ReadState::Read(index),
-        );
+        let mut changes = Vec::new();
+        let mut beside = Vec::new();
+        let mut growth = 0;
+        let set = places(change.set.unwrap_or_default());
+        let read = ReadState::Read(index);
         let is_stepwise = self.is_stepwise(rules);
         // Volatile functions are called for one row after the other.
         let returned = change.returning.iter().flat_map(|it| &it.expressions);
@@ -120,7 +121,8 @@ impl Evaluator<'_> {
             if let Some(new) = &mut new {
                 self.generate(rules, new).await?;
                 rules.check_bounds(new, &self.context)?;
-                let (checks, target) = (change.checks, (change.relation, &**change.table));
+                let checks = change.checks;
+                let target = (change.relation, &**change.table);
                 self.check_row((checks, CheckedRow::New), target, new)
                     .await?;
                 self.check_rules(rules, new).await?;
@@ -198,7 +200,8 @@ fn updated(
     let Some(set) = change.set else {
         return Ok(None);
     };
-    let (mut new, relations) = (old.clone(), [(change.relation, old.as_slice())]);
+    let mut new = old.clone();
+    let relations = [(change.relation, old.as_slice())];
     let scope = Relations {
         relations: &relations,
         others: &others(&change.evaluation, rest),

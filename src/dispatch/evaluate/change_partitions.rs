@@ -45,15 +45,18 @@ impl Evaluator<'_> {
                 && self.may_take_portions(change, &target.rules);
         }
         let mut found = self.found(change.table.id, query, portions).await?;
-        let (mut seen, mut done) = (Seen::of(query), Done::default());
-        let (mut waiting, mut growth) = (Vec::new(), 0);
+        let mut seen = Seen::of(query);
+        let mut done = Done::default();
+        let mut waiting = Vec::new();
+        let mut growth = 0;
         while let rows = found.next().await?
             && !rows.is_empty()
         {
             for mut row in rows {
                 let rest = row.split_off(change.table.columns.len());
                 let source = self.source_of(named, &row)?;
-                let (rules, old) = (&source.rules, source.narrow(row.clone()));
+                let rules = &source.rules;
+                let old = source.narrow(row.clone());
                 let is_changed = self
                     .snapshot
                     .as_ref()
@@ -117,10 +120,8 @@ impl Evaluator<'_> {
         (old, mut new): (Row, Option<Row>),
         read: ReadState,
     ) -> Attempt<Option<Changed>> {
-        let (rules, set) = (
-            &source.rules,
-            source.places(places(change.set.unwrap_or_default())),
-        );
+        let rules = &source.rules;
+        let set = source.places(places(change.set.unwrap_or_default()));
         let is_stepwise = self.is_stepwise(rules);
         if is_stepwise
             && !self
@@ -139,7 +140,8 @@ impl Evaluator<'_> {
         let whole = source
             .widen(Cow::Borrowed(new.as_ref().unwrap_or(&old)))
             .into_owned();
-        let (checks, target) = (change.checks, (change.relation, &**change.table));
+        let checks = change.checks;
+        let target = (change.relation, &**change.table);
         if new.is_some() && stays {
             self.check_row((checks, CheckedRow::New), target, &whole)
                 .await?;
@@ -157,9 +159,10 @@ impl Evaluator<'_> {
         self.fired.is_moving = !stays;
         self.write_changes(rules, std::slice::from_ref(&stored), &set, read)
             .await?;
-        let shown = match stays {
-            true => Some(whole),
-            false => self.insert_moved(change, named, whole).await?,
+        let shown = if stays {
+            Some(whole)
+        } else {
+            self.insert_moved(change, named, whole).await?
         };
         self.fired.is_moving = false;
         if let Some(row) = &shown {
@@ -184,10 +187,8 @@ impl Evaluator<'_> {
         if !self.before_insert(&target, &mut row).await? {
             return Ok(None);
         }
-        let (checks, whole) = (
-            (change.checks, CheckedRow::New),
-            target.widen(Cow::Borrowed(&row)),
-        );
+        let checks = (change.checks, CheckedRow::New);
+        let whole = target.widen(Cow::Borrowed(&row));
         self.check_row(checks, (change.relation, change.table), &whole)
             .await?;
         let row = self.insert_row(&target.rules, row).await?;

@@ -7,11 +7,13 @@ use pyql_expression::replay::Collecting;
 use pyql_expression::visit;
 
 pub(super) fn collecting(query: &Query) -> Collecting {
-    match () {
+    if is_recursive(&mut query.clone()) {
         // With NULL for a result, it might never end.
-        () if is_recursive(&mut query.clone()) => Collecting::Nothing,
-        () if is_independent(query) => Collecting::All,
-        () => Collecting::Harmless,
+        Collecting::Nothing
+    } else if is_independent(query) {
+        Collecting::All
+    } else {
+        Collecting::Harmless
     }
 }
 

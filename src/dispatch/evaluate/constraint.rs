@@ -29,12 +29,14 @@ impl Evaluator<'_> {
                 self.put_off(rules, key).await?;
                 continue;
             }
-            let (claims, owner) = (&self.transaction.cluster.claims, self.transaction.owner);
+            let claims = &self.transaction.cluster.claims;
+            let owner = self.transaction.owner;
             // If another transaction only locks the existing row, the duplicate
             // is reported without waiting for it.
-            let modes: &[Mode] = match claims.is_contended(owner, key.claim, Mode::Update) {
-                true => &[Mode::Look, Mode::Update],
-                false => &[Mode::Update],
+            let modes: &[Mode] = if claims.is_contended(owner, key.claim, Mode::Update) {
+                &[Mode::Look, Mode::Update]
+            } else {
+                &[Mode::Update]
             };
             for mode in modes {
                 self.claim_key(rules.table.id, key.claim, *mode, ReadState::Fresh)
@@ -96,7 +98,8 @@ impl Evaluator<'_> {
             if let Some(new) = new {
                 self.claim_parents(rules, Some(old), new).await?;
             }
-            let (old, new) = (Some(old), new.as_ref());
+            let old = Some(old);
+            let new = new.as_ref();
             self.after_row(rules, RowEvent { old, new, set }).await?;
         }
         Ok(())
@@ -200,7 +203,8 @@ impl Evaluator<'_> {
             if rules.unique(key).deferrable {
                 continue;
             }
-            let (claims, owner) = (&self.transaction.cluster.claims, self.transaction.owner);
+            let claims = &self.transaction.cluster.claims;
+            let owner = self.transaction.owner;
             if claims.is_contended(owner, key.claim, Mode::Update) {
                 self.check_taken(rules, key, all).await?;
             }
@@ -224,12 +228,13 @@ impl Evaluator<'_> {
             return Ok(());
         };
         let its_key = rules.key_of(&found);
-        match all
+        if all
             .iter()
             .any(|(old, _)| same_values(&rules.key_of(old), &its_key))
         {
-            true => Ok(()),
-            false => Err(self.conflict(rules, key, &found).into()),
+            Ok(())
+        } else {
+            Err(self.conflict(rules, key, &found).into())
         }
     }
 }

@@ -92,7 +92,8 @@ impl Evaluator<'_> {
         self.load_converted_tables(&[copying.table.id]).await?;
         std::mem::swap(&mut self.pending, &mut copying.pending);
         std::mem::swap(&mut self.fired, &mut copying.fired);
-        let (mut rows, mut taken) = (rows.into_iter(), Ok(()));
+        let mut rows = rows.into_iter();
+        let mut taken = Ok(());
         while rows.len() > 0 && taken.is_ok() {
             taken = self.take_rows(copying, &mut rows).await;
         }
@@ -122,7 +123,8 @@ impl Evaluator<'_> {
             let taken = Box::pin(self.take_each(copying, &rules, sent)).await;
             return taken.map_err(Interrupted::into_refused);
         }
-        let (mut tables, mut bytes) = (BTreeMap::new(), 0);
+        let mut tables = BTreeMap::new();
+        let mut bytes = 0;
         while bytes < PORTION_BYTES
             && let Some(row) = sent.next()
         {
@@ -160,9 +162,10 @@ impl Evaluator<'_> {
         for row in rows {
             copying.rows += 1;
             let line = copying.rows;
-            let inserted = match new {
-                true => self.add_row(&rules, row).await,
-                false => self.insert_row(&rules, row).await.map(|_| ()),
+            let inserted = if new {
+                self.add_row(&rules, row).await
+            } else {
+                self.insert_row(&rules, row).await.map(|_| ())
             };
             inserted.map_err(Interrupted::into_refused)?;
             if line.is_multiple_of(4096) && self.wait_limits.cancel.is_cancelled() {
@@ -188,9 +191,12 @@ impl Evaluator<'_> {
 
     /// Fails if the table was altered since the COPY began. Its rules are shared with other sessions.
     fn rules_of_copy(&self, copying: &Copying) -> Result<Arc<Rules>> {
-        let is_same = |table: &&Arc<Table>| match copying.table.includes_partitions() {
-            true => table.with_partitions() == *copying.table,
-            false => **table == copying.table,
+        let is_same = |table: &&Arc<Table>| {
+            if copying.table.includes_partitions() {
+                table.with_partitions() == *copying.table
+            } else {
+                **table == copying.table
+            }
         };
         match self.schema.table(copying.table.id).filter(is_same) {
             Some(table) => self.rules(table),

@@ -24,9 +24,10 @@ impl Evaluator<'_> {
             values,
             end,
         });
-        match deferred {
-            true => self.transaction.deferred.push(check),
-            false => self.pending.push(check),
+        if deferred {
+            self.transaction.deferred.push(check)
+        } else {
+            self.pending.push(check)
         }
     }
 
@@ -55,8 +56,10 @@ impl Evaluator<'_> {
     /// finds the key in use checks it again, and waits for the other, at its
     /// end.
     async fn put_off_to_end(&mut self, check: UniqueCheck) -> Attempt<()> {
-        let (table, claim) = (check.rules.table.id, check.key.claim);
-        let (claims, owner) = (&self.transaction.cluster.claims, self.transaction.owner);
+        let table = check.rules.table.id;
+        let claim = check.key.claim;
+        let claims = &self.transaction.cluster.claims;
+        let owner = self.transaction.owner;
         if !check.is_exclusion()
             && !claims.is_contended(owner, claim, Mode::Update)
             && self.rows_of_key(&check).await? == 0
@@ -188,7 +191,8 @@ impl Evaluator<'_> {
                 self.transaction.duplicate(table, check.key.claim, error)
             }
             Deferred::Foreign(check) => {
-                let (reference, values) = (&check.reference, &check.values);
+                let reference = &check.reference;
+                let values = &check.values;
                 let claim = self.parent_claim(reference, values).ok().flatten();
                 let has_changed =
                     claim.is_some_and(|it| self.transaction.changed_since_snapshot(it.1));

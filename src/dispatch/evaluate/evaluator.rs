@@ -221,13 +221,12 @@ impl Evaluator<'_> {
         read_state: ReadState,
     ) -> Attempt<()> {
         let transaction = &self.transaction;
-        let claim = match transaction.whole.covers(table, mode) {
-            true => transaction.check_stale(key, mode, read_state)?,
-            false => {
-                let claim =
-                    transaction.claim(key, mode, read_state, Contended::Wait, &self.wait_limits);
-                claim.await?
-            }
+        let claim = if transaction.whole.covers(table, mode) {
+            transaction.check_stale(key, mode, read_state)?
+        } else {
+            let claim =
+                transaction.claim(key, mode, read_state, Contended::Wait, &self.wait_limits);
+            claim.await?
         };
         match claim {
             Claim::Stale => Err(Interrupted::Stale),

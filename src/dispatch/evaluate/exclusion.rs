@@ -26,7 +26,8 @@ impl Evaluator<'_> {
         key: &UniqueKey,
         own: Option<&[Value]>,
     ) -> Attempt<Option<(Row, ReadState)>> {
-        let (table, unique) = (&rules.table, rules.unique(key));
+        let table = &rules.table;
+        let unique = rules.unique(key);
         let exclusion = unique.exclusion.as_ref();
         let exclusion = exclusion.ok_or_else(|| Error::internal("no exclusion constraint"))?;
         let is_other = |row: &Row| own.is_none_or(|it| !same_values(&rules.key_of(row), it));

@@ -189,7 +189,8 @@ impl Evaluator<'_> {
         };
         let table = self.table(*table).await?;
         let nulls = || columns.iter().map(|(_, value)| is_null(value.clone()));
-        let (all, none) = (and(nulls().collect()), and(nulls().map(not).collect()));
+        let all = and(nulls().collect());
+        let none = and(nulls().map(not).collect());
         let mixed = and(vec![not(all), not(none)]);
         match self.any_row(&table, *relation, mixed).await? {
             Some(_) => Err(violation::mixed_nulls(&table, constraint).into()),
@@ -213,10 +214,8 @@ impl Evaluator<'_> {
         else {
             return Ok(());
         };
-        let (child, parent) = (
-            &self.table(*table).await?,
-            &self.whole_table(*parent).await?,
-        );
+        let child = &self.table(*table).await?;
+        let parent = &self.whole_table(*parent).await?;
         let referenced = |at: usize| Expression::column(PARENT, at, parent.columns[at].ty.clone());
         let shown: Vec<_> = columns.iter().map(|it| it.1.clone()).collect();
         let mut conditions: Vec<_> = shown.iter().map(|it| not(is_null(it.clone()))).collect();
@@ -241,9 +240,10 @@ impl Evaluator<'_> {
         };
         let names = columns.iter().map(|(name, _)| &**name);
         let key = self.key_text(names, &shown, &row);
-        Err(match is_detached {
-            true => violation::detached(parent, child, constraint, &key).into(),
-            false => violation::no_parent(child, constraint, parent, &key).into(),
+        Err(if *is_detached {
+            violation::detached(parent, child, constraint, &key).into()
+        } else {
+            violation::no_parent(child, constraint, parent, &key).into()
         })
     }
 
@@ -253,9 +253,10 @@ impl Evaluator<'_> {
             self.table(partition).await?;
         }
         let table = self.table(id).await?;
-        Ok(match self.schema.is_partitioned(id) {
-            true => Arc::new(table.with_partitions()),
-            false => table,
+        Ok(if self.schema.is_partitioned(id) {
+            Arc::new(table.with_partitions())
+        } else {
+            table
         })
     }
 
@@ -284,11 +285,12 @@ pub(super) fn contains_nulls(column: &str, table: &Table) -> Error {
 
 fn outside_bounds(table: &Table, is_default: bool) -> Error {
     let name = &table.name;
-    let message = match is_default {
-        true => format!(
+    let message = if is_default {
+        format!(
             "updated partition constraint for default partition \"{name}\" would be violated by some row"
-        ),
-        false => format!("partition constraint of relation \"{name}\" is violated by some row"),
+        )
+    } else {
+        format!("partition constraint of relation \"{name}\" is violated by some row")
     };
     Error::new(SqlState::CHECK_VIOLATION, message)
         .table(name)

@@ -56,7 +56,8 @@ impl Found {
             return Ok(std::mem::take(&mut self.ready));
         };
         let size = |rows: &[Row]| rows.iter().map(|row| estimated_bytes(row)).sum::<usize>();
-        let (mut bytes, mut ended) = (size(&self.ready), false);
+        let mut bytes = size(&self.ready);
+        let mut ended = false;
         while self.ready.len() < PORTION_ROWS && bytes < PORTION_BYTES && !ended {
             match stream {
                 RowStream::Ready(rows) => {

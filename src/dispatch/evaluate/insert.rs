@@ -73,12 +73,11 @@ impl Evaluator<'_> {
             }
             InsertSource::Query { query, .. } => {
                 let query = with_of(insert, query);
-                let mut found = match query.locks.is_empty() {
-                    true => {
-                        let query = self.settled(query).await?;
-                        self.found(insert.table.id, &query, true).await?
-                    }
-                    false => Found::at_once(Index(0), self.rows_locked(query).await?),
+                let mut found = if query.locks.is_empty() {
+                    let query = self.settled(query).await?;
+                    self.found(insert.table.id, &query, true).await?
+                } else {
+                    Found::at_once(Index(0), self.rows_locked(query).await?)
                 };
                 loop {
                     let results = found.next().await?;
@@ -126,7 +125,8 @@ impl Evaluator<'_> {
             return Ok(());
         }
         let rules = &target.rules;
-        let (checks, named) = (&insert.checks[..], (insert.relation, &*insert.table));
+        let checks = &insert.checks[..];
+        let named = (insert.relation, &*insert.table);
         if !checks.is_empty() {
             let whole = target.widen(Cow::Borrowed(&row));
             self.check_row((checks, CheckedRow::New), named, &whole)
@@ -224,7 +224,8 @@ fn row_of_result(
     else {
         return Ok(result.to_vec());
     };
-    let (mut result, mut total) = (Cow::Borrowed(result), Total::default());
+    let mut result = Cow::Borrowed(result);
+    let mut total = Total::default();
     for (place, expression) in computed {
         let scope = RowScope {
             relation: *results,
@@ -252,7 +253,8 @@ pub(crate) fn row_of_values(
     parameters: &[Value],
     context: &Context,
 ) -> Result<Row> {
-    let (mut values, mut total) = (vec![Value::Null; row.len()], Total::default());
+    let mut values = vec![Value::Null; row.len()];
+    let mut total = Total::default();
     let is_last = |place: &usize| insert.defaults_last.contains(place);
     let first = (0..row.len()).filter(|place| !is_last(place));
     for place in first.chain(insert.defaults_last.iter().copied()) {

@@ -287,11 +287,12 @@ impl Evaluator<'_> {
 }
 
 fn check_size(rows: &[Row]) -> Result<()> {
-    match rows.len() * rows.first().map_or(0, Vec::len) > SETTLED_VALUES_MAX {
-        true => Err(Error::unsupported(format!(
+    if rows.len() * rows.first().map_or(0, Vec::len) > SETTLED_VALUES_MAX {
+        Err(Error::unsupported(format!(
             "locking more than {SETTLED_VALUES_MAX} values in a subquery"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 

@@ -106,7 +106,8 @@ impl Evaluator<'_> {
             RowStream::Ready(rows) => return Ok(Some((found.index, rows))),
             RowStream::Flowing(batches) => batches,
         };
-        let (mut gathered, mut bytes) = (Gathered::new(&question), 0);
+        let mut gathered = Gathered::new(&question);
+        let mut bytes = 0;
         while let Some(batch) = batches.recv().await {
             let batch = batch?;
             bytes += batch.iter().map(|row| estimated_bytes(row)).sum::<usize>();

@@ -234,10 +234,8 @@ impl Evaluator<'_> {
         // This comes first, because an owner of the whole table may be changing
         // any of its rows.
         self.claim_table(reference.child.id, Mode::Intent).await?;
-        let (rules, set) = (
-            self.rules(&reference.child)?,
-            &reference.set_places(gained.is_none()),
-        );
+        let rules = self.rules(&reference.child)?;
+        let set = &reference.set_places(gained.is_none());
         let deletes = action == Action::Cascade && gained.is_none();
         let event = if deletes {
             Event::Delete
@@ -246,8 +244,10 @@ impl Evaluator<'_> {
         };
         self.begin_action(reference, event).await?;
         let (index, children) = self.find_children(reference, &values).await?;
-        let (read, is_stepwise) = (ReadState::Read(index), !rules.triggers.is_empty());
-        let (mut changes, mut growth) = (Vec::with_capacity(children.len()), 0);
+        let read = ReadState::Read(index);
+        let is_stepwise = !rules.triggers.is_empty();
+        let mut changes = Vec::with_capacity(children.len());
+        let mut growth = 0;
         for child in children {
             let mut new = match (action, &gained) {
                 (Action::Cascade, None) => None,
@@ -265,7 +265,8 @@ impl Evaluator<'_> {
             }
             if let Some(new) = &mut new {
                 self.generate(&rules, new).await?;
-                let (table, key) = (rules.table.id, reference.key.id);
+                let table = rules.table.id;
+                let key = reference.key.id;
                 let is_inherited = self.schema.object_lineage(table, key).nth(1).is_some();
                 if is_inherited && !rules.fence.encloses(new, &self.context)? {
                     let what = "an action of a foreign key that moves a row to another partition";
@@ -284,9 +285,10 @@ impl Evaluator<'_> {
         if !is_stepwise {
             self.write_changes(&rules, &changes, set, read).await?;
         }
-        match changes.is_empty() {
-            true => Ok(()),
-            false => Box::pin(self.act_on_changes(&rules, &changes, depth + 1)).await,
+        if changes.is_empty() {
+            Ok(())
+        } else {
+            Box::pin(self.act_on_changes(&rules, &changes, depth + 1)).await
         }
     }
 
@@ -295,13 +297,12 @@ impl Evaluator<'_> {
         let mut new = child.clone();
         let places = reference.child_places.iter().zip(&reference.parent_places);
         for ((place, source), value) in places.zip(gained) {
-            let (from, to) = (
-                &reference.parent.columns[*source].ty,
-                &reference.child.columns[*place].ty,
-            );
-            new[*place] = match from == to || value.is_null() {
-                true => value.clone(),
-                false => cast::cast(value, from, to, false, self.context.io())?,
+            let from = &reference.parent.columns[*source].ty;
+            let to = &reference.child.columns[*place].ty;
+            new[*place] = if from == to || value.is_null() {
+                value.clone()
+            } else {
+                cast::cast(value, from, to, false, self.context.io())?
             };
         }
         Ok(new)
@@ -374,7 +375,8 @@ impl Evaluator<'_> {
 }
 
 fn are_identical(a: &[Value], b: &[Value]) -> bool {
-    let (mut left, mut right) = (Vec::new(), Vec::new());
+    let mut left = Vec::new();
+    let mut right = Vec::new();
     encode_row(a, &mut left);
     encode_row(b, &mut right);
     left == right

@@ -142,13 +142,13 @@ impl Evaluator<'_> {
         let Some(table) = self.schema.table(id).cloned() else {
             return Ok(0);
         };
-        let (rules, query) = (self.rules(&table)?, Arc::new(query.clone()));
-        let mut found = match self.locking || self.calls_in(&query) {
-            true => Found::at_once(Index(0), self.rows_locked(query).await?),
-            false => {
-                let question = self.question(query).await?;
-                Found::portions(read::read(&self.transaction.cluster, &question).await?)
-            }
+        let rules = self.rules(&table)?;
+        let query = Arc::new(query.clone());
+        let mut found = if self.locking || self.calls_in(&query) {
+            Found::at_once(Index(0), self.rows_locked(query).await?)
+        } else {
+            let question = self.question(query).await?;
+            Found::portions(read::read(&self.transaction.cluster, &question).await?)
         };
         let mut count = 0;
         while let rows = found.next().await?
@@ -186,7 +186,8 @@ fn created(changes: &[SchemaChange]) -> impl Iterator<Item = &Table> {
 
 /// The tables that gain or lose rows or values because partitions come or go.
 fn repartitioned(changes: &[SchemaChange], schema: &Schema) -> Vec<TableId> {
-    let (mut affected, mut parents) = (Vec::new(), BTreeSet::new());
+    let mut affected = Vec::new();
+    let mut parents = BTreeSet::new();
     for change in changes {
         let (table, new) = match change {
             SchemaChange::DropTable(table) => (*table, None),

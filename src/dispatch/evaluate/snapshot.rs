@@ -53,7 +53,8 @@ impl StatementSnapshot {
             None => {
                 let version = transaction.read_version(schema, tables)?;
                 let level = Level::Evaluate(transaction.cluster.replicas.unclaimed());
-                let (cluster, user) = (&transaction.cluster, transaction.user);
+                let cluster = &transaction.cluster;
+                let user = transaction.user;
                 let held = read::hold_snapshot(cluster, None, level, version, user).await?;
                 let closer = Closer::new(&transaction.cluster, &held);
                 (held, Some(closer))

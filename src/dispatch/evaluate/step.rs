@@ -343,7 +343,8 @@ impl Evaluator<'_> {
                     return Err(contains_nulls(&table.columns[place].name, &table).into());
                 }
                 self.transaction.growth += rules.growth(Some(&row), &filled)?;
-                let (key, written) = (rules.key_of(&row), &mut self.transaction.written);
+                let key = rules.key_of(&row);
+                let written = &mut self.transaction.written;
                 written.put(&rules, key, Some(&row), Some(filled))?;
                 self.spill_if_large()
                     .await

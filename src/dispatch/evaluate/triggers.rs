@@ -125,11 +125,9 @@ impl Evaluator<'_> {
         set: &[usize],
         read_state: ReadState,
     ) -> Attempt<bool> {
-        let (table, key, verb) = (
-            rules.table.id,
-            rules.key_of(old),
-            if new.is_some() { "updated" } else { "deleted" },
-        );
+        let table = rules.table.id;
+        let key = rules.key_of(old);
+        let verb = if new.is_some() { "updated" } else { "deleted" };
         let claim = ClaimKey::primary(table, &key);
         self.claim_key(table, claim, Mode::NoKeyUpdate, read_state)
             .await?;
@@ -221,8 +219,10 @@ impl Evaluator<'_> {
         let mut tables = BTreeMap::new();
         let mut transitions = fired.transitions;
         for due in fired.rows.into_iter().chain(fired.statements) {
-            let (armed, mut named) = (due.armed.clone(), Vec::new());
-            let (key, options) = ((armed.table.id, due.event), &armed.trigger.options);
+            let armed = due.armed.clone();
+            let mut named = Vec::new();
+            let key = (armed.table.id, due.event);
+            let options = &armed.trigger.options;
             if options.has_transition_tables() {
                 let arrays = tables.entry(key).or_insert_with(|| {
                     let rows = transitions.remove(&key).unwrap_or_default();
@@ -262,11 +262,10 @@ impl Evaluator<'_> {
                 others: &[],
                 parameters: &[],
             };
-            let is_true = match armed.condition_calls {
-                true => {
-                    Box::pin(self.computed(|context, _| holds(condition, &scope, context))).await?
-                }
-                false => holds(condition, &scope, &self.context)?,
+            let is_true = if armed.condition_calls {
+                Box::pin(self.computed(|context, _| holds(condition, &scope, context))).await?
+            } else {
+                holds(condition, &scope, &self.context)?
             };
             if !is_true {
                 return Ok(None);
@@ -321,12 +320,13 @@ impl Evaluator<'_> {
             let caller = self.caller.as_mut().ok_or_else(elsewhere)?;
             return caller.defer(invocation).map(|()| Value::Null);
         }
-        match armed.needs_session {
-            true => Ok(Box::pin(self.call(&invocation))
+        if armed.needs_session {
+            Ok(Box::pin(self.call(&invocation))
                 .await?
                 .pop()
-                .unwrap_or(Value::Null)),
-            false => self.context.run_alone(&invocation),
+                .unwrap_or(Value::Null))
+        } else {
+            self.context.run_alone(&invocation)
         }
     }
 }
@@ -368,10 +368,8 @@ fn with_time(firing: &Firing, context: &Context) -> Result<Value> {
             table.name
         ));
     }
-    let (now, mut fields) = (
-        Value::Timestamptz(context.transaction_time),
-        fields.to_vec(),
-    );
+    let now = Value::Timestamptz(context.transaction_time);
+    let mut fields = fields.to_vec();
     fields[place] = cast::cast(
         &now,
         &Type::Timestamptz(None),

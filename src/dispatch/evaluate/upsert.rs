@@ -128,9 +128,10 @@ impl Evaluator<'_> {
                 }));
             }
         }
-        match target.is_empty() {
-            true => Err(OnConflict::no_arbiter()),
-            false => Ok(Some(target)),
+        if target.is_empty() {
+            Err(OnConflict::no_arbiter())
+        } else {
+            Ok(Some(target))
         }
     }
 
@@ -143,11 +144,13 @@ impl Evaluator<'_> {
         touched: &mut HashSet<(TableId, Vec<u8>)>,
     ) -> Attempt<Option<Row>> {
         let Upsert { into, update, .. } = upsert;
-        let (rules, set) = (&into.rules, into.places(places(&update.set)));
+        let rules = &into.rules;
+        let set = into.places(places(&update.set));
         let key = rules.key_of(&existing);
-        let mode = match set.iter().any(|place| rules.is_in_unique(*place)) {
-            true => Mode::Update,
-            false => Mode::NoKeyUpdate,
+        let mode = if set.iter().any(|place| rules.is_in_unique(*place)) {
+            Mode::Update
+        } else {
+            Mode::NoKeyUpdate
         };
         let claim = ClaimKey::primary(rules.table.id, &key);
         self.claim_key(rules.table.id, claim, mode, read_state)
@@ -159,7 +162,8 @@ impl Evaluator<'_> {
             return Err(second_time().into());
         }
         // This comes first, so that WHERE and SET see no hidden row.
-        let (checks, target) = (upsert.checks, (upsert.relation, upsert.named));
+        let checks = upsert.checks;
+        let target = (upsert.relation, upsert.named);
         let shown = into.widen(Cow::Borrowed(&existing));
         for kind in [CheckedRow::ConflictingInView, CheckedRow::Conflicting] {
             self.check_row((checks, kind), target, &shown).await?;
@@ -239,7 +243,8 @@ impl Evaluator<'_> {
             {
                 return Ok(None);
             }
-            let (mut new, mut total) = (existing.clone(), Total::default());
+            let mut new = existing.clone();
+            let mut total = Total::default();
             for (place, expression) in &update.set {
                 new[*place] = total.evaluate(expression, &scope, context)?;
             }

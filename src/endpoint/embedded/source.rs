@@ -44,9 +44,10 @@ impl Open {
         let snapshot = self.snapshot.clone();
         let read = move || read(&mut snapshot.lock());
         let found = self.runtime.blocking(read).await?;
-        match wal_index::losses() == self.losses {
-            true => Ok(found),
-            false => Err(StorageError::failed("the index of its log was truncated")),
+        if wal_index::losses() == self.losses {
+            Ok(found)
+        } else {
+            Err(StorageError::failed("the index of its log was truncated"))
         }
     }
 }
@@ -58,7 +59,8 @@ impl Source for File {
     }
 
     async fn open(&self) -> Result<Box<dyn Snapshot>, Fault> {
-        let (path, losses) = (self.path.clone(), wal_index::losses());
+        let path = self.path.clone();
+        let losses = wal_index::losses();
         let opened = self.runtime.blocking(move || fetch::Snapshot::open(&path));
         let snapshot = opened.await.map_err(failed)?;
         Ok(Box::new(Open {

@@ -376,7 +376,8 @@ impl WriterThread {
         admitted.inspect_err(|_| copy::discard(&source.path))?;
         self.put_back_tables();
         self.close_file();
-        let (path, cluster) = (&self.config.path, self.config.cluster);
+        let path = &self.config.path;
+        let cluster = self.config.cluster;
         let replaced = match self.config.user_copies {
             Some(_) => user_file::load(path, &source.path, cluster, &|rows| told.set(rows, 0)),
             None => copy::replace(path, &source.path),
@@ -449,9 +450,10 @@ impl WriterThread {
         self.close_file();
         // The write-ahead log of a deleted file must not be applied to another
         // file.
-        let cleared = match same_file {
-            true => Ok(()),
-            false => copy::remove_log(&self.config.path),
+        let cleared = if same_file {
+            Ok(())
+        } else {
+            copy::remove_log(&self.config.path)
         };
         let distrusted = cleared.map_err(failed).and_then(|()| {
             let born = self.config.born;
@@ -485,11 +487,13 @@ impl WriterThread {
         if self.released {
             return Err(Fault::Failed("the replica was removed".to_owned()));
         }
-        let (path, born) = (&self.config.path, self.config.born);
+        let path = &self.config.path;
+        let born = self.config.born;
         let is_users = self.config.user_copies.is_some();
-        let (open, set_aside): (OpenFile, SetAside) = match is_users {
-            true => (Writer::open_user_file, user_file::set_aside),
-            false => (Writer::open, copy::set_aside),
+        let (open, set_aside): (OpenFile, SetAside) = if is_users {
+            (Writer::open_user_file, user_file::set_aside)
+        } else {
+            (Writer::open, copy::set_aside)
         };
         let mut writer = match open(path, born) {
             Ok(writer) => writer,

@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn missing_keys_of_the_same_schema_are_fetched_together() {
-        let (queue, mut contents) = (Queue::default(), Contents::default());
+        let queue = Queue::default();
+        let mut contents = Contents::default();
         contents.add(keys(1, &[7]));
         let too_many: Vec<i64> = (1000..2000).collect();
         for (schema, wanted) in [

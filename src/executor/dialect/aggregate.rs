@@ -23,9 +23,10 @@ impl Renderer<'_> {
             let filter = self.expression(filter)?;
             sql.push_str(&format!(" FILTER (WHERE {filter})"));
         }
-        Ok(match is_native {
-            true => sql,
-            false => counted(aggregate.function, sql),
+        Ok(if is_native {
+            sql
+        } else {
+            counted(aggregate.function, sql)
         })
     }
 

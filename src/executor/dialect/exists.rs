@@ -45,7 +45,9 @@ pub(super) fn as_membership(query: &Query) -> Option<Membership> {
     if !is_plain || visit::depends_on_outside(&from_alone) {
         return None;
     }
-    let (mut outer, mut inner, mut rest) = (Vec::new(), Vec::new(), Vec::new());
+    let mut outer = Vec::new();
+    let mut inner = Vec::new();
+    let mut rest = Vec::new();
     for condition in select.filter.iter().flat_map(conjuncts) {
         let used = relations(condition)?;
         if used.is_subset(&own) {
@@ -83,7 +85,8 @@ fn correlated<'e>(
     own: &BTreeSet<RelationId>,
 ) -> Option<(&'e Expression, &'e Expression)> {
     let [left, right] = sides(condition)?;
-    let (first, second) = (relations(left)?, relations(right)?);
+    let first = relations(left)?;
+    let second = relations(right)?;
     let inside = |used: &BTreeSet<RelationId>| !used.is_empty() && used.is_subset(own);
     match (inside(&first), inside(&second)) {
         (true, false) if second.is_disjoint(own) => Some((right, left)),

@@ -99,9 +99,10 @@ impl Renderer<'_> {
         items: &[Expression],
         word: &str,
     ) -> Result<String> {
-        match visit::is_volatile(expression) || items.iter().skip(1).any(may_fail) {
-            true => self.computed(expression),
-            false => self.joined(items, word, Self::expression),
+        if visit::is_volatile(expression) || items.iter().skip(1).any(may_fail) {
+            self.computed(expression)
+        } else {
+            self.joined(items, word, Self::expression)
         }
     }
 
@@ -136,10 +137,13 @@ impl Renderer<'_> {
             // parses the minus sign as an operator.
             Value::Int(i) if *i >= 0 => i.to_string(),
             Value::Int(i) if *i > i64::MIN => format!("({i})"),
-            other => match self.out.bindings.len() < MAX_BINDINGS {
-                true => self.bind(Binding::Constant(other.clone())),
-                false => self.literal(other),
-            },
+            other => {
+                if self.out.bindings.len() < MAX_BINDINGS {
+                    self.bind(Binding::Constant(other.clone()))
+                } else {
+                    self.literal(other)
+                }
+            }
         }
     }
 
@@ -233,7 +237,8 @@ impl Renderer<'_> {
         symbol: &str,
         right: &Expression,
     ) -> Result<String> {
-        let (mut left_sql, mut right_sql) = (self.expression(left)?, self.expression(right)?);
+        let mut left_sql = self.expression(left)?;
+        let mut right_sql = self.expression(right)?;
         let blanks = keeps_blanks(left) || keeps_blanks(right);
         if let Some(collation) = collation(&left.ty).or(blanks.then_some(UNPADDED)) {
             // Put COLLATE on the side that is not a column, so that an index on
@@ -339,7 +344,8 @@ impl Renderer<'_> {
         self.lazily(|this| {
             let mut sql = format!("(CASE{operand}");
             for (when, then) in branches {
-                let (when, then) = (this.expression(when)?, this.expression(then)?);
+                let when = this.expression(when)?;
+                let then = this.expression(then)?;
                 sql.push_str(&format!(" WHEN {when} THEN {then}"));
             }
             if let Some(otherwise) = otherwise {
@@ -378,9 +384,10 @@ impl Renderer<'_> {
         if !native {
             return self.computed(expression);
         }
-        let operand = match list.iter().any(keeps_blanks) {
-            true => format!("{} COLLATE {UNPADDED}", self.expression(operand)?),
-            false => self.collated(operand)?,
+        let operand = if list.iter().any(keeps_blanks) {
+            format!("{} COLLATE {UNPADDED}", self.expression(operand)?)
+        } else {
+            self.collated(operand)?
         };
         let list = self.list(list)?;
         Ok(format!("({operand}{} IN ({list}))", not(negated)))

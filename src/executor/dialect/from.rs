@@ -144,7 +144,8 @@ impl Renderer<'_> {
     /// table.
     fn fenced(&mut self, sql: &str, materialized: &str, width: usize) -> String {
         self.made += 1;
-        let (name, columns) = (format!("f{}", self.made), names(width.max(1)));
+        let name = format!("f{}", self.made);
+        let columns = names(width.max(1));
         format!("(WITH {name}({columns}) AS {materialized}({sql}) SELECT {columns} FROM {name})")
     }
 
@@ -246,9 +247,10 @@ impl Renderer<'_> {
     ) -> Result<String> {
         let mut leaves = Leaves::default();
         for call in &mut calls {
-            match call.is_set_call() {
-                true => self.children_over_leaves(call, &mut leaves)?,
-                false => self.over_leaves(call, &mut leaves)?,
+            if call.is_set_call() {
+                self.children_over_leaves(call, &mut leaves)?
+            } else {
+                self.over_leaves(call, &mut leaves)?
             }
         }
         let columns = columns.max(calls.len()) + usize::from(ordinality);
@@ -290,15 +292,17 @@ fn temporary_rows(table: &Table, number: usize) -> String {
     let columns = table.columns.iter().enumerate().map(|(place, column)| {
         let sorts_alike = column.ty.is_integer()
             || matches!(column.ty, Type::Text | Type::Varchar(_) | Type::Uuid);
-        match sorts_alike && first_key == Some(place) {
-            true => format!("first_key AS {}", quoted(&column.name)),
-            false => format!("c{place} AS {}", quoted(&column.name)),
+        if sorts_alike && first_key == Some(place) {
+            format!("first_key AS {}", quoted(&column.name))
+        } else {
+            format!("c{place} AS {}", quoted(&column.name))
         }
     });
     let columns = columns.collect::<Vec<_>>().join(", ");
-    match table.columns.len() <= NARROW_COLUMNS {
-        true => format!("(SELECT {columns} FROM _pyql_temporary({number}))"),
-        false => format!("(SELECT {columns} FROM _pyql_temporary_wide({number}))"),
+    if table.columns.len() <= NARROW_COLUMNS {
+        format!("(SELECT {columns} FROM _pyql_temporary({number}))")
+    } else {
+        format!("(SELECT {columns} FROM _pyql_temporary_wide({number}))")
     }
 }
 

@@ -92,7 +92,8 @@ impl Renderer<'_> {
         carried.extend(select.projection.iter().filter(is_other));
         let arguments = carried.iter().map(|it| self.expression(it));
         let mut arguments = arguments.collect::<Result<Vec<_>>>()?;
-        let (mut folds, mut columns) = (Vec::new(), Vec::new());
+        let mut folds = Vec::new();
+        let mut columns = Vec::new();
         for (place, column) in select.projection.iter().enumerate() {
             let ExpressionKind::Aggregate(aggregate) = &column.kind else {
                 let at = carried.iter().take_while(|it| **it != column).count();

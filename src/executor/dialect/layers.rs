@@ -309,9 +309,10 @@ impl Lower {
     }
 
     fn columns(&self) -> Vec<Expression> {
-        match self.pieces.is_empty() {
-            true => vec![Expression::constant(Value::Int(1), Type::Int4)],
-            false => self.pieces.clone(),
+        if self.pieces.is_empty() {
+            vec![Expression::constant(Value::Int(1), Type::Int4)]
+        } else {
+            self.pieces.clone()
         }
     }
 }
@@ -478,7 +479,9 @@ fn belongs(
     own: &BTreeSet<RelationId>,
     inside: Option<&BTreeSet<RelationId>>,
 ) -> bool {
-    let (mut names_own, mut names_others, mut names_inner) = (false, false, false);
+    let mut names_own = false;
+    let mut names_others = false;
+    let mut names_inner = false;
     visit::columns(aggregate, &mut |relation, _| {
         names_own |= own.contains(&relation);
         names_others |= !own.contains(&relation);

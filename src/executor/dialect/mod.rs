@@ -41,7 +41,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Instant;
 
-use arithmetic::Arithmetic;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{scope, spend};
@@ -53,6 +52,8 @@ use pyql_expression::visit;
 use pyql_expression::visit::any_within;
 use pyql_types::id::TableId;
 use pyql_types::{Type, Value};
+
+use arithmetic::Arithmetic;
 
 /// The relation whose columns are the arguments of a `pyql_compute` call.
 pub const ARGUMENTS: RelationId = RelationId(u32::MAX);
@@ -321,9 +322,10 @@ fn render_as(
         counted_recursion: None,
         copied_before: copied_queries(),
     };
-    let query = &*match form.hashes {
-        true => renderer.with_hashed_groups(query),
-        false => Cow::Borrowed(query),
+    let query = &*if form.hashes {
+        renderer.with_hashed_groups(query)
+    } else {
+        Cow::Borrowed(query)
     };
     let sql = renderer.query(query)?;
     renderer.out.identity = xxhash_rust::xxh3::xxh3_64(sql.as_bytes());
@@ -441,9 +443,10 @@ pub fn quoted(name: &str) -> String {
 /// The name under which a relation is stored.
 pub fn stored_name(table: &Table) -> String {
     let name = quoted(&table.flat_name());
-    match table.namespace.is_system() {
-        true => name,
-        false => format!("main.{name}"),
+    if table.namespace.is_system() {
+        name
+    } else {
+        format!("main.{name}")
     }
 }
 

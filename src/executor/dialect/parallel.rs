@@ -63,7 +63,8 @@ impl Renderer<'_> {
             });
         }
         let rows_of = |table: &Table| self.rows.get(&table.id).copied().unwrap_or(0);
-        let (rows, mut all_rows) = (rows_of(table), 0);
+        let rows = rows_of(table);
+        let mut all_rows = 0;
         walk::each_table(query, &mut |it| all_rows += rows_of(it));
         let is_worth_it = rows >= ROWS_MIN && all_rows - rows <= rows / OTHER_TABLES_PART;
         let has_ranges =
@@ -87,15 +88,11 @@ impl Renderer<'_> {
         let items = from.strip_prefix(" FROM ");
         let items = items.ok_or_else(|| Error::internal("a scan has no table"))?;
         let condition = filter.strip_prefix(" WHERE ").unwrap_or("1");
-        let (key, table) = (
-            quoted(&divided.table.columns[divided.key].name),
-            stored_name(&divided.table),
-        );
+        let key = quoted(&divided.table.columns[divided.key].name);
+        let table = stored_name(&divided.table);
         let ends = ["min", "max"].map(|end| format!("(SELECT {end}({key}) FROM {table})"));
-        let (ranges, rows) = (
-            rows_call(self.out.sources.len(), &ends, 2)?,
-            alias(divided.relation),
-        );
+        let ranges = rows_call(self.out.sources.len(), &ends, 2)?;
+        let rows = alias(divided.relation);
         let sql = format!(
             "SELECT {call} FROM {ranges} AS ranges CROSS JOIN {items} \
              WHERE {rows}.{key} BETWEEN ranges.c0 AND ranges.c1 AND ({condition})"

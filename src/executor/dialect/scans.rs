@@ -97,7 +97,8 @@ impl Renderer<'_> {
         let relation = hashed.item.relation;
         let rows = self.item(hashed.item.from, &mut BTreeSet::new())?;
         let own = self.conjunction(&hashed.own)?;
-        let (mut stored, mut probes) = (Vec::new(), Vec::new());
+        let mut stored = Vec::new();
+        let mut probes = Vec::new();
         for [key, probe] in &hashed.keys {
             stored.push(self.expression(key)?);
             probes.push(self.expression(probe)?);
@@ -122,7 +123,8 @@ impl Renderer<'_> {
             &stored,
         );
         self.relations.insert(relation, Relation::Hashed);
-        let (probes, alias) = (probes.join(", "), alias(relation));
+        let probes = probes.join(", ");
+        let alias = alias(relation);
         Ok(format!(
             "{name}((SELECT {collect} FROM {rows} WHERE {own}), {probes}) AS {alias}"
         ))
@@ -152,7 +154,8 @@ impl Renderer<'_> {
 
     /// Orders the items so that each has an equality with those before it.
     fn plan_join<'s>(&self, select: &'s Select) -> Option<Join<'s>> {
-        let (mut items, mut filter) = (Vec::new(), Vec::new());
+        let mut items = Vec::new();
+        let mut filter = Vec::new();
         for from in &select.from {
             flatten(from, &mut items, &mut filter)?;
         }
@@ -163,7 +166,8 @@ impl Renderer<'_> {
         let inner = items.iter().enumerate().filter(|(_, it)| it.on.is_none());
         let (largest, _) = inner.rev().max_by_key(|(_, it)| self.rows_of(it.from))?;
         let scanned = items.remove(largest);
-        let (mut before, mut hashed) = (BTreeSet::from([scanned.relation]), Vec::new());
+        let mut before = BTreeSet::from([scanned.relation]);
+        let mut hashed = Vec::new();
         while !items.is_empty() {
             let can_follow = |it: &Item<'_>| can_follow(it, &filter, &before);
             let item = items.remove(items.iter().position(can_follow)?);
@@ -196,10 +200,12 @@ impl Renderer<'_> {
 
     /// When a common table runs, if it is stored.
     pub(super) fn place_of(&self, common: &CommonTable, outer: &Query) -> Place {
-        match () {
-            () if common.recursive => Place::Repeated,
-            () if has_in_from(outer, common.id) => self.place,
-            () => self.place.max(Place::Once),
+        if common.recursive {
+            Place::Repeated
+        } else if has_in_from(outer, common.id) {
+            self.place
+        } else {
+            self.place.max(Place::Once)
         }
     }
 }
@@ -271,7 +277,9 @@ fn take_terms<'s>(
     filter: &mut Vec<&'s Expression>,
     before: &BTreeSet<RelationId>,
 ) -> Hashed<'s> {
-    let (mut keys, mut own, relation) = (Vec::new(), Vec::new(), item.relation);
+    let mut keys = Vec::new();
+    let mut own = Vec::new();
+    let relation = item.relation;
     item.on.as_mut().unwrap_or(filter).retain(|term| {
         match key(term, relation, before).filter(|_| keys.len() < KEYS_MAX) {
             Some(key) => keys.push(key),

@@ -180,9 +180,12 @@ impl Renderer<'_> {
             .take(query.columns.len())
             .enumerate()
         {
-            let render = |renderer: &mut Self| match collated {
-                true => renderer.collated(column),
-                false => renderer.expression(column),
+            let render = |renderer: &mut Self| {
+                if collated {
+                    renderer.collated(column)
+                } else {
+                    renderer.expression(column)
+                }
             };
             // As in PostgreSQL, a stable function fails only if a row passes WHERE.
             let is_guarded = select.filter.is_some()
@@ -203,9 +206,10 @@ impl Renderer<'_> {
             columns.push(format!("{sql} AS c{place}"));
         }
         if columns.is_empty() {
-            let nothing = match is_unseen_total(select) {
-                true => "nullif(count(*), count(*)) AS c0",
-                false => "NULL AS c0",
+            let nothing = if is_unseen_total(select) {
+                "nullif(count(*), count(*)) AS c0"
+            } else {
+                "NULL AS c0"
             };
             columns.push(nothing.to_owned());
         }
@@ -285,7 +289,8 @@ impl Renderer<'_> {
         for key in keys.filter(|key| !walk::is_fixed(key)) {
             partition.push(self.collated(key)?);
         }
-        let (mut inner, mut outer) = (Vec::new(), Vec::new());
+        let mut inner = Vec::new();
+        let mut outer = Vec::new();
         for (place, key) in query.order_by.iter().enumerate() {
             let expression = sort_expression(key, Some(select))?;
             let direction = direction(key.descending, key.nulls_first);
@@ -335,14 +340,16 @@ impl Renderer<'_> {
             .enumerate()
             .map(|(place, cell)| {
                 let name = format!("column{}", place + 1);
-                let sql = match collated {
-                    true => with_collation(name, &cell.ty),
-                    false => name,
+                let sql = if collated {
+                    with_collation(name, &cell.ty)
+                } else {
+                    name
                 };
                 format!("{sql} AS c{place}")
             })
             .collect();
-        let (columns, lines) = (columns.join(", "), lines.join(", "));
+        let columns = columns.join(", ");
+        let lines = lines.join(", ");
         Ok(format!("SELECT {columns} FROM (VALUES {lines})"))
     }
 
@@ -372,9 +379,10 @@ impl Renderer<'_> {
                 }
             }
         }
-        Ok(match items.is_empty() {
-            true => String::new(),
-            false => format!(" ORDER BY {}", items.join(", ")),
+        Ok(if items.is_empty() {
+            String::new()
+        } else {
+            format!(" ORDER BY {}", items.join(", "))
         })
     }
 

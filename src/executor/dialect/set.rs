@@ -36,7 +36,8 @@ impl Renderer<'_> {
             (SetOperator::Union, false) if has_many_forms(query) => {
                 // Of equal rows, SQLite's UNION returns the last one, but
                 // PostgreSQL's the first.
-                let (left, right) = (self.operand(left)?, self.operand(right)?);
+                let left = self.operand(left)?;
+                let right = self.operand(right)?;
                 let columns = columns_again(query);
                 return Ok(format!(
                     "SELECT DISTINCT {columns} FROM ({left} UNION ALL {right})"
@@ -56,9 +57,10 @@ impl Renderer<'_> {
             && left.limit.is_none()
             && left.offset.is_none()
             && !is_counted(left);
-        let left = match left_is_chain {
-            true => self.set_operation(left)?,
-            false => self.operand(left)?,
+        let left = if left_is_chain {
+            self.set_operation(left)?
+        } else {
+            self.operand(left)?
         };
         Ok(format!("{left} {word} {}", self.operand(right)?))
     }
@@ -107,7 +109,8 @@ impl Renderer<'_> {
                 "SELECT {keys}, row_number() OVER (PARTITION BY {keys}) AS n FROM ({arm})"
             ))
         };
-        let (left, right) = (numbered(left)?, numbered(right)?);
+        let left = numbered(left)?;
+        let right = numbered(right)?;
         let shown: Vec<String> = names.split(", ").map(|n| format!("{n} AS {n}")).collect();
         let shown = shown.join(", ");
         let names = format!("{names}, n");

@@ -77,9 +77,10 @@ impl Renderer<'_> {
     /// use the first.
     fn scalar(&mut self, query: &Query) -> Result<String> {
         let inner = self.query(query)?;
-        Ok(match has_at_most_one_row(query) {
-            true => format!("({inner})"),
-            false => format!("(SELECT pyql_single(c0) FROM ({inner}))"),
+        Ok(if has_at_most_one_row(query) {
+            format!("({inner})")
+        } else {
+            format!("(SELECT pyql_single(c0) FROM ({inner}))")
         })
     }
 
@@ -125,9 +126,10 @@ impl Renderer<'_> {
         // SQLite copies `(a, b) IN (query)` to use an index, and compiles both. If
         // they nest, this doubles the work with each level. It does not copy the
         // operand of a unary plus.
-        let plus = match operands.len() > 1 && compares_rows(query) {
-            true => "+",
-            false => "",
+        let plus = if operands.len() > 1 && compares_rows(query) {
+            "+"
+        } else {
+            ""
         };
         Ok(format!("({plus}({sides}{} IN ({inner})))", not(all)))
     }
@@ -171,9 +173,10 @@ impl Renderer<'_> {
             ty: Type::Bool,
         };
         // The aggregates below must all use the same value of `b`.
-        let fence = match visit::is_volatile(&condition) {
-            true => " LIMIT -1 OFFSET 0",
-            false => "",
+        let fence = if visit::is_volatile(&condition) {
+            " LIMIT -1 OFFSET 0"
+        } else {
+            ""
         };
         let condition = self.expression(&condition)?;
         // If the query does not refer to the row around it, SQLite runs it only

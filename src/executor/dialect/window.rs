@@ -90,9 +90,10 @@ impl Renderer<'_> {
             parts.push(self.frame(frame, is_scaled)?);
         }
         let sql = format!("{sql} OVER ({})", parts.join(" "));
-        Ok(match is_fold {
-            true => counted(window.function, sql),
-            false => sql,
+        Ok(if is_fold {
+            counted(window.function, sql)
+        } else {
+            sql
         })
     }
 

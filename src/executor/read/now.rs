@@ -72,7 +72,8 @@ fn run(
     read: &ImmediateRead<'_>,
 ) -> Result<(Snapshot, Vec<Row>), Failure> {
     connection.on_kept_snapshot(read.applied, || {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         let mut take = |row: Row| {
             bytes += row_bytes(&row);
             if bytes > INLINE_BYTES {
@@ -81,7 +82,8 @@ fn run(
             rows.push(row);
             Ok(ControlFlow::Continue(()))
         };
-        let (parameters, context) = (read.parameters, read.context);
+        let parameters = read.parameters;
+        let context = read.context;
         let connection = connection.connection();
         query::run_native(connection, rendered, parameters, context, &mut take)?;
         Ok(rows)

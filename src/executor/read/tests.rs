@@ -257,11 +257,12 @@ fn read_now(file: &File, query: &Arc<Query>, applied: u64) -> Option<(Snapshot, 
 #[test]
 fn reads_at_once_know_their_snapshot() {
     let file = file();
-    let (point, absent) = (Arc::new(point()), {
+    let point = Arc::new(point());
+    let absent = {
         let mut absent = select(vec![name()]);
         absent.filter = Some(operate("=", id(), int(ROWS + 1)));
         Arc::new(query(absent))
-    });
+    };
     for round in 0..4 {
         let applied = 7 + round;
         let name = Value::text(format!("round {round}"));

@@ -137,9 +137,10 @@ impl Term {
 
 impl fmt::Display for Term {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.needs_parentheses {
-            true => write!(f, "({})", self.sql),
-            false => f.write_str(&self.sql),
+        if self.needs_parentheses {
+            write!(f, "({})", self.sql)
+        } else {
+            f.write_str(&self.sql)
         }
     }
 }

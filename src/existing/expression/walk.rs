@@ -132,7 +132,8 @@ impl<'a> Walk<'a> {
 
     fn binary(self, left: &Expr, op: &Binary, right: &Expr) -> Option<Term> {
         let logical = |sign: &str| {
-            let (left, right) = (self.term(left)?.truth()?, self.term(right)?.truth()?);
+            let left = self.term(left)?.truth()?;
+            let right = self.term(right)?.truth()?;
             Some(Term::operation(
                 format!("{left} {sign} {right}"),
                 Kind::Bool,

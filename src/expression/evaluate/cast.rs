@@ -112,10 +112,7 @@ fn cast_reg(
         }
         // Casts between numeric types. Both are integers.
         Value::Int(_) => {
-            let plain = |ty: &Type| match is_reg(ty) {
-                true => Type::Oid,
-                false => ty.clone(),
-            };
+            let plain = |ty: &Type| if is_reg(ty) { Type::Oid } else { ty.clone() };
             match (plain(from), plain(to)) {
                 (from, to) if from == to => Ok(value),
                 (from, to) => pyql_types::cast::cast(&value, &from, &to, explicit, context.io()),

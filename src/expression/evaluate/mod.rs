@@ -13,17 +13,18 @@ pub mod walk;
 
 use std::sync::Arc;
 
-pub use fold::fold;
 use pyql_base::error::{Error, Result};
 use pyql_base::limits;
 use pyql_types::compare::{compare, is_equal};
 use pyql_types::{Array, Type, Value, nested};
-pub use total::{Total, evaluate_all};
 
 use super::context::Context;
 use super::expression::{Expression, ExpressionKind};
 use super::function::{ArgumentTypes, Call, Function, FunctionBody, FunctionRef, Volatility};
 use super::query::RelationId;
+
+pub use fold::fold;
+pub use total::{Total, evaluate_all};
 
 /// Provides the values of columns and parameters to an expression.
 pub trait Scope: Sync {
@@ -105,9 +106,10 @@ pub struct RowScope<'a> {
 
 impl Scope for RowScope<'_> {
     fn column(&self, relation: RelationId, column: usize) -> Option<&Value> {
-        match relation == self.relation {
-            true => self.row.get(column),
-            false => None,
+        if relation == self.relation {
+            self.row.get(column)
+        } else {
+            None
         }
     }
 
@@ -362,7 +364,8 @@ impl<S: Scope + ?Sized> Evaluator<'_, S> {
                 right,
                 negated,
             } => {
-                let (first, second) = (self.value(left)?, self.value(right)?);
+                let first = self.value(left)?;
+                let second = self.value(right)?;
                 let distinct = match left.ty {
                     Type::Char(_) => is_distinct(&unpadded(first), &unpadded(second)),
                     _ => is_distinct(&first, &second),
@@ -513,9 +516,10 @@ impl<S: Scope + ?Sized> Evaluator<'_, S> {
                 _ => compare(&value, &best),
             };
             let better = best.is_null()
-                || match greatest {
-                    true => order.is_gt(),
-                    false => order.is_lt(),
+                || if greatest {
+                    order.is_gt()
+                } else {
+                    order.is_lt()
                 };
             if better {
                 best = value;

@@ -68,9 +68,10 @@ pub fn stack(element: Type, arrays: Vec<Value>) -> Result<Value> {
         values.extend_from_slice(inner);
     }
     let inner = dimensions.unwrap_or_default();
-    let dimensions = match values.is_empty() {
-        true => Vec::new(),
-        false => std::iter::once((count, 1)).chain(inner).collect(),
+    let dimensions = if values.is_empty() {
+        Vec::new()
+    } else {
+        std::iter::once((count, 1)).chain(inner).collect()
     };
     let stacked = array::checked(element, dimensions, values)?;
     Ok(Value::Array(Arc::new(stacked)))

@@ -46,7 +46,9 @@ fn value(expression: &Expression) -> Result<Value, String> {
 
 #[test]
 fn connectives_know_three_values() {
-    let (t, f, n) = (Some(true), Some(false), None);
+    let t = Some(true);
+    let f = Some(false);
+    let n = None;
     let cases = [
         (t, t, t, t),
         (t, f, f, t),

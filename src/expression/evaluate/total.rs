@@ -27,9 +27,10 @@ impl Total {
     /// Fails with 53200 if the sum is too large.
     pub fn add(&mut self, bytes: usize, context: &Context) -> Result<()> {
         self.0 += bytes;
-        match self.0 > STATEMENT_BYTES_MIN {
-            true => context.limits.check_gathered(self.0),
-            false => Ok(()),
+        if self.0 > STATEMENT_BYTES_MIN {
+            context.limits.check_gathered(self.0)
+        } else {
+            Ok(())
         }
     }
 }
@@ -40,6 +41,7 @@ pub fn evaluate_all(
     scope: &(impl Scope + ?Sized),
     context: &Context,
 ) -> Result<Vec<Value>> {
-    let (mut total, all) = (Total::default(), expressions.iter());
+    let mut total = Total::default();
+    let all = expressions.iter();
     all.map(|it| total.evaluate(it, scope, context)).collect()
 }

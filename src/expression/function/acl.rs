@@ -67,9 +67,10 @@ fn role(call: &Call<'_>, oid: &Value) -> Result<String> {
 
 /// Returns the name of a role, with quotes if an item needs them.
 fn quoted(name: &str) -> String {
-    match name.chars().all(|c| c.is_alphanumeric() || c == '_') {
-        true => name.to_owned(),
-        false => format!("\"{}\"", name.replace('"', "\"\"")),
+    if name.chars().all(|c| c.is_alphanumeric() || c == '_') {
+        name.to_owned()
+    } else {
+        format!("\"{}\"", name.replace('"', "\"\""))
     }
 }
 
@@ -126,9 +127,10 @@ fn role_oid(call: &Call<'_>, shown: &str) -> Result<i64> {
     }
     // The name keeps its case here, unlike in regrole.
     let plain = shown.starts_with('"') || shown.parse::<u32>().is_ok();
-    let name = match plain {
-        true => shown.to_owned(),
-        false => format!("\"{shown}\""),
+    let name = if plain {
+        shown.to_owned()
+    } else {
+        format!("\"{shown}\"")
     };
     names::role_oid(&name, &call.context.catalog.users).map(i64::from)
 }

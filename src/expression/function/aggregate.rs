@@ -207,9 +207,10 @@ impl Accumulator for IntegerSum {
             };
         }
         let sum = Numeric::finite(BigInt::from(self.sum), 0)?;
-        let result = match self.average {
-            true => sum.div(&Numeric::from_i64(self.count))?,
-            false => sum,
+        let result = if self.average {
+            sum.div(&Numeric::from_i64(self.count))?
+        } else {
+            sum
         };
         Ok(Value::Numeric(result))
     }
@@ -277,9 +278,10 @@ impl Accumulator for NumericSum {
             (Some(sum), None) | (None, Some(sum)) => sum,
             (None, None) => return Ok(Value::Null),
         };
-        Ok(Value::Numeric(match self.average {
-            true => sum.div(&Numeric::from_i64(self.count))?,
-            false => sum,
+        Ok(Value::Numeric(if self.average {
+            sum.div(&Numeric::from_i64(self.count))?
+        } else {
+            sum
         }))
     }
 }
@@ -358,9 +360,10 @@ impl Accumulator for Extreme {
         // Of several equal values the last one is kept, since they may look
         // different (1.0 and 1.00).
         let better = self.best.is_null()
-            || match self.greatest {
-                true => compare(value, &self.best).is_ge(),
-                false => compare(value, &self.best).is_le(),
+            || if self.greatest {
+                compare(value, &self.best).is_ge()
+            } else {
+                compare(value, &self.best).is_le()
             };
         if better {
             self.best = value.clone();

@@ -24,7 +24,8 @@ const OPERATORS: &[Definition] = &[
     })
     .operator("<@"),
     scalar("arrayoverlap", "anyarray anyarray -> bool", |_, a| {
-        let (left, right) = (array(&a[0])?, array(&a[1])?);
+        let left = array(&a[0])?;
+        let right = array(&a[1])?;
         for value in &left.values {
             if holds(right, value)? {
                 return Ok(Value::Bool(true));
@@ -241,7 +242,8 @@ fn concatenate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     if right.dimensions.is_empty() {
         return Ok(arguments[0].clone());
     }
-    let (shape, other) = (&left.dimensions, &right.dimensions);
+    let shape = &left.dimensions;
+    let other = &right.dimensions;
     let incompatible = || Err(subscript_error("cannot concatenate incompatible arrays"));
     let mut dimensions = left.dimensions.clone();
     match shape.len() as i64 - other.len() as i64 {
@@ -258,7 +260,8 @@ fn concatenate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn dimension(arguments: &[Value], tell: fn(i32, i32) -> i64) -> Result<Value> {
-    let (array, wanted) = (array(&arguments[0])?, int(&arguments[1])?);
+    let array = array(&arguments[0])?;
+    let wanted = int(&arguments[1])?;
     let found = usize::try_from(wanted - 1)
         .ok()
         .and_then(|place| array.dimensions.get(place));
@@ -368,7 +371,8 @@ fn fill(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn trim(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (array, count) = (array(&arguments[0])?, int(&arguments[1])?);
+    let array = array(&arguments[0])?;
+    let count = int(&arguments[1])?;
     let length = array.dimensions.first().map_or(0, |(length, _)| *length);
     if count < 0 || count > i64::from(length) {
         return Err(subscript_error(&format!(
@@ -454,9 +458,10 @@ fn remove(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let kept = array.values.iter();
     let kept = kept.filter(|element| !not_distinct(array, element, &arguments[1]));
     let values: Vec<Value> = kept.cloned().collect();
-    let dimensions = match values.is_empty() {
-        true => Vec::new(),
-        false => vec![(values.len() as i32, lower_bound(array) as i32)],
+    let dimensions = if values.is_empty() {
+        Vec::new()
+    } else {
+        vec![(values.len() as i32, lower_bound(array) as i32)]
     };
     Ok(Value::Array(Arc::new(Array {
         element: array.element.clone(),
@@ -469,13 +474,13 @@ fn replace(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let Value::Array(array) = &arguments[0] else {
         return Ok(Value::Null);
     };
-    let values =
-        array.values.iter().map(
-            |element| match not_distinct(array, element, &arguments[1]) {
-                true => arguments[2].clone(),
-                false => element.clone(),
-            },
-        );
+    let values = array.values.iter().map(|element| {
+        if not_distinct(array, element, &arguments[1]) {
+            arguments[2].clone()
+        } else {
+            element.clone()
+        }
+    });
     Ok(Value::Array(Arc::new(Array {
         element: array.element.clone(),
         dimensions: array.dimensions.clone(),
@@ -532,9 +537,10 @@ pub(super) fn split(arguments: &[Value]) -> Result<Option<Vec<Value>>> {
     }
     let part = |part: &str| {
         spend(PART_UNITS)?;
-        Ok(match null == Some(part) {
-            true => Value::Null,
-            false => Value::text(part),
+        Ok(if null == Some(part) {
+            Value::Null
+        } else {
+            Value::text(part)
         })
     };
     let parts: Result<Vec<Value>> = match &arguments[1] {

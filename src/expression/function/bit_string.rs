@@ -86,7 +86,8 @@ fn xor(arguments: &[Value]) -> Result<Value> {
 }
 
 fn bitwise(arguments: &[Value], name: &str, join: fn(bool, bool) -> bool) -> Result<Value> {
-    let (a, b) = (Bits::of(&arguments[0]), Bits::of(&arguments[1]));
+    let a = Bits::of(&arguments[0]);
+    let b = Bits::of(&arguments[1]);
     if a.length() != b.length() {
         let message = format!("cannot {name} bit strings of different sizes");
         return Err(Error::new(SqlState::STRING_DATA_LENGTH_MISMATCH, message));
@@ -110,7 +111,8 @@ fn between(bits: &[bool], from: i64, to: i64) -> &[bool] {
 }
 
 fn substring(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (bits, from) = (listed(&arguments[0])?, int(&arguments[1])?);
+    let bits = listed(&arguments[0])?;
+    let from = int(&arguments[1])?;
     let part = match arguments.get(2).map(int).transpose()? {
         Some(..0) => return Err(negative_length()),
         count => between(&bits, from, count.map_or(i64::MAX, |it| from + it)),
@@ -119,11 +121,9 @@ fn substring(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn overlay(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (old, new, from) = (
-        listed(&arguments[0])?,
-        listed(&arguments[1])?,
-        int(&arguments[2])?,
-    );
+    let old = listed(&arguments[0])?;
+    let new = listed(&arguments[1])?;
+    let from = int(&arguments[2])?;
     if from < 1 {
         return Err(negative_length());
     }
@@ -138,7 +138,8 @@ fn overlay(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn position(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (bits, wanted) = (listed(&arguments[0])?, listed(&arguments[1])?);
+    let bits = listed(&arguments[0])?;
+    let wanted = listed(&arguments[1])?;
     for start in 0..bits.len() {
         spend(1 + wanted.len() / 16)?;
         if bits[start..].starts_with(&wanted) {
@@ -164,7 +165,8 @@ fn set_bit(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn index(bits: &[bool], number: &Value) -> Result<usize> {
-    let (number, last) = (int(number)?, bits.len() as i64 - 1);
+    let number = int(number)?;
+    let last = bits.len() as i64 - 1;
     (0..=last)
         .contains(&number)
         .then_some(number as usize)

@@ -62,22 +62,26 @@ fn place(length: usize, bit: i64) -> Result<(usize, u32)> {
 }
 
 fn trim(arguments: &[Value], start: bool, end: bool) -> Result<Value> {
-    let (source, set) = (bytes(&arguments[0])?, bytes(&arguments[1])?);
+    let source = bytes(&arguments[0])?;
+    let set = bytes(&arguments[1])?;
     let kept = |byte: &u8| !set.contains(byte);
-    let first = match start {
-        true => source.iter().position(kept).unwrap_or(source.len()),
-        false => 0,
+    let first = if start {
+        source.iter().position(kept).unwrap_or(source.len())
+    } else {
+        0
     };
-    let last = match end {
-        true => source.iter().rposition(kept).map_or(0, |last| last + 1),
-        false => source.len(),
+    let last = if end {
+        source.iter().rposition(kept).map_or(0, |last| last + 1)
+    } else {
+        source.len()
     };
     let kept = source.get(first..last).unwrap_or_default();
     Ok(Value::Bytes(kept.into()))
 }
 
 fn overlay(_: &super::Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (source, new) = (bytes(&arguments[0])?, bytes(&arguments[1])?);
+    let source = bytes(&arguments[0])?;
+    let new = bytes(&arguments[1])?;
     let start = int(&arguments[2])?;
     let length = match arguments.get(3) {
         Some(length) => int(length)?,

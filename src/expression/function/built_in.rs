@@ -122,7 +122,8 @@ pub(super) fn arguments(oid: i64, context: &Context) -> Option<String> {
 
 /// The result of a function as `pg_get_function_result` prints it.
 pub(super) fn result(oid: i64, context: &Context) -> Option<String> {
-    let (function, types) = (oids::function(oid), Types::with_oid(oid, &context.schema)?);
+    let function = oids::function(oid);
+    let types = Types::with_oid(oid, &context.schema)?;
     let name = type_names::of_oid(types.result.into(), context);
     Some(match function.map(|it| (it.is_set(), &it.0.result)) {
         Some((_, Returns::Columns(columns))) if columns.len() > 1 => {
@@ -176,7 +177,8 @@ pub fn function_oid(text: &str, context: &Context) -> Result<u32> {
     }
     let (name, types) = split_signature(text, context)?;
     let mut path = names::split_name(name)?;
-    let (name, schema) = (path.pop().unwrap_or_default(), path.pop());
+    let name = path.pop().unwrap_or_default();
+    let schema = path.pop();
     let found = oids::named(&name).into_iter().find(|oid| {
         let oid = i64::from(*oid);
         let extension = oids::function(oid).and_then(|it| it.extension);
@@ -227,9 +229,12 @@ fn split_signature<'a>(text: &'a str, context: &Context) -> Result<(&'a str, Vec
         return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message));
     };
     let types = types.split(',').map(str::trim).filter(|it| !it.is_empty());
-    let oid = |name: &str| match name.eq_ignore_ascii_case("none") {
-        true => Ok(0),
-        false => type_names::oid(name, context),
+    let oid = |name: &str| {
+        if name.eq_ignore_ascii_case("none") {
+            Ok(0)
+        } else {
+            type_names::oid(name, context)
+        }
     };
     Ok((name, types.map(oid).collect::<Result<_>>()?))
 }

@@ -42,7 +42,8 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     )
     .stable(),
     scalar("col_description", "oid int4 -> text", |call, a| {
-        let (table, column) = (u32::try_from(int(&a[0])?), u16::try_from(int(&a[1])?));
+        let table = u32::try_from(int(&a[0])?);
+        let column = u16::try_from(int(&a[1])?);
         Ok(match (table, column) {
             (Ok(table), Ok(column)) => comment(
                 call,

@@ -82,7 +82,8 @@ fn keyed(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             .into_bytes()
             .to_vec())
     }
-    let (message, key) = (data(&arguments[0])?, data(&arguments[1])?);
+    let message = data(&arguments[0])?;
+    let key = data(&arguments[1])?;
     let algorithm = text(&arguments[2])?;
     spend(key.len() + algorithm.len())?;
     let code = match algorithm.to_ascii_lowercase().as_str() {

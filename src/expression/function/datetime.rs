@@ -107,7 +107,8 @@ const TIMESTAMPS: &[Definition] = &[
         "timestamptz_mi",
         "timestamptz timestamptz -> interval",
         |_, a| {
-            let (left, right) = (timestamptz(&a[0])?, timestamptz(&a[1])?);
+            let left = timestamptz(&a[0])?;
+            let right = timestamptz(&a[1])?;
             arithmetic::timestamp_minus_timestamp(left, right).map(Value::Interval)
         },
     )
@@ -257,7 +258,8 @@ const FIELDS: &[Definition] = &[
         "date_bin",
         "interval timestamp timestamp -> timestamp",
         |_, a| {
-            let (source, origin) = (timestamp(&a[1])?, timestamp(&a[2])?);
+            let source = timestamp(&a[1])?;
+            let origin = timestamp(&a[2])?;
             field::bin(&interval(&a[0])?, source, origin).map(Value::Timestamp)
         },
     ),
@@ -265,7 +267,8 @@ const FIELDS: &[Definition] = &[
         "date_bin",
         "interval timestamptz timestamptz -> timestamptz",
         |_, a| {
-            let (source, origin) = (timestamptz(&a[1])?, timestamptz(&a[2])?);
+            let source = timestamptz(&a[1])?;
+            let origin = timestamptz(&a[2])?;
             field::bin(&interval(&a[0])?, source, origin).map(Value::Timestamptz)
         },
     ),
@@ -583,7 +586,8 @@ fn overlaps(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [a, b, c, d] = arguments else {
         return Ok(Value::Null);
     };
-    let (b, d) = (&period_end(call, a, b)?, &period_end(call, c, d)?);
+    let b = &period_end(call, a, b)?;
+    let d = &period_end(call, c, d)?;
     let point = |value: &Value| match value {
         Value::Timestamp(at) | Value::Timestamptz(at) | Value::Time(at) => Some(*at),
         _ => None,
@@ -624,7 +628,8 @@ fn instants(call: &Call<'_>, arguments: &[Value]) -> Result<Series> {
         Value::Timestamp(at) | Value::Timestamptz(at) => Ok(*at),
         other => timestamp(other),
     };
-    let (mut at, to) = (instant(&arguments[0])?, instant(&arguments[1])?);
+    let mut at = instant(&arguments[0])?;
+    let to = instant(&arguments[1])?;
     let step = interval(&arguments[2])?;
     let rising = match step.span() {
         0 => return Err(zero_step()),
@@ -638,9 +643,10 @@ fn instants(call: &Call<'_>, arguments: &[Value]) -> Result<Series> {
         if if rising { at > to } else { at < to } {
             return None;
         }
-        let value = match with_zone {
-            true => Value::Timestamptz(at),
-            false => Value::Timestamp(at),
+        let value = if with_zone {
+            Value::Timestamptz(at)
+        } else {
+            Value::Timestamp(at)
         };
         // As in PostgreSQL, a value is returned only if there is a next one.
         let next = spend(64).and_then(|()| arithmetic::timestamptz_plus_interval(at, &step, &zone));

@@ -98,7 +98,8 @@ fn greatest_common_divisor(left: &Numeric, right: &Numeric) -> Result<Numeric> {
         return Ok(Numeric::NaN);
     }
     let scale = left.scale().max(right.scale()).unwrap_or(0);
-    let (mut a, mut b) = (left.abs(), right.abs());
+    let mut a = left.abs();
+    let mut b = right.abs();
     while !b.is_zero() {
         spend(16 + a.heap_bytes())?;
         (a, b) = (b.clone(), a.rem(&b)?);
@@ -142,8 +143,10 @@ fn factorial(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn width_bucket(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (operand, low) = (numeric(&arguments[0])?, numeric(&arguments[1])?);
-    let (high, count) = (numeric(&arguments[2])?, int(&arguments[3])?);
+    let operand = numeric(&arguments[0])?;
+    let low = numeric(&arguments[1])?;
+    let high = numeric(&arguments[2])?;
+    let count = int(&arguments[3])?;
     let error = |text: &str| {
         Err(Error::new(
             SqlState::INVALID_ARGUMENT_FOR_WIDTH_BUCKET,
@@ -163,10 +166,12 @@ fn width_bucket(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         std::cmp::Ordering::Equal => return error("lower bound cannot equal upper bound"),
         order => order.is_lt(),
     };
-    let (to_low, to_high) = (operand.compare(low), operand.compare(high));
-    let (past_low, past_high) = match rising {
-        true => (to_low.is_lt(), to_high.is_ge()),
-        false => (to_low.is_gt(), to_high.is_le()),
+    let to_low = operand.compare(low);
+    let to_high = operand.compare(high);
+    let (past_low, past_high) = if rising {
+        (to_low.is_lt(), to_high.is_ge())
+    } else {
+        (to_low.is_gt(), to_high.is_le())
     };
     let bucket = match (past_low, past_high) {
         (true, _) => 0,

@@ -87,7 +87,8 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
 ]];
 
 fn expression(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (stored, oid) = (text(&arguments[0])?, int(&arguments[1])?);
+    let stored = text(&arguments[0])?;
+    let oid = int(&arguments[1])?;
     let is_pretty = arguments.get(2).map(boolean).transpose()?.unwrap_or(false);
     if let Some(condition) = shown::policy_condition(stored, call.context, is_pretty) {
         return Ok(Value::text(condition));
@@ -108,13 +109,15 @@ fn expression(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 /// Finds the names in the constants of a stored text that end with a cast, such as `'::regclass`
 /// in `nextval('t_id_seq'::regclass)`.
 pub fn names_before(stored: &str, cast: &str) -> Vec<Range<usize>> {
-    let (mut found, mut at) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut at = 0;
     if !stored.contains(cast) {
         return found;
     }
     // Identifiers and other strings may look like such a constant.
     while let Some(start) = stored[at..].find(['\'', '"']).map(|it| at + it + 1) {
-        let (quote, mut end) = (&stored[start - 1..start], start);
+        let quote = &stored[start - 1..start];
+        let mut end = start;
         loop {
             let Some(length) = stored[end..].find(quote) else {
                 return found;
@@ -144,9 +147,10 @@ fn column_property(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         return Ok(Value::Null);
     };
     let descends = order.contains("DESC");
-    let nulls_first = match descends {
-        true => !order.contains("NULLS LAST"),
-        false => order.contains("NULLS FIRST"),
+    let nulls_first = if descends {
+        !order.contains("NULLS LAST")
+    } else {
+        order.contains("NULLS FIRST")
     };
     Ok(match &**text(&arguments[2])? {
         "asc" => Value::Bool(!descends),
@@ -163,9 +167,10 @@ fn index_property(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let found = find_index(call.context, int(&arguments[0])?, false);
     let known = ["clusterable", "index_scan", "bitmap_scan", "backward_scan"];
     let name = &**text(&arguments[1])?;
-    Ok(match found.is_some() && known.contains(&name) {
-        true => Value::Bool(true),
-        false => Value::Null,
+    Ok(if found.is_some() && known.contains(&name) {
+        Value::Bool(true)
+    } else {
+        Value::Null
     })
 }
 
@@ -179,7 +184,8 @@ fn arguments(call: &Call<'_>, oid: &Value, with_defaults: bool) -> Result<Value>
             call.context,
         )));
     }
-    let (oid, mut procedures) = (int(oid)?, Procedure::ALL.into_iter());
+    let oid = int(oid)?;
+    let mut procedures = Procedure::ALL.into_iter();
     let shown = match procedures.find(|it| i64::from(it.oid()) == oid) {
         Some(procedure) => Some(procedure.shown_parameters(with_defaults)),
         None => built_in::arguments(oid, call.context),
@@ -410,9 +416,10 @@ impl Shown<'_> {
             if self.unique { "UNIQUE " } else { "" },
             quote_identifier(self.name),
             if self.is_partitioned { "ONLY " } else { "" },
-            match bare {
-                true => String::new(),
-                false => format!("{}.", quote_identifier(self.table.namespace.name())),
+            if bare {
+                String::new()
+            } else {
+                format!("{}.", quote_identifier(self.table.namespace.name()))
             },
             quote_identifier(&self.table.name),
             self.method.name(),
@@ -466,7 +473,8 @@ fn constraint_of(context: &Context, table: &Table, oid: i64, is_pretty: bool) ->
     } = &table.key
         && is(id)
     {
-        let (columns, include) = (names_of(table, columns), including(table, include));
+        let columns = names_of(table, columns);
+        let include = including(table, include);
         return Some(format!("PRIMARY KEY ({columns}){include}"));
     }
     if let Some(check) = table.checks.iter().find(|check| is(&check.id)) {
@@ -499,9 +507,10 @@ fn constraint_of(context: &Context, table: &Table, oid: i64, is_pretty: bool) ->
     } else {
         ""
     };
-    let kind = match index.options.primary {
-        true => "PRIMARY KEY",
-        false => "UNIQUE",
+    let kind = if index.options.primary {
+        "PRIMARY KEY"
+    } else {
+        "UNIQUE"
     };
     Some(format!(
         "{kind}{nulls} ({}){}{deferral}",
@@ -512,14 +521,18 @@ fn constraint_of(context: &Context, table: &Table, oid: i64, is_pretty: bool) ->
 
 /// Returns ` (a='1', b=off)` after a word, or an empty text if there are no parameters.
 fn parameter_list(word: &str, parameters: &[(String, String)]) -> String {
-    let shown = |(name, value): &(String, String)| match quote_identifier(value) == *value {
-        true => format!("{}={value}", quote_identifier(name)),
-        false => format!("{}={}", quote_identifier(name), quote_literal(value)),
+    let shown = |(name, value): &(String, String)| {
+        if quote_identifier(value) == *value {
+            format!("{}={value}", quote_identifier(name))
+        } else {
+            format!("{}={}", quote_identifier(name), quote_literal(value))
+        }
     };
     let all: Vec<String> = parameters.iter().map(shown).collect();
-    match all.is_empty() {
-        true => String::new(),
-        false => format!("{word} ({})", all.join(", ")),
+    if all.is_empty() {
+        String::new()
+    } else {
+        format!("{word} ({})", all.join(", "))
     }
 }
 
@@ -529,9 +542,10 @@ fn validity(not_valid: bool) -> &'static str {
 
 /// Returns ` INCLUDE (a, b)`, or an empty text if there are no such columns.
 fn including(table: &Table, include: &[ColumnId]) -> String {
-    match include.is_empty() {
-        true => String::new(),
-        false => format!(" INCLUDE ({})", names_of(table, include)),
+    if include.is_empty() {
+        String::new()
+    } else {
+        format!(" INCLUDE ({})", names_of(table, include))
     }
 }
 
@@ -575,7 +589,8 @@ fn foreign_key(context: &Context, table: &Table, key: &ForeignKey) -> String {
 }
 
 fn serial_sequence(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (table_name, column_name) = (text(&arguments[0])?, text(&arguments[1])?);
+    let table_name = text(&arguments[0])?;
+    let column_name = text(&arguments[1])?;
     let oid = names::relation_oid(table_name, call.context)?
         .ok_or_else(|| names::unknown_relation(table_name))?;
     let schema = &call.context.schema;

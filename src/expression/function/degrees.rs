@@ -22,13 +22,15 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     degrees!("cosd", |x| turned(x, cosine)),
     degrees!("tand", |x| turned(x, tangent)),
     degrees!("cotd", |x| turned(x, cotangent)),
-    degrees!("asind", |x| of_unit(x, |x| match x >= 0.0 {
-        true => arc_sine(x),
-        false => -arc_sine(-x),
+    degrees!("asind", |x| of_unit(x, |x| if x >= 0.0 {
+        arc_sine(x)
+    } else {
+        -arc_sine(-x)
     })),
-    degrees!("acosd", |x| of_unit(x, |x| match x >= 0.0 {
-        true => arc_cosine(x),
-        false => 90.0 + arc_sine(-x),
+    degrees!("acosd", |x| of_unit(x, |x| if x >= 0.0 {
+        arc_cosine(x)
+    } else {
+        90.0 + arc_sine(-x)
     })),
     degrees!("atand", |x: f64| Ok(x.atan() / 1_f64.atan() * 45.0)),
     scalar("atan2d", "float8 float8 -> float8", |_, a| {
@@ -54,9 +56,10 @@ fn of_unit(x: f64, function: impl Fn(f64) -> f64) -> Result<f64> {
     if x.is_nan() {
         return Ok(x);
     }
-    match (-1.0..=1.0).contains(&x) {
-        true => Ok(function(x)),
-        false => Err(input_out_of_range()),
+    if (-1.0..=1.0).contains(&x) {
+        Ok(function(x))
+    } else {
+        Err(input_out_of_range())
     }
 }
 
@@ -74,16 +77,18 @@ fn cosine_near(x: f64) -> f64 {
 
 /// The sine of an angle from 0 to 90 degrees.
 fn sine_quadrant(x: f64) -> f64 {
-    match x <= 30.0 {
-        true => sine_near(x),
-        false => cosine_near(90.0 - x),
+    if x <= 30.0 {
+        sine_near(x)
+    } else {
+        cosine_near(90.0 - x)
     }
 }
 
 fn cosine_quadrant(x: f64) -> f64 {
-    match x <= 60.0 {
-        true => cosine_near(x),
-        false => sine_near(90.0 - x),
+    if x <= 60.0 {
+        cosine_near(x)
+    } else {
+        sine_near(90.0 - x)
     }
 }
 
@@ -102,7 +107,8 @@ fn sine(mut x: f64) -> f64 {
 }
 
 fn cosine(x: f64) -> f64 {
-    let (mut x, mut sign) = (x.abs(), 1.0);
+    let mut x = x.abs();
+    let mut sign = 1.0;
     if x > 180.0 {
         x = 360.0 - x;
     }
@@ -145,15 +151,17 @@ fn cotangent(x: f64) -> f64 {
 
 /// The arc sine of a number from 0 to 1.
 fn arc_sine(x: f64) -> f64 {
-    match x <= 0.5 {
-        true => x.asin() / 0.5_f64.asin() * 30.0,
-        false => 90.0 - x.acos() / 0.5_f64.acos() * 60.0,
+    if x <= 0.5 {
+        x.asin() / 0.5_f64.asin() * 30.0
+    } else {
+        90.0 - x.acos() / 0.5_f64.acos() * 60.0
     }
 }
 
 fn arc_cosine(x: f64) -> f64 {
-    match x <= 0.5 {
-        true => 90.0 - x.asin() / 0.5_f64.asin() * 30.0,
-        false => x.acos() / 0.5_f64.acos() * 60.0,
+    if x <= 0.5 {
+        90.0 - x.asin() / 0.5_f64.asin() * 30.0
+    } else {
+        x.acos() / 0.5_f64.acos() * 60.0
     }
 }

@@ -17,14 +17,13 @@ pub(super) const TABLES: &[&[Definition]] =
     &[&[scalar("pg_describe_object", "oid oid int4 -> text", describe).stable()]];
 
 fn describe(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (context, number) = (call.context, int(&arguments[1])?);
+    let context = call.context;
+    let number = int(&arguments[1])?;
     let (Ok(oid), Ok(column)) = (u32::try_from(number), u16::try_from(int(&arguments[2])?)) else {
         return Ok(Value::Null);
     };
-    let (schema, catalog) = (
-        &context.schema,
-        names::relation_name(int(&arguments[0])?, context),
-    );
+    let schema = &context.schema;
+    let catalog = names::relation_name(int(&arguments[0])?, context);
     let named = |kind: &str, name: Option<&str>| Some(format!("{kind} {}", name?));
     let text = match catalog.as_str() {
         "pg_class" if column == 0 => relation(oid, context),
@@ -204,9 +203,7 @@ fn default_privileges(id: ObjectId, context: &Context) -> Option<String> {
 }
 
 fn of_method(kind: &str, name: &str, class: &OperatorClass, context: &Context) -> String {
-    let (prefix, method) = (
-        names::extension_prefix(class.extension, context),
-        class.method.name(),
-    );
+    let prefix = names::extension_prefix(class.extension, context);
+    let method = class.method.name();
     format!("operator {kind} {prefix}{name} for access method {method}")
 }

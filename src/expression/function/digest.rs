@@ -83,7 +83,8 @@ fn unknown_encoding(name: &str) -> Error {
 }
 
 fn encode(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (data, name) = (bytes(&arguments[0])?, text(&arguments[1])?);
+    let data = bytes(&arguments[0])?;
+    let name = text(&arguments[1])?;
     check_value(data.len() * 2)?;
     let encoded = match name.to_lowercase().as_str() {
         "hex" => hex(data)?,
@@ -114,7 +115,8 @@ fn encode(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn decode(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (data, name) = (text(&arguments[0])?, text(&arguments[1])?);
+    let data = text(&arguments[0])?;
+    let name = text(&arguments[1])?;
     check_value(data.len())?;
     let decoded = match name.to_lowercase().as_str() {
         "hex" => decode_hex(data)?,

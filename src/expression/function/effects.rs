@@ -91,7 +91,8 @@ fn set_config(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             "SET requires parameter name",
         ));
     };
-    let (value, is_local) = (optional(&arguments[1]), arguments[2] == Value::Bool(true));
+    let value = optional(&arguments[1]);
+    let is_local = arguments[2] == Value::Bool(true);
     call.effects()?.set(name, value, is_local).map(Value::text)
 }
 

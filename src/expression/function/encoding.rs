@@ -51,7 +51,8 @@ fn named(name: &Value, role: &str) -> Result<Encoding> {
 
 /// Converts the first argument from the encoding that the second names.
 fn decoded(arguments: &[Value], role: &str) -> Result<String> {
-    let (source, encoding) = (bytes(&arguments[0])?, named(&arguments[1], role)?);
+    let source = bytes(&arguments[0])?;
+    let encoding = named(&arguments[1], role)?;
     spend(source.len() * UNITS_PER_BYTE)?;
     let decoded = encoding.decode(source)?;
     check_value(decoded.len())?;
@@ -62,7 +63,8 @@ fn decoded(arguments: &[Value], role: &str) -> Result<String> {
 }
 
 fn encoded(text: &str, encoding: &Value) -> Result<Value> {
-    let (mut out, encoding) = (text.as_bytes().to_vec(), named(encoding, "destination ")?);
+    let mut out = text.as_bytes().to_vec();
+    let encoding = named(encoding, "destination ")?;
     spend(text.len() * UNITS_PER_BYTE)?;
     encoding.encode_from(&mut out, 0)?;
     check_value(out.len())?;

@@ -156,9 +156,10 @@ pub(super) fn input_out_of_range() -> Error {
 
 /// Fails if the result is infinite but no argument is.
 fn checked(result: f64, from: &[f64]) -> Result<Value> {
-    match result.is_infinite() && !from.iter().any(|x| x.is_infinite()) {
-        true => Err(overflow("overflow")),
-        false => Ok(Value::Float(result)),
+    if result.is_infinite() && !from.iter().any(|x| x.is_infinite()) {
+        Err(overflow("overflow"))
+    } else {
+        Ok(Value::Float(result))
     }
 }
 
@@ -293,17 +294,18 @@ fn width_bucket(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     if low == high {
         return error("lower bound cannot equal upper bound");
     }
-    let (past_low, past_high, part) = match low < high {
-        true => (
+    let (past_low, past_high, part) = if low < high {
+        (
             operand < low,
             operand >= high,
             (operand - low) / (high - low),
-        ),
-        false => (
+        )
+    } else {
+        (
             operand > low,
             operand <= high,
             (low - operand) / (low - high),
-        ),
+        )
     };
     let bucket = match (past_low, past_high) {
         (true, _) => 0,

@@ -35,7 +35,8 @@ pub(super) fn hash(bytes: &[u8], seed: i64) -> Result<i64> {
     let [first, second, third] = words(rest);
     state = add(state, [first, second, third << 8]);
     for (round, bits) in [14, 11, 25, 16, 4, 14, 24].into_iter().enumerate() {
-        let (at, other) = ((round + 2) % 3, state[(round + 1) % 3]);
+        let at = (round + 2) % 3;
+        let other = state[(round + 1) % 3];
         state[at] = (state[at] ^ other).wrapping_sub(other.rotate_left(bits));
     }
     Ok((i64::from(state[1]) << 32) | i64::from(state[2]))

@@ -198,7 +198,8 @@ fn fetch(store: &Hstore, key: &Value) -> Value {
 }
 
 fn fetch_all(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (store, mut all) = (read(&arguments[0])?, Array::clone(array(&arguments[1])?));
+    let store = read(&arguments[0])?;
+    let mut all = Array::clone(array(&arguments[1])?);
     for element in &mut all.values {
         *element = fetch(&store, element);
         spend(size_of::<Value>() + element.heap_bytes())?;
@@ -227,7 +228,8 @@ fn by_keys(store: &Value, keys: &[Value], keeps: bool) -> Result<Value> {
 }
 
 fn has_keys(store: &Value, keys: &[Value], needs_all: bool) -> Result<Value> {
-    let (store, keys) = (read(store)?, key_set(keys)?);
+    let store = read(store)?;
+    let keys = key_set(keys)?;
     let found = keys.iter().filter(|key| store.get(key).is_some()).count();
     Ok(Value::Bool(if needs_all {
         found == keys.len()

@@ -88,9 +88,10 @@ fn fit(call: &Call<'_>, value: i128) -> Result<Value> {
         Type::Int4 => (i128::from(i32::MIN), i128::from(i32::MAX)),
         _ => (i128::from(i64::MIN), i128::from(i64::MAX)),
     };
-    match (minimum..=maximum).contains(&value) {
-        true => Ok(Value::Int(value as i64)),
-        false => Err(out_of_range(call.result_type)),
+    if (minimum..=maximum).contains(&value) {
+        Ok(Value::Int(value as i64))
+    } else {
+        Err(out_of_range(call.result_type))
     }
 }
 
@@ -175,7 +176,8 @@ fn not(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 /// modulo the width of the C type. An int2 is shifted as an int4 and then
 /// truncated.
 fn shift_left(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (value, count) = (int(&arguments[0])?, int(&arguments[1])? as u32);
+    let value = int(&arguments[0])?;
+    let count = int(&arguments[1])? as u32;
     Ok(Value::Int(match call.result_type {
         Type::Int2 => i64::from((value as i32).wrapping_shl(count) as i16),
         Type::Int4 => i64::from((value as i32).wrapping_shl(count)),
@@ -184,7 +186,8 @@ fn shift_left(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn shift_right(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (value, count) = (int(&arguments[0])?, int(&arguments[1])? as u32);
+    let value = int(&arguments[0])?;
+    let count = int(&arguments[1])? as u32;
     Ok(Value::Int(match call.result_type {
         Type::Int2 | Type::Int4 => i64::from((value as i32).wrapping_shr(count)),
         _ => value.wrapping_shr(count),

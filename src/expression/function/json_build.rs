@@ -59,9 +59,10 @@ const AGGREGATES: &[Definition] = &[
 
 /// Returns a text as json, or as jsonb in its canonical form.
 fn finish(is_jsonb: bool, text: String) -> Result<Value> {
-    match is_jsonb {
-        true => json::canonical(&text).map(Value::Jsonb),
-        false => Ok(Value::Json(text.into())),
+    if is_jsonb {
+        json::canonical(&text).map(Value::Jsonb)
+    } else {
+        Ok(Value::Json(text.into()))
     }
 }
 
@@ -79,10 +80,7 @@ fn value(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 /// Converts a value to JSON. If requested, each part of the outermost level
 /// starts a new line.
 fn value_in_lines(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let separator = match boolean(&arguments[1])? {
-        true => ",\n ",
-        false => ",",
-    };
+    let separator = if boolean(&arguments[1])? { ",\n " } else { "," };
     let mut out = String::new();
     let ty = call.argument_type(0);
     let value = named(&arguments[0], ty, Some(call.context));
@@ -200,7 +198,8 @@ fn object_of_pairs(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn object_of_two(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (keys, values) = (array(&arguments[0])?, array(&arguments[1])?);
+    let keys = array(&arguments[0])?;
+    let values = array(&arguments[1])?;
     if keys.dimensions.len() > 1 || values.dimensions.len() > 1 {
         return Err(subscript_error("wrong number of array subscripts"));
     }

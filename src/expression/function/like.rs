@@ -60,10 +60,12 @@ pub(super) const TABLES: &[&[Definition]] = &[
 ];
 
 fn like(call: &Call<'_>, arguments: &[Value], fold_case: bool, wanted: bool) -> Result<Value> {
-    let (source, pattern) = (padded(call, &arguments[0], 0)?, text(&arguments[1])?);
-    let (source, pattern): (Cow<'_, str>, Cow<'_, str>) = match fold_case {
-        true => (lower(&source)?.into(), lower(pattern)?.into()),
-        false => (source, (&**pattern).into()),
+    let source = padded(call, &arguments[0], 0)?;
+    let pattern = text(&arguments[1])?;
+    let (source, pattern): (Cow<'_, str>, Cow<'_, str>) = if fold_case {
+        (lower(&source)?.into(), lower(pattern)?.into())
+    } else {
+        (source, (&**pattern).into())
     };
     let found = matches(source.as_bytes(), pattern.as_bytes(), true)?;
     Ok(Value::Bool(found == wanted))
@@ -88,7 +90,8 @@ fn width(first: u8, characters: bool) -> usize {
 /// to backtrack to the last `%`, since an earlier one cannot lead to any other
 /// match.
 fn matches(source: &[u8], pattern: &[u8], characters: bool) -> Result<bool> {
-    let (mut s, mut p) = (0, 0);
+    let mut s = 0;
+    let mut p = 0;
     let mut retry: Option<(usize, usize)> = None;
     loop {
         let fits = match pattern.get(p) {
@@ -138,7 +141,8 @@ fn matches(source: &[u8], pattern: &[u8], characters: bool) -> Result<bool> {
 
 /// Rewrites a pattern with a custom escape character to one that uses `\`.
 fn like_escape(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (pattern, escape) = (text(&arguments[0])?, text(&arguments[1])?);
+    let pattern = text(&arguments[0])?;
+    let escape = text(&arguments[1])?;
     let mut characters = escape.chars();
     let escape = match (characters.next(), characters.next()) {
         (None, _) => return Ok(Value::text(pattern.replace('\\', "\\\\"))),

@@ -88,11 +88,12 @@ use std::fmt;
 use pyql_base::error::{Error, Result};
 use pyql_types::settings::Io;
 use pyql_types::{Row, Type, Value};
-pub use system::SERVER_VERSION;
 
 use crate::context::Context;
 use crate::effects::Effects;
 use crate::expression::Expression;
+
+pub use system::SERVER_VERSION;
 
 /// A function, operator or aggregate.
 pub struct Function {

@@ -55,7 +55,8 @@ fn divide(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn rounded(cents: f64) -> Result<Value> {
-    let (whole, limit) = (cents.round_ties_even(), -(i64::MIN as f64));
+    let whole = cents.round_ties_even();
+    let limit = -(i64::MIN as f64);
     checked((-limit..limit).contains(&whole).then_some(whole as i64))
 }
 

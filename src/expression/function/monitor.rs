@@ -239,7 +239,8 @@ fn relation_size(call: &Call<'_>, oid: &Value, parts: &[Part]) -> Result<Value> 
 }
 
 fn database_size(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (name, context) = (text(&arguments[0])?, call.context);
+    let name = text(&arguments[0])?;
+    let context = call.context;
     if *name == context.database {
         return sum(call, [Stored::Database(context.database_oid)]);
     }

@@ -158,9 +158,10 @@ pub fn relation_name(oid: i64, context: &Context) -> String {
 
 /// Returns a name, qualified with its schema if that is not in the search path.
 pub fn shown_name(namespace: Namespace, name: &str, context: &Context) -> String {
-    match is_visible(namespace, name, context) {
-        true => quote_identifier(name),
-        false => full_name(namespace, name),
+    if is_visible(namespace, name, context) {
+        quote_identifier(name)
+    } else {
+        full_name(namespace, name)
     }
 }
 
@@ -298,9 +299,10 @@ pub fn is_routine_visible(routine: &Routine, context: &Context) -> bool {
 
 /// The schema and a dot, unless the routine is found without them.
 pub fn routine_prefix(routine: &Routine, context: &Context) -> String {
-    match is_routine_visible(routine, context) {
-        true => String::new(),
-        false => quote_identifier(routine.namespace.name()) + ".",
+    if is_routine_visible(routine, context) {
+        String::new()
+    } else {
+        quote_identifier(routine.namespace.name()) + "."
     }
 }
 
@@ -387,9 +389,12 @@ pub(super) fn unknown_function(text: &str) -> Error {
 pub fn function_name(oid: i64) -> String {
     let found = u32::try_from(oid).ok().and_then(oids::name);
     let is_member = oids::function(oid).is_some_and(|it| it.extension.is_some());
-    let shown = |name| match !is_member && oids::is_overloaded(name) {
-        true => full_name(Namespace::PgCatalog, name),
-        false => quote_identifier(name),
+    let shown = |name| {
+        if !is_member && oids::is_overloaded(name) {
+            full_name(Namespace::PgCatalog, name)
+        } else {
+            quote_identifier(name)
+        }
     };
     or_number(found.map(shown), oid)
 }

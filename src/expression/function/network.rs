@@ -217,7 +217,8 @@ fn with_prefix(arguments: &[Value]) -> Result<Network> {
 
 /// The text of a network without the groups of its address that are outside of the prefix.
 fn abbreviated(network: Network) -> String {
-    let (prefix, host) = (usize::from(network.prefix), network.host());
+    let prefix = usize::from(network.prefix);
+    let host = network.host();
     if network.width == 32 {
         let octets: Vec<_> = host.split('.').take(prefix.div_ceil(8).max(1)).collect();
         return format!("{}/{prefix}", octets.join("."));
@@ -246,7 +247,8 @@ fn abbreviated(network: Network) -> String {
 
 /// Computes each byte of a hardware address from its place and the bytes of the arguments.
 fn bytewise(arguments: &[Value], join: fn(usize, u8, u8) -> u8) -> Result<Value> {
-    let (first, last) = (&arguments[0], &arguments[arguments.len() - 1]);
+    let first = &arguments[0];
+    let last = &arguments[arguments.len() - 1];
     let pairs = mac::bytes(first).iter().zip(mac::bytes(last)).enumerate();
     let bytes: Vec<u8> = pairs.map(|(place, (a, b))| join(place, *a, *b)).collect();
     mac::pack(&bytes, first.kind().unwrap_or(Kind::Macaddr))

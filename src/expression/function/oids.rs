@@ -139,9 +139,11 @@ impl Oids {
     fn add(&mut self, line: &'static str) -> Option<()> {
         let (oid, rest) = line.split_once(' ')?;
         let (operator, rest) = rest.split_once(' ')?;
-        let (oid, operator) = (oid.parse().ok()?, operator.parse().ok()?);
+        let oid = oid.parse().ok()?;
+        let operator = operator.parse().ok()?;
         let close = rest.rfind(')')?;
-        let (signature, result) = (&rest[..=close], rest[close + 1..].trim());
+        let signature = &rest[..=close];
+        let result = rest[close + 1..].trim();
         let (name, arguments) = rest[..close].split_once('(')?;
         if !result.is_empty() {
             let arguments = arguments.split(',').filter(|argument| !argument.is_empty());

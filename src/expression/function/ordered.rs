@@ -80,7 +80,8 @@ impl Percentile {
             return Ok(value((row - 1.0).max(0.0)).clone());
         }
         let exact = fraction * (self.values.len() - 1) as f64;
-        let (low, high) = (value(exact.floor()), value(exact.ceil()));
+        let low = value(exact.floor());
+        let high = value(exact.ceil());
         let share = exact - exact.floor();
         match (low, high) {
             _ if exact.floor() == exact.ceil() => Ok(low.clone()),

@@ -22,7 +22,8 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         "pg_get_partition_constraintdef",
         "oid -> text",
         |call, a| {
-            let (context, id) = (call.context, TableId(int(&a[0])? as u32));
+            let context = call.context;
+            let id = TableId(int(&a[0])? as u32);
             let table = context.schema.table(id).map(|it| &**it);
             let shown =
                 |text: String| Value::text(shown::expression(&text, table, context, false).text);
@@ -97,10 +98,8 @@ pub fn key_text(id: TableId, context: &Context) -> Option<String> {
             }
         }
     });
-    let (strategy, parts) = (
-        key.strategy.name().to_uppercase(),
-        parts.collect::<Vec<_>>(),
-    );
+    let strategy = key.strategy.name().to_uppercase();
+    let parts = parts.collect::<Vec<_>>();
     Some(format!("{strategy} ({})", parts.join(", ")))
 }
 
@@ -116,9 +115,10 @@ fn lineage(schema: &Schema, oid: i64) -> Vec<Member> {
     };
     let index = (i64::from(table.0) != oid).then_some(ObjectId(oid as u32));
     let all = Member { table, index }.lineage(schema);
-    match all.len() > 1 || schema.is_partitioned(table) {
-        true => all,
-        false => Vec::new(),
+    if all.len() > 1 || schema.is_partitioned(table) {
+        all
+    } else {
+        Vec::new()
     }
 }
 

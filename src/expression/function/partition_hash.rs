@@ -109,11 +109,14 @@ fn satisfies(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     if numbers.iter().any(Value::is_null) {
         return Ok(Value::Bool(false));
     }
-    let (oid, modulus, remainder) = (int(&numbers[0])?, int(&numbers[1])?, int(&numbers[2])?);
+    let oid = int(&numbers[0])?;
+    let modulus = int(&numbers[1])?;
+    let remainder = int(&numbers[2])?;
     if !(0..modulus).contains(&remainder) {
         return invalid("remainder for hash partition must be less than modulus".to_owned());
     }
-    let (schema, id) = (&call.context.schema, TableId(oid as u32));
+    let schema = &call.context.schema;
+    let id = TableId(oid as u32);
     let key = schema
         .partition_key(id)
         .filter(|it| it.strategy == Strategy::Hash);

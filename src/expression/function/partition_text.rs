@@ -77,13 +77,15 @@ fn own_terms(schema: &Schema, table: TableId) -> Option<Vec<String>> {
         Bound::Range(from, to) => terms.extend(in_range(&parts, from, to)),
         Bound::Hash { modulus, remainder } => {
             let key: Vec<_> = parts.iter().map(|it| it.text.as_str()).collect();
-            let (oid, key) = (parent.0, key.join(", "));
+            let oid = parent.0;
+            let key = key.join(", ");
             terms = vec![format!(
                 "satisfies_hash_partition('{oid}'::oid, {modulus}, {remainder}, {key})"
             )];
         }
         Bound::Default => {
-            let (mut values, mut ranges) = (Vec::new(), Vec::new());
+            let mut values = Vec::new();
+            let mut ranges = Vec::new();
             for (_, other) in schema.partitions_of(parent) {
                 match other {
                     Bound::List(listed) => values.extend_from_slice(listed),
@@ -127,7 +129,8 @@ fn in_range(parts: &[Part<'_>], from: &[Limit], to: &[Limit]) -> Vec<String> {
 
 /// The ways in which a key can be on the inner side of the start or the end of a range.
 fn beyond(parts: &[Part<'_>], limits: &[Limit], is_start: bool) -> Vec<String> {
-    let (mut ways, mut equal) = (Vec::new(), Vec::new());
+    let mut ways = Vec::new();
+    let mut equal = Vec::new();
     for (at, (part, value)) in parts
         .iter()
         .zip(limits.iter().map_while(Limit::value))
@@ -217,9 +220,10 @@ impl Part<'_> {
             _ => {
                 let text = text::to_text(value, self.ty, io);
                 let is_decimal = matches!(value, Value::Numeric(_)) && text.contains('.');
-                match is_decimal && !text.starts_with('-') {
-                    true => text,
-                    false => format!("'{}'", text.replace('\'', "''")),
+                if is_decimal && !text.starts_with('-') {
+                    text
+                } else {
+                    format!("'{}'", text.replace('\'', "''"))
                 }
             }
         }

@@ -136,10 +136,8 @@ fn assign(call: &Call<'_>, old: &Value, ranges: &[Bounds], source: &[Value]) -> 
 /// Takes the bounds that are left out from the array.
 fn completed(ranges: &[Bounds], array: &[Range<i64>]) -> Result<Vec<Range<i64>>> {
     let range = |place: usize| {
-        let ((first, last), own) = (
-            ranges.get(place).copied().unwrap_or_default(),
-            array.get(place),
-        );
+        let (first, last) = ranges.get(place).copied().unwrap_or_default();
+        let own = array.get(place);
         match (
             first.or(own.map(|it| it.start)),
             last.or(own.map(|it| it.end - 1)),
@@ -164,7 +162,8 @@ fn count(ranges: &[Range<i64>]) -> usize {
 
 /// The position in the whole array of the element with this number in a part of it.
 fn offset(mut number: usize, part: &[Range<i64>], whole: &[Range<i64>]) -> usize {
-    let (mut offset, mut stride) = (0, 1);
+    let mut offset = 0;
+    let mut stride = 1;
     for (part, whole) in part.iter().zip(whole).rev() {
         offset += stride * ((part.start - whole.start) as usize + number % length(part));
         number /= length(part);
@@ -174,7 +173,8 @@ fn offset(mut number: usize, part: &[Range<i64>], whole: &[Range<i64>]) -> usize
 }
 
 fn set_field(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (ty, place) = (call.result_type, int(&arguments[2])? as usize);
+    let ty = call.result_type;
+    let place = int(&arguments[2])? as usize;
     let mut values = match &arguments[0] {
         Value::Record(values) => values.to_vec(),
         _ => vec![Value::Null; ty.fields().map_or(0, |it| it.len())],

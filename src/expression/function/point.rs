@@ -127,15 +127,16 @@ fn test(arguments: &[Value], holds: fn(Point, Point) -> bool) -> Result<Value> {
 
 /// Computes two numbers, and fails if finite points have led to others.
 fn checked(arguments: &[Value], compute: fn(Point, Point) -> (f64, f64)) -> Result<(f64, f64)> {
-    let (a, b) = (Point::of(&arguments[0]), Point::of(&arguments[1]));
+    let a = Point::of(&arguments[0]);
+    let b = Point::of(&arguments[1]);
     let (x, y) = compute(a, b);
-    match [a.x, a.y, b.x, b.y].iter().all(|it| it.is_finite()) && !(x.is_finite() && y.is_finite())
-    {
-        true => Err(Error::new(
+    if [a.x, a.y, b.x, b.y].iter().all(|it| it.is_finite()) && !(x.is_finite() && y.is_finite()) {
+        Err(Error::new(
             SqlState::NUMERIC_VALUE_OUT_OF_RANGE,
             "value out of range: overflow",
-        )),
-        false => Ok((x, y)),
+        ))
+    } else {
+        Ok((x, y))
     }
 }
 
@@ -185,12 +186,15 @@ fn divide(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 /// `f64::hypot` would round otherwise than PostgreSQL, and not alike on all platforms.
 fn distance(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (distance, _) = checked(arguments, |a, b| {
-        let (x, y) = ((a.x - b.x).abs(), (a.y - b.y).abs());
+        let x = (a.x - b.x).abs();
+        let y = (a.y - b.y).abs();
         let (long, short) = if x < y { (y, x) } else { (x, y) };
-        match () {
-            () if x.is_infinite() || y.is_infinite() => (f64::INFINITY, 0.0),
-            () if short == 0.0 => (long, 0.0),
-            () => (long * (1.0 + (short / long) * (short / long)).sqrt(), 0.0),
+        if x.is_infinite() || y.is_infinite() {
+            (f64::INFINITY, 0.0)
+        } else if short == 0.0 {
+            (long, 0.0)
+        } else {
+            (long * (1.0 + (short / long) * (short / long)).sqrt(), 0.0)
         }
     })?;
     Ok(Value::Float(distance))

@@ -176,10 +176,8 @@ fn answer(held: Option<Held>, privileges: &str, known: Privileges) -> Result<Val
             "RULE" if known == Privileges::OF_TABLE => Some(Privileges::NONE),
             word => Privileges::named(word).filter(|it| known.contains(*it)),
         };
-        let (wanted, held) = (
-            wanted.ok_or_else(|| unrecognized(part))?,
-            held.unwrap_or_default(),
-        );
+        let wanted = wanted.ok_or_else(|| unrecognized(part))?;
+        let held = held.unwrap_or_default();
         granted |= wanted.has_any(if plain.is_some() { held.1 } else { held.0 });
     }
     Ok(held.map_or(Value::Null, |_| Value::Bool(granted)))
@@ -206,9 +204,10 @@ fn relation(call: &Call<'_>, argument: &Value) -> Result<i64> {
 /// What a role has on a relation: `own` unless it is one of the system. `None` if there is none.
 fn on_relation(call: &Call<'_>, oid: i64, own: impl Fn(TableId) -> Held) -> Option<Held> {
     Some(
-        match names::relation_namespace(oid, call.context)?.is_system() {
-            true => open(Privileges::SELECT),
-            false => own(TableId(u32::try_from(oid).ok()?)),
+        if names::relation_namespace(oid, call.context)?.is_system() {
+            open(Privileges::SELECT)
+        } else {
+            own(TableId(u32::try_from(oid).ok()?))
         },
     )
 }
@@ -271,14 +270,16 @@ fn column(table: &Table, column: &Value) -> Result<Option<ColumnId>> {
 }
 
 fn has_row_security(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (id, context) = (u32::try_from(relation(call, &arguments[0])?), call.context);
+    let id = u32::try_from(relation(call, &arguments[0])?);
+    let context = call.context;
     let applies = |id| context.actor.has_row_security(&context.schema, TableId(id));
     Ok(Value::Bool(id.is_ok_and(applies)))
 }
 
 fn on_sequence(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (grantee, object, privileges) = split(call, arguments, 1)?;
-    let (oid, schema) = (relation(call, &object[0])?, &call.context.schema);
+    let oid = relation(call, &object[0])?;
+    let schema = &call.context.schema;
     let held = on_relation(call, oid, |id| {
         grantee.privileges(schema, id.0, Kind::Sequence)
     });
@@ -293,7 +294,8 @@ fn on_sequence(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 fn on_schema(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (grantee, object, privileges) = split(call, arguments, 1)?;
-    let (schema, all) = (&call.context.schema, Kind::Namespace.privileges());
+    let schema = &call.context.schema;
+    let all = Kind::Namespace.privileges();
     let namespace = match &object[0] {
         Value::Int(oid) => names::namespace_with(*oid, call.context),
         name => {
@@ -322,9 +324,10 @@ fn on_database(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             return Held::default();
         };
         let there = Actor::new(&Roles::of(catalog, id, user.id), Role::User(user.id), true);
-        match cluster.is_administered_by(user) {
-            true => (there.on_database(), there.on_database()),
-            false => open(there.on_database()),
+        if cluster.is_administered_by(user) {
+            (there.on_database(), there.on_database())
+        } else {
+            open(there.on_database())
         }
     };
     let held = match &object[0] {

@@ -61,7 +61,8 @@ struct Column<'a> {
 }
 
 fn records(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Row>> {
-    let (function, source) = (text(&arguments[0])?, readable(&arguments[1])?);
+    let function = text(&arguments[0])?;
+    let source = readable(&arguments[1])?;
     let lists = (
         array(&arguments[2])?,
         array(&arguments[3])?,
@@ -87,9 +88,10 @@ fn records(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Row>> {
         Error::new(
             SqlState::INVALID_PARAMETER_VALUE,
             // PostgreSQL reports the name of an internal function here.
-            match function.ends_with("set") {
-                true => format!("cannot call {function} on {what}"),
-                false => format!("cannot call populate_composite on {what}"),
+            if function.ends_with("set") {
+                format!("cannot call {function} on {what}")
+            } else {
+                format!("cannot call populate_composite on {what}")
             },
         )
     };
@@ -133,7 +135,8 @@ fn converted(call: &Call<'_>, part: &str, ty: &Type) -> Result<Value> {
 
 /// Converts a JSON array. Arrays in it are further dimensions.
 fn json_array(call: &Call<'_>, source: &str, element: &Type) -> Result<Value> {
-    let (mut level, mut dimensions) = (vec![source], Vec::new());
+    let mut level = vec![source];
+    let mut dimensions = Vec::new();
     while let Some(first) = level.first().filter(|it| navigate::kind(it) == Kind::Array) {
         let length = navigate::elements(first).count();
         if !level

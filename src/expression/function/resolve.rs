@@ -354,7 +354,8 @@ fn guess_unknowns<F>(candidates: &mut Vec<Candidate<F>>, arguments: &[Type]) {
         let mut conflict = false;
         for candidate in candidates.iter() {
             let parameter = &candidate.parameters[place];
-            let (here, is_preferred) = (parameter.category(), parameter.is_preferred());
+            let here = parameter.category();
+            let is_preferred = parameter.is_preferred();
             match category {
                 None => (category, preferred) = (Some(here), is_preferred),
                 Some(known) if known == here => preferred |= is_preferred,

@@ -100,7 +100,8 @@ fn replayed(
 
 /// `None` if the routine is strict and an argument is NULL.
 fn invocation(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Invocation>> {
-    let (oid, values) = (int(&arguments[0])?, &arguments[1..]);
+    let oid = int(&arguments[0])?;
+    let values = &arguments[1..];
     let routine = call
         .context
         .schema
@@ -113,7 +114,8 @@ fn invocation(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Invocation>
         )
     };
     let routine = routine.ok_or_else(missing)?;
-    let (actor, schema) = (&call.context.actor, &call.context.schema);
+    let actor = &call.context.actor;
+    let schema = &call.context.schema;
     actor.expect(schema, routine.id.0, Kind::Routine, Privileges::EXECUTE)?;
     if routine.options.is_strict && values.iter().any(Value::is_null) {
         return Ok(None);

@@ -27,7 +27,8 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     })
     .stable(),
     scalar("pg_function_is_visible", "oid -> bool", |call, a| {
-        let (context, oid) = (call.context, int(&a[0])?);
+        let context = call.context;
+        let oid = int(&a[0])?;
         Ok(Value::Bool(match context.schema.routine_with(oid) {
             Some(routine) => names::is_routine_visible(routine, context),
             None if Procedure::ALL.iter().any(|it| i64::from(it.oid()) == oid) => {
@@ -95,13 +96,14 @@ pub(super) fn result(routine: &Routine, context: &Context) -> Option<String> {
         .iter()
         .filter(|it| it.mode == Mode::Table);
     let columns: Vec<_> = columns.map(|it| parameter(it, false, context)).collect();
-    let (set, name) = (
-        if routine.returns_set { "SETOF " } else { "" },
-        type_names::of_oid(routine.result.into(), context),
-    );
-    (!routine.is_procedure).then(|| match columns.is_empty() {
-        true => format!("{set}{name}"),
-        false => format!("TABLE({})", columns.join(", ")),
+    let set = if routine.returns_set { "SETOF " } else { "" };
+    let name = type_names::of_oid(routine.result.into(), context);
+    (!routine.is_procedure).then(|| {
+        if columns.is_empty() {
+            format!("{set}{name}")
+        } else {
+            format!("TABLE({})", columns.join(", "))
+        }
     })
 }
 
@@ -114,7 +116,8 @@ fn definition(routine: &Routine, context: &Context) -> String {
         result(routine, context).map_or_else(String::new, |it| format!(" RETURNS {it}\n")),
         routine.language.name()
     );
-    let (options, usual) = (&routine.options, Options::usual(routine.returns_set));
+    let options = &routine.options;
+    let usual = Options::usual(routine.returns_set);
     let words = [
         (options.volatility == 'i', "IMMUTABLE".to_owned()),
         (options.volatility == 's', "STABLE".to_owned()),
@@ -150,7 +153,8 @@ fn definition(routine: &Routine, context: &Context) -> String {
 }
 
 fn trigger_definition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (context, oid) = (call.context, int(&arguments[0])?);
+    let context = call.context;
+    let oid = int(&arguments[0])?;
     let is_pretty = arguments.get(1).map(boolean).transpose()?.unwrap_or(false);
     let Some((table, trigger)) = context
         .schema

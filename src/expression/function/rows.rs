@@ -150,9 +150,10 @@ pub fn all_rows(
     let listed = |series: Series| {
         let row = |(place, value): (usize, Result<Value>)| {
             spend(ROW_UNITS)?;
-            match place < MAXIMUM_ROWS {
-                true => Ok(vec![value?]),
-                false => Err(too_many()),
+            if place < MAXIMUM_ROWS {
+                Ok(vec![value?])
+            } else {
+                Err(too_many())
             }
         };
         series.enumerate().map(row).collect()
@@ -165,7 +166,8 @@ pub fn all_rows(
 }
 
 fn integers(_: &Call<'_>, arguments: &[Value]) -> Result<Series> {
-    let (from, to) = (int(&arguments[0])?, int(&arguments[1])?);
+    let from = int(&arguments[0])?;
+    let to = int(&arguments[1])?;
     let step = arguments.get(2).map_or(Ok(1), int)?;
     if step == 0 {
         return Err(zero_step());
@@ -181,9 +183,10 @@ fn numerics(_: &Call<'_>, arguments: &[Value]) -> Result<Series> {
     let mut bounds = Vec::new();
     for (value, name) in arguments.iter().zip(NAMES) {
         let value = numeric(value)?;
-        let special = match value.is_nan() {
-            true => Some("NaN"),
-            false => value.is_infinite().then_some("infinity"),
+        let special = if value.is_nan() {
+            Some("NaN")
+        } else {
+            value.is_infinite().then_some("infinity")
         };
         if let Some(special) = special {
             return Err(Error::new(
@@ -194,14 +197,18 @@ fn numerics(_: &Call<'_>, arguments: &[Value]) -> Result<Series> {
         bounds.push(value.clone());
     }
     let step = bounds.get(2).cloned().unwrap_or(Numeric::from_i64(1));
-    let (from, to) = (bounds[0].clone(), bounds[1].clone());
+    let from = bounds[0].clone();
+    let to = bounds[1].clone();
     if step.is_zero() {
         return Err(zero_step());
     }
     let is_rising = step.signum() > 0;
-    let in_range = move |at: &Numeric| match is_rising {
-        true => at.compare(&to).is_le(),
-        false => at.compare(&to).is_ge(),
+    let in_range = move |at: &Numeric| {
+        if is_rising {
+            at.compare(&to).is_le()
+        } else {
+            at.compare(&to).is_ge()
+        }
     };
     // A sum beyond the largest number is also beyond the end of the series.
     let values = std::iter::successors(Some(from), move |at| at.add(&step).ok());
@@ -213,7 +220,8 @@ fn numerics(_: &Call<'_>, arguments: &[Value]) -> Result<Series> {
 }
 
 fn subscripts(_: &Call<'_>, arguments: &[Value]) -> Result<Vec<Vec<Value>>> {
-    let (array, wanted) = (array(&arguments[0])?, int(&arguments[1])?);
+    let array = array(&arguments[0])?;
+    let wanted = int(&arguments[1])?;
     let found = usize::try_from(wanted - 1)
         .ok()
         .and_then(|place| array.dimensions.get(place));

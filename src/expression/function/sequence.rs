@@ -62,7 +62,8 @@ fn sequence(call: &Call<'_>, value: &Value) -> Result<ObjectId> {
 
 /// Also fails unless the user has one of these privileges on the sequence.
 fn allowed(call: &Call<'_>, value: &Value, wanted: Privileges) -> Result<ObjectId> {
-    let (id, context) = (sequence(call, value)?, call.context);
+    let id = sequence(call, value)?;
+    let context = call.context;
     let checked = context
         .actor
         .expect(&context.schema, id.0, Kind::Sequence, wanted);

@@ -15,11 +15,12 @@ use pyql_parser::parse::literal;
 use pyql_parser::syntax::{Call, Expr, Name, Node, Quantified, TypeName};
 use pyql_types::settings::{Io, Settings};
 use pyql_types::{Type, text};
-pub use query::{policy_condition, stored_expression, stored_query, view_query};
 
 use super::string::quote_identifier;
 use super::{Parameter, names, registry};
 use crate::context::Context;
+
+pub use query::{policy_condition, stored_expression, stored_query, view_query};
 
 /// The indentation of the branches of CASE.
 const INDENT: usize = 4;
@@ -66,12 +67,13 @@ pub fn expression(stored: &str, table: Option<&Table>, context: &Context, pretty
     printer.push(&"(".repeat(depth));
     printer.expression(&expr);
     printer.push(&")".repeat(depth));
-    match printer.failed {
-        true => unchanged(),
-        false => Shown {
+    if printer.failed {
+        unchanged()
+    } else {
+        Shown {
             text: printer.out,
             is_call: is_call(&expr),
-        },
+        }
     }
 }
 
@@ -246,9 +248,10 @@ impl Printer<'_> {
                     printer.converted(right, printer.common_type(right, left), Around::Other);
                     printer.mark(")");
                 };
-                match negated {
-                    true => self.not(distinct),
-                    false => distinct(self),
+                if *negated {
+                    self.not(distinct)
+                } else {
+                    distinct(self)
                 }
             }
             Node::NullIf(left, right) => {
@@ -557,9 +560,10 @@ impl Printer<'_> {
         };
         let is_varchar = matches!(self.type_of(argument), Some(Type::Varchar(_)))
             && matches!(argument.node, Node::Column(_));
-        match is_varchar && takes(&Parameter::Of(Type::Text)) {
-            true => self.converted(argument, Some("text"), Around::Other),
-            false => self.expression(argument),
+        if is_varchar && takes(&Parameter::Of(Type::Text)) {
+            self.converted(argument, Some("text"), Around::Other)
+        } else {
+            self.expression(argument)
         }
     }
 
@@ -606,7 +610,8 @@ fn is_simple(expr: &Expr, around: Around<'_>) -> bool {
     match &expr.node {
         Node::Operator { symbol, left, .. } => match around {
             Around::Operator(parent, is_left) => {
-                let (own, parent) = (priority(symbol), priority(parent));
+                let own = priority(symbol);
+                let parent = priority(parent);
                 left.is_some()
                     && matches!((own, parent), (Some(own), Some(parent))
                         if own > parent || own == parent && is_left)

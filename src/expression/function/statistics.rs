@@ -176,9 +176,10 @@ impl ExactSpread {
         }
         let divisor = count.mul(&Numeric::from_i64(self.count - i64::from(self.sample)))?;
         let variance = spread.div(&divisor)?;
-        Ok(Value::Numeric(match self.root {
-            true => variance.deviation()?,
-            false => variance,
+        Ok(Value::Numeric(if self.root {
+            variance.deviation()?
+        } else {
+            variance
         }))
     }
 }
@@ -235,13 +236,15 @@ impl Default for Regression {
 
 impl Accumulator for Regression {
     fn step(&mut self, arguments: &[Value]) -> Result<()> {
-        let (y, x) = (float(&arguments[0])?, float(&arguments[1])?);
+        let y = float(&arguments[0])?;
+        let x = float(&arguments[1])?;
         let before = self.count;
         self.count += 1.0;
         self.x += x;
         self.y += y;
         if before > 0.0 {
-            let (from_x, from_y) = (x * self.count - self.x, y * self.count - self.y);
+            let from_x = x * self.count - self.x;
+            let from_y = y * self.count - self.y;
             let scale = 1.0 / (self.count * before);
             self.xx += from_x * from_x * scale;
             self.yy += from_y * from_y * scale;

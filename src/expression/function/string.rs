@@ -124,7 +124,8 @@ const BYTES: &[Definition] = &[
     scalar("get_byte", "bytea int4 -> int4", get_byte),
     scalar("set_byte", "bytea int4 int4 -> bytea", set_byte),
     scalar("byteacat", "bytea bytea -> bytea", |_, a| {
-        let (left, right) = (bytes(&a[0])?, bytes(&a[1])?);
+        let left = bytes(&a[0])?;
+        let right = bytes(&a[1])?;
         check_length(left.len() + right.len())?;
         check_value(left.len() + right.len())?;
         Ok(Value::Bytes([&**left, &**right].concat().into()))
@@ -205,9 +206,10 @@ fn too_long() -> Error {
 
 /// Fails if a text or bytea is longer than a value may be.
 pub(super) fn check_length(bytes: usize) -> Result<()> {
-    match bytes > MAXIMUM_BYTES {
-        true => Err(too_long()),
-        false => Ok(()),
+    if bytes > MAXIMUM_BYTES {
+        Err(too_long())
+    } else {
+        Ok(())
     }
 }
 
@@ -268,9 +270,10 @@ pub(super) fn lower(text: &str) -> Result<String> {
 fn capitalise(text: &str) -> Result<String> {
     let mut in_word = false;
     rewrite(text, |c, out| {
-        match in_word {
-            true => out.push(unicode::to_lower(c)),
-            false => out.push(unicode::to_upper(c)),
+        if in_word {
+            out.push(unicode::to_lower(c))
+        } else {
+            out.push(unicode::to_upper(c))
         }
         in_word = unicode::is_alphanumeric(c);
     })
@@ -312,9 +315,10 @@ pub fn quote_identifier(name: &str) -> String {
     let plain = matches!(characters.next(), Some('a'..='z' | '_'))
         && characters.all(|c| matches!(c, 'a'..='z' | '0'..='9' | '_'))
         && !QUOTED_KEYWORDS.contains(&format!(" {name} "));
-    match plain {
-        true => name.to_owned(),
-        false => format!("\"{}\"", name.replace('"', "\"\"")),
+    if plain {
+        name.to_owned()
+    } else {
+        format!("\"{}\"", name.replace('"', "\"\""))
     }
 }
 
@@ -438,7 +442,8 @@ fn substring_bytes(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn left(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (source, count) = (text(&arguments[0])?, int(&arguments[1])?);
+    let source = text(&arguments[0])?;
+    let count = int(&arguments[1])?;
     let take = match count {
         0.. => count,
         _ => (source.chars().count() as i64 + count).max(0),
@@ -447,7 +452,8 @@ fn left(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn right(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (source, count) = (text(&arguments[0])?, int(&arguments[1])?);
+    let source = text(&arguments[0])?;
+    let count = int(&arguments[1])?;
     let skip = match count {
         0.. => (source.chars().count() as i64 - count).max(0),
         _ => -count,
@@ -456,7 +462,8 @@ fn right(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn split_part(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (source, separator) = (text(&arguments[0])?, text(&arguments[1])?);
+    let source = text(&arguments[0])?;
+    let separator = text(&arguments[1])?;
     let field = int(&arguments[2])?;
     if field == 0 {
         return Err(Error::new(
@@ -469,21 +476,21 @@ fn split_part(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         return Ok(Value::text(if whole { &**source } else { "" }));
     }
     let place = field.unsigned_abs() as usize - 1;
-    let part = match field > 0 {
-        true => source.split(&**separator).nth(place),
-        false => {
-            // Separators are always searched from the left, even if parts are
-            // counted from the right.
-            let parts = source.split(&**separator).count();
-            let place = parts.checked_sub(place + 1);
-            place.and_then(|place| source.split(&**separator).nth(place))
-        }
+    let part = if field > 0 {
+        source.split(&**separator).nth(place)
+    } else {
+        // Separators are always searched from the left, even if parts are
+        // counted from the right.
+        let parts = source.split(&**separator).count();
+        let place = parts.checked_sub(place + 1);
+        place.and_then(|place| source.split(&**separator).nth(place))
     };
     Ok(Value::text(part.unwrap_or_default()))
 }
 
 fn position(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (source, wanted) = (text(&arguments[0])?, text(&arguments[1])?);
+    let source = text(&arguments[0])?;
+    let wanted = text(&arguments[1])?;
     Ok(Value::Int(match source.find(&**wanted) {
         Some(at) => source[..at].chars().count() as i64 + 1,
         None => 0,
@@ -491,7 +498,8 @@ fn position(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn position_bytes(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (source, wanted) = (bytes(&arguments[0])?, bytes(&arguments[1])?);
+    let source = bytes(&arguments[0])?;
+    let wanted = bytes(&arguments[1])?;
     if wanted.is_empty() {
         return Ok(Value::Int(1));
     }
@@ -518,13 +526,17 @@ fn trim(arguments: &[Value], start: bool, end: bool) -> Result<Value> {
     };
     // A long set is converted to a hash set, so that it is not searched for
     // each character.
-    let known: HashSet<char> = match set.len() > FEW_CHARACTERS {
-        true => set.chars().collect(),
-        false => HashSet::new(),
+    let known: HashSet<char> = if set.len() > FEW_CHARACTERS {
+        set.chars().collect()
+    } else {
+        HashSet::new()
     };
-    let in_set = |c: char| match known.is_empty() {
-        true => set.contains(c),
-        false => known.contains(&c),
+    let in_set = |c: char| {
+        if known.is_empty() {
+            set.contains(c)
+        } else {
+            known.contains(&c)
+        }
     };
     // The text is trimmed in parts, between which the limits are checked.
     while start && source.starts_with(in_set) {
@@ -542,12 +554,14 @@ fn trim(arguments: &[Value], start: bool, end: bool) -> Result<Value> {
 }
 
 fn replace(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (source, from) = (text(&arguments[0])?, text(&arguments[1])?);
+    let source = text(&arguments[0])?;
+    let from = text(&arguments[1])?;
     let to = text(&arguments[2])?;
     if from.is_empty() {
         return Ok(arguments[0].clone());
     }
-    let (mut out, mut done) = (String::new(), 0);
+    let mut out = String::new();
+    let mut done = 0;
     for (at, _) in source.match_indices(&**from) {
         append(&mut out, &source[done..at])?;
         append(&mut out, to)?;
@@ -578,7 +592,8 @@ fn translate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn overlay(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (source, new) = (text(&arguments[0])?, text(&arguments[1])?);
+    let source = text(&arguments[0])?;
+    let new = text(&arguments[1])?;
     let start = int(&arguments[2])?;
     if start <= 0 {
         return Err(Error::new(
@@ -601,7 +616,8 @@ fn overlay(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn repeat(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (source, count) = (text(&arguments[0])?, int(&arguments[1])?.max(0) as usize);
+    let source = text(&arguments[0])?;
+    let count = int(&arguments[1])?.max(0) as usize;
     check_length(source.len().saturating_mul(count))?;
     check_value(source.len() * count)?;
     Ok(Value::text(source.repeat(count)))
@@ -619,13 +635,15 @@ fn pad(arguments: &[Value], before: bool) -> Result<Value> {
         return Ok(Value::text(slice(source, 0, length)));
     }
     check_length(length.saturating_mul(char::MAX_LEN_UTF8))?;
-    let (missing, characters) = (length - present, fill.chars().count());
+    let missing = length - present;
+    let characters = fill.chars().count();
     check_value(source.len() + fill.len() * missing.div_ceil(characters))?;
     let mut padding = fill.repeat(missing / characters);
     padding.push_str(slice(fill, 0, missing % characters));
-    Ok(Value::text(match before {
-        true => padding + source,
-        false => [source, padding.as_str()].concat(),
+    Ok(Value::text(if before {
+        padding + source
+    } else {
+        [source, padding.as_str()].concat()
     }))
 }
 
@@ -637,7 +655,8 @@ fn index_error(index: i64, length: usize) -> Error {
 }
 
 fn get_byte(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (source, index) = (bytes(&arguments[0])?, int(&arguments[1])?);
+    let source = bytes(&arguments[0])?;
+    let index = int(&arguments[1])?;
     let found = usize::try_from(index).ok().and_then(|at| source.get(at));
     match found {
         Some(byte) => Ok(Value::Int(i64::from(*byte))),

@@ -43,9 +43,10 @@ const SESSION: &[Definition] = &[
     })
     .stable(),
     scalar("current_schemas", "bool -> name[]", |call, a| {
-        let path = match boolean(&a[0])? {
-            true => names::searched(call.context),
-            false => names::search_path(call.context),
+        let path = if boolean(&a[0])? {
+            names::searched(call.context)
+        } else {
+            names::search_path(call.context)
         };
         let schemas = path.into_iter().map(schema);
         Ok(one_dimensional(Type::Name, schemas.collect()))
@@ -147,9 +148,10 @@ const TYPES: &[Definition] = &[
     })
     .stable(),
     scalar("pg_collation_for", "any -> text", |call, _| {
-        Ok(match call.argument_type(0).is_string() {
-            true => Value::text("\"C\""),
-            false => Value::Null,
+        Ok(if call.argument_type(0).is_string() {
+            Value::text("\"C\"")
+        } else {
+            Value::Null
         })
     })
     .lenient()

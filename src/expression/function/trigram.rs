@@ -125,9 +125,12 @@ impl Extent {
             Words => all[*end][2] == ' ',
             _ => wanted.contains(&all[*end]),
         };
-        let (mut start, mut best) = (0, 0_f32);
+        let mut start = 0;
+        let mut best = 0_f32;
         for end in (0..all.len()).filter(may_end) {
-            let (mut found, mut shared, mut here) = (BTreeSet::new(), 0, 0.0);
+            let mut found = BTreeSet::new();
+            let mut shared = 0;
+            let mut here = 0.0;
             for (at, trigram) in all[..=end].iter().enumerate().skip(start).rev() {
                 spend(TRIGRAM_UNITS)?;
                 shared += usize::from(found.insert(*trigram) && wanted.contains(trigram));

@@ -76,7 +76,8 @@ fn fold(call: &Call<'_>, arguments: &[Value], finishes: bool) -> Result<Value> {
         Value::Array(rows) => &rows.values[..],
         _ => &[],
     };
-    let (step, mut state) = (Part::of(&aggregate.step, call)?, arguments[2].clone());
+    let step = Part::of(&aggregate.step, call)?;
+    let mut state = arguments[2].clone();
     // If a strict function has no state to begin with, the first value is that.
     let mut takes_first = step.is_strict() && state.is_null();
     for row in rows {

@@ -27,10 +27,8 @@ fn spread(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [name, before @ .., array] = arguments else {
         return Err(unknown());
     };
-    let (name, mut all) = (
-        &**text(name)?,
-        TOPICS.into_iter().flatten().copied().flatten(),
-    );
+    let name = &**text(name)?;
+    let mut all = TOPICS.into_iter().flatten().copied().flatten();
     let signature = if before.is_empty() {
         "variadic any"
     } else {

@@ -53,15 +53,17 @@ fn definition(call: &Call<'_>, id: TableId, style: Option<&Value>) -> Value {
 }
 
 fn rule(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (schema, oid) = (&call.context.schema, int(&arguments[0])?);
+    let schema = &call.context.schema;
+    let oid = int(&arguments[0])?;
     let view = schema.views.values().find(|it| i64::from(it.rule.0) == oid);
     let Some((view, heading)) = view.and_then(|it| Some((it, schema.heading(it.id)?))) else {
         return Ok(Value::Null);
     };
     let pretty = arguments.get(1) == Some(&Value::Bool(true));
-    let name = match pretty {
-        true => names::shown_name(heading.namespace, &heading.name, call.context),
-        false => names::full_name(heading.namespace, &heading.name),
+    let name = if pretty {
+        names::shown_name(heading.namespace, &heading.name, call.context)
+    } else {
+        names::full_name(heading.namespace, &heading.name)
     };
     let query = shown::view_query(view, call.context, pretty, 0);
     Ok(Value::text(format!(
@@ -71,7 +73,8 @@ fn rule(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 /// Returns a bit for each kind of write that a relation takes.
 fn events(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (schema, id) = (&call.context.schema, relation(&arguments[0])?);
+    let schema = &call.context.schema;
+    let id = relation(&arguments[0])?;
     let by_trigger =
         |event| arguments[1] == Value::Bool(true) && schema.has_instead_trigger(id, event);
     let kinds = [
@@ -88,7 +91,8 @@ fn events(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn is_assignable(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (id, number) = (relation(&arguments[0])?, u16::try_from(int(&arguments[1])?));
+    let id = relation(&arguments[0])?;
+    let number = u16::try_from(int(&arguments[1])?);
     let schema = &call.context.schema;
     let events = [Event::Update, Event::Delete];
     let by_triggers = arguments[2] == Value::Bool(true)

@@ -50,9 +50,10 @@ pub(super) fn routes() -> Router<Arc<Http>> {
 /// Leads browsers to the console. For REST clients the path does not exist.
 async fn root(headers: HeaderMap) -> Response {
     let accepted = headers.get(ACCEPT).and_then(|it| it.to_str().ok());
-    match accepted.is_some_and(|it| it.starts_with("text/html")) {
-        true => to_console().into_response(),
-        false => StatusCode::NOT_FOUND.into_response(),
+    if accepted.is_some_and(|it| it.starts_with("text/html")) {
+        to_console().into_response()
+    } else {
+        StatusCode::NOT_FOUND.into_response()
     }
 }
 

@@ -151,7 +151,8 @@ async fn run(mut session: Session, request: Request, id: Option<String>) -> Resu
 }
 
 async fn run_sql(session: &mut Session, request: &Request, results: &mut Results) -> Result<()> {
-    let (text, mut from) = (&request.text, 0);
+    let text = &request.text;
+    let mut from = 0;
     refuse_zero(text)?;
     let statements = session.split(text)?;
     if statements.len() > STATEMENTS_MAX {
@@ -222,11 +223,12 @@ fn plan(
 ) -> Result<Arc<Plan>> {
     // This comes first in any case, so that the positions of errors are those in the user's text.
     let plan = session.plan(sql, types)?;
-    match explain {
-        true => session
+    if explain {
+        session
             .plan(&format!("EXPLAIN {sql}"), types)
-            .map_err(Error::without_position),
-        false => Ok(plan),
+            .map_err(Error::without_position)
+    } else {
+        Ok(plan)
     }
 }
 
@@ -237,7 +239,8 @@ fn parameters(session: &Session, types: &[Type], given: &[Option<String>]) -> Re
         return Err(Error::new(SqlState::UNDEFINED_PARAMETER, message));
     }
     given.iter().flatten().try_for_each(|it| refuse_zero(it))?;
-    let (names, io) = (session.naming(&mut types.iter())?, session.io_for(types));
+    let names = session.naming(&mut types.iter())?;
+    let io = session.io_for(types);
     let read = |(given, ty): (&Option<String>, &Type)| match (given, &names) {
         (None, _) => Ok(Value::Null),
         (Some(name), Some(names)) if cast::is_reg(ty) => {
@@ -251,9 +254,10 @@ fn parameters(session: &Session, types: &[Type], given: &[Option<String>]) -> Re
 /// JSON can carry a zero byte, which no text of PostgreSQL has.
 fn refuse_zero(text: &str) -> Result<()> {
     let message = "invalid byte sequence for encoding \"UTF8\": 0x00";
-    match text.contains('\0') {
-        true => Err(Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, message)),
-        false => Ok(()),
+    if text.contains('\0') {
+        Err(Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, message))
+    } else {
+        Ok(())
     }
 }
 

@@ -61,7 +61,8 @@ impl Results {
             Reply::Rows { rows, tag } => {
                 let heads = self.heads(columns);
                 let (rows, is_cut) = self.rows(session, columns, rows).await?;
-                let (mut result, count) = (json!({"columns": heads, "cut": is_cut}), rows.len());
+                let mut result = json!({"columns": heads, "cut": is_cut});
+                let count = rows.len();
                 result["rows"] = Json::Array(rows);
                 (tag, result, count as u64)
             }
@@ -98,7 +99,8 @@ impl Results {
             RowStream::Ready(rows) => (rows, None),
             RowStream::Flowing(more) => (Vec::new(), Some(more)),
         };
-        let (mut rows, canceller) = (Vec::new(), session.canceller());
+        let mut rows = Vec::new();
+        let canceller = session.canceller();
         loop {
             for row in batch {
                 if rows.len() == self.rows_max || self.bytes >= RESULT_BYTES_MAX {
@@ -186,11 +188,12 @@ fn shown(value: &Value, ty: &Type, io: Io<'_>, names: Option<&Context>) -> Optio
     let named = names.and_then(|context| cast::with_names(value, ty, context));
     let mut printed = String::new();
     text::output(named.as_ref().unwrap_or(value), ty, io, &mut printed);
-    Some(match printed.len() > SHOWN_BYTES_MAX {
-        true => format!(
+    Some(if printed.len() > SHOWN_BYTES_MAX {
+        format!(
             "{}…",
             &printed[..printed.floor_char_boundary(SHOWN_BYTES_MAX)]
-        ),
-        false => printed,
+        )
+    } else {
+        printed
     })
 }

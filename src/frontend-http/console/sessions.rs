@@ -52,7 +52,8 @@ pub(super) async fn begin(
             "the cluster has no signing key yet",
         )
     })?;
-    let (seconds, mut nonce) = (asked.seconds.min(SESSION_SECONDS_MAX), [0; 16]);
+    let seconds = asked.seconds.min(SESSION_SECONDS_MAX);
+    let mut nonce = [0; 16];
     http.dispatch.runtime().random_bytes(&mut nonce);
     let ticket = Ticket::new(user.id, now() as u64 + seconds, u128::from_be_bytes(nonce));
     let cookie = cookie(&parts, &ticket, &ticket.signature(&key), seconds);

@@ -21,12 +21,13 @@ use pyql_planner::pyql::{Condition, Json, Scope, Wanted};
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::{Row, Type};
 use serde_json::Value as JsonValue;
-pub(super) use share::write;
 
 use super::Http;
 use super::body::with_io;
 use super::encode::RowEncoder;
 use super::error::Failure;
+
+pub(super) use share::write;
 
 /// The columns of `quorum`.
 static QUORUM: [(&str, Type); 7] = [

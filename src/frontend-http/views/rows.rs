@@ -97,7 +97,8 @@ pub(super) fn table_rows(catalog: &Catalog) -> Vec<Row> {
     let mut rows = Vec::new();
     if let Some(system) = catalog.system_cluster {
         for view in View::ALL {
-            let (id, config) = (format!("{system}.{}", view.name()), describe(&view.table()));
+            let id = format!("{system}.{}", view.name());
+            let config = describe(&view.table());
             rows.push(row(
                 id,
                 view.name(),
@@ -147,7 +148,8 @@ pub(super) fn state_rows(catalog: &Catalog) -> Vec<Row> {
     if let Some(system) = catalog.system_cluster {
         for node in catalog.nodes.values() {
             for view in View::ALL {
-                let (name, id) = (node.name.clone(), system.to_string());
+                let name = node.name.clone();
+                let id = system.to_string();
                 rows.push(row(name, view.name(), id, "loaded", true));
             }
         }
@@ -250,9 +252,10 @@ pub(super) async fn quorum_rows(http: &Http) -> Vec<Row> {
 }
 
 async fn quorum_row(http: &Http, node: &Node) -> Row {
-    let said = match node.id == http.dispatch.node() {
-        true => quorum_json(&http.check_quorum().await),
-        false => system::quorum_of(http, node.id).await.unwrap_or_default(),
+    let said = if node.id == http.dispatch.node() {
+        quorum_json(&http.check_quorum().await)
+    } else {
+        system::quorum_of(http, node.id).await.unwrap_or_default()
     };
     let values = View::Quorum
         .columns()

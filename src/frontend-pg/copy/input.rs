@@ -102,7 +102,8 @@ impl Input {
             return self.pending.extend_from_slice(bytes);
         }
         // Lines are found after this, since later bytes of a character may look like a backslash.
-        let (bytes, mut text) = ([&self.incomplete, bytes].concat(), Vec::new());
+        let bytes = [&self.incomplete, bytes].concat();
+        let mut text = Vec::new();
         match self.encoding.decode_part(&bytes, self.closed, &mut text) {
             Ok(rest) => self.incomplete = rest.to_vec(),
             Err(error) => self.failure = Some(error),

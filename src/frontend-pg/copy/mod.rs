@@ -9,8 +9,6 @@ mod output;
 
 use std::sync::Arc;
 
-use input::{Column, Input};
-use output::Output;
 use pgwire::messages::copy::{CopyInResponse, CopyOutResponse};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::apart_if_large;
@@ -26,6 +24,9 @@ use super::frame::{put_empty, put_message, try_message};
 use super::message::{lone_string, with_utf8};
 use super::rows::RowSource;
 use super::wire::{FLUSH_SIZE, protocol_fatal};
+
+use input::{Column, Input};
+use output::Output;
 
 /// The maximum number of rows that are passed to the session at a time.
 const BATCH_ROWS: usize = 1000;
@@ -126,11 +127,10 @@ impl Connection {
                 settings: &settings,
                 transaction_time: self.session.transaction_time(),
             };
-            let rows = match input.may_take_long() {
-                true => self.session.read_copied(|| input.rows(BATCH_ROWS, io))?,
-                false => {
-                    apart_if_large(&user.name, input.waiting(), || input.rows(BATCH_ROWS, io))??
-                }
+            let rows = if input.may_take_long() {
+                self.session.read_copied(|| input.rows(BATCH_ROWS, io))?
+            } else {
+                apart_if_large(&user.name, input.waiting(), || input.rows(BATCH_ROWS, io))??
             };
             if rows.is_empty() {
                 return Ok(());

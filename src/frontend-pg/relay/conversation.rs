@@ -167,7 +167,8 @@ impl Conversation {
     }
 
     fn resumption_with(&self, only_answers: bool) -> Option<Resumption> {
-        let (journal, mut state) = (&self.journal, self.state.clone()?);
+        let journal = &self.journal;
+        let mut state = self.state.clone()?;
         if only_answers {
             state.drop_signals();
         }
@@ -250,7 +251,8 @@ impl Conversation {
     /// client.
     pub(super) fn received(&mut self, bytes: &mut BytesMut) {
         let mut frames = std::mem::take(&mut self.from_leader);
-        let (mut at, mut kept) = (0, 0);
+        let mut at = 0;
+        let mut kept = 0;
         while let Some(part) = frames.next(bytes, at) {
             at = part.range.end;
             if self.hear_leader(bytes, &part) {
@@ -390,16 +392,21 @@ impl Conversation {
     pub(super) fn error(&self, ended: Ended) -> Option<Error> {
         let explained = ended == Ended::Leader && self.explained;
         let may_have_committed = self.may_have_committed();
-        match () {
-            () if self.has_left && !self.is_waiting() => None,
-            () if ended == Ended::Full && !may_have_committed => Some(too_many_clients()),
-            () if self.from_leader.is_within() || explained => None,
-            () if ended == Ended::Here && !may_have_committed => Some(Error::new(
+        if self.has_left && !self.is_waiting() {
+            None
+        } else if ended == Ended::Full && !may_have_committed {
+            Some(too_many_clients())
+        } else if self.from_leader.is_within() || explained {
+            None
+        } else if ended == Ended::Here && !may_have_committed {
+            Some(Error::new(
                 SqlState::ADMIN_SHUTDOWN,
                 "terminating connection due to administrator command",
-            )),
-            () if self.ready == 0 => Some(Error::unavailable("the leader was lost")),
-            () if may_have_committed => Some(
+            ))
+        } else if self.ready == 0 {
+            Some(Error::unavailable("the leader was lost"))
+        } else if may_have_committed {
+            Some(
                 Error::new(
                     SqlState::OUTCOME_UNKNOWN,
                     match ended {
@@ -409,8 +416,9 @@ impl Conversation {
                     },
                 )
                 .detail("If the statement was a commit, or a write outside of a transaction block, it may have taken effect."),
-            ),
-            () => Some(Error::session_lost()),
+            )
+        } else {
+            Some(Error::session_lost())
         }
     }
 }

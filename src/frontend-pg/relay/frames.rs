@@ -71,7 +71,8 @@ impl Frames {
     /// How many of the next bytes to pass on. A short message waits until it is complete, so that
     /// an error can follow if its rest never comes.
     pub(super) fn passable(&self, bytes: &[u8]) -> usize {
-        let (mut frames, mut at) = (self.clone(), 0);
+        let mut frames = self.clone();
+        let mut at = 0;
         while let Some(part) = frames.next(bytes, at) {
             let has_begun = at == 0 && self.is_within();
             if !part.is_end && !has_begun && part.range.len() + frames.left <= HELD_BYTES_MAX {
@@ -113,7 +114,9 @@ mod tests {
         let query = b"Q\0\0\0\x09ABCD\0";
         let stream = [query, &b"S\0\0\0\x04"[..], query, b"X\0\0\0\x04"].concat();
         for size in 1..=stream.len() {
-            let (mut frames, mut tags, mut seen) = (Frames::default(), Vec::new(), Vec::new());
+            let mut frames = Frames::default();
+            let mut tags = Vec::new();
+            let mut seen = Vec::new();
             for bytes in stream.chunks(size) {
                 frames.pass(bytes, |part| {
                     seen.extend_from_slice(&bytes[part.range]);

@@ -178,9 +178,10 @@ impl Journal {
         if !(self.has_all() || self.lacks_rows) || self.is_incomplete || self.has_got_more {
             return Rewound::Lost;
         }
-        match self.can_run_again() {
-            true => Rewound::ToRun(self.requests.clone()),
-            false => Rewound::ToAnswer(self.requests.clone()),
+        if self.can_run_again() {
+            Rewound::ToRun(self.requests.clone())
+        } else {
+            Rewound::ToAnswer(self.requests.clone())
         }
     }
 
@@ -226,7 +227,8 @@ mod tests {
 
     #[test]
     fn a_copy_without_its_rows_never_runs_again() {
-        let (query, end) = (b"Q\0\0\0\x05\0", b"c\0\0\0\x04");
+        let query = b"Q\0\0\0\x05\0";
+        let end = b"c\0\0\0\x04";
         let mut journal = Journal::default();
         journal.note_ready(answered(0));
         journal.note_request(b'Q', query);

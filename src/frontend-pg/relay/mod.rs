@@ -21,7 +21,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use conversation::{Conversation, Ended};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
@@ -29,7 +28,6 @@ use pyql_base::limits::{Kept, Limits};
 use pyql_frontend::waiting::Place;
 use pyql_peer::SessionStream;
 use pyql_types::id::NodeId;
-use reads::Reads;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
@@ -43,6 +41,9 @@ use super::introduction::{
     Resumption,
 };
 use super::wire::{self, Stream, Wire};
+
+use conversation::{Conversation, Ended};
+use reads::Reads;
 
 /// The time limit for finding a leader that resumes a session, and the pause between attempts.
 const RESUME_MAX: Duration = Duration::from_secs(8);
@@ -199,7 +200,8 @@ impl Relay {
     }
 
     async fn serve(&mut self) -> End {
-        let (mut answered, mut resumptions) = (0, 0);
+        let mut answered = 0;
+        let mut resumptions = 0;
         loop {
             let began = tokio::time::Instant::now();
             if let Some(mut leader) = self.leader.take() {
@@ -268,7 +270,8 @@ impl Relay {
     async fn resume(&mut self) -> Result<(), End> {
         let conversation = self.conversation.get_mut();
         let (resumption, unsent) = conversation.resumption().ok_or(Some(Ended::Leader))?;
-        let (is_idle, only_answers) = (resumption.unanswered.is_empty(), resumption.only_answers);
+        let is_idle = resumption.unanswered.is_empty();
+        let only_answers = resumption.only_answers;
         if is_idle && !resumption.state.has_signals() && self.client.received().is_empty() {
             tokio::select! {
                 filled = self.client.fill() => filled.map_err(|_| None)?,
@@ -351,7 +354,8 @@ impl Relay {
     /// Passes bytes on until the leader has answered all requests and no transaction is
     /// open.
     async fn pass(&mut self, leader: &mut Leader) -> Result<(), End> {
-        let (conversation, closing) = (&self.conversation, &self.closing);
+        let conversation = &self.conversation;
+        let closing = &self.closing;
         let Leader {
             from,
             to,
@@ -406,7 +410,8 @@ impl Relay {
 
 impl Leader {
     fn new(server: &Server, node: NodeId, stream: SessionStream) -> Leader {
-        let ((from, to), serving) = (tokio::io::split(stream), server.serving.clone());
+        let (from, to) = tokio::io::split(stream);
+        let serving = server.serving.clone();
         Leader {
             from,
             to,
@@ -424,7 +429,8 @@ impl Leader {
         mut resumption: Resumption,
         cancels: u64,
     ) -> Result<(u8, Leader)> {
-        let (serving, parts) = (&server.serving, server.serving.parts());
+        let serving = &server.serving;
+        let parts = server.serving.parts();
         let peers = parts.peers.as_ref().ok_or_else(Error::session_lost)?;
         let introduction = Introduction {
             reader: Some(parts.log.node()),

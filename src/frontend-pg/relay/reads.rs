@@ -215,7 +215,8 @@ impl Connection {
     /// any effect if this node cannot answer it.
     async fn answer_read(&mut self, length: usize) -> Result<bool, Stop> {
         let request = self.wire.received()[..length].to_vec();
-        let (sent, taken) = (self.wire.sent(), self.wire.taken());
+        let sent = self.wire.sent();
+        let taken = self.wire.taken();
         self.session.set_idle(false);
         let answered = self.read_request().await;
         self.session.set_idle(true);

@@ -65,7 +65,8 @@ fn kind<'a>(messages: &[(u8, &'a [u8])]) -> Option<Kind<'a>> {
         _ => return None,
     };
     let mut bind = Reader::new(bind);
-    let (portal, name) = (bind.string().ok()?, bind.string().ok()?);
+    let portal = bind.string().ok()?;
+    let name = bind.string().ok()?;
     let execute = Execute::decode(execute).ok()?;
     if !portal.is_empty() || !execute.portal.is_empty() || execute.limit.is_some() {
         return None;
@@ -100,8 +101,10 @@ mod tests {
 
     #[test]
     fn requests_with_one_query_are_found() {
-        let (bind, execute) = (message(b'B', b"\0s1\0\0\0\0\0\0\0"), message(b'E', &[0; 5]));
-        let (describe, sync) = (message(b'D', b"P\0"), message(b'S', b""));
+        let bind = message(b'B', b"\0s1\0\0\0\0\0\0\0");
+        let execute = message(b'E', &[0; 5]);
+        let describe = message(b'D', b"P\0");
+        let sync = message(b'S', b"");
         let parse = |text: &[u8]| message(b'P', &[b"\0", text, b"\0\0\0"].concat());
         let kind =
             |messages: &[&[u8]]| format!("{:?}", first(&messages.concat()).map(|it| it.kind));

@@ -22,19 +22,20 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Instant;
+pub use pyql_types::claim::{ClaimKey, PRIMARY_KEY};
+use pyql_types::id::Index;
+use tokio::sync::oneshot;
+
 use changed::Changed;
 use key::KeyHash;
 pub use key::Owner;
 pub use mode::Mode;
 use mode::Modes;
 pub use overview::{Claimant, Wait};
-use parking_lot::Mutex;
-use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::runtime::Instant;
-pub use pyql_types::claim::{ClaimKey, PRIMARY_KEY};
-use pyql_types::id::Index;
 use slot::{Holding, Slot, Waiter};
-use tokio::sync::oneshot;
 
 /// All claims of a data cluster.
 #[derive(Default)]
@@ -402,7 +403,8 @@ impl State {
             return;
         };
         while let Some(first) = slot.waiters.front() {
-            let (owner, mode) = (first.owner, first.mode);
+            let owner = first.owner;
+            let mode = first.mode;
             if slot.excludes(owner, mode) {
                 return;
             }
@@ -468,7 +470,8 @@ impl Drop for Place<'_> {
         let Some(slot) = state.slots.get_mut(&self.key) else {
             return;
         };
-        let (owner, mode) = (self.owner, self.mode);
+        let owner = self.owner;
+        let mode = self.mode;
         slot.waiters
             .retain(|waiter| !(waiter.owner == owner && waiter.mode == mode));
         state.grant(self.key);

@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn pieces_are_found_until_their_table_is_cut_otherwise() {
-        let (one, other) = (TableId(1), TableId(2));
+        let one = TableId(1);
+        let other = TableId(2);
         let piece = |index, hash| Piece {
             index: Index(index),
             hash: TableHash {

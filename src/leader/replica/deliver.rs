@@ -176,9 +176,10 @@ impl Replicas {
             return Err(Fault::Unreachable(format!("node {node} does not answer")));
         }
         // A distant database has more time if no other replica could take its place.
-        let limit = match member.endpoint.queries() == Queries::Run || self.has_source(member) {
-            true => SILENT_MAX,
-            false => SILENT_TOGETHER_MAX,
+        let limit = if member.endpoint.queries() == Queries::Run || self.has_source(member) {
+            SILENT_MAX
+        } else {
+            SILENT_TOGETHER_MAX
         };
         let asked = self
             .runtime
@@ -281,9 +282,10 @@ impl Replicas {
             Some(limit) if limit < written => limit.max(after).min(target),
             _ => target,
         };
-        let (entries, upto) = match written <= after {
-            true => (Vec::new(), target.max(position.applied)),
-            false => self.entries_after(after, target).await?,
+        let (entries, upto) = if written <= after {
+            (Vec::new(), target.max(position.applied))
+        } else {
+            self.entries_after(after, target).await?
         };
         // A replica that was copied returns its rows only when all others have
         // reached the index of its copy.

@@ -70,9 +70,10 @@ impl Replicas {
             return self.log_in_sync(member, position).await;
         }
         let copy = status.must_copy || !replayable || agrees == Some(false);
-        let reason = match status.ahead {
-            false => "its database went back or was changed",
-            true => "it has applied entries that the log does not have",
+        let reason = if status.ahead {
+            "it has applied entries that the log does not have"
+        } else {
+            "its database went back or was changed"
         };
         if self.take_out(member, reason.to_owned(), false).await {
             member.update(|status| {
@@ -152,7 +153,8 @@ impl Replicas {
     /// Checks the first position that a replica reports after a start: whether it
     /// has applied entries that the log did not contain then.
     pub(super) fn note_if_ahead(&self, member: &Member, position: &Position) {
-        let (end, applied) = (self.common_end(member, position), position.applied);
+        let end = self.common_end(member, position);
+        let applied = position.applied;
         let born = self.definition().map_or(Index(0), |it| it.created_at);
         let first = member.status().last_reported.is_none();
         if !first || applied <= end || born > end {

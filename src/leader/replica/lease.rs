@@ -168,7 +168,8 @@ impl Replicas {
             return Ok(());
         }
         let written = self.definition().map_or(Index(0), |it| it.last_write);
-        let (mut stable, mut stalled) = (self.stable_watch(), self.stalled_watch());
+        let mut stable = self.stable_watch();
+        let mut stalled = self.stalled_watch();
         tokio::select! {
         biased;
         _ = stable.wait_for(|stable| *stable >= written) => {}

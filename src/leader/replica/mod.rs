@@ -26,12 +26,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-use agreed::Agreed;
 use arc_swap::ArcSwap;
-use lease::Leadership;
-pub use outcome::{Effect, Stored};
 use parking_lot::Mutex;
-pub use progress::{Pace, Progress};
 use pyql_base::metrics::Metrics;
 use pyql_base::runtime::{Instant, Runtime, TaskSet};
 use pyql_catalog::{Cluster, Counters, Replica, ReplicaState, Settled};
@@ -41,11 +37,16 @@ use pyql_log::Log;
 use pyql_log::command::Command;
 use pyql_types::id::{ClusterId, Incarnation, Index, ReplicaId, TransactionId};
 use pyql_types::write::Outcome;
-use tally::{Tally, Voter};
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::recurring::Recurring;
+
+use agreed::Agreed;
+use lease::Leadership;
+pub use outcome::{Effect, Stored};
+pub use progress::{Pace, Progress};
+use tally::{Tally, Voter};
 
 /// All replicas of one data cluster, on the node that leads.
 pub struct Replicas {
@@ -251,7 +252,8 @@ impl Replicas {
 
     /// Adds a replica's endpoint and starts its task.
     pub fn add(self: &Arc<Self>, id: ReplicaId, endpoint: Arc<dyn Endpoint>) {
-        let (replicas, member) = (self.clone(), self.insert(id, endpoint, false));
+        let replicas = self.clone();
+        let member = self.insert(id, endpoint, false);
         self.tasks
             .spawn("deliver", async move { replicas.serve(member).await });
     }
@@ -265,7 +267,8 @@ impl Replicas {
     /// Whether some node may answer reads of its clients without knowing this entry of
     /// the log.
     pub fn may_read_without(&self, index: Index) -> bool {
-        let (members, now) = (self.members.load(), self.runtime.now());
+        let members = self.members.load();
+        let now = self.runtime.now();
         members.values().any(|member| {
             let status = member.status.lock();
             let granted = status.lease_granted_at;
@@ -554,7 +557,8 @@ impl Replicas {
             first
         });
         if first {
-            let (replicas, reason) = (self.clone(), reason.to_owned());
+            let replicas = self.clone();
+            let reason = reason.to_owned();
             self.tasks.spawn("take out", async move {
                 replicas.take_out(&member, reason, vote).await;
             });
@@ -579,13 +583,10 @@ impl Replicas {
         } else {
             ReplicaState::OutOfSync
         };
-        match barred {
-            false => {
-                tracing::warn!(cluster = %self.cluster, replica = %member.id, reason, "out of sync");
-            }
-            true => {
-                tracing::error!(cluster = %self.cluster, replica = %member.id, reason, "lost its third vote within an hour: it stays out until an operator has it repaired");
-            }
+        if barred {
+            tracing::error!(cluster = %self.cluster, replica = %member.id, reason, "lost its third vote within an hour: it stays out until an operator has it repaired");
+        } else {
+            tracing::warn!(cluster = %self.cluster, replica = %member.id, reason, "out of sync");
         }
         member.update(|status| status.leaving.get_or_insert(Leaving::Held).to_owned());
         let logged = self

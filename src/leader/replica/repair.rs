@@ -205,7 +205,8 @@ impl Replicas {
             if member.status().keep_differences {
                 self.keep_differences(member, &chunks).await;
             }
-            let ((_, rows), loaded) = (told.get(), self.copy_begins(member, Phase::Loading));
+            let (_, rows) = told.get();
+            let loaded = self.copy_begins(member, Phase::Loading);
             loaded.set(0, rows);
             let position = member.endpoint.copy_in(chunks, loaded.clone()).await?;
             loaded.set(rows, rows);
@@ -307,7 +308,8 @@ impl Replicas {
     /// all replicas in sync are on missing nodes, and nothing suggests that this one is wrong.
     /// Otherwise the loss of one node could stop the data cluster.
     fn may_succeed_the_others(&self, member: &Member, replica: &Replica) -> bool {
-        let (missing, status) = (self.log.missing(), member.status());
+        let missing = self.log.missing();
+        let status = member.status();
         let is_missing =
             |it: &Replica| matches!(it.place, Place::Embedded(node) if missing.contains_key(&node));
         let is_suspect = status.must_copy
@@ -336,7 +338,8 @@ impl Replicas {
             RowCheck::Unneeded | RowCheck::Equal => Ok(true),
             RowCheck::UnderWay => Ok(false),
             RowCheck::Due => {
-                let (replicas, member) = (self.clone(), member.clone());
+                let replicas = self.clone();
+                let member = member.clone();
                 let stop = self.stopped().clone();
                 self.tasks.spawn("compare a copy", async move {
                     tokio::select! {

@@ -5,11 +5,12 @@ mod bench;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bench::{Bench, Ills, simulate};
 use pyql_types::id::SchemaVersion;
 
 use super::floor::Reach;
 use super::*;
+
+use bench::{Bench, Ills, simulate};
 
 #[test]
 fn slow_and_silent_replicas_leave_and_come_back() {
@@ -27,7 +28,8 @@ fn slow_and_silent_replicas_leave_and_come_back() {
             let (took, rows) = bench.write().await;
             assert_eq!(rows, [1]);
             assert_ne!(bench.states()[1], ReplicaState::InSync, "{ills:?}");
-            let (least, most) = (Duration::from_millis(least), Duration::from_millis(most));
+            let least = Duration::from_millis(least);
+            let most = Duration::from_millis(most);
             assert!(took >= least && took <= most, "{ills:?}: {took:?}");
             bench.fakes[1].ill(Ills::default());
             bench.heals().await;

@@ -75,9 +75,10 @@ impl Round {
 
     /// The maximum number of rows in a piece.
     fn piece_rows(&self) -> u64 {
-        match self.copy.is_some() && !self.is_careful {
-            true => COPY_PIECE_ROWS,
-            false => PIECE_ROWS,
+        if self.copy.is_some() && !self.is_careful {
+            COPY_PIECE_ROWS
+        } else {
+            PIECE_ROWS
         }
     }
 
@@ -125,9 +126,10 @@ impl Replicas {
             let began = self.runtime.now();
             self.compare_all(&mut round).await;
             self.take_out_losers(&round);
-            let outcome = match round.incomplete {
-                true => Err("the last run could not compare everything".to_owned()),
-                false => Ok(self.runtime.unix_micros()),
+            let outcome = if round.incomplete {
+                Err("the last run could not compare everything".to_owned())
+            } else {
+                Ok(self.runtime.unix_micros())
             };
             self.comparison.end(outcome, self.runtime.now());
             if !round.incomplete {
@@ -192,7 +194,8 @@ impl Replicas {
         let mut began: Option<Index> = None;
         let mut tries = 0;
         loop {
-            let (asked, stable) = (self.runtime.now(), self.stable());
+            let asked = self.runtime.now();
+            let stable = self.stable();
             let compared = self.compare_piece(subject, after.as_ref(), round).await;
             let took = self.runtime.now().since(asked);
             let factor = match round.is_urgent() {
@@ -311,9 +314,10 @@ impl Replicas {
                 format!("its rows of table \"{name}\"")
             }
         };
-        match loser.readable {
-            true => format!("{what} differ from the others'"),
-            false => format!("{what} cannot be read"),
+        if loser.readable {
+            format!("{what} differ from the others'")
+        } else {
+            format!("{what} cannot be read")
         }
     }
 }

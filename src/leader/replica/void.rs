@@ -189,9 +189,10 @@ pub(super) enum Poison {
 
 /// The outcome that a client gets for a transaction that no replica can apply.
 fn void_outcome(id: TransactionId, is_locked: bool, message: &str) -> Outcome {
-    let state = match is_locked {
-        true => SqlState::LOCK_NOT_AVAILABLE,
-        false => SqlState::IO_ERROR,
+    let state = if is_locked {
+        SqlState::LOCK_NOT_AVAILABLE
+    } else {
+        SqlState::IO_ERROR
     };
     Outcome {
         id,

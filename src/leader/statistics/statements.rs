@@ -32,7 +32,8 @@ impl Statements {
             ..StatementCounts::default()
         });
         // Welford's method (Technometrics 4, 1962) keeps the variance accurate.
-        let (time, before) = (time.as_secs_f64() * 1000.0, own.mean);
+        let time = time.as_secs_f64() * 1000.0;
+        let before = own.mean;
         own.calls += 1;
         own.rows += rows;
         own.mean += (time - before) / own.calls as f64;

@@ -25,13 +25,14 @@ use pyql_planner::constraints::Rules;
 use pyql_types::id::{ObjectId, SchemaVersion, TableId};
 use pyql_types::overlay::TemporaryRows;
 use pyql_types::value::{Row, Value};
-use snapshot::{Snapshot, Tables, missing};
-use store::{Counted, Store};
-pub use table::TemporaryTable;
 
 use super::cluster::DataCluster;
 use super::conversion::TableConversion;
 use super::sequence::Counters;
+
+use snapshot::{Snapshot, Tables, missing};
+use store::{Counted, Store};
+pub use table::TemporaryTable;
 
 /// The approximate memory that the definition of a relation or column takes.
 const DEFINITION_BYTES: usize = 512;
@@ -177,9 +178,10 @@ impl Temporary {
         objects.schema = Some(Arc::new(schema));
         self.was_used.store(true, Ordering::Release);
         // Objects can be dropped even if there is no room.
-        match earlier.is_none_or(|earlier| earlier.bytes() < bytes) {
-            true => self.store.make_room(|| objects.spill()),
-            false => Ok(()),
+        if earlier.is_none_or(|earlier| earlier.bytes() < bytes) {
+            self.store.make_room(|| objects.spill())
+        } else {
+            Ok(())
         }
     }
 

@@ -56,7 +56,8 @@ impl Store {
             return Ok(());
         }
         spill()?;
-        let (bytes, mut kept) = (self.bytes.load(Relaxed), self.kept.lock());
+        let bytes = self.bytes.load(Relaxed);
+        let mut kept = self.kept.lock();
         self.least_bytes.store(bytes, Relaxed);
         // The limits are only checked for a size that grows.
         kept.clear();
@@ -155,7 +156,8 @@ impl Drop for PageFile {
     /// Freeing a large file may take seconds, so the async threads must not do it.
     fn drop(&mut self) {
         if tokio::runtime::Handle::try_current().is_ok() {
-            let (file, runtime) = (self.file.take(), self.cluster.runtime.clone());
+            let file = self.file.take();
+            let runtime = self.cluster.runtime.clone();
             self.cluster
                 .tasks
                 .spawn("close temporary tables", async move {
@@ -201,7 +203,8 @@ impl Page {
 
 impl Drop for Page {
     fn drop(&mut self) {
-        let (size, mut room) = (self.length.next_power_of_two(), self.file.room.lock());
+        let size = self.length.next_power_of_two();
+        let mut room = self.file.room.lock();
         room.free.entry(size).or_default().push(self.offset);
     }
 }

@@ -82,7 +82,9 @@ impl TemporaryTable {
         conversion: Option<&TableConversion>,
         context: &Context,
     ) -> Result<TemporaryTable> {
-        let (old, new, store) = (&self.rules.table, &rules.table, &self.rows.store);
+        let old = &self.rules.table;
+        let new = &rules.table;
+        let store = &self.rows.store;
         if conversion.is_none() && old.indexes == new.indexes && indexed(old) == indexed(new) {
             return Ok(TemporaryTable {
                 rules: rules.clone(),
@@ -227,8 +229,10 @@ impl TemporaryTable {
 
     /// Finds rows by the best index. `misses` counts those that were read in vain.
     pub(super) fn search(&self, search: Search, misses: Option<Arc<AtomicU64>>) -> FoundRows {
-        let (key_length, rows) = (self.rules.key.len(), self.rows.clone());
-        let (mut best, mut chosen) = (bounds(&self.rules.key, &search), None);
+        let key_length = self.rules.key.len();
+        let rows = self.rows.clone();
+        let mut best = bounds(&self.rules.key, &search);
+        let mut chosen = None;
         let is_one_row = best.0.len() == key_length && best.0 == best.1;
         if !is_one_row && search.descending.is_none() {
             let rank = |(from, to): &(Row, Row)| (from.len() + to.len(), from == to);

@@ -106,7 +106,8 @@ impl Node {
 
     fn load(page: &Page, store: &Arc<Store>) -> Result<Node> {
         let bytes = page.read()?;
-        let (mut rest, mut entries) = (&bytes[..], Vec::new());
+        let mut rest = &bytes[..];
+        let mut entries = Vec::new();
         while !rest.is_empty() {
             entries.push(encode::take_row(&mut rest)?.into());
         }
@@ -259,9 +260,10 @@ impl Iterator for Scan {
                 return Some(Err(error));
             }
             let (node, places) = self.path.last_mut()?;
-            let place = match self.descending {
-                true => places.next_back(),
-                false => places.next(),
+            let place = if self.descending {
+                places.next_back()
+            } else {
+                places.next()
             };
             match (&**node, place) {
                 (Node::Inner(children), Some(place)) => {

@@ -94,15 +94,14 @@ impl OpenTransaction {
     /// Takes the rows for PREPARE TRANSACTION; `None` if they are not all in memory. Fails with 0A000 if
     /// the claims alone would not ensure that they can be committed later.
     pub fn take_writes_to_prepare(&mut self) -> Result<Option<Vec<Write>>> {
-        let refused = match () {
-            () if !self.changes.is_empty() || !self.sequences.is_empty() => {
-                "has changed the schema or restarted a sequence"
-            }
-            () if self.isolation == Isolation::Serializable && !self.written.is_empty() => {
-                "is SERIALIZABLE"
-            }
-            () if self.written.bulk().is_some() => return Ok(None),
-            () => return Ok(Some(std::mem::take(&mut self.written).into_writes())),
+        let refused = if !self.changes.is_empty() || !self.sequences.is_empty() {
+            "has changed the schema or restarted a sequence"
+        } else if self.isolation == Isolation::Serializable && !self.written.is_empty() {
+            "is SERIALIZABLE"
+        } else if self.written.bulk().is_some() {
+            return Ok(None);
+        } else {
+            return Ok(Some(std::mem::take(&mut self.written).into_writes()));
         };
         Err(cannot_prepare(refused))
     }

@@ -10,7 +10,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use commit::cannot_prepare;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::Kept;
 use pyql_catalog::change::SchemaChange;
@@ -31,6 +30,8 @@ use super::replica::Member;
 use super::sequence::OwnSequences;
 use super::temporary::{Objects, Temporary, Uncommitted};
 use super::written::Written;
+
+pub use commit::cannot_prepare;
 
 /// A transaction that has not ended yet.
 pub struct OpenTransaction {
@@ -326,9 +327,10 @@ impl OpenTransaction {
         };
         let then = &snapshot.schema;
         let same = |table: &TableId| then.table(*table) == now.table(*table);
-        match then.version == now.version || tables.iter().all(same) {
-            true => Ok(then.version),
-            false => Err(Refused::Replan.into_error()),
+        if then.version == now.version || tables.iter().all(same) {
+            Ok(then.version)
+        } else {
+            Err(Refused::Replan.into_error())
         }
     }
 

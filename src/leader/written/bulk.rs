@@ -231,9 +231,10 @@ impl Bulk {
     }
 
     pub fn count_rows(&self, table: TableId) -> Result<u64> {
-        match self.rules.contains_key(&table) {
-            true => self.scratch.count_rows(table),
-            false => Ok(0),
+        if self.rules.contains_key(&table) {
+            self.scratch.count_rows(table)
+        } else {
+            Ok(0)
         }
     }
 
@@ -255,16 +256,15 @@ impl Bulk {
             Some(row) if committed.is_none() => self.scratch.add(table, row, number)?,
             _ => false,
         };
-        let before = match fresh {
-            true => None,
-            false => {
-                let previous = self.scratch.get(table, &key)?;
-                let known = previous.is_some();
-                self.scratch.put(table, &key, row.as_ref(), number, known)?;
-                match previous {
-                    Some(version) => version.row.map(|row| encode::row_hash(&row)),
-                    None => committed.filter(|_| !self.is_emptied(table)),
-                }
+        let before = if fresh {
+            None
+        } else {
+            let previous = self.scratch.get(table, &key)?;
+            let known = previous.is_some();
+            self.scratch.put(table, &key, row.as_ref(), number, known)?;
+            match previous {
+                Some(version) => version.row.map(|row| encode::row_hash(&row)),
+                None => committed.filter(|_| !self.is_emptied(table)),
             }
         };
         self.note_uniques(rules, &key, row.as_ref())?;
@@ -318,9 +318,10 @@ impl Bulk {
     /// Returns the next existing rows after a given one, in the order of their
     /// keys.
     pub fn next_rows(&mut self, table: TableId, after: Option<&Row>) -> Result<Vec<Row>> {
-        match self.rules.contains_key(&table) {
-            true => self.scratch.view(self.number)?.rows(table, &[], after),
-            false => Ok(Vec::new()),
+        if self.rules.contains_key(&table) {
+            self.scratch.view(self.number)?.rows(table, &[], after)
+        } else {
+            Ok(Vec::new())
         }
     }
 
@@ -370,7 +371,8 @@ impl Bulk {
         let step = self.steps.last().map_or(0, |step| step.step);
         let old = self.scratch.begin_anew(table, &searched(rules), step)?;
         let number = self.steps.last().map_or(0, |step| step.number);
-        let (mut after, mut count) = (None, 0);
+        let mut after = None;
+        let mut count = 0;
         loop {
             let rows = self.scratch.versions(&old, after.as_deref(), moves)?;
             let Some(last) = rows.last() else {
@@ -485,7 +487,9 @@ impl Bulk {
             from += changes;
             self.open = true;
             self.cluster.statistics.count_rows(&writes);
-            let (log, cluster, of) = (self.cluster.log.clone(), self.cluster.id, self.of);
+            let log = self.cluster.log.clone();
+            let cluster = self.cluster.id;
+            let of = self.of;
             self.cluster.tasks.spawn("piece", async move {
                 let _ = tell.send(log_piece(&log, cluster, of, &writes).await);
             });
@@ -556,7 +560,9 @@ impl Drop for Bulk {
         if !self.open {
             return;
         }
-        let (flight, log, of) = (self.flight.take(), self.cluster.log.clone(), self.of);
+        let flight = self.flight.take();
+        let log = self.cluster.log.clone();
+        let of = self.of;
         self.cluster.tasks.spawn("abandon", async move {
             if let Some(flight) = flight {
                 // The piece has to be in the log before it can be abandoned.

@@ -15,7 +15,6 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use bulk::Bulk;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::Table;
 use pyql_endpoint::{Overlay, OverlayRow, OverlayTable};
@@ -28,6 +27,8 @@ use pyql_types::{Row, Value, compare, encode};
 use super::claim::ClaimKey;
 use super::conversion::{SchemaChangeEffects, TableConversion, sort_by_key};
 use super::temporary::Temporary;
+
+use bulk::Bulk;
 
 /// The approximate maximum size of an open transaction in memory if its rows
 /// cannot be moved to a file.

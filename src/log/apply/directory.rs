@@ -316,9 +316,10 @@ impl Machine {
     /// Fails with 42P04 if another data cluster of the owner has this name.
     fn refuse_duplicate(&self, id: ClusterId, name: &str, owner: UserId) -> Result<()> {
         let same = |it: &Arc<Cluster>| it.id != id && it.owner == owner && it.name == name;
-        match name == SYSTEM_CLUSTER || self.catalog.clusters.values().any(same) {
-            true => Err(duplicate_database(name)),
-            false => Ok(()),
+        if name == SYSTEM_CLUSTER || self.catalog.clusters.values().any(same) {
+            Err(duplicate_database(name))
+        } else {
+            Ok(())
         }
     }
 

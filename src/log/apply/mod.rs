@@ -370,7 +370,8 @@ impl Machine {
         }
         self.cluster(cluster)?;
         self.receipts.void(cluster, transaction);
-        let (above, span) = (at > self.floor, at..self.applied);
+        let above = at > self.floor;
+        let span = at..self.applied;
         if let (Some(cluster), true) = (self.cluster_mut(cluster), above) {
             let voided = cluster.voids.entry(at).or_default();
             if voided.contains(&transaction) {

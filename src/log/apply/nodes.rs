@@ -61,11 +61,12 @@ impl Machine {
     }
 
     pub(super) fn check_stays(&self, place: &Place) -> Result<()> {
-        match self.catalog.is_leaving(place) {
-            true => Err(refused(
+        if self.catalog.is_leaving(place) {
+            Err(refused(
                 "the node of the replica is being removed".to_owned(),
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

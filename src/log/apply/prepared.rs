@@ -77,9 +77,11 @@ mod tests {
             claims: Vec::new(),
             bytes: 0,
         }));
-        let (mut all, finish) = (Prepared::default(), Step::Finish("one".to_owned()));
+        let mut all = Prepared::default();
+        let finish = Step::Finish("one".to_owned());
         let note = |all: &mut Prepared, number: u64, step: &Step| {
-            let (step, stable) = (step.clone(), Index(number - 1));
+            let step = step.clone();
+            let stable = Index(number - 1);
             all.note(Index(number), id(number), &Phase { step, stable });
         };
         note(&mut all, 1, &prepare);

@@ -71,9 +71,10 @@ impl Machine {
         let cluster = self.cluster_mut(id).ok_or_else(no_cluster)?;
         for user in &change.grantees {
             let own = cluster.granted.entry(*user).or_default();
-            *own = match change.is_revoke {
-                true => *own - privileges,
-                false => *own | privileges,
+            *own = if change.is_revoke {
+                *own - privileges
+            } else {
+                *own | privileges
             };
             if change.is_revoke && privileges.contains(Privileges::CONNECT) {
                 cluster.access.retain(|it| it != user);

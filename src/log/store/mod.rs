@@ -112,7 +112,9 @@ impl Store {
         identity: impl FnOnce(Option<Identity>) -> Result<Identity, String> + Send + 'static,
     ) -> Result<(Store, Identity), String> {
         let directory = directory.to_owned();
-        let (inner, disk, place) = (runtime.clone(), runtime.disk(), directory.clone());
+        let inner = runtime.clone();
+        let disk = runtime.disk();
+        let place = directory.clone();
         let opened = runtime.blocking(move || open(&inner, &directory, identity));
         let opened = opened.await?;
         let removal = Arc::new(Removal {

@@ -209,9 +209,12 @@ fn start_checkpointer(runtime: &Runtime, path: PathBuf) -> Result<Worker<()>, St
             false => {
                 let passive = database::checkpoint(&connection, Checkpoint::Passive);
                 let restart = || database::checkpoint(&connection, Checkpoint::Restart);
-                passive.and_then(|()| match bytes > RESTART_BYTES {
-                    true => restart(),
-                    false => Ok(()),
+                passive.and_then(|()| {
+                    if bytes > RESTART_BYTES {
+                        restart()
+                    } else {
+                        Ok(())
+                    }
                 })
             }
         };

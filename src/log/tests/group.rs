@@ -36,9 +36,11 @@ impl Group {
 
     /// A transport with a delay of up to 2 ms in each direction.
     fn transport(&self, from: u64) -> Transport {
-        let (runtime, links) = (self.runtime.clone(), self.links.clone());
+        let runtime = self.runtime.clone();
+        let links = self.links.clone();
         Arc::new(move |call: Call| {
-            let (runtime, links) = (runtime.clone(), links.clone());
+            let runtime = runtime.clone();
+            let links = links.clone();
             Box::pin(async move {
                 let travel = || {
                     let wait = Duration::from_micros(runtime.random_u64() % 2000);
@@ -152,7 +154,8 @@ fn a_group_survives_the_loss_of_its_leader() {
             leader.propose(write(number)).await.expect("it leads");
         }
         let old = group.leader().await;
-        let (applied, node) = (old.state().applied, old.node().0);
+        let applied = old.state().applied;
+        let node = old.node().0;
         let follower = group.logs.values().find(|log| !log.is_leader());
         let refused = follower.expect("there are two").propose(write(99)).await;
         assert_eq!(
@@ -237,7 +240,8 @@ fn an_isolated_leader_has_no_proof_and_its_proposal_is_unknown() {
 fn a_leader_that_was_replaced_and_elected_again_cannot_complete_old_writes() {
     simulate(8, async |group| {
         let open = async |log: &Log| {
-            let (node, boot) = (log.node(), log.boot());
+            let node = log.node();
+            let boot = log.boot();
             let opened = log
                 .propose(Command::Opened {
                     node,

@@ -25,7 +25,8 @@ fn a_single_node_leads_and_restores_its_state() {
             .await
             .expect("opens");
         assert!(log.is_leader());
-        let (node, boot) = (log.node(), log.boot());
+        let node = log.node();
+        let boot = log.boot();
         let register = Command::AddNode {
             id: node,
             name: "one".to_owned(),
@@ -217,7 +218,8 @@ fn acknowledged_entries_survive_a_crash() {
             .expect("opens");
         make_cluster(&log).await.expect("it leads");
         let acknowledged = Arc::new(AtomicU64::new(0));
-        let (writer, counter) = (log.clone(), acknowledged.clone());
+        let writer = log.clone();
+        let counter = acknowledged.clone();
         let writing = runtime.spawn("writer", async move {
             for number in 1..=400 {
                 writer.propose(write(number)).await.expect("it leads");

@@ -86,7 +86,8 @@ pub(super) async fn programs(session: &mut Session) -> Result<Vec<String>> {
     let mut notes = Vec::new();
     for sql in PROGRAMS {
         for row in session.fetch(sql).await? {
-            let (kind, name) = (text(&row, 0).to_lowercase(), text(&row, 1));
+            let kind = text(&row, 0).to_lowercase();
+            let name = text(&row, 1);
             notes.push(format!("{kind} {name} is ignored: it stays in this database, and must no longer write to the tables"));
         }
     }

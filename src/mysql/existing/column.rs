@@ -62,7 +62,8 @@ impl Source<'_> {
 
     /// What changes, apart from the type.
     fn changes(&self, has_zero: bool) -> impl Iterator<Item = &'static str> {
-        let (field, extra) = (self.field, &self.field.extra);
+        let field = self.field;
+        let extra = &self.field.extra;
         let is_doubtful = field.has_doubtful_default()
             && self.finding.default.is_none()
             && field.constant() != Some(b"");
@@ -107,7 +108,8 @@ impl Source<'_> {
         let name = naming
             .taken
             .take(&format!("{}_{}", self.table.name, self.field.name));
-        let (declared, labels) = (public(&name), literals(self.field));
+        let declared = public(&name);
+        let labels = literals(self.field);
         found.note(
             &self.object(),
             "limited",
@@ -169,7 +171,8 @@ impl Source<'_> {
         naming: &mut Naming,
         found: &mut Existing,
     ) -> Option<Identity> {
-        let (table, field) = (self.table, self.field);
+        let table = self.table;
+        let field = self.field;
         let mut firsts = table.keys.values().filter_map(|key| key.parts.first());
         let last = i64::try_from(table.next_number.saturating_sub(1));
         let reason = match (column.ty.clone().filter(Type::is_integer), last) {

@@ -29,13 +29,14 @@ pub(super) fn add_indexes(
         }
         if let Some(reason) = obstacle(listed, key) {
             let advice = "Drop it, and create one in the data cluster later.";
-            match key.is_unique {
-                true => found.refuse(
+            if key.is_unique {
+                found.refuse(
                     object,
                     reason,
                     listed.altering(advice, &format!("DROP INDEX {}", ticked(name))),
-                ),
-                false => found.note(&object, "ignored", reason),
+                )
+            } else {
+                found.note(&object, "ignored", reason)
             }
             continue;
         }
@@ -109,9 +110,12 @@ fn note_case(listed: &Listed, key: &Key, object: &str, found: &mut Existing) {
             .is_some_and(|it| it.collation.ends_with("_ci") && it.base != "enum")
     };
     if key.parts.iter().any(ignores_case) {
-        let parts = joined(key.parts.iter().map(|part| match ignores_case(part) {
-            true => format!("lower({})", indexed(key, part)),
-            false => indexed(key, part),
+        let parts = joined(key.parts.iter().map(|part| {
+            if ignores_case(part) {
+                format!("lower({})", indexed(key, part))
+            } else {
+                indexed(key, part)
+            }
         }));
         let how = format!(
             "'a' and 'A' become different keys. To forbid that, run in the data cluster: CREATE UNIQUE INDEX ON {} ({parts});",

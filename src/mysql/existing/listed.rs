@@ -344,12 +344,13 @@ impl Field {
 
     /// The advice for a generated column that cannot be carried, and its change.
     pub(super) fn without_generation(&self) -> (&'static str, String) {
-        match self.extra.contains("virtual") {
-            true => (
+        if self.extra.contains("virtual") {
+            (
                 "Drop it, and compute it in a view later.",
                 format!("DROP COLUMN {}", ticked(&self.name)),
-            ),
-            false => ("Make it an ordinary column.", self.modified(&self.declared)),
+            )
+        } else {
+            ("Make it an ordinary column.", self.modified(&self.declared))
         }
     }
 }

@@ -15,7 +15,8 @@ pub(super) fn labels(declared: &str) -> Vec<String> {
 
 /// The text in quotes at the beginning, and what follows it.
 fn literal(sql: &str) -> Option<(String, &str)> {
-    let (mut rest, mut text) = (sql.strip_prefix('\'')?.chars(), String::new());
+    let mut rest = sql.strip_prefix('\'')?.chars();
+    let mut text = String::new();
     loop {
         text.push(match rest.next()? {
             '\'' if rest.as_str().starts_with('\'') => rest.next()?,

@@ -61,13 +61,12 @@ pub(super) async fn values(
     table: &Listed,
     findings: &mut Findings,
 ) -> Result<()> {
-    let (mut asked, mut conditions) = (Vec::new(), Vec::new());
+    let mut asked = Vec::new();
+    let mut conditions = Vec::new();
     for field in &table.fields {
-        let (wide, zero, flaw) = (
-            wide_condition(field),
-            field.is_date().then(|| is_zero(field)),
-            flaw(table, field),
-        );
+        let wide = wide_condition(field);
+        let zero = field.is_date().then(|| is_zero(field));
+        let flaw = flaw(table, field);
         let own = [wide, zero, flaw.as_ref().map(|it| it.condition.clone())];
         asked.push((field, own.each_ref().map(Option::is_some), flaw));
         conditions.extend(own.into_iter().flatten());
@@ -98,7 +97,8 @@ async fn default(session: &mut Session, table: &Listed, field: &Field) -> Result
     if !field.has_doubtful_default() {
         return Ok(None);
     }
-    let (column, table) = (ticked(&field.name), ticked(&table.name));
+    let column = ticked(&field.name);
+    let table = ticked(&table.name);
     let mut rows = session
         .fetch(&format!("SELECT DEFAULT({column}) FROM {table} LIMIT 1"))
         .await?;
@@ -126,7 +126,8 @@ fn utf8(column: &str) -> String {
 
 /// The values of a column that a data cluster cannot have.
 fn flaw(table: &Listed, field: &Field) -> Option<Flaw> {
-    let (name, object) = (ticked(&field.name), table.object("column", &field.name));
+    let name = ticked(&field.name);
+    let object = table.object("column", &field.name);
     let update = |value: &str, condition: &str| {
         format!(
             "UPDATE {} SET {name} = {value}{} WHERE {condition}",
@@ -140,9 +141,10 @@ fn flaw(table: &Listed, field: &Field) -> Option<Flaw> {
         let is_valid = format!(
             "left({text}, 4) > '0000' AND substr({text}, 9, 2) BETWEEN 1 AND day(last_day(concat(left({text}, 8), '01')))"
         );
-        condition = match table.is_in_primary_key(field) {
-            true => format!("({is_valid}) IS NOT TRUE"),
-            false => format!("NOT ({}) AND ({is_valid}) IS NOT TRUE", is_zero(field)),
+        condition = if table.is_in_primary_key(field) {
+            format!("({is_valid}) IS NOT TRUE")
+        } else {
+            format!("NOT ({}) AND ({is_valid}) IS NOT TRUE", is_zero(field))
         };
         let value = if field.is_nullable {
             "NULL"
@@ -232,9 +234,11 @@ pub(super) async fn rules(
 
 /// The entries of an index that are too large for a data cluster, if its columns allow any.
 fn large_entries(table: &Listed, name: &str, key: &Key) -> Option<Flaw> {
-    let (mut sum, mut bytes_max) = (HEADER_BYTES.to_string(), HEADER_BYTES as u64);
+    let mut sum = HEADER_BYTES.to_string();
+    let mut bytes_max = HEADER_BYTES as u64;
     for part in &key.parts {
-        let (field, column) = (table.field(&part.column)?, ticked(&part.column));
+        let field = table.field(&part.column)?;
+        let column = ticked(&part.column);
         // Other indexes will cover the whole column.
         let (value, length) = match part.prefix.filter(|_| key.is_unique && name != PRIMARY) {
             Some(length) => (format!("left({column}, {length})"), u64::from(length)),
@@ -277,9 +281,10 @@ fn expressions(table: &Listed, collation: &str) -> (String, Vec<Flaw>) {
     let mut columns = Vec::new();
     for field in &table.fields {
         let name = ticked(&field.name);
-        columns.push(match field.collation.is_empty() {
-            true => name.clone(),
-            false => format!("CONVERT({name} USING utf8mb4) COLLATE {collation} AS {name}"),
+        columns.push(if field.collation.is_empty() {
+            name.clone()
+        } else {
+            format!("CONVERT({name} USING utf8mb4) COLLATE {collation} AS {name}")
         });
         let Some(sql) = &field.generated else {
             continue;

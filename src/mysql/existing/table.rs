@@ -76,7 +76,8 @@ fn add_columns(
     naming: &mut Naming,
     found: &mut Existing,
 ) -> Vec<(String, Constraint)> {
-    let (mut limits, mut conditions) = (Vec::new(), Vec::new());
+    let mut limits = Vec::new();
+    let mut conditions = Vec::new();
     for field in &listed.fields {
         let finding = findings
             .columns
@@ -141,7 +142,8 @@ fn constraints(
 ) -> Vec<(String, Constraint)> {
     let mut constraints = Vec::new();
     for check in &listed.checks {
-        let (object, sql) = (listed.object("constraint", &check.name), &check.condition);
+        let object = listed.object("constraint", &check.name);
+        let sql = &check.condition;
         match expression::condition(sql, Dialect::Mysql, &table.columns)
             .filter(|_| is_complete(sql))
         {
@@ -173,7 +175,8 @@ fn constraints(
 }
 
 fn report_storage(listed: &Listed, found: &mut Existing) {
-    let (object, engine) = (format!("table {}", listed.name), &listed.engine);
+    let object = format!("table {}", listed.name);
+    let engine = &listed.engine;
     if !listed.is_stored() {
         let reason = format!("its engine {engine} does not store rows itself");
         found.refuse(

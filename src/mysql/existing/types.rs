@@ -104,7 +104,8 @@ fn may_be_boolean(field: &Field) -> bool {
 /// `is_wide` tells whether a row meets the [`wide_condition`]. `None` for an unknown type.
 pub(super) fn carried(field: &Field, is_wide: bool) -> Option<Carried> {
     let is_wide = is_wide || has_wide_default(field);
-    let (name, digits) = (quote(&field.name), Some(field.scale));
+    let name = quote(&field.name);
+    let digits = Some(field.scale);
     let length = |ty, function: &str| {
         Carried::limited(
             ty,
@@ -180,26 +181,27 @@ fn integer(field: &Field, bits: u64, is_wide: bool) -> Carried {
         65 if is_wide => (Type::Numeric(Some((20, 0))), max),
         _ => (Type::Int8, max.min(i64::MAX.into())),
     };
-    match is_signed && matches!(bits, 16 | 32 | 64) {
-        true => Carried::plain(ty),
-        false => Carried::limited(
+    if is_signed && matches!(bits, 16 | 32 | 64) {
+        Carried::plain(ty)
+    } else {
+        Carried::limited(
             ty,
             RANGE_LIMIT,
             format!("{} BETWEEN {min} AND {max}", quote(&field.name)),
-        ),
+        )
     }
 }
 
 fn fraction(field: &Field, ty: Type) -> Carried {
-    let carried = match field.is_unsigned() {
-        true => Carried::limited(ty, RANGE_LIMIT, format!("{} >= 0", quote(&field.name))),
-        false => Carried::plain(ty),
+    let carried = if field.is_unsigned() {
+        Carried::limited(ty, RANGE_LIMIT, format!("{} >= 0", quote(&field.name)))
+    } else {
+        Carried::plain(ty)
     };
-    match field.base != "decimal" && field.declared.contains(',') {
-        true => {
-            carried.altered("its values are no longer rounded or limited to a number of digits")
-        }
-        false => carried,
+    if field.base != "decimal" && field.declared.contains(',') {
+        carried.altered("its values are no longer rounded or limited to a number of digits")
+    } else {
+        carried
     }
 }
 
@@ -209,7 +211,8 @@ pub(super) fn literals(field: &Field) -> String {
 }
 
 fn labelled(field: &Field) -> Carried {
-    let (name, literals) = (quote(&field.name), literals(field));
+    let name = quote(&field.name);
+    let literals = literals(field);
     let text = |condition| Carried::limited(Type::Text, VALUES_LIMIT, condition);
     if field.base == "set" {
         return text(format!("string_to_array({name}, ',') <@ ARRAY[{literals}]"))
@@ -218,9 +221,10 @@ fn labelled(field: &Field) -> Carried {
     let has_long_label = labels(&field.declared)
         .iter()
         .any(|it| it.len() > MAX_NAME_BYTES);
-    match field.is_linked || field.generated.is_some() || has_long_label {
-        true => text(format!("{name} IN ({literals})"))
-            .altered("it becomes a text, and no longer sorts in the order of its labels"),
-        false => Carried::default(),
+    if field.is_linked || field.generated.is_some() || has_long_label {
+        text(format!("{name} IN ({literals})"))
+            .altered("it becomes a text, and no longer sorts in the order of its labels")
+    } else {
+        Carried::default()
     }
 }

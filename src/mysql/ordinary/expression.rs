@@ -75,7 +75,8 @@ impl<'a> Expressions<'a> {
         }
         let mut is_date = field.column.ty == Type::Date;
         let is = |it: &Expression, words: [&str; 2]| matches!(self.value(it), Some(Value::Text(text)) if words.contains(&&*text));
-        let (mut inner, mut names_utc) = (&bound, false);
+        let mut inner = &bound;
+        let mut names_utc = false;
         // The clocks of tables that came from MySQL are cut to the digits of their columns.
         let function = loop {
             is_date |= inner.ty == Type::Date;
@@ -181,7 +182,8 @@ impl<'a> Expressions<'a> {
         };
         Some(match &expression.kind {
             Kind::Column { .. } => {
-                let (field, ty) = (self.field(expression)?, &expression.ty);
+                let field = self.field(expression)?;
+                let ty = &expression.ty;
                 (field.native.keeps_equality(ty) || ty.is_citext()).then(|| quote(&field.name))?
             }
             Kind::Cast { operand, .. } if keeps_value(&operand.ty, &expression.ty) => {

@@ -87,12 +87,13 @@ impl Field {
                     None => self.change(Native::Text, UNFIT),
                 }
             }
-            (Type::Timestamptz(_), Native::Datetime(digits)) => match self.seen.exceeds_timestamp {
-                true => {
+            (Type::Timestamptz(_), Native::Datetime(digits)) => {
+                if self.seen.exceeds_timestamp {
                     self.reason = Some("it has times before 1970 or after 2037; all are in UTC")
+                } else {
+                    self.declared = format!("TIMESTAMP({digits})");
                 }
-                false => self.declared = format!("TIMESTAMP({digits})"),
-            },
+            }
             (Type::Float4, _) => self.declared = "FLOAT".to_owned(),
             (Type::Json | Type::Jsonb, _) => self.declared = "JSON".to_owned(),
             // In this collation trailing blanks do not count.

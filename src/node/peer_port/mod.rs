@@ -105,18 +105,18 @@ impl Server {
         if !is_shared && !agreed(Protocol::Postgresql) {
             return self.calls(stream, caller, peer, &place).await;
         }
-        let (server, mut stream) = (self.clone(), Box::new(stream));
+        let server = self.clone();
+        let mut stream = Box::new(stream);
         let serving = async move {
             if let Err(error) = move_to_current_threads(stream.get_mut().0) {
                 tracing::debug!(%peer, %error, "sessions stay on the threads of the log");
             }
             let served = async {
-                match is_shared {
-                    true => server.sessions(stream, peer, place).await,
-                    false => {
-                        drop(place);
-                        server.pg.clone().relayed(Either::Right(stream), peer).await
-                    }
+                if is_shared {
+                    server.sessions(stream, peer, place).await
+                } else {
+                    drop(place);
+                    server.pg.clone().relayed(Either::Right(stream), peer).await
                 }
             };
             tokio::select! {
@@ -135,7 +135,9 @@ impl Server {
         peer: SocketAddr,
         place: Arc<Place>,
     ) {
-        let (shared, mut sessions, _busy) = (Multiplexer::default(), JoinSet::new(), place.busy());
+        let shared = Multiplexer::default();
+        let mut sessions = JoinSet::new();
+        let _busy = place.busy();
         let accept = |stream| {
             std::iter::from_fn(|| sessions.try_join_next()).for_each(pyql_frontend::report);
             sessions.spawn(self.pg.clone().relayed(Either::Left(stream), peer));
@@ -164,7 +166,8 @@ impl Server {
     ) {
         let shutdown = self.parts.stopped.clone();
         let service = service_fn(|request| {
-            let (server, busy) = (self.clone(), place.busy());
+            let server = self.clone();
+            let busy = place.busy();
             async move {
                 let answer = server.answer(request, caller).await;
                 drop(busy);
@@ -186,9 +189,10 @@ impl Server {
             .is_some_and(|it| it.is_removed(caller))
         {
             let error = Error::unavailable(format!("node {caller} was removed from its group"));
-            return match is_call {
-                true => StatusCode::GONE.into_response(),
-                false => Failure::read(&error).into_response(),
+            return if is_call {
+                StatusCode::GONE.into_response()
+            } else {
+                Failure::read(&error).into_response()
             };
         }
         if !is_call {

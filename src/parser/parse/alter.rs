@@ -211,7 +211,9 @@ impl Parser<'_> {
         if let Some(storage) = self.column_storage()? {
             return Ok(AlterAction::Storage(StorageAction::Column(column, storage)));
         }
-        let (start, mut always, mut options) = (self.at, None, Vec::new());
+        let start = self.at;
+        let mut always = None;
+        let mut options = Vec::new();
         while self.is_keyword("restart") || self.take_keyword("set") {
             let before = self.at;
             if self.take_keywords(&["generated", "always"]) {
@@ -225,13 +227,14 @@ impl Parser<'_> {
                 return self.unexpected();
             }
         }
-        match self.at == start {
-            true => self.unexpected(),
-            false => Ok(AlterAction::SetIdentity {
+        if self.at == start {
+            self.unexpected()
+        } else {
+            Ok(AlterAction::SetIdentity {
                 column,
                 always,
                 options,
-            }),
+            })
         }
     }
 
@@ -246,13 +249,14 @@ impl Parser<'_> {
                 if_exists,
             });
         }
-        let actions = match self.take_keywords(&["attach", "partition"]) {
-            true => vec![AlterAction::Partition(PartitionAction::AttachIndex(
+        let actions = if self.take_keywords(&["attach", "partition"]) {
+            vec![AlterAction::Partition(PartitionAction::AttachIndex(
                 self.path()?,
-            ))],
-            false => self.list(Self::alter_action)?,
+            ))]
+        } else {
+            self.list(Self::alter_action)?
         };
-        match actions.iter().all(|it| {
+        if actions.iter().all(|it| {
             matches!(
                 it,
                 AlterAction::Nothing
@@ -261,13 +265,14 @@ impl Parser<'_> {
                     | AlterAction::Rights(_)
             )
         }) {
-            true => Ok(Statement::AlterIndex(Box::new(AlterTable {
+            Ok(Statement::AlterIndex(Box::new(AlterTable {
                 path,
                 if_exists,
                 only: false,
                 actions,
-            }))),
-            false => self.unsupported("this form of ALTER INDEX"),
+            })))
+        } else {
+            self.unsupported("this form of ALTER INDEX")
         }
     }
 

@@ -23,7 +23,8 @@ pub fn find(text: &str) -> Result<Vec<Cast>> {
     let is_mark = |at, mark| token(at) == Some(&Token::Punctuation(mark));
     let mut casts = Vec::new();
     for at in (1..tokens.len().saturating_sub(1)).filter(|at| is_mark(*at, "::")) {
-        let (mut path, mut last) = (Vec::new(), at);
+        let mut path = Vec::new();
+        let mut last = at;
         while let Some(Token::Word { text, .. }) = token(last + 1) {
             path.push(text.clone());
             last += 1;

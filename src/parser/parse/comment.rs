@@ -51,9 +51,10 @@ impl Parser<'_> {
             "domain" => CommentObject::Domain,
             _ => {
                 self.expect_keyword("on")?;
-                match self.take_keyword("domain") {
-                    true => CommentObject::DomainConstraint(self.path()?),
-                    false => CommentObject::Constraint(self.path()?),
+                if self.take_keyword("domain") {
+                    CommentObject::DomainConstraint(self.path()?)
+                } else {
+                    CommentObject::Constraint(self.path()?)
                 }
             }
         };

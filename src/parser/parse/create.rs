@@ -466,9 +466,10 @@ impl Parser<'_> {
 
     /// Parses INCLUDE (columns) of an index.
     pub(super) fn included_columns(&mut self) -> Result<Vec<Name>> {
-        match self.take_keyword("include") {
-            true => self.parenthesized(Self::included_column),
-            false => Ok(Vec::new()),
+        if self.take_keyword("include") {
+            self.parenthesized(Self::included_column)
+        } else {
+            Ok(Vec::new())
         }
     }
 
@@ -545,9 +546,10 @@ impl Parser<'_> {
         } else {
             return self.unexpected();
         };
-        match matches!(action, Action::SetNull | Action::SetDefault) && self.is_mark("(") {
-            true => Ok((action, self.parenthesized(Self::name)?)),
-            false => Ok((action, Vec::new())),
+        if matches!(action, Action::SetNull | Action::SetDefault) && self.is_mark("(") {
+            Ok((action, self.parenthesized(Self::name)?))
+        } else {
+            Ok((action, Vec::new()))
         }
     }
 

@@ -436,9 +436,10 @@ impl Parser<'_> {
                 && self.take_mark(".")
             {
                 let operand_before = boxed(operand);
-                let field = match self.take_operator("*") {
-                    true => None,
-                    false => Some(self.label()?),
+                let field = if self.take_operator("*") {
+                    None
+                } else {
+                    Some(self.label()?)
                 };
                 self.grow()?;
                 indirect = field.is_some();
@@ -461,7 +462,8 @@ impl Parser<'_> {
     /// on its own, since among several subscripts it would apply to another
     /// dimension.
     fn subscripts(&mut self, operand: Expr) -> Result<Expr> {
-        let (place, mut steps) = (operand.place, Vec::new());
+        let place = operand.place;
+        let mut steps = Vec::new();
         while steps.is_empty() || self.take_mark("[") {
             steps.push(self.subscript()?);
             self.grow()?;

@@ -12,7 +12,9 @@ impl Parser<'_> {
         let action = ExtensionAction::Create {
             if_not_exists: self.if_not_exists(),
         };
-        let (name, mut schema, mut version) = (self.name()?.text, None, None);
+        let name = self.name()?.text;
+        let mut schema = None;
+        let mut version = None;
         self.take_keyword("with");
         while let Some(option) = self.take_one_of(&["schema", "version", "cascade"]) {
             match option {
@@ -32,7 +34,9 @@ impl Parser<'_> {
 
     pub(super) fn alter_extension(&mut self) -> Result<Statement> {
         self.advance();
-        let (name, mut schema, mut version) = (self.name()?.text, None, None);
+        let name = self.name()?.text;
+        let mut schema = None;
+        let mut version = None;
         if matches!(self.word(0), Some("add" | "drop")) {
             return self.unsupported("changing the members of an extension");
         }

@@ -166,9 +166,10 @@ impl Parser<'_> {
             let call = self.primary()?;
             return self.function_item(call, Vec::new(), lateral);
         }
-        let mut path = vec![match self.mark_ahead(1, "(") {
-            true => self.name_of(&[Class::Unreserved, Class::ColumnName, Class::TypeOrFunction])?,
-            false => self.name()?,
+        let mut path = vec![if self.mark_ahead(1, "(") {
+            self.name_of(&[Class::Unreserved, Class::ColumnName, Class::TypeOrFunction])?
+        } else {
+            self.name()?
         }];
         while self.take_mark(".") {
             path.push(self.label()?);
@@ -226,19 +227,18 @@ impl Parser<'_> {
         lateral: bool,
     ) -> Result<FromItem> {
         let ordinality = self.take_keywords(&["with", "ordinality"]);
-        let alias = match self.is_keyword("as") && self.mark_ahead(1, "(") {
-            true => {
-                self.advance();
-                let name = match &call.node {
-                    crate::syntax::Node::Call(call) => call.name.last().cloned(),
-                    _ => None,
-                };
-                match name {
-                    Some(name) => Some(self.column_definitions(name)?),
-                    None => return self.unexpected(),
-                }
+        let alias = if self.is_keyword("as") && self.mark_ahead(1, "(") {
+            self.advance();
+            let name = match &call.node {
+                crate::syntax::Node::Call(call) => call.name.last().cloned(),
+                _ => None,
+            };
+            match name {
+                Some(name) => Some(self.column_definitions(name)?),
+                None => return self.unexpected(),
             }
-            false => self.alias_with(true)?,
+        } else {
+            self.alias_with(true)?
         };
         Ok(FromItem::Function {
             call,

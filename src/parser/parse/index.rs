@@ -46,12 +46,14 @@ impl Parser<'_> {
 
     /// Parses a column with its operator class.
     pub(super) fn index_column(&mut self) -> Result<(SortItem, Option<(Path, Parameters)>)> {
-        let (by, mut class) = (self.expression()?, None);
+        let by = self.expression()?;
+        let mut class = None;
         if self.is_name() && !self.is_keyword("nulls") {
             let path = self.path()?;
-            let parameters = match self.is_mark("(") {
-                true => self.parameters()?,
-                false => Vec::new(),
+            let parameters = if self.is_mark("(") {
+                self.parameters()?
+            } else {
+                Vec::new()
             };
             class = Some((path, parameters));
         }

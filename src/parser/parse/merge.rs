@@ -35,12 +35,14 @@ impl Parser<'_> {
         self.expect_keyword("when")?;
         let is_matched = !self.take_keyword("not");
         self.expect_keyword("matched")?;
-        let condition = match self.take_keyword("and") {
-            true => Some(self.expression()?),
-            false => None,
+        let condition = if self.take_keyword("and") {
+            Some(self.expression()?)
+        } else {
+            None
         };
         self.expect_keyword("then")?;
-        let (table, alias) = (merge.table.clone(), merge.alias.clone());
+        let table = merge.table.clone();
+        let alias = merge.alias.clone();
         let action = if is_matched && self.take_keyword("update") {
             self.expect_keyword("set")?;
             MergeAction::Update(Box::new(Update {

@@ -235,12 +235,11 @@ impl Scanner<'_> {
         }
         if symbol == "-" && place.takes_number() {
             let signed = matches!(self.byte(1), Some(b'0'..=b'9'));
-            return match signed {
-                true => self.number(true, true, out),
-                false => {
-                    self.at += 1;
-                    Some(())
-                }
+            return if signed {
+                self.number(true, true, out)
+            } else {
+                self.at += 1;
+                Some(())
             };
         }
         // The sign belongs to the number after it, as in `a<-1`.
@@ -303,9 +302,10 @@ impl Scanner<'_> {
             return Some(());
         }
         let text = &self.sql[start + 1..self.at - 1];
-        let value = match text.contains('\'') {
-            true => Value::text(text.replace("''", "'")),
-            false => Value::text(text),
+        let value = if text.contains('\'') {
+            Value::text(text.replace("''", "'"))
+        } else {
+            Value::text(text)
         };
         self.take(start, Literal { value, ty: None }, out)
     }

@@ -16,9 +16,10 @@ impl Parser<'_> {
         if_not_exists: bool,
     ) -> Result<Statement> {
         let parent = self.path()?;
-        let elements = match self.is_mark("(") {
-            true => self.parenthesized(Self::partition_element)?,
-            false => Vec::new(),
+        let elements = if self.is_mark("(") {
+            self.parenthesized(Self::partition_element)?
+        } else {
+            Vec::new()
         };
         Ok(Statement::CreateTable(Box::new(CreateTable {
             path,

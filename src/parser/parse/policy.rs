@@ -32,7 +32,8 @@ impl Parser<'_> {
     }
 
     fn new_policy(&mut self, table: &Path) -> Result<PolicyAction> {
-        let (mut is_permissive, mut command) = (true, None);
+        let mut is_permissive = true;
+        let mut command = None;
         if self.take_keyword("as") {
             let kind = self.name()?;
             is_permissive = kind.text == "permissive";

@@ -294,9 +294,10 @@ impl Parser<'_> {
         };
         let may_be_empty = matches!(distinct, Distinct::No);
         let is_empty = self.at_end() || self.is_mark(")") || self.ends_targets();
-        let targets = match may_be_empty && is_empty {
-            true => Vec::new(),
-            false => self.list(Self::target)?,
+        let targets = if may_be_empty && is_empty {
+            Vec::new()
+        } else {
+            self.list(Self::target)?
         };
         if self.take_keyword("into") {
             self.select_into()?;

@@ -34,9 +34,10 @@ impl Parser<'_> {
         let columns = self.list(Self::name)?;
         self.expect_keyword("set")?;
         let mark = self.name()?;
-        let values = match self.is_keyword("to") {
-            true => [self.mark_value("to")?, self.mark_value("default")?],
-            false => [true, false].map(|it| expr(mark.place, Node::Bool(it))),
+        let values = if self.is_keyword("to") {
+            [self.mark_value("to")?, self.mark_value("default")?]
+        } else {
+            [true, false].map(|it| expr(mark.place, Node::Bool(it)))
         };
         self.expect_keyword("using")?;
         Ok(Some(Box::new(Cycle {

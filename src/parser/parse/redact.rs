@@ -8,7 +8,8 @@ const OMITTED: &str = " ...";
 /// Returns a text on one line, with `?` for each constant and without comments. It ends with
 /// `...` after about `bytes_max` bytes, or where it cannot be read.
 pub fn without_constants(text: &str, bytes_max: usize) -> String {
-    let (mut lexer, mut shown) = (Lexer { text, at: 0 }, String::new());
+    let mut lexer = Lexer { text, at: 0 };
+    let mut shown = String::new();
     let mut clause = Clause::First;
     loop {
         let previous_end = lexer.at;

@@ -33,7 +33,8 @@ impl Parser<'_> {
     /// Parses the rest of ALTER DEFAULT PRIVILEGES.
     pub(super) fn alter_default_privileges(&mut self) -> Result<Statement> {
         self.expect_keywords(&["default", "privileges"])?;
-        let (mut owners, mut schemas) = (Vec::new(), Vec::new());
+        let mut owners = Vec::new();
+        let mut schemas = Vec::new();
         let verb = loop {
             if self.take_keywords(&["in", "schema"]) {
                 schemas = self.names()?;
@@ -134,9 +135,10 @@ impl Parser<'_> {
                 Some("procedures") => RoutineKind::Procedure,
                 _ => RoutineKind::Any,
             };
-            let kind = match self.take_keyword("procedures") {
-                true => Kind::Routine,
-                false => self.plural_kind()?,
+            let kind = if self.take_keyword("procedures") {
+                Kind::Routine
+            } else {
+                self.plural_kind()?
             };
             self.expect_keywords(&["in", "schema"])?;
             return Ok(Objects::AllIn(kind, routines, self.names()?));

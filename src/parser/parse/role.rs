@@ -90,13 +90,15 @@ impl Parser<'_> {
         let mut options = UserOptions::default();
         while let Some(word) = self.word(0) {
             self.advance();
-            let (is_on, attributes) = (Some(!word.starts_with("no")), &mut options.attributes);
+            let is_on = Some(!word.starts_with("no"));
+            let attributes = &mut options.attributes;
             match word {
                 "encrypted" => {}
                 "password" => {
-                    options.password = Some(match self.take_keyword("null") {
-                        true => NewPassword::Null,
-                        false => NewPassword::Text(self.string()?),
+                    options.password = Some(if self.take_keyword("null") {
+                        NewPassword::Null
+                    } else {
+                        NewPassword::Text(self.string()?)
                     });
                 }
                 "superuser" | "nosuperuser" => options.admin = is_on,

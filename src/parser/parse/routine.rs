@@ -90,19 +90,21 @@ impl Parser<'_> {
                 false
             }
         };
-        match is_repeated {
-            true => Err(Error::new(
+        if is_repeated {
+            Err(Error::new(
                 SqlState::SYNTAX_ERROR,
                 "conflicting or redundant options",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
     /// Takes the statements after BEGIN, up to the END of the whole statement.
     fn atomic_body(&mut self) -> Result<String> {
         self.expect_keyword("atomic")?;
-        let (mut body, mut is_first) = (String::new(), true);
+        let mut body = String::new();
+        let mut is_first = true;
         let mut from = self.place().0 as usize;
         while !matches!(self.token(1), Token::End) {
             if is_first && self.is_keyword("return") {
@@ -188,7 +190,8 @@ impl Parser<'_> {
     }
 
     fn parameter_definition(&mut self) -> Result<ParameterDefinition> {
-        let (mut mode, mut name) = (self.mode(), String::new());
+        let mut mode = self.mode();
+        let mut name = String::new();
         let first = self.at;
         let mut ty = self.written_type()?;
         if !(self.is_mark(",")
@@ -311,7 +314,8 @@ impl Parser<'_> {
     /// Parses the statement after COMMENT ON.
     pub(super) fn comment_on_routine(&mut self) -> Result<Statement> {
         let kind = self.routine_kind()?;
-        let (signature, text) = (self.signature_of(kind)?, self.comment_text()?);
+        let signature = self.signature_of(kind)?;
+        let text = self.comment_text()?;
         Ok(statement(RoutineStatement::Alter(
             signature,
             RoutineAction::Comment(text),

@@ -10,7 +10,6 @@ mod validate;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::routine::{Language, Routine};
 use pyql_types::Type;
-pub use validate::validate;
 
 use super::lexer::Token;
 use super::{Parser, alone, parse};
@@ -19,6 +18,8 @@ use crate::script::{
     Block, Body, Conflict, Declaration, Declared, Handler, Query, Source, Step, Target, condition,
 };
 use crate::syntax::Statement;
+
+pub use validate::validate;
 
 /// Parses the body of a routine. One in SQL becomes a block that returns the rows of its last
 /// statement.
@@ -81,9 +82,10 @@ impl<'a> Parser<'a> {
     }
 
     fn script_language(&mut self) -> Result<()> {
-        match self.take_keyword("language") && self.name_or_string()? != "plpgsql" {
-            true => Err(Error::unsupported("DO in another language than plpgsql")),
-            false => Ok(()),
+        if self.take_keyword("language") && self.name_or_string()? != "plpgsql" {
+            Err(Error::unsupported("DO in another language than plpgsql"))
+        } else {
+            Ok(())
         }
     }
 
@@ -92,9 +94,10 @@ impl<'a> Parser<'a> {
             return Ok(None);
         }
         let label = self.label()?.text;
-        match self.take_operator(">>") {
-            true => Ok(Some(label)),
-            false => self.unexpected(),
+        if self.take_operator(">>") {
+            Ok(Some(label))
+        } else {
+            self.unexpected()
         }
     }
 
@@ -128,7 +131,8 @@ impl<'a> Parser<'a> {
             declarations.push(declaration);
         }
         self.expect_keyword("begin")?;
-        let (steps, mut handlers) = (self.steps()?, Vec::new());
+        let steps = self.steps()?;
+        let mut handlers = Vec::new();
         if self.take_keyword("exception") {
             while handlers.is_empty() || self.is_keyword("when") {
                 handlers.push(self.handler()?);
@@ -181,7 +185,8 @@ impl<'a> Parser<'a> {
         if self.take_keywords(&["alias", "for"]) {
             return self.variable_name().map(Declared::Alias);
         }
-        let (first, start) = (self.at, self.place().0 as usize);
+        let first = self.at;
+        let start = self.place().0 as usize;
         let mut last = start;
         while matches!(self.token(0), Token::Word { .. }) && self.mark_ahead(1, ".") {
             self.at += 2;
@@ -249,9 +254,10 @@ impl<'a> Parser<'a> {
     }
 
     fn expect_assignment(&mut self) -> Result<()> {
-        match self.take_operator("=") {
-            true => Ok(()),
-            false => self.expect_mark(":="),
+        if self.take_operator("=") {
+            Ok(())
+        } else {
+            self.expect_mark(":=")
         }
     }
 
@@ -262,7 +268,9 @@ impl<'a> Parser<'a> {
 
     /// Takes the text up to a semicolon, or one of these words and marks outside of brackets.
     fn text_until(&mut self, ends: &[&str]) -> Result<&'a str> {
-        let (first, from, mut depth) = (self.at, self.place().0 as usize, 0);
+        let first = self.at;
+        let from = self.place().0 as usize;
+        let mut depth = 0;
         let is_end = |parser: &Self| {
             ends.iter()
                 .any(|it| parser.is_mark(it) || parser.is_keyword(it))
@@ -272,9 +280,10 @@ impl<'a> Parser<'a> {
             depth -= i32::from(self.is_mark(")") || self.is_mark("]"));
             self.advance();
         }
-        match self.at == first {
-            true => self.unexpected(),
-            false => Ok(&self.text[from..self.end()]),
+        if self.at == first {
+            self.unexpected()
+        } else {
+            Ok(&self.text[from..self.end()])
         }
     }
 }

@@ -503,7 +503,8 @@ impl Parser<'_> {
             if !call.distinct {
                 self.take_keyword("all");
             }
-            let (variadic, names) = (&mut call.variadic, &mut call.names);
+            let variadic = &mut call.variadic;
+            let names = &mut call.names;
             call.arguments = self.list(|parser| parser.argument(variadic, names))?;
             if self.take_keywords(&["order", "by"]) {
                 call.order_by = self.list(Self::sort_item)?;

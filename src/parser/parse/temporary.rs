@@ -92,7 +92,8 @@ impl Parser<'_> {
         if !self.take_keyword("table") && !self.is_name() {
             (self.at, is_temporary) = (start, false);
         }
-        let (place, mut path) = (self.place(), self.path()?);
+        let place = self.place();
+        let mut path = self.path()?;
         if is_temporary {
             self.make_temporary(&mut path)?;
         }

@@ -364,7 +364,9 @@ impl Parser<'_> {
     pub(super) fn declare(&mut self) -> Result<Statement> {
         self.expect_keyword("declare")?;
         let name = self.name()?.text;
-        let (mut binary, mut scroll, mut hold) = (false, None, false);
+        let mut binary = false;
+        let mut scroll = None;
+        let mut hold = false;
         loop {
             if self.take_keyword("binary") {
                 binary = true;
@@ -443,9 +445,10 @@ impl Parser<'_> {
         if self.take_keyword("all") {
             return Ok(all);
         }
-        let count = match self.is_integer() {
-            true => self.signed_integer()?,
-            false => 1,
+        let count = if self.is_integer() {
+            self.signed_integer()?
+        } else {
+            1
         };
         Ok(FetchCount::Rows(count.saturating_mul(sign)))
     }

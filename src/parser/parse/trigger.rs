@@ -50,7 +50,8 @@ impl Parser<'_> {
         if self.take_one_of(&["function", "procedure"]).is_none() {
             return self.unexpected();
         }
-        let (routine, mut arguments) = (self.routine_path()?, Vec::new());
+        let routine = self.routine_path()?;
+        let mut arguments = Vec::new();
         self.expect_mark("(")?;
         if !self.is_mark(")") {
             arguments = self.list(Self::trigger_argument)?;
@@ -101,7 +102,8 @@ impl Parser<'_> {
 
     /// Returns the columns of UPDATE OF, too.
     fn events(&mut self) -> Result<(BTreeSet<Event>, Vec<Name>)> {
-        let (mut events, mut columns) = (BTreeSet::new(), Vec::new());
+        let mut events = BTreeSet::new();
+        let mut columns = Vec::new();
         while events.is_empty() || self.take_keyword("or") {
             let place = self.place();
             let event = match self.take_one_of(&["insert", "update", "delete", "truncate"]) {

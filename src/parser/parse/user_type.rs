@@ -35,9 +35,10 @@ impl Parser<'_> {
 
     fn attribute(&mut self) -> Result<(Name, TypeName)> {
         let attribute = (self.name()?, self.type_name()?);
-        match self.is_keyword("collate") {
-            true => self.unsupported("COLLATE for an attribute"),
-            false => Ok(attribute),
+        if self.is_keyword("collate") {
+            self.unsupported("COLLATE for an attribute")
+        } else {
+            Ok(attribute)
         }
     }
 
@@ -45,7 +46,8 @@ impl Parser<'_> {
         self.advance();
         let path = self.path()?;
         self.take_keyword("as");
-        let (over, mut constraints) = (self.type_name()?, Vec::new());
+        let over = self.type_name()?;
+        let mut constraints = Vec::new();
         while let Some(constraint) = self.column_constraint(&mut constraints)? {
             constraints.push(constraint);
         }
@@ -86,7 +88,8 @@ impl Parser<'_> {
             return Ok(TypeAction::RenameValue(old, self.string()?));
         }
         self.expect_keywords(&["add", "value"])?;
-        let (if_not_exists, label) = (self.if_not_exists(), self.string()?);
+        let if_not_exists = self.if_not_exists();
+        let label = self.string()?;
         let neighbour = match self.take_one_of(&["before", "after"]) {
             Some(side) => Some((self.string()?, side == "after")),
             None => None,
@@ -141,7 +144,8 @@ impl Parser<'_> {
         } else if self.take_keywords(&["drop", "not", "null"]) {
             TypeAction::SetNotNull(false)
         } else if self.take_keywords(&["drop", "constraint"]) {
-            let (if_exists, name) = (self.if_exists(), self.name()?.text);
+            let if_exists = self.if_exists();
+            let name = self.name()?.text;
             self.cascade();
             TypeAction::DropCheck { name, if_exists }
         } else if self.take_keywords(&["rename", "constraint"]) {

@@ -41,7 +41,8 @@ const CLAUSES: &[&str] = &[
 impl Uses {
     pub fn add_statement(&mut self, sql: &str) {
         let tokens = lexer::tokens(sql).unwrap_or_default();
-        let (mut depth, mut before) = (0, None);
+        let mut depth = 0;
+        let mut before = None;
         for (at, spanned) in tokens.iter().enumerate() {
             let (text, is_plain) = match &spanned.token {
                 Token::Word { text, class } => (text.as_str(), class.is_some()),

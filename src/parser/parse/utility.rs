@@ -108,9 +108,10 @@ impl Parser<'_> {
             "unlisten" => ChannelStatement::Unlisten(Some(self.name()?.text)),
             _ => ChannelStatement::Notify {
                 channel: self.name()?.text,
-                payload: match self.take_mark(",") {
-                    true => self.string()?,
-                    false => String::new(),
+                payload: if self.take_mark(",") {
+                    self.string()?
+                } else {
+                    String::new()
                 },
             },
         };
@@ -274,12 +275,11 @@ impl Parser<'_> {
             SettingValue::Values(values) => values.iter().all(offers),
             SettingValue::Default | SettingValue::Interval(_) => true,
         };
-        match is_offered {
-            true => Ok(()),
-            false => {
-                self.at -= 1;
-                self.unsupported(what)
-            }
+        if is_offered {
+            Ok(())
+        } else {
+            self.at -= 1;
+            self.unsupported(what)
         }
     }
 

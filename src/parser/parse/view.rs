@@ -12,9 +12,10 @@ use crate::syntax::{
 impl Parser<'_> {
     /// Consumes VIEW or MATERIALIZED VIEW.
     pub(super) fn view_kind(&mut self) -> Option<&'static str> {
-        match self.take_keywords(&["materialized", "view"]) {
-            true => Some("materialized view"),
-            false => self.take_one_of(&["view"]),
+        if self.take_keywords(&["materialized", "view"]) {
+            Some("materialized view")
+        } else {
+            self.take_one_of(&["view"])
         }
     }
 
@@ -52,7 +53,8 @@ impl Parser<'_> {
         if is_temporary {
             self.make_temporary(&mut path)?;
         }
-        let (mut columns, mut options) = (Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut options = Vec::new();
         if is_recursive || self.is_mark("(") {
             columns = self.parenthesized(Self::name)?;
         }

@@ -64,7 +64,8 @@ impl Parser<'_> {
 
     /// Parses the name of a column to be written, and the steps to a part of it.
     fn target_column(&mut self) -> Result<(Name, Vec<Step>)> {
-        let (name, mut part) = (self.name()?, Vec::new());
+        let name = self.name()?;
+        let mut part = Vec::new();
         loop {
             if self.take_mark(".") {
                 part.push(Step::Field(self.label()?));
@@ -139,9 +140,10 @@ impl Parser<'_> {
     /// Parses an assignment. `(a[1], b) = (…)` becomes one for each column.
     fn assignment(&mut self) -> Result<Vec<Assignment>> {
         let multiple = self.is_mark("(");
-        let targets = match multiple {
-            true => self.parenthesized(Self::target_column)?,
-            false => vec![self.target_column()?],
+        let targets = if multiple {
+            self.parenthesized(Self::target_column)?
+        } else {
+            vec![self.target_column()?]
         };
         if !self.take_operator("=") {
             return self.unexpected();
@@ -188,9 +190,10 @@ impl Parser<'_> {
 
     /// Parses WHERE with a condition, or with CURRENT OF and a cursor.
     fn where_or_cursor(&mut self) -> Result<(Option<Expr>, Option<Name>)> {
-        Ok(match self.take_keywords(&["where", "current", "of"]) {
-            true => (None, Some(self.name()?)),
-            false => (self.where_clause()?, None),
+        Ok(if self.take_keywords(&["where", "current", "of"]) {
+            (None, Some(self.name()?))
+        } else {
+            (self.where_clause()?, None)
         })
     }
 

@@ -61,7 +61,8 @@ impl Stream {
 
     /// Returns a function that tells any thread whether the next read would find the end.
     pub fn watch_end(&self) -> impl Fn() -> bool + Send + Sync + use<> {
-        let (connection, number) = (self.connection.clone(), self.number);
+        let connection = self.connection.clone();
+        let number = self.number;
         move || {
             connection
                 .0

@@ -10,8 +10,10 @@ use super::*;
 fn connect() -> (Multiplexer, mpsc::Receiver<Stream>, Task<()>) {
     // Frames arrive in parts.
     let (near, far) = tokio::io::duplex(1000);
-    let (client, server) = (Multiplexer::default(), Multiplexer::default());
-    let (own, (accept, accepted)) = (client.clone(), mpsc::channel(8));
+    let client = Multiplexer::default();
+    let server = Multiplexer::default();
+    let own = client.clone();
+    let (accept, accepted) = mpsc::channel(8);
     let task = Runtime::real().spawn("ends", async move {
         tokio::join!(
             own.run(near, Side::Opens, drop),
@@ -24,7 +26,8 @@ fn connect() -> (Multiplexer, mpsc::Receiver<Stream>, Task<()>) {
 #[tokio::test]
 async fn a_stream_that_is_not_read_delays_only_its_writer() {
     let (client, mut accepted, task) = connect();
-    let (mut slow, mut quick) = (client.open().unwrap(), client.open().unwrap());
+    let mut slow = client.open().unwrap();
+    let mut quick = client.open().unwrap();
     let sent: Vec<u8> = (0..3 * WINDOW_BYTES).map(|it| (it % 251) as u8).collect();
     let (first, rest) = sent.split_at(WINDOW_BYTES);
     slow.write_all(first).await.unwrap();
@@ -34,7 +37,8 @@ async fn a_stream_that_is_not_read_delays_only_its_writer() {
     assert!(slow.write_u8(0).now_or_never().is_none());
     drop(quick);
 
-    let (is_at_end, mut received) = (slow_there.watch_end(), Vec::new());
+    let is_at_end = slow_there.watch_end();
+    let mut received = Vec::new();
     assert!(!is_at_end());
     tokio::try_join!(
         async move { slow.write_all(rest).await },
@@ -61,7 +65,8 @@ async fn streams_end_with_their_connection() {
 fn a_silent_connection_ends_and_an_idle_one_does_not() {
     let runtime = Runtime::simulated(1);
     let ran = runtime.block_on(async {
-        let (client, server) = (Multiplexer::default(), Multiplexer::default());
+        let client = Multiplexer::default();
+        let server = Multiplexer::default();
         let (near, far) = tokio::io::duplex(1000);
         let mut near = std::pin::pin!(client.run(near, Side::Opens, drop));
         let mut far = std::pin::pin!(server.run(far, Side::Accepts, drop));

@@ -327,14 +327,12 @@ impl Definer<'_> {
         if original.iter().any(generates_value) {
             return Ok(());
         }
-        let (columns, filter, checks) = match original.iter().any(visit::is_volatile) {
+        let (columns, filter, checks) = if original.iter().any(visit::is_volatile) {
             // These values are known only after they have been written.
-            true => (keys, filter, &mut self.later_checks),
-            false => (
-                original,
-                filter.map(|it| self.in_original(&it, table)).transpose()?,
-                &mut self.checks,
-            ),
+            (keys, filter, &mut self.later_checks)
+        } else {
+            let filter = filter.map(|it| self.in_original(&it, table)).transpose()?;
+            (original, filter, &mut self.checks)
         };
         checks.push(SchemaCheck::Unique {
             table: table.id,
@@ -354,9 +352,10 @@ impl Definer<'_> {
         constraint: &str,
     ) -> Result<()> {
         let original = self.in_original(condition, table)?;
-        let (checks, condition) = match visit::is_volatile(&original) {
-            true => (&mut self.later_checks, condition.clone()),
-            false => (&mut self.checks, original),
+        let (checks, condition) = if visit::is_volatile(&original) {
+            (&mut self.later_checks, condition.clone())
+        } else {
+            (&mut self.checks, original)
         };
         checks.push(SchemaCheck::Holds {
             table: table.id,
@@ -395,13 +394,13 @@ impl Definer<'_> {
     pub(super) fn set_triggers(&mut self, table: &Table, enabled: bool) -> Result<()> {
         let has_keys =
             !table.foreign_keys.is_empty() || self.schema.children_of(table.id).next().is_some();
-        match self.schema.disabled_triggers.contains(&table.id) == enabled && (enabled || has_keys)
-        {
-            true => self.change(SchemaChange::SetTriggers {
+        if self.schema.disabled_triggers.contains(&table.id) == enabled && (enabled || has_keys) {
+            self.change(SchemaChange::SetTriggers {
                 table: table.id,
                 enabled,
-            }),
-            false => Ok(()),
+            })
+        } else {
+            Ok(())
         }
     }
 

@@ -66,7 +66,8 @@ impl Definer<'_> {
         ty: Type,
         value: Expression,
     ) -> Result<()> {
-        let (table, column) = (of.id, old.id);
+        let table = of.id;
+        let column = old.id;
         if let Some(sequence) = old
             .identity
             .as_ref()
@@ -135,10 +136,15 @@ impl Definer<'_> {
         place: usize,
         new: &Arc<Table>,
     ) -> Result<Vec<SchemaChange>> {
-        let (table, mut before, mut after) = (old.id, Vec::new(), Vec::new());
-        let restated = |text: &String| match self.mentions(text, old, place)? {
-            true => self.restated(text, old, new),
-            false => Ok(text.clone()),
+        let table = old.id;
+        let mut before = Vec::new();
+        let mut after = Vec::new();
+        let restated = |text: &String| {
+            if self.mentions(text, old, place)? {
+                self.restated(text, old, new)
+            } else {
+                Ok(text.clone())
+            }
         };
         for check in &old.checks {
             let expression = restated(&check.expression)?;
@@ -269,7 +275,8 @@ pub(super) fn parents_check(
             Expression::column(TABLE_RELATION, at, column.ty.clone()),
         ))
     });
-    let (places, is_detached) = (parent_columns.iter(), parent.id != key.parent);
+    let places = parent_columns.iter();
+    let is_detached = parent.id != key.parent;
     SchemaCheck::ForeignKey {
         table: child.id,
         relation: TABLE_RELATION,

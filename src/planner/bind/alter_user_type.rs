@@ -43,9 +43,10 @@ impl Definer<'_> {
                 | TypeAction::AddAttribute(..)
                 | TypeAction::DropAttribute { .. }
         );
-        match new == *old {
-            true => Ok(()),
-            false => self.redefine_type(&new, changes_values),
+        if new == *old {
+            Ok(())
+        } else {
+            self.redefine_type(&new, changes_values)
         }
     }
 
@@ -118,7 +119,8 @@ impl Definer<'_> {
             let message = format!("enums can have at most {} labels", label::LABELS_MAX);
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
-        let (before, after) = (labels[..place].last(), labels.get(place));
+        let before = labels[..place].last();
+        let after = labels.get(place);
         let value = label::between(
             before.map(|it| &*it.value),
             after.map(|it| &*it.value),
@@ -233,11 +235,12 @@ fn check_label(labels: &[Label], text: &str) -> Result<()> {
             "Labels must be {MAX_IDENTIFIER_BYTES} bytes or less."
         )));
     }
-    match labels.iter().any(|it| label::text(&it.value) == text) {
-        true => Err(Error::new(
+    if labels.iter().any(|it| label::text(&it.value) == text) {
+        Err(Error::new(
             SqlState::DUPLICATE_OBJECT,
             format!("enum label \"{text}\" already exists"),
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }

@@ -34,7 +34,8 @@ pub(super) fn implication(filter: &Expression, predicate: &Expression) -> Option
             .filter_map(|it| implication(filter, it))
             .collect()),
         _ => {
-            let ((one, given), (other, wanted)) = (compared(filter), compared(predicate));
+            let (one, given) = compared(filter);
+            let (other, wanted) = compared(predicate);
             all([equality(one, other), equality(&given, &wanted)]
                 .into_iter()
                 .collect())
@@ -47,9 +48,10 @@ fn compared(condition: &Expression) -> (&Expression, Expression) {
     match (&condition.kind, condition.as_binary_call()) {
         (ExpressionKind::Not(operand), _) => (operand, truth(false)),
         (_, Some((function, left, right))) if function.operator == Some("=") => {
-            match is_fixed(left) {
-                true => (right, left.clone()),
-                false => (left, right.clone()),
+            if is_fixed(left) {
+                (right, left.clone())
+            } else {
+                (left, right.clone())
             }
         }
         _ => (condition, truth(true)),
@@ -71,14 +73,16 @@ fn equality(given: &Expression, wanted: &Expression) -> Option<Expression> {
         return None;
     }
     if is_fixed(given) && is_fixed(wanted) {
-        let (left, right) = (Box::new(given.clone()), Box::new(wanted.clone()));
+        let left = Box::new(given.clone());
+        let right = Box::new(wanted.clone());
         return Some(boolean(ExpressionKind::IsDistinct {
             left,
             right,
             negated: true,
         }));
     }
-    let ((one, operands), (other, expected)) = (taken_apart(given), taken_apart(wanted));
+    let (one, operands) = taken_apart(given);
+    let (other, expected) = taken_apart(wanted);
     if !mean_the_same(&one, &other) {
         return None;
     }
@@ -88,7 +92,8 @@ fn equality(given: &Expression, wanted: &Expression) -> Option<Expression> {
 
 /// Returns an expression with constants in the place of its operands, and these.
 fn taken_apart(expression: &Expression) -> (Expression, Vec<Expression>) {
-    let (mut rest, mut operands) = (expression.clone(), Vec::new());
+    let mut rest = expression.clone();
+    let mut operands = Vec::new();
     walk::each_child(&mut rest, &mut |it| {
         operands.push(std::mem::replace(it, truth(true)))
     });

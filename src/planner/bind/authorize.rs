@@ -103,9 +103,10 @@ impl<'a> Definer<'a> {
     /// statement has created it.
     pub(super) fn expect_owner(&self, oid: u32) -> Result<()> {
         let before = self.binding.schema;
-        let owned = match before.has_object(oid) {
-            true => Some(oid),
-            false => before.whole_of(ObjectId(oid)),
+        let owned = if before.has_object(oid) {
+            Some(oid)
+        } else {
+            before.whole_of(ObjectId(oid))
         };
         if owned.is_none_or(|it| self.actor().owns(before, it)) {
             return Ok(());
@@ -120,17 +121,19 @@ impl<'a> Definer<'a> {
 
     fn expect_database_owner(&self) -> Result<()> {
         let name = &self.binding.context.database;
-        match self.actor().acts_as(Role::DatabaseOwner) {
-            true => Ok(()),
-            false => Err(refused(format!("must be owner of database {name}"))),
+        if self.actor().acts_as(Role::DatabaseOwner) {
+            Ok(())
+        } else {
+            Err(refused(format!("must be owner of database {name}")))
         }
     }
 
     pub(super) fn expect_create_on_database(&self) -> Result<()> {
         let name = &self.binding.context.database;
-        match self.actor().on_database().contains(Privileges::CREATE) {
-            true => Ok(()),
-            false => Err(refused(format!("permission denied for database {name}"))),
+        if self.actor().on_database().contains(Privileges::CREATE) {
+            Ok(())
+        } else {
+            Err(refused(format!("permission denied for database {name}")))
         }
     }
 
@@ -150,9 +153,12 @@ impl<'a> Definer<'a> {
             return Ok(());
         }
         let mut properties = self.properties.iter();
-        properties.try_for_each(|(on, new)| match self.schema.properties_of(*on) == *new {
-            true => Ok(()),
-            false => self.authorize_remark(*on),
+        properties.try_for_each(|(on, new)| {
+            if self.schema.properties_of(*on) == *new {
+                Ok(())
+            } else {
+                self.authorize_remark(*on)
+            }
         })?;
         let restarted = self.restarts.iter().map(|it| it.0.0);
         let mut others = restarted.chain(self.emptied.map(|it| it.0));
@@ -202,18 +208,21 @@ impl<'a> Definer<'a> {
     }
 
     fn refers(&self, key: &ForeignKey) -> Result<()> {
-        let (before, actor) = (self.binding.schema, self.actor());
+        let before = self.binding.schema;
+        let actor = self.actor();
         let may = |it| actor.on_column(before, key.parent, it).0;
         let mut columns = key.parent_columns.iter();
-        match columns.all(|it| may(*it).contains(Privileges::REFERENCES)) {
-            false if before.has_object(key.parent.0) => Err(denied(before, key.parent.0)),
-            _ => Ok(()),
+        let is_allowed = columns.all(|it| may(*it).contains(Privileges::REFERENCES));
+        if !is_allowed && before.has_object(key.parent.0) {
+            return Err(denied(before, key.parent.0));
         }
+        Ok(())
     }
 
     /// New triggers need a privilege; only the owner changes the others.
     fn authorize_triggers(&self, table: TableId, triggers: &[Trigger]) -> Result<()> {
-        let (before, actor) = (self.binding.schema, self.actor());
+        let before = self.binding.schema;
+        let actor = self.actor();
         let old = before.triggers_of(table);
         if !old.iter().all(|it| triggers.contains(it)) {
             self.expect_owner(table.0)?;

@@ -62,7 +62,8 @@ impl Definer<'_> {
             let Some(old) = self.schema.types.get(id).cloned() else {
                 continue;
             };
-            let (table, mut new) = (old.value_table(), (*old).clone());
+            let table = old.value_table();
+            let mut new = (*old).clone();
             if let Some(text) = &old.default
                 && self.is_called(called, text, &table)?
             {
@@ -98,7 +99,9 @@ impl Definer<'_> {
         of: &Arc<Table>,
     ) -> Result<Vec<(String, SchemaChange)>> {
         let uses = |text: &String| self.is_called(called, text, of);
-        let (table, shown, mut users) = (of.id, self.shown(of.namespace, &of.name), Vec::new());
+        let table = of.id;
+        let shown = self.shown(of.namespace, &of.name);
+        let mut users = Vec::new();
         for column in &of.columns {
             if column.default.as_ref().map_or(Ok(false), uses)? {
                 let object = format!("default value for column {} of table {shown}", column.name);
@@ -114,10 +117,8 @@ impl Definer<'_> {
         }
         for check in &of.checks {
             if uses(&check.expression)? {
-                let (object, constraint) = (
-                    format!("constraint {} on table {shown}", check.name),
-                    check.id,
-                );
+                let object = format!("constraint {} on table {shown}", check.name);
+                let constraint = check.id;
                 users.push((object, SchemaChange::DropConstraint { table, constraint }));
             }
         }

@@ -115,12 +115,13 @@ impl Analysed {
         rewriter.query(&mut query, names, true)?;
         let result = Analysed::stored(&shown::stored_query(&query, binding.context)?, &binding)?;
         let [old, new] = [self, &result].map(|it| it.bound.columns.iter().map(|it| it.ty.oid()));
-        match old.eq(new) {
-            true => Ok(result),
-            false => Err(Error::new(
+        if old.eq(new) {
+            Ok(result)
+        } else {
+            Err(Error::new(
                 SqlState::DATATYPE_MISMATCH,
                 "the types of the columns would change",
-            )),
+            ))
         }
     }
 
@@ -166,7 +167,8 @@ fn level(part: &mut Expression) {
 
 /// Whether two expressions differ at most in how they were written.
 pub fn mean_the_same(one: &Expression, other: &Expression) -> bool {
-    let (mut one, mut other) = (one.clone(), other.clone());
+    let mut one = one.clone();
+    let mut other = other.clone();
     visit::each_part_mut(&mut one, &mut level);
     visit::each_part_mut(&mut other, &mut level);
     one == other

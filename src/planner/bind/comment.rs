@@ -127,9 +127,10 @@ impl Definer<'_> {
     /// Comments are part of a data cluster's schema, so that only the session's
     /// own data cluster can get one.
     fn commented_database(&self, path: &Path) -> Result<CommentTarget> {
-        match dotted(path) == *self.binding.context.database {
-            true => Ok(CommentTarget::Database),
-            false => Err(Error::unsupported("COMMENT on another database")),
+        if dotted(path) == *self.binding.context.database {
+            Ok(CommentTarget::Database)
+        } else {
+            Err(Error::unsupported("COMMENT on another database"))
         }
     }
 }

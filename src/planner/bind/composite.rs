@@ -334,7 +334,8 @@ impl Binder<'_> {
         let Some(columns) = columns.cloned() else {
             return;
         };
-        let (outer, alias) = (std::mem::replace(relation, within), alias.clone());
+        let outer = std::mem::replace(relation, within);
+        let alias = alias.clone();
         *from = From::Subquery {
             relation: outer,
             query: Box::new(marked(inner, within, columns)),
@@ -478,7 +479,8 @@ impl Binder<'_> {
         else {
             return self.unsupported("the system column ctid at this place", name.place);
         };
-        let (actor, schema) = (&self.binding.context.actor, self.binding.schema);
+        let actor = &self.binding.context.actor;
+        let schema = self.binding.schema;
         actor.expect(schema, table.id.0, Kind::Table, Privileges::SELECT)?;
         let expression = match &key[..] {
             [only] if only.ty.is_integer() => only.clone(),

@@ -129,27 +129,27 @@ impl Binder<'_> {
         let returns = !columns.is_empty();
         self.rename(&mut columns, &common.columns, name)?;
         entry.columns = columns.clone();
-        entry.gives = match returns {
-            true => ReferenceResult::Rows,
-            false => ReferenceResult::Nothing,
+        entry.gives = if returns {
+            ReferenceResult::Rows
+        } else {
+            ReferenceResult::Nothing
         };
         self.commons.push(entry);
-        let (gives, common) = match returns {
-            false => (None, None),
-            true => {
-                let table = self.new_memory_table();
-                let query = memory_table::all_rows(table, self.relation(), &columns);
-                (
-                    Some(table),
-                    Some(CommonTable {
-                        id,
-                        name: name.text.clone(),
-                        query,
-                        recursive: false,
-                        materialized: Some(true),
-                    }),
-                )
-            }
+        let (gives, common) = if returns {
+            let table = self.new_memory_table();
+            let query = memory_table::all_rows(table, self.relation(), &columns);
+            (
+                Some(table),
+                Some(CommonTable {
+                    id,
+                    name: name.text.clone(),
+                    query,
+                    recursive: false,
+                    materialized: Some(true),
+                }),
+            )
+        } else {
+            (None, None)
         };
         Ok(Part {
             common,
@@ -187,16 +187,15 @@ impl Binder<'_> {
                     let rows = memory_table::all_rows(table, relation, &columns);
                     let query = std::mem::replace(&mut common.query, rows);
                     // A recursive query refers to its own common table.
-                    let query = match std::mem::replace(&mut common.recursive, false) {
-                        false => query,
-                        true => {
-                            let recursive = CommonTable {
-                                query,
-                                recursive: true,
-                                ..common.clone()
-                            };
-                            recursive_alone(recursive, relation)
-                        }
+                    let query = if std::mem::replace(&mut common.recursive, false) {
+                        let recursive = CommonTable {
+                            query,
+                            recursive: true,
+                            ..common.clone()
+                        };
+                        recursive_alone(recursive, relation)
+                    } else {
+                        query
                     };
                     common.materialized = Some(true);
                     parts[at].statement = Some((Planned::Query(Box::new(query)), columns));

@@ -48,15 +48,14 @@ impl Definer<'_> {
                 for column in &mut table.columns {
                     column.not_null |= key.columns.contains(&column.id);
                 }
-                match options.deferrable {
-                    true => table.indexes.push(key.into_index(options)),
-                    false => {
-                        table.key = PrimaryKey::Declared {
-                            id: key.id,
-                            name: key.name,
-                            columns: key.columns,
-                            include: key.include,
-                        }
+                if options.deferrable {
+                    table.indexes.push(key.into_index(options))
+                } else {
+                    table.key = PrimaryKey::Declared {
+                        id: key.id,
+                        name: key.name,
+                        columns: key.columns,
+                        include: key.include,
                     }
                 }
             }
@@ -513,9 +512,10 @@ fn deferrable_over(table: &Table, columns: &[ColumnId]) -> Option<&'static str> 
     };
     let mut indexes = table.indexes.iter().filter(|it| it.options.deferrable);
     let index = indexes.find(|index| column_ids(index).is_some_and(same))?;
-    Some(match index.options.primary {
-        true => "primary key",
-        false => "unique constraint",
+    Some(if index.options.primary {
+        "primary key"
+    } else {
+        "unique constraint"
     })
 }
 

@@ -78,7 +78,8 @@ impl Binder<'_> {
             clause: Clause::CopyWhere,
             ..Scope::default()
         });
-        let (condition, mut is_generated) = (self.condition(filter, "WHERE")?, false);
+        let condition = self.condition(filter, "WHERE")?;
+        let mut is_generated = false;
         visit::columns(&condition, &mut |_, at| {
             is_generated |= table.columns[at].generated.is_some()
         });

@@ -43,11 +43,12 @@ impl Binder<'_> {
             let column = Expression::column(written.relation, *at, value.ty.clone());
             terms.push(self.apply("=", column, value, cursor.place)?);
         }
-        match terms.is_empty() {
-            true => Err(Error::unsupported(
+        if terms.is_empty() {
+            Err(Error::unsupported(
                 "WHERE CURRENT OF on a table without a key",
-            )),
-            false => Ok(boolean(ExpressionKind::And(terms))),
+            ))
+        } else {
+            Ok(boolean(ExpressionKind::And(terms)))
         }
     }
 }

@@ -269,12 +269,13 @@ impl<'a> Definer<'a> {
             ..Scope::default()
         });
         let bound = bind(&mut binder)?;
-        match binder.parameters.is_empty() {
-            true => Ok(bound),
-            false => Err(Error::new(
+        if binder.parameters.is_empty() {
+            Ok(bound)
+        } else {
+            Err(Error::new(
                 SqlState::UNDEFINED_PARAMETER,
                 format!("there is no parameter ${}", binder.parameters.len()),
-            )),
+            ))
         }
     }
 

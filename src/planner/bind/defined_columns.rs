@@ -55,7 +55,8 @@ impl Binder<'_> {
         let relation = self.relation();
         let item = Item::derived(&alias.name.text, relation, &columns);
         self.note_relation(relation);
-        let (more, alias) = (Vec::new(), alias.name.text.clone());
+        let more = Vec::new();
+        let alias = alias.name.text.clone();
         Ok((
             From::Function {
                 relation,

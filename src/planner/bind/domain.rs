@@ -40,7 +40,8 @@ impl Definer<'_> {
             ..self.new_type(path, Shape::Domain(over))?
         };
         let refused = |message: &str| Err(Error::new(SqlState::SYNTAX_ERROR, message));
-        let (mut has_default, mut allows_null) = (false, false);
+        let mut has_default = false;
+        let mut allows_null = false;
         for constraint in constraints {
             match &constraint.kind {
                 ColumnConstraintKind::NotNull => new.not_null = true,
@@ -223,7 +224,8 @@ impl Definer<'_> {
 
     /// Records the domain of a column whose type was changed, and checks its values.
     pub(super) fn redeclare(&mut self, table: &Table, name: &Name, ty: &TypeName) -> Result<()> {
-        let (column, declared) = (self.column(table, name)?, self.declared_type(ty)?);
+        let column = self.column(table, name)?;
+        let declared = self.declared_type(ty)?;
         self.check_domains(table.id, column.id, &declared)?;
         if self
             .replaced
@@ -235,13 +237,14 @@ impl Definer<'_> {
                 "a volatile USING for a domain with constraints",
             ));
         }
-        match declared.as_domain().is_none() {
-            true => Ok(()),
-            false => self.change(SchemaChange::Redeclare {
+        if declared.as_domain().is_none() {
+            Ok(())
+        } else {
+            self.change(SchemaChange::Redeclare {
                 table: table.id,
                 column: column.id,
                 declared,
-            }),
+            })
         }
     }
 

@@ -312,19 +312,18 @@ impl Definer<'_> {
         let mut details = Vec::new();
         let users = users_of(&self.schema, sequence);
         for (table, place) in users.iter().filter(|(table, _)| !going.contains(&table.id)) {
-            let (column, of) = (
-                &table.columns[*place],
-                self.shown(table.namespace, &table.name),
-            );
+            let column = &table.columns[*place];
+            let of = self.shown(table.namespace, &table.name);
             let default = format!("default value for column {} of table {of}", column.name);
             let name = self.shown(sequence.namespace, &sequence.name);
             details.push(format!("{default} depends on sequence {name}"));
             self.notices.push(format!("drop cascades to {default}"));
             self.put_default(table.id, column.id, None)?;
         }
-        match cascade || details.is_empty() {
-            true => Ok(()),
-            false => Err(has_dependents(what, &details)),
+        if cascade || details.is_empty() {
+            Ok(())
+        } else {
+            Err(has_dependents(what, &details))
         }
     }
 

@@ -76,7 +76,8 @@ impl Definer<'_> {
     ) -> Result<()> {
         let mut details = Vec::new();
         for routine in routines {
-            let (earlier, what) = (self.notices.len(), self.shown_routine(routine));
+            let earlier = self.notices.len();
+            let what = self.shown_routine(routine);
             self.remove_routine(routine)?;
             let dropped = self.notices[earlier..]
                 .iter()
@@ -148,7 +149,8 @@ impl Definer<'_> {
             let Some(ty) = gone.filter(|_| self.schema.routines.contains_key(&routine.id)) else {
                 continue;
             };
-            let (name, shown) = (self.shown_type(ty.element()), self.shown_routine(routine));
+            let name = self.shown_type(ty.element());
+            let shown = self.shown_routine(routine);
             if !cascade {
                 let kind = before
                     .table_of_type(ty.oid())

@@ -73,7 +73,8 @@ impl Definer<'_> {
         if self.schema.user_type(ty).is_none() {
             return Ok(());
         }
-        let (before, earlier) = (Arc::clone(&self.schema), self.notices.len());
+        let before = Arc::clone(&self.schema);
+        let earlier = self.notices.len();
         for used in [&Type::Array(Box::new(ty.clone())), ty] {
             for id in before.types.keys() {
                 self.remove_from_type(*id, used, named, dependents)?;
@@ -109,7 +110,8 @@ impl Definer<'_> {
         let Some(user) = self.schema.types.get(&id).cloned() else {
             return Ok(());
         };
-        let (ty, is_named) = (user.ty(), named.iter().any(|it| it.oid() == id.0));
+        let ty = user.ty();
+        let is_named = named.iter().any(|it| it.oid() == id.0);
         if ty.parts().iter().any(|it| it.same_base(used)) && (is_named || ty.is_domain()) {
             dependents.extend(
                 (!is_named).then(|| (format!("type {}", self.shown_type(&ty)), used.clone())),
@@ -200,7 +202,8 @@ impl Definer<'_> {
         let Some(of) = self.schema.table(table).cloned() else {
             return Ok(());
         };
-        let (name, mut found) = (self.shown(of.namespace, &of.name), Vec::new());
+        let name = self.shown(of.namespace, &of.name);
+        let mut found = Vec::new();
         for column in &of.columns {
             if let Some(default) = &column.default
                 && self.names_type(default, ty)?

@@ -199,7 +199,8 @@ impl Binder<'_> {
                     Some(bound) => self.subscript(bound).map(|bound| Some(Box::new(bound))),
                     None => Ok(None),
                 };
-                let (lower, upper) = (bound(lower)?, bound(upper)?);
+                let lower = bound(lower)?;
+                let upper = bound(upper)?;
                 let ty = array.ty.clone();
                 let array = Box::new(array);
                 Ok(Expression {
@@ -318,7 +319,8 @@ impl Binder<'_> {
         let ty = coerce::common_type(&types, what).map_err(|error| {
             // PostgreSQL reports the first expression that does not match those
             // before it.
-            let (mut odd, mut last) = (1, types.len());
+            let mut odd = 1;
+            let mut last = types.len();
             while odd < last {
                 let middle = odd.midpoint(last);
                 match coerce::common_type(&types[..=middle], what) {
@@ -416,7 +418,8 @@ impl Binder<'_> {
             return self.unsupported("NULLIF here", place);
         };
         let ty = left.ty.clone();
-        let (left, right) = (Box::new(left), Box::new(right));
+        let left = Box::new(left);
+        let right = Box::new(right);
         Ok(Expression {
             kind: ExpressionKind::NullIf { left, right, equal },
             ty,
@@ -499,7 +502,8 @@ impl Binder<'_> {
     /// Binds `a[i][j]`. On a value of type `name`, a single index returns a
     /// character.
     fn element(&mut self, operand: &Expr, index: &Expr, place: Place) -> Result<Expression> {
-        let (mut operand, mut chain) = (operand, vec![index]);
+        let mut operand = operand;
+        let mut chain = vec![index];
         while let Node::Subscript {
             operand: inner,
             index,
@@ -577,9 +581,10 @@ impl Binder<'_> {
             let error = self.error(SqlState::DATATYPE_MISMATCH, key.place, message);
             return Err(error.hint("jsonb subscript must be coercible to either integer or text."));
         }
-        match bound.ty.is_integer() {
-            true => Ok(bound),
-            false => self.coerce(bound, &Type::Text, Strength::Explicit, key.place),
+        if bound.ty.is_integer() {
+            Ok(bound)
+        } else {
+            self.coerce(bound, &Type::Text, Strength::Explicit, key.place)
         }
     }
 

@@ -133,7 +133,8 @@ impl Binder<'_> {
                     return Err(self.error(SqlState::INVALID_RECURSION, place, message));
                 }
             }
-            let (id, columns) = (entry.id, [&entry.columns[..], &entry.tracked].concat());
+            let id = entry.id;
+            let columns = [&entry.columns[..], &entry.tracked].concat();
             let shown = alias.map_or(name.text.as_str(), |alias| &alias.name.text);
             let mut item = Item::derived(shown, relation, &columns);
             item.unlisted = entry.tracked.len();
@@ -468,7 +469,8 @@ impl Binder<'_> {
             let ty = coerce::common_type(&types, "JOIN/USING")
                 .map_err(|error| error.with_position(self.position(name.place)))?;
             let implicit = Strength::Implicit;
-            let (l, r) = (left.expression.clone(), right.expression.clone());
+            let l = left.expression.clone();
+            let r = right.expression.clone();
             if let Some(notes) = &mut self.notes {
                 notes
                     .compared
@@ -592,9 +594,10 @@ fn using_item<'i>(
         bare: false,
         ..Item::derived(&name.text, RelationId(0), &[])
     };
-    match sides.any(|side| clashes(side, &item)) {
-        true => Err(duplicate_alias(&name.text)),
-        false => Ok(item),
+    if sides.any(|side| clashes(side, &item)) {
+        Err(duplicate_alias(&name.text))
+    } else {
+        Ok(item)
     }
 }
 

@@ -22,7 +22,8 @@ impl Definer<'_> {
         table: &Table,
         column: &Column,
     ) -> Result<Option<&'d Expr>> {
-        let (mut found, mut other) = (None, column.default.as_ref().map(|_| "default"));
+        let mut found = None;
+        let mut other = column.default.as_ref().map(|_| "default");
         for constraint in &definition.constraints {
             let mut is_repeated = false;
             match &constraint.kind {

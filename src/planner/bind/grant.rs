@@ -26,10 +26,12 @@ struct Part {
 
 impl Definer<'_> {
     pub(super) fn grant(&mut self, objects: &Objects, grant: &Grant) -> Result<&'static str> {
-        let (oids, grantees) = (self.granted_objects(objects)?, self.grantees(grant)?);
+        let oids = self.granted_objects(objects)?;
+        let grantees = self.grantees(grant)?;
         for oid in oids {
             let kind = self.schema.privilege_kind(oid).unwrap_or(Kind::Table);
-            let (owner, mut rights) = (self.owner_role(oid), self.schema.rights_of(oid).clone());
+            let owner = self.owner_role(oid);
+            let mut rights = self.schema.rights_of(oid).clone();
             rights.map_grants(|it| it.replacing(owner, Role::Owner));
             for part in self.parts(oid, kind, grant)? {
                 let (grantor, allowed) = self.grantor((oid, kind), &rights, part, grant)?;
@@ -48,7 +50,8 @@ impl Definer<'_> {
     /// Removes the grants that have lost their grant option. Without CASCADE, they are an error.
     pub(super) fn revoke_dependent(&self, rights: &mut Rights, cascade: bool) -> Result<()> {
         rights.map_grants(Grants::clone);
-        let (before, none) = (rights.clone(), Grants::default());
+        let before = rights.clone();
+        let none = Grants::default();
         let above = rights.grants.as_ref().map(|it| it.supported(&none));
         rights.map_grants(|it| it.supported(above.as_ref().unwrap_or(&none)));
         rights.grants = above;
@@ -75,7 +78,8 @@ impl Definer<'_> {
             }
             Objects::AllIn(kind, routines, names) => {
                 let schemas = names.iter().map(|it| self.granted_schema(it));
-                let (schemas, schema) = (schemas.collect::<Result<Vec<_>>>()?, &self.schema);
+                let schemas = schemas.collect::<Result<Vec<_>>>()?;
+                let schema = &self.schema;
                 let relations = schema.tables.values().chain(schema.view_headings());
                 let sequences = schema.sequences.values().filter(|it| !it.hidden);
                 let all = (relations.map(|it| (it.id.0, it.namespace)))
@@ -138,11 +142,12 @@ impl Definer<'_> {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         let grantees = self.roles_or_public(&grant.grantees)?;
-        match grant.is_option && !grant.is_revoke && grantees.contains(&Role::Public) {
-            true => Err(invalid(
+        if grant.is_option && !grant.is_revoke && grantees.contains(&Role::Public) {
+            Err(invalid(
                 "grant options can only be granted to roles".to_owned(),
-            )),
-            false => Ok(grantees),
+            ))
+        } else {
+            Ok(grantees)
         }
     }
 
@@ -156,7 +161,8 @@ impl Definer<'_> {
 
     /// The privileges on the object first, then those on each column.
     fn parts(&self, oid: u32, kind: Kind, grant: &Grant) -> Result<Vec<Part>> {
-        let (heading, mut parts) = (self.schema.heading(TableId(oid)), Vec::<Part>::new());
+        let heading = self.schema.heading(TableId(oid));
+        let mut parts = Vec::<Part>::new();
         let mut add = |column, privileges, is_implied| match parts
             .iter_mut()
             .find(|it| it.column == column)
@@ -202,7 +208,8 @@ impl Definer<'_> {
         part: Part,
         grant: &Grant,
     ) -> Result<(Role, Privileges)> {
-        let (actor, schema) = (self.actor(), &*self.schema);
+        let actor = self.actor();
+        let schema = &*self.schema;
         if actor.owns(schema, oid) {
             return Ok((Role::Owner, part.privileges));
         }
@@ -251,7 +258,8 @@ impl Definer<'_> {
         (owners, schemas, kind): (&[String], &[String], Kind),
         grant: &Grant,
     ) -> Result<&'static str> {
-        let (grantees, mut privileges) = (self.grantees(grant)?, Privileges::NONE);
+        let grantees = self.grantees(grant)?;
+        let mut privileges = Privileges::NONE;
         for (word, columns) in &grant.privileges {
             if !columns.is_empty() {
                 return Err(invalid(
@@ -310,9 +318,10 @@ impl Definer<'_> {
     pub(super) fn put_defaults(&mut self, id: ObjectId, new: Option<DefaultGrants>) -> Result<()> {
         let initial = |it: &DefaultGrants| DefaultGrants::initial(it.owner, it.namespace, it.kind);
         let new = new.filter(|it| !it.grants.is_like(&initial(it).grants));
-        match self.schema.default_grants.get(&id) == new.as_ref() {
-            true => Ok(()),
-            false => self.change(SchemaChange::Rights(RightsChange::Defaults(id, new))),
+        if self.schema.default_grants.get(&id) == new.as_ref() {
+            Ok(())
+        } else {
+            self.change(SchemaChange::Rights(RightsChange::Defaults(id, new)))
         }
     }
 
@@ -364,9 +373,10 @@ fn apply(
             privileges: only_if(!(statement.is_revoke && statement.is_option)),
             options: only_if(statement.is_option),
         };
-        match statement.is_revoke {
-            true => grants.remove(grant),
-            false => grants.add(grant),
+        if statement.is_revoke {
+            grants.remove(grant)
+        } else {
+            grants.add(grant)
         }
     }
 }

@@ -143,7 +143,8 @@ impl Binder<'_> {
 impl Groups<'_> {
     /// Whether an aggregate within a subquery belongs to this query.
     fn is_own(&self, aggregate: &Expression) -> bool {
-        let (mut own, mut inner) = (false, false);
+        let mut own = false;
+        let mut inner = false;
         visit::columns(aggregate, &mut |relation, _| {
             own |= self.relations.contains(&relation);
             inner |= !self.known.contains(&relation);

@@ -235,7 +235,8 @@ impl Binder<'_> {
             top: self.relation(),
             pieces: Vec::new(),
         };
-        let (mut projection, mut having) = (select.projection, select.having);
+        let mut projection = select.projection;
+        let mut having = select.having;
         let mut distinct = select.distinct;
         projection
             .iter_mut()
@@ -350,7 +351,8 @@ impl GroupingRewrite<'_> {
 
     /// Whether an aggregate within a subquery belongs to this query.
     fn is_own_aggregate(&self, expression: &Expression) -> bool {
-        let (mut own, mut inner) = (false, false);
+        let mut own = false;
+        let mut inner = false;
         visit::columns(expression, &mut |relation, _| {
             own |= self.own.contains(&relation);
             inner |= !self.known.contains(&relation);

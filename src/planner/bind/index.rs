@@ -161,9 +161,10 @@ impl Definer<'_> {
             Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message))
         };
         let written = check(bound(false)?, &|it| is_declared_immutable(it, &self.schema))?;
-        match is_computed {
-            true => check(bound(true)?, &is_same_everywhere),
-            false => Ok(written),
+        if is_computed {
+            check(bound(true)?, &is_same_everywhere)
+        } else {
+            Ok(written)
         }
     }
 

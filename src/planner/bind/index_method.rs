@@ -109,7 +109,8 @@ impl Definer<'_> {
         {
             return Ok(class);
         }
-        let (name, method) = (super::dotted(path), method.name());
+        let name = super::dotted(path);
+        let method = method.name();
         let message =
             format!("operator class \"{name}\" does not exist for access method \"{method}\"");
         Err(Error::new(SqlState::UNDEFINED_OBJECT, message))
@@ -121,7 +122,8 @@ impl Definer<'_> {
         if is_ordered || (is_indexable(ty) && method.default_class(ty).is_some_and(exists)) {
             return Ok(());
         }
-        let (ty, method) = (type_name(ty), method.name());
+        let ty = type_name(ty);
+        let method = method.name();
         let message =
             format!("data type {ty} has no default operator class for access method \"{method}\"");
         Err(Error::new(SqlState::UNDEFINED_OBJECT, message).hint(
@@ -146,7 +148,8 @@ fn check_accepted(class: &OperatorClass, ty: &Type) -> Result<()> {
     if class.accepts(ty) && is_indexable(ty) {
         return Ok(());
     }
-    let (name, ty) = (class.name, type_name(ty));
+    let name = class.name;
+    let ty = type_name(ty);
     let message = format!("operator class \"{name}\" does not accept data type {ty}");
     Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
 }

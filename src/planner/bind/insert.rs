@@ -281,7 +281,8 @@ impl Binder<'_> {
         (path, written): (&Path, &Written),
         with: &[CommonTable],
     ) -> Result<PlannedConflict> {
-        let (relation, table) = (written.relation, &written.table);
+        let relation = written.relation;
+        let table = &written.table;
         let target = match &conflict.target {
             ConflictTarget::Any => None,
             ConflictTarget::Columns(columns, filter) => {
@@ -311,23 +312,22 @@ impl Binder<'_> {
         self.items().pop();
         let beside = std::mem::take(&mut self.set_rows);
         let mut computed = set.iter().map(|(_, value)| value).chain(&filter);
-        let query = match beside.is_empty() && computed.all(is_evaluable) {
-            true => None,
-            false => {
-                runs_twice(with)?;
-                // New values are computed only for rows that satisfy the
-                // condition.
-                let mut computed: Vec<Expression> = set
-                    .iter()
-                    .map(|(_, value)| only_if(filter.as_ref(), value))
-                    .collect();
-                computed.extend(filter.clone());
-                let rows = [
-                    (self.new_memory_table(), relation, &**table),
-                    (self.new_memory_table(), excluded, &**table),
-                ];
-                Some(memory_table::over(&rows, beside, computed, with))
-            }
+        let query = if beside.is_empty() && computed.all(is_evaluable) {
+            None
+        } else {
+            runs_twice(with)?;
+            // New values are computed only for rows that satisfy the
+            // condition.
+            let mut computed: Vec<Expression> = set
+                .iter()
+                .map(|(_, value)| only_if(filter.as_ref(), value))
+                .collect();
+            computed.extend(filter.clone());
+            let rows = [
+                (self.new_memory_table(), relation, &**table),
+                (self.new_memory_table(), excluded, &**table),
+            ];
+            Some(memory_table::over(&rows, beside, computed, with))
         };
         Ok(PlannedConflict {
             target,

@@ -80,7 +80,8 @@ impl Binder<'_> {
 
     /// Opens the scope of a MERGE. The table is its first item.
     fn enter_merged(&mut self, merge: &Merge) -> Result<Written> {
-        let (schema, view) = (self.binding.schema, self.find_view(&merge.table)?);
+        let schema = self.binding.schema;
+        let view = self.find_view(&merge.table)?;
         let found = self.find_table(&merge.table)?.or(view.map(|it| it.1));
         if let Some(view) = found.filter(|it| schema.views.contains_key(&it.id)) {
             let message = format!("cannot execute MERGE on relation \"{}\"", view.name);
@@ -115,9 +116,10 @@ impl Binder<'_> {
         }
         self.enter_clause(Clause::On);
         let on = self.condition(&merge.on, "JOIN/ON")?;
-        let kind = match merge.clauses.iter().all(|it| it.is_matched) {
-            true => JoinKind::Inner,
-            false => JoinKind::Left,
+        let kind = if merge.clauses.iter().all(|it| it.is_matched) {
+            JoinKind::Inner
+        } else {
+            JoinKind::Left
         };
         let visible = self.rows_to_change(written, &[Privileges::SELECT])?;
         let all = || From::Table {
@@ -143,9 +145,10 @@ impl Binder<'_> {
     /// The condition under which a clause applies to a row of the join.
     fn merge_condition(&mut self, clause: &MergeClause, written: &Written) -> Result<Expression> {
         // The last column of a partitioned table has the oid of the partition.
-        let key = match written.table.includes_partitions() {
-            true => written.table.columns.len().checked_sub(1),
-            false => written.table.key_positions().first().copied(),
+        let key = if written.table.includes_partitions() {
+            written.table.columns.len().checked_sub(1)
+        } else {
+            written.table.key_positions().first().copied()
         };
         let key = key.ok_or_else(|| Error::unsupported("MERGE into a table without a key"))?;
         let ty = written.table.columns[key].ty.clone();

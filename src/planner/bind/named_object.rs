@@ -58,7 +58,8 @@ impl NamedObject {
 
     /// Its oid in the schema of a context.
     pub(super) fn oid(&self, context: &Context) -> Option<u32> {
-        let (name, schema) = (self.written.replace("''", "'"), &context.schema);
+        let name = self.written.replace("''", "'");
+        let schema = &context.schema;
         let has_name = |oid: &u32| self.kind.name_of(*oid, schema).as_ref() == Some(&name);
         match self.kind {
             Kind::Relation => names::stored_relation_oid(&name, context).ok()?,

@@ -164,10 +164,8 @@ impl Definer<'_> {
         if !self.actor().may_use(&self.schema, namespace) {
             return Err(denied(&self.schema, namespace.oid()));
         }
-        let (members, what) = (
-            self.members(namespace),
-            format!("schema {}", namespace.name()),
-        );
+        let members = self.members(namespace);
+        let what = format!("schema {}", namespace.name());
         let shown = |it: &Member| match it.kind {
             DropKind::Extension => format!("extension {}", it.name),
             _ => format!("{} {}", it.word, self.shown(namespace, &it.name)),

@@ -102,7 +102,8 @@ impl Names<'_> {
 fn object_name(first: &str, second: &str, label: &str) -> String {
     let overhead = label.len() + 1 + usize::from(!second.is_empty());
     let available = MAX_IDENTIFIER_BYTES.saturating_sub(overhead);
-    let (mut first_length, mut second_length) = (first.len(), second.len());
+    let mut first_length = first.len();
+    let mut second_length = second.len();
     while first_length + second_length > available {
         if first_length > second_length {
             first_length -= 1;

@@ -136,7 +136,8 @@ impl Binder<'_> {
                 let strict = &symbol[..1];
                 let mut result = self.apply(symbol, left, right, place)?;
                 while let Some((left, right)) = pairs.pop() {
-                    let (first, second) = (self.copy_of(&left)?, self.copy_of(&right)?);
+                    let first = self.copy_of(&left)?;
+                    let second = self.copy_of(&right)?;
                     let less = self.apply(strict, first, second, place)?;
                     let equal = self.apply("=", left, right, place)?;
                     let tie = boolean(ExpressionKind::And(vec![equal, result]));
@@ -397,9 +398,10 @@ impl Binder<'_> {
             let right = self.row_fields(values)?;
             each.push(self.compare_rows(symbol, left, right, place)?);
         }
-        Ok(boolean(match negated {
-            true => ExpressionKind::And(each),
-            false => ExpressionKind::Or(each),
+        Ok(boolean(if negated {
+            ExpressionKind::And(each)
+        } else {
+            ExpressionKind::Or(each)
         }))
     }
 
@@ -503,9 +505,10 @@ impl Binder<'_> {
         let [left, right] = resolved.arguments.as_slice() else {
             return self.unsupported("ANY or ALL here", place);
         };
-        let wanted = match array.ty.element().is_domain() {
-            true => array.ty.clone(),
-            false => Type::Array(Box::new(right.clone())),
+        let wanted = if array.ty.element().is_domain() {
+            array.ty.clone()
+        } else {
+            Type::Array(Box::new(right.clone()))
         };
         let operand = self.coerce(operand, left, Strength::Implicit, place)?;
         let array = self.coerce(array, &wanted, Strength::Implicit, array_place)?;

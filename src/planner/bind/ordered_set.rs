@@ -150,7 +150,8 @@ impl Binder<'_> {
         if let Some(scope) = self.scopes.last_mut() {
             scope.in_aggregate = false;
         }
-        let (keys, filter) = (keys?, filter.transpose()?);
+        let keys = keys?;
+        let filter = filter.transpose()?;
         let mut before = boolean(ExpressionKind::Constant(Value::Bool(false)));
         let mut equal = boolean(ExpressionKind::Constant(Value::Bool(true)));
         let items = call.within.iter().rev();
@@ -168,9 +169,10 @@ impl Binder<'_> {
             let nulls_first = item.nulls_first.unwrap_or(item.descending);
             let symbol = if item.descending { ">" } else { "<" };
             let less = self.apply(symbol, key.clone(), given.clone(), place)?;
-            let (first, second) = match nulls_first {
-                true => (is_null(&key, false), is_null(&given, true)),
-                false => (is_null(&key, true), is_null(&given, false)),
+            let (first, second) = if nulls_first {
+                (is_null(&key, false), is_null(&given, true))
+            } else {
+                (is_null(&key, true), is_null(&given, false))
             };
             let less = any([less, all([first, second])]);
             let same = boolean(ExpressionKind::IsDistinct {

@@ -49,10 +49,7 @@ pub(super) fn column_places(query: &Query, count: usize) -> Vec<Place> {
     };
     let fallback = known.first().copied().unwrap_or(query.place);
     let exact = known.len() == count;
-    let place = |at: usize| match exact {
-        true => known[at],
-        false => fallback,
-    };
+    let place = |at: usize| if exact { known[at] } else { fallback };
     (0..count).map(place).collect()
 }
 

@@ -53,9 +53,10 @@ impl Definer<'_> {
     }
 
     pub(super) fn put_rights(&mut self, oid: u32, rights: Rights) -> Result<()> {
-        match *self.schema.rights_of(oid) == rights {
-            true => Ok(()),
-            false => self.change(SchemaChange::Rights(RightsChange::Put(oid, rights.into()))),
+        if *self.schema.rights_of(oid) == rights {
+            Ok(())
+        } else {
+            self.change(SchemaChange::Rights(RightsChange::Put(oid, rights.into())))
         }
     }
 
@@ -84,7 +85,8 @@ impl Definer<'_> {
 
     /// Gives the objects that the statement has created their owner and default privileges.
     pub(super) fn own_new_objects(&mut self) -> Result<()> {
-        let (actor, before) = (self.actor(), self.binding.schema);
+        let actor = self.actor();
+        let before = self.binding.schema;
         let Some(user) = actor.role() else {
             return Ok(());
         };
@@ -143,7 +145,8 @@ impl Definer<'_> {
     }
 
     fn give_away(&mut self, oid: u32, name: &str) -> Result<()> {
-        let (actor, role) = (self.actor(), self.role(name)?);
+        let actor = self.actor();
+        let role = self.role(name)?;
         if role == self.owner_role(oid) {
             return Ok(());
         }
@@ -174,7 +177,8 @@ impl Definer<'_> {
 
     /// The sequences of a table's columns follow it.
     fn set_owner(&mut self, oid: u32, role: Role) -> Result<()> {
-        let (old, sequences) = (self.owner_role(oid), self.owned_sequences(TableId(oid)));
+        let old = self.owner_role(oid);
+        let sequences = self.owned_sequences(TableId(oid));
         let sequences = sequences.iter().filter(|it| !it.hidden).map(|it| it.id.0);
         for oid in sequences.chain([oid]) {
             let mut rights = self.schema.rights_of(oid).clone();
@@ -201,7 +205,8 @@ impl Definer<'_> {
     }
 
     fn reassign(&mut self, names: &[String], to: &str) -> Result<&'static str> {
-        let (roles, to) = (self.own_roles(names)?, self.own_role(to)?);
+        let roles = self.own_roles(names)?;
+        let to = self.own_role(to)?;
         for oid in self.objects_of(&roles) {
             let sequence = self.schema.sequences.get(&ObjectId(oid));
             if sequence.is_none_or(|it| it.owner.is_none()) {

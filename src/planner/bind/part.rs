@@ -114,7 +114,8 @@ impl Binder<'_> {
             .zip(&insert.parts)
             .enumerate();
         for (at, (name, steps)) in listed.filter(|(_, (_, steps))| !steps.is_empty()) {
-            let (ty, place) = (&table.columns[targets[at]].ty, places[at]);
+            let ty = &table.columns[targets[at]].ty;
+            let place = places[at];
             let first = targets
                 .iter()
                 .position(|it| *it == targets[at])
@@ -264,7 +265,8 @@ impl Binder<'_> {
                 ),
             },
         };
-        let (field, column) = (&field.text, &of.text);
+        let field = &field.text;
+        let column = &of.text;
         Err(self.error(
             state,
             of.place,

@@ -59,7 +59,8 @@ fn average(aggregate: &Aggregate) -> Option<Split> {
         let ty = ty.clone();
         Some(Expression { kind, ty })
     });
-    let (added, counted) = (added?, counted?);
+    let added = added?;
+    let counted = counted?;
     // If the count is zero, the sum is NULL.
     let kind = ExpressionKind::Call {
         function: registry::operators("/").find(|it| takes(*it, &NUMERIC))?,

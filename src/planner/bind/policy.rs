@@ -19,10 +19,8 @@ impl Definer<'_> {
         path: &Path,
         action: &PolicyAction,
     ) -> Result<&'static str> {
-        let (name, may_lack) = (
-            &name.text,
-            *action == PolicyAction::Drop { if_exists: true },
-        );
+        let name = &name.text;
+        let may_lack = *action == PolicyAction::Drop { if_exists: true };
         let Some(table) = self.heading(path)? else {
             self.skip_missing(path, format!("relation \"{}\"", super::dotted(path)));
             return may_lack
@@ -148,7 +146,8 @@ impl Definer<'_> {
             if old.policies.is_empty() || !self.schema.has_object(*oid) {
                 continue;
             }
-            let (mut rights, table) = (self.schema.rights_of(*oid).clone(), self.in_words(*oid));
+            let mut rights = self.schema.rights_of(*oid).clone();
+            let table = self.in_words(*oid);
             for mut policy in std::mem::take(&mut rights.policies) {
                 let shown = format!("policy {} on {table}", policy.name);
                 let is_old = old.policies.contains(&policy);
@@ -198,7 +197,8 @@ impl Definer<'_> {
 
     /// Something that a condition uses and that the statement has dropped.
     fn lost(&self, condition: &Condition) -> Option<String> {
-        let (before, after) = (self.binding.schema, &self.schema);
+        let before = self.binding.schema;
+        let after = &self.schema;
         let named = condition.uses.keys().chain(&condition.types).copied();
         let mut objects = named.chain(called_in(&condition.query).map(|it| it.0));
         if let Some(oid) = objects.find(|it| before.has_object(*it) && !after.has_object(*it)) {

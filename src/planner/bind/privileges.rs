@@ -47,9 +47,10 @@ impl Binder<'_> {
     /// Fails unless the user of a relation has one of these privileges on one of its columns.
     pub(super) fn need(&self, Opened { id, actor }: &Opened, wanted: Privileges) -> Result<()> {
         let schema = self.binding.schema;
-        match actor.on_any_column(schema, *id).0.has_any(wanted) {
-            true => Ok(()),
-            false => Err(denied(schema, id.0)),
+        if actor.on_any_column(schema, *id).0.has_any(wanted) {
+            Ok(())
+        } else {
+            Err(denied(schema, id.0))
         }
     }
 
@@ -62,9 +63,10 @@ impl Binder<'_> {
     ) -> Result<()> {
         let schema = self.binding.schema;
         let mut columns = columns.into_iter();
-        match columns.all(|it| actor.on_column(schema, *id, it).0.contains(wanted)) {
-            true => Ok(()),
-            false => Err(denied(schema, id.0)),
+        if columns.all(|it| actor.on_column(schema, *id, it).0.contains(wanted)) {
+            Ok(())
+        } else {
+            Err(denied(schema, id.0))
         }
     }
 
@@ -79,7 +81,8 @@ impl Binder<'_> {
     }
 
     fn watch_columns(&mut self, id: TableId) -> Opened {
-        let (schema, checked) = (self.binding.schema, &mut self.checked);
+        let schema = self.binding.schema;
+        let checked = &mut self.checked;
         checked.has_closed_columns |=
             !checked
                 .actor
@@ -105,9 +108,10 @@ impl Binder<'_> {
         inner: impl FnOnce(&mut Self) -> Result<T>,
     ) -> Result<T> {
         let user = &self.binding.context.actor;
-        let actor = match view.has_option("security_invoker") {
-            true => user.clone(),
-            false => user.owner_of(self.binding.schema, view.id.0),
+        let actor = if view.has_option("security_invoker") {
+            user.clone()
+        } else {
+            user.owner_of(self.binding.schema, view.id.0)
         };
         let outside = std::mem::replace(&mut self.checked.actor, actor);
         let bound = inner(self);
@@ -163,11 +167,12 @@ impl Binder<'_> {
 
     /// Fails if a write has not applied the rights on its target.
     pub(super) fn expect_secured(&self) -> Result<()> {
-        match self.checked.unsecured.is_empty() {
-            true => Ok(()),
-            false => Err(Error::unsupported(
+        if self.checked.unsecured.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::unsupported(
                 "this statement with row security or with only some privileges on its table",
-            )),
+            ))
         }
     }
 }

@@ -43,9 +43,10 @@ impl Binder<'_> {
         });
         let arguments = self.expressions(&call.arguments)?;
         let is_system = matches!(&call.name[..], [schema, _] if schema.text == "pyql");
-        let routines = match is_system {
-            true => Vec::new(),
-            false => self.routines(&call.name)?,
+        let routines = if is_system {
+            Vec::new()
+        } else {
+            self.routines(&call.name)?
         };
         let chosen = match self.choose_routine(call, &routines, &arguments, place) {
             Err(error) if error.state() == SqlState::UNDEFINED_FUNCTION => None,
@@ -73,9 +74,11 @@ impl Binder<'_> {
         (fit, chosen): (&Fit<'_>, &Chosen),
         arguments: Vec<Expression>,
     ) -> Result<(Statement, Vec<OutputColumn>)> {
-        let (routine, mut inputs) = (fit.routine, Vec::new());
+        let routine = fit.routine;
+        let mut inputs = Vec::new();
         self.check_call(routine)?;
-        let (mut targets, mut outputs) = (Vec::new(), Vec::new());
+        let mut targets = Vec::new();
+        let mut outputs = Vec::new();
         let variables: Vec<_> = arguments.iter().map(parameter_of).collect();
         let values = self.complete(fit, chosen, arguments, &argument_places(call))?;
         for (at, (parameter, value)) in routine.parameters.iter().zip(values).enumerate() {
@@ -103,7 +106,8 @@ impl Binder<'_> {
     /// The plan of a query that returns these values.
     fn plan_of_values(&self, values: Vec<Expression>) -> Arc<Plan> {
         let query = of_select(plain(values, Vec::new(), None));
-        let (columns, statement) = (query.columns.clone(), Statement::Query(Box::new(query)));
+        let columns = query.columns.clone();
+        let statement = Statement::Query(Box::new(query));
         let calls = reads::calls(&statement);
         let mut plan = self.step_of(statement, columns, None).plan;
         let own = Arc::make_mut(&mut plan);

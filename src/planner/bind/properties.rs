@@ -52,9 +52,10 @@ impl Definer<'_> {
             self.change(SchemaChange::Comment { on, remark })?;
         }
         for (on, new) in std::mem::take(&mut self.properties) {
-            let old = match added.contains(&on) {
-                true => Properties::default(),
-                false => self.schema.properties_of(on),
+            let old = if added.contains(&on) {
+                Properties::default()
+            } else {
+                self.schema.properties_of(on)
             };
             if new != old {
                 // Those that an earlier version has stored may be anything.

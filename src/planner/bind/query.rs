@@ -170,7 +170,8 @@ impl Binder<'_> {
         let with = self.with(query.with.as_ref())?;
         let syntax = (left.as_ref(), right.as_ref());
         let left = self.query(left, true)?;
-        let (name, mut seen) = (&common.name, left.columns.to_vec());
+        let name = &common.name;
+        let mut seen = left.columns.to_vec();
         self.rename(&mut seen, &common.columns, name)?;
         let tracking = self.tracking(common, &seen)?;
         let entry = self.commons.len();

@@ -83,9 +83,10 @@ impl Trail {
 impl Binder<'_> {
     /// Fails if a common table that is not recursive has one of the clauses.
     pub(super) fn refuse_tracking(&self, common: &CommonTable) -> Result<()> {
-        match common.search.is_some() || common.cycle.is_some() {
-            true => self.misused(common.name.place, "WITH query is not recursive".to_owned()),
-            false => Ok(()),
+        if common.search.is_some() || common.cycle.is_some() {
+            self.misused(common.name.place, "WITH query is not recursive".to_owned())
+        } else {
+            Ok(())
         }
     }
 
@@ -101,9 +102,10 @@ impl Binder<'_> {
     ) -> Result<Tracking> {
         let mut trails = Vec::new();
         if let Some(search) = &common.search {
-            let kind = match search.is_depth_first {
-                true => Kind::DepthFirst,
-                false => Kind::BreadthFirst,
+            let kind = if search.is_depth_first {
+                Kind::DepthFirst
+            } else {
+                Kind::BreadthFirst
             };
             trails.push(self.trail(
                 kind,

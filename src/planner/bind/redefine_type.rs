@@ -38,11 +38,10 @@ impl Definer<'_> {
             self.withdraw_texts(table, &edit, &mut afterwards)?;
         }
         for (table, column) in self.columns_with(new.id()) {
-            let (declared, using) = (
-                column.declared().with_definition(&new.defined),
-                identifier(&column.name),
-            );
-            let (table, column) = (table.id, column.id);
+            let declared = column.declared().with_definition(&new.defined);
+            let using = identifier(&column.name);
+            let table = table.id;
+            let column = column.id;
             if changes_values {
                 self.change(SchemaChange::SetType {
                     table,
@@ -116,11 +115,12 @@ impl Definer<'_> {
                         ExpressionKind::Constant(_) | ExpressionKind::Checked { .. }
                     )
             };
-            match visit::any(&self.stored(text, table)?, uses) {
-                true => Err(Error::unsupported(
+            if visit::any(&self.stored(text, table)?, uses) {
+                Err(Error::unsupported(
                     "changing the attributes of a type that a stored expression uses",
-                )),
-                false => Ok(()),
+                ))
+            } else {
+                Ok(())
             }
         };
         for table in self.schema.tables.values() {
@@ -152,7 +152,8 @@ impl Redefinition<'_> {
     /// Replaces the name and the constants of the type in a stored text. Returns whether the
     /// text has changed.
     fn edit(&self, stored: &mut String) -> Result<bool> {
-        let (original, io) = (stored.clone(), Io::stored());
+        let original = stored.clone();
+        let io = Io::stored();
         for found in casts::find(&original)?.into_iter().rev() {
             let Some(named) = self
                 .before

@@ -39,9 +39,10 @@ impl Binder<'_> {
     /// from updated ones. With ON CONFLICT, its value follows those of the row.
     pub(super) fn offer_xmax(&mut self, relation: RelationId, table: &Table, may_update: bool) {
         if let Some(scope) = self.scopes.last_mut() {
-            scope.xmax = Some(match may_update {
-                true => Expression::column(relation, table.columns.len(), Type::Oid),
-                false => Expression::constant(Value::Int(0), Type::Oid),
+            scope.xmax = Some(if may_update {
+                Expression::column(relation, table.columns.len(), Type::Oid)
+            } else {
+                Expression::constant(Value::Int(0), Type::Oid)
             });
         }
     }
@@ -224,14 +225,15 @@ impl Binder<'_> {
 /// second time for expressions over the written rows, and must return the same
 /// rows.
 pub(super) fn runs_twice(with: &[CommonTable]) -> Result<()> {
-    match with
+    if with
         .iter()
         .any(|common| visit::is_volatile_query(&common.query))
     {
-        true => Err(Error::unsupported(
+        Err(Error::unsupported(
             "a subquery over written rows beside a volatile WITH query",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

@@ -384,14 +384,15 @@ impl Definer<'_> {
     }
 
     pub(super) fn put_routine(&mut self, routine: Routine) -> Result<()> {
-        match self
+        if self
             .schema
             .routines
             .get(&routine.id)
             .is_some_and(|it| **it == routine)
         {
-            true => Ok(()),
-            false => self.change(SchemaChange::PutRoutine(Box::new(routine))),
+            Ok(())
+        } else {
+            self.change(SchemaChange::PutRoutine(Box::new(routine)))
         }
     }
 
@@ -479,7 +480,8 @@ fn is_for_procedures(option: &RoutineOption) -> bool {
 }
 
 pub(super) fn check_heading(routine: &Routine) -> Result<()> {
-    let (all, inputs) = (&routine.parameters, routine.inputs().collect::<Vec<_>>());
+    let all = &routine.parameters;
+    let inputs = routine.inputs().collect::<Vec<_>>();
     if inputs.len() > PARAMETERS_MAX {
         return Err(Error::new(
             SqlState::TOO_MANY_ARGUMENTS,
@@ -509,36 +511,32 @@ pub(super) fn check_heading(routine: &Routine) -> Result<()> {
         )));
     }
     let variadic = inputs.iter().position(|it| it.mode == Mode::Variadic);
-    Err(invalid(match () {
-        () if variadic.is_some_and(|at| at + 1 < inputs.len()) => {
+    Err(invalid(
+        if variadic.is_some_and(|at| at + 1 < inputs.len()) {
             "VARIADIC parameter must be the last input parameter"
-        }
-        () if routine.is_procedure
-            && all.iter().rev().skip(1).any(|it| it.mode == Mode::Variadic) =>
+        } else if routine.is_procedure
+            && all.iter().rev().skip(1).any(|it| it.mode == Mode::Variadic)
         {
             "VARIADIC parameter must be the last parameter"
-        }
-        () if !inputs.is_sorted_by_key(|it| it.default.is_some()) => {
+        } else if !inputs.is_sorted_by_key(|it| it.default.is_some()) {
             "input parameters after one with a default value must also have defaults"
-        }
-        () if routine.is_procedure && !all.is_sorted_by_key(|it| it.default.is_some()) => {
+        } else if routine.is_procedure && !all.is_sorted_by_key(|it| it.default.is_some()) {
             "procedure OUT parameters cannot appear after one with a default value"
-        }
-        () if all
+        } else if all
             .iter()
-            .any(|it| it.default.is_some() && !it.mode.is_input()) =>
+            .any(|it| it.default.is_some() && !it.mode.is_input())
         {
             "only input parameters can have default values"
-        }
-        () if has_undetermined_type(routine) => "cannot determine result data type",
-        () if routine.result == TRIGGER && routine.language == Language::Sql => {
+        } else if has_undetermined_type(routine) {
+            "cannot determine result data type"
+        } else if routine.result == TRIGGER && routine.language == Language::Sql {
             "SQL functions cannot return type trigger"
-        }
-        () if routine.result == TRIGGER && !all.is_empty() => {
+        } else if routine.result == TRIGGER && !all.is_empty() {
             "trigger functions cannot have declared arguments"
-        }
-        () => return Ok(()),
-    }))
+        } else {
+            return Ok(());
+        },
+    ))
 }
 
 /// Whether a polymorphic output has no input of its family, `anyelement` or `anycompatible`.

@@ -53,14 +53,12 @@ impl Definer<'_> {
         let names = names.into_iter().map(|it| it.0).collect();
         // Privileges are checked when it runs.
         let context = &context.unlimited(&self.schema);
-        let (binding, mut columns) = (
-            Binding {
-                schema: &self.schema,
-                context,
-                ..self.binding
-            },
-            Vec::new(),
-        );
+        let binding = Binding {
+            schema: &self.schema,
+            context,
+            ..self.binding
+        };
+        let mut columns = Vec::new();
         for parsed in parse::parse(&routine.body)? {
             use Statement::{Delete, Insert, Merge, Query, Update};
             columns = match parsed.statement {

@@ -38,7 +38,8 @@ impl<'a> Binder<'a> {
             return Ok(Vec::new());
         };
         if let Some(id) = stored_id(&name.text) {
-            let (found, actor) = (schema.routines.get(&id), &self.binding.context.actor);
+            let found = schema.routines.get(&id);
+            let actor = &self.binding.context.actor;
             let found = found.filter(|it| self.stored || actor.may_use(schema, it.namespace));
             return Ok(Vec::from_iter(found));
         }
@@ -180,7 +181,8 @@ impl<'a> Binder<'a> {
         let ([row, name], None, false) = (path, &self.notes, self.as_written) else {
             return Ok(None);
         };
-        let (row, name) = (vec![row.clone()], vec![name.clone()]);
+        let row = vec![row.clone()];
+        let name = vec![name.clone()];
         let ty = self
             .qualified_item(&row, &row)
             .ok()
@@ -205,7 +207,8 @@ impl<'a> Binder<'a> {
         arguments: Vec<Expression>,
         places: &[Place],
     ) -> Result<Vec<Expression>> {
-        let (schema, count) = (self.binding.schema, fit.routine.passed().count());
+        let schema = self.binding.schema;
+        let count = fit.routine.passed().count();
         let mut given: Vec<Vec<Expression>> = vec![Vec::new(); count];
         for (at, argument) in arguments.into_iter().enumerate() {
             given[fit.inputs[at]].push(match &chosen.arguments[at] {
@@ -241,14 +244,16 @@ impl<'a> Binder<'a> {
     /// Fails without the privilege EXECUTE. Calls in definitions are checked when they are made.
     pub(super) fn check_call(&self, routine: &Routine) -> Result<()> {
         self.checked.code.borrow_mut().insert(routine.id.0);
-        match self.stored || self.as_written || self.notes.is_some() || self.may_call(routine) {
-            true => Ok(()),
-            false => Err(denied(self.binding.schema, routine.id.0)),
+        if self.stored || self.as_written || self.notes.is_some() || self.may_call(routine) {
+            Ok(())
+        } else {
+            Err(denied(self.binding.schema, routine.id.0))
         }
     }
 
     pub(super) fn may_call(&self, routine: &Routine) -> bool {
-        let (actor, schema) = (&self.binding.context.actor, self.binding.schema);
+        let actor = &self.binding.context.actor;
+        let schema = self.binding.schema;
         actor.may(schema, routine.id.0, Kind::Routine, Privileges::EXECUTE)
     }
 
@@ -321,7 +326,8 @@ impl<'a> Binder<'a> {
 
 impl<'a> Fit<'a> {
     fn of(routine: &'a Arc<Routine>, call: &Call) -> Option<Fit<'a>> {
-        let (all, count) = (routine.passed().collect::<Vec<_>>(), call.arguments.len());
+        let all = routine.passed().collect::<Vec<_>>();
+        let count = call.arguments.len();
         let is_spread =
             routine.is_variadic() && !call.variadic && call.names.is_empty() && count >= all.len();
         let last = if is_spread { all.len() - 1 } else { usize::MAX };
@@ -377,9 +383,10 @@ pub(super) fn parameter(oid: u32, schema: &Schema) -> Option<Parameter> {
 
 /// The name of the column for the output with this number.
 pub(super) fn output_name(output: &pyql_catalog::routine::Parameter, number: usize) -> String {
-    match output.name.is_empty() {
-        true => format!("column{number}"),
-        false => output.name.clone(),
+    if output.name.is_empty() {
+        format!("column{number}")
+    } else {
+        output.name.clone()
     }
 }
 

@@ -50,13 +50,14 @@ impl<'a> Binder<'a> {
         alias: String,
     ) -> Result<From> {
         let opened = self.checked.open(table.id);
-        match self.notes.is_none() && self.has_row_security(&opened)? {
-            true => self.filtered(&opened, &table, &[Privileges::SELECT], (relation, &alias)),
-            false => Ok(From::Table {
+        if self.notes.is_none() && self.has_row_security(&opened)? {
+            self.filtered(&opened, &table, &[Privileges::SELECT], (relation, &alias))
+        } else {
+            Ok(From::Table {
                 relation,
                 table,
                 alias,
-            }),
+            })
         }
     }
 
@@ -68,7 +69,8 @@ impl<'a> Binder<'a> {
         commands: &[Privileges],
         (relation, alias): (RelationId, &str),
     ) -> Result<From> {
-        let (inner, mut all) = (self.behind_barrier(table), Vec::new());
+        let inner = self.behind_barrier(table);
+        let mut all = Vec::new();
         for command in commands {
             let conditions = self.policies((opened, table, inner), *command, false)?;
             all.extend(conditions.into_iter().map(|it| it.1));
@@ -79,7 +81,8 @@ impl<'a> Binder<'a> {
 
     /// Returns a new relation for the inside of the barrier of a table or view.
     pub(super) fn behind_barrier(&mut self, of: &Table) -> RelationId {
-        let (inner, owner) = (self.relation(), self.binding.schema.owner_of(of.id.0));
+        let inner = self.relation();
+        let owner = self.binding.schema.owner_of(of.id.0);
         self.checked.barriers.push((inner, owner));
         inner
     }
@@ -120,7 +123,8 @@ impl<'a> Binder<'a> {
         written: &Written,
         commands: &[Privileges],
     ) -> Result<Option<From>> {
-        let (table, opened) = (&written.table, &written.levels[0].opened);
+        let table = &written.table;
+        let opened = &written.levels[0].opened;
         let ends: Vec<usize> = written.levels.iter().filter_map(|it| it.barrier).collect();
         let mut relations: Vec<_> = ends.iter().map(|_| self.relation()).collect();
         relations.push(written.relation);
@@ -154,7 +158,8 @@ impl<'a> Binder<'a> {
         row: CheckedRow,
         commands: &[Privileges],
     ) -> Result<Vec<ViewCheck>> {
-        let (opened, mut checks) = (&written.levels[0].opened, Vec::new());
+        let opened = &written.levels[0].opened;
+        let mut checks = Vec::new();
         if !self.has_row_security(opened)? {
             return Ok(checks);
         }
@@ -210,7 +215,8 @@ impl<'a> Binder<'a> {
         command: Privileges,
         is_new: bool,
     ) -> Result<Conditions<'a>> {
-        let (mut permissive, mut all) = (Vec::new(), Vec::new());
+        let mut permissive = Vec::new();
+        let mut all = Vec::new();
         let outside = std::mem::replace(&mut self.checked.actor, opened.actor.clone());
         for policy in &self.binding.schema.rights_of(table.id.0).policies {
             let applies = policy.command.is_none_or(|it| it == command)
@@ -220,9 +226,10 @@ impl<'a> Binder<'a> {
                 continue;
             };
             let bound = self.policy((policy, condition), table, relation)?;
-            match policy.is_permissive {
-                true => permissive.push(bound),
-                false => all.push((Some(policy.name.as_str()), bound)),
+            if policy.is_permissive {
+                permissive.push(bound)
+            } else {
+                all.push((Some(policy.name.as_str()), bound))
             }
         }
         self.checked.actor = outside;

@@ -119,7 +119,8 @@ impl Definer<'_> {
     /// Replaces the definition of a sequence. If it is renamed or moved, the defaults
     /// that refer to it are changed as well.
     pub(super) fn redefine(&mut self, before: &Sequence, sequence: Sequence) -> Result<()> {
-        let (old, new) = (regclass_text(before), regclass_text(&sequence));
+        let old = regclass_text(before);
+        let new = regclass_text(&sequence);
         let mut defaults = Vec::new();
         if old != new {
             for table in self
@@ -176,7 +177,8 @@ impl Definer<'_> {
     ) -> Result<()> {
         let mut start = None;
         let mut restart = None;
-        let (mut min, mut max) = (None, None);
+        let mut min = None;
+        let mut max = None;
         for option in options {
             match option {
                 SequenceOption::Type(name) => {
@@ -350,7 +352,8 @@ fn regclass_text(sequence: &Sequence) -> String {
 
 /// Sets the type. A limit that was the default of the old type becomes that of the new one.
 pub(super) fn set_sequence_type(sequence: &mut Sequence, ty: Type) {
-    let (before, after) = (limits(&sequence.ty), limits(&ty));
+    let before = limits(&sequence.ty);
+    let after = limits(&ty);
     sequence.ty = ty;
     if sequence.max == before.1 {
         sequence.max = after.1;
@@ -410,7 +413,8 @@ fn check_bounds(sequence: &Sequence) -> Result<()> {
 
 /// Finds the columns whose default refers to a sequence, each with its position.
 pub(super) fn users_of(schema: &Schema, sequence: &Sequence) -> Vec<(Arc<Table>, usize)> {
-    let (name, mut users) = (regclass_text(sequence), Vec::new());
+    let name = regclass_text(sequence);
+    let mut users = Vec::new();
     for table in schema
         .tables_with_default(&name)
         .chain(schema.view_headings())

@@ -103,13 +103,14 @@ impl Binder<'_> {
         mut operands: impl Iterator<Item = &'e Expression>,
         place: Place,
     ) -> Result<()> {
-        match operands.any(has_set_call) {
-            true => Err(self.error(
+        if operands.any(has_set_call) {
+            Err(self.error(
                 SqlState::DATATYPE_MISMATCH,
                 place,
                 "row comparison operator must not return a set",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -211,9 +212,10 @@ fn take_calls(part: &mut Expression, relation: RelationId, calls: &mut Vec<Expre
 }
 
 fn replace(part: &mut Expression, old: &Expression, new: &Expression) {
-    match part == old {
-        true => *part = new.clone(),
-        false => walk::each_child(part, &mut |child| replace(child, old, new)),
+    if part == old {
+        *part = new.clone();
+    } else {
+        walk::each_child(part, &mut |child| replace(child, old, new))
     }
 }
 

@@ -26,9 +26,10 @@ impl Definer<'_> {
                 [Some(old), Some(new)] if old != new => {
                     // Otherwise it could mean a relation of `pg_catalog`.
                     let is_public = named.kind == Kind::Relation && !new.contains('.');
-                    let new = match is_public && new.starts_with("pg_") {
-                        true => format!("public.{new}"),
-                        false => new,
+                    let new = if is_public && new.starts_with("pg_") {
+                        format!("public.{new}")
+                    } else {
+                        new
                     };
                     self.edit_texts(&|text| Ok(named.rename(text, &new)))?;
                 }
@@ -48,7 +49,8 @@ impl Definer<'_> {
 
     /// Drops what has the name of the object `what` in its text.
     fn drop_namers(&mut self, named: &NamedObject, what: &str, cascade: bool) -> Result<()> {
-        let (before, names_it) = (Arc::clone(&self.schema), |text: &String| named.is_in(text));
+        let before = Arc::clone(&self.schema);
+        let names_it = |text: &String| named.is_in(text);
         let mut dropped = self.drop_callers(Called::Named(named))?;
         for table in before.triggers.keys() {
             dropped.extend(self.drop_triggers(*table, |it| it.condition.iter().any(names_it))?);
@@ -68,7 +70,8 @@ impl Definer<'_> {
     }
 
     fn edit_texts(&mut self, edit: Edit<'_>) -> Result<()> {
-        let (before, mut afterwards) = (Arc::clone(&self.schema), Vec::new());
+        let before = Arc::clone(&self.schema);
+        let mut afterwards = Vec::new();
         for table in before.tables.values() {
             self.withdraw_texts(table, edit, &mut afterwards)?;
         }

@@ -201,7 +201,8 @@ impl Definer<'_> {
         column: &mut Column,
         definition: &ColumnDefinition,
     ) -> Result<()> {
-        let (mut null, mut not_null) = (false, column.not_null);
+        let mut null = false;
+        let mut not_null = column.not_null;
         let mut has_default = column.default.is_some();
         let clash = |what: &str, place: Place, definer: &Self, table: &str| {
             let name = &definition.name.text;
@@ -629,7 +630,8 @@ pub(super) fn in_order(mut written: Vec<TableConstraint>) -> Vec<TableConstraint
         ForeignKey { .. } => 3,
         _ => 2,
     });
-    let (mut kept, mut places) = (Vec::<TableConstraint>::new(), HashMap::new());
+    let mut kept = Vec::<TableConstraint>::new();
+    let mut places = HashMap::new();
     for constraint in written {
         if let PrimaryKey { columns, options } | Unique { columns, options } = &constraint.kind {
             let names = [columns, &options.include]

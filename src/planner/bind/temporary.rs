@@ -28,9 +28,10 @@ impl Definer<'_> {
 
     /// Skips the ids up to one that a new object uses.
     pub(super) fn reserve_up_to(&mut self, id: ObjectId) {
-        match id.is_temporary() {
-            true => self.next_temporary = id.0 + 1,
-            false => self.next_object = id.0 + 1,
+        if id.is_temporary() {
+            self.next_temporary = id.0 + 1;
+        } else {
+            self.next_object = id.0 + 1;
         }
     }
 

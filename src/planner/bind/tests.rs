@@ -104,9 +104,10 @@ fn description(plan: &Plan) -> String {
         .map(|column| format!("{} {}", column.name, shown(&column.ty)))
         .collect();
     let parameters: Vec<String> = plan.parameters.iter().map(shown).collect();
-    match parameters.is_empty() {
-        true => columns.join(", "),
-        false => format!("{} ({})", columns.join(", "), parameters.join(", ")),
+    if parameters.is_empty() {
+        columns.join(", ")
+    } else {
+        format!("{} ({})", columns.join(", "), parameters.join(", "))
     }
 }
 

@@ -23,12 +23,14 @@ impl Binder<'_> {
     }
 
     fn ranked(&mut self, mut query: Query, place: Place) -> Result<Query> {
-        let (count, offset) = (query.limit.take(), query.offset.take());
+        let count = query.limit.take();
+        let offset = query.offset.take();
         let count = count.ok_or_else(|| Error::internal("WITH TIES without a count"))?;
         let mut columns = query.columns.clone();
         let order_by = return_keys(&mut query);
         let untyped = self.take_untyped(&mut query, place)?;
-        let (inner, outer) = (self.relation(), self.relation());
+        let inner = self.relation();
+        let outer = self.relation();
         let all = |relation, query: &Query| -> Vec<Expression> {
             let columns = query.columns.iter().enumerate();
             columns
@@ -119,7 +121,8 @@ impl Binder<'_> {
             };
             rank = self.apply("-", rank, offset, place)?;
         }
-        let (compared, tested) = (self.copy_of(count)?, self.copy_of(count)?);
+        let compared = self.copy_of(count)?;
+        let tested = self.copy_of(count)?;
         let filter = boolean(ExpressionKind::IsTruth {
             operand: Box::new(self.apply("<=", rank, compared, place)?),
             value: Some(false),
@@ -156,16 +159,17 @@ fn check_ties(query: &Query, written: &syntax::Query) -> Result<()> {
     if !query.locks.is_empty() {
         return Err(Error::unsupported("WITH TIES in a query that locks rows"));
     }
-    match query
+    if query
         .limit
         .iter()
         .chain(&query.offset)
         .any(visit::is_volatile)
     {
-        true => Err(Error::unsupported(
+        Err(Error::unsupported(
             "WITH TIES with a volatile count or offset",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

@@ -267,13 +267,11 @@ impl Definer<'_> {
     }
 
     fn triggers_using(&self, table: &Arc<Table>, column: &Column) -> Result<Vec<Trigger>> {
-        let (binding, mut users) = (
-            Binding {
-                schema: &self.schema,
-                ..self.binding
-            },
-            Vec::new(),
-        );
+        let binding = Binding {
+            schema: &self.schema,
+            ..self.binding
+        };
+        let mut users = Vec::new();
         let place = table.position(column.id).unwrap_or_default();
         for trigger in self.triggers(table.id) {
             let condition = trigger
@@ -319,7 +317,8 @@ impl Definer<'_> {
             else {
                 continue;
             };
-            let (mut renamed, mut all) = (Table::clone(old), self.triggers(id));
+            let mut renamed = Table::clone(old);
+            let mut all = self.triggers(id);
             for column in &mut renamed.columns {
                 column.name = new
                     .column(column.id)
@@ -365,12 +364,13 @@ impl Definer<'_> {
         let table = self
             .heading(path)?
             .ok_or_else(|| self.unknown_relation(path))?;
-        match self.schema.kind_of(table.id.0) == "materialized view" {
-            true => Err(Error::new(
+        if self.schema.kind_of(table.id.0) == "materialized view" {
+            Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
                 format!("relation \"{}\" cannot have triggers", table.name),
-            )),
-            false => Ok(table),
+            ))
+        } else {
+            Ok(table)
         }
     }
 
@@ -383,9 +383,10 @@ impl Definer<'_> {
     }
 
     pub(super) fn put_triggers(&mut self, table: TableId, triggers: Vec<Trigger>) -> Result<()> {
-        match triggers == self.triggers(table) {
-            true => Ok(()),
-            false => self.change(SchemaChange::PutTriggers { table, triggers }),
+        if triggers == self.triggers(table) {
+            Ok(())
+        } else {
+            self.change(SchemaChange::PutTriggers { table, triggers })
         }
     }
 

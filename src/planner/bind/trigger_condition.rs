@@ -47,12 +47,13 @@ impl Binder<'_> {
             ..Scope::default()
         }];
         let bound = self.condition(condition, "WHEN")?;
-        match is_evaluable(&bound) {
-            true => Ok(bound),
-            false => Err(Error::new(
+        if is_evaluable(&bound) {
+            Ok(bound)
+        } else {
+            Err(Error::new(
                 SqlState::FEATURE_NOT_SUPPORTED,
                 "cannot use subquery in trigger WHEN condition",
-            )),
+            ))
         }
     }
 }

@@ -27,61 +27,60 @@ pub(super) fn check_kind(create: &CreateTrigger, table: &Table, schema: &Schema)
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
     let [old, new] = create.options.transition_tables();
-    let message = match () {
-        () if create.is_before => {
-            "transition table name can only be specified for an AFTER trigger"
-        }
-        () if old.is_some() && create.events.contains(&Event::Insert) => {
-            "OLD TABLE can only be specified for a DELETE or UPDATE trigger"
-        }
-        () if new.is_some() && create.events.contains(&Event::Delete) => {
-            "NEW TABLE can only be specified for an INSERT or UPDATE trigger"
-        }
-        () if old == new => "OLD TABLE name and NEW TABLE name cannot be the same",
-        () => return Ok(()),
+    let message = if create.is_before {
+        "transition table name can only be specified for an AFTER trigger"
+    } else if old.is_some() && create.events.contains(&Event::Insert) {
+        "OLD TABLE can only be specified for a DELETE or UPDATE trigger"
+    } else if new.is_some() && create.events.contains(&Event::Delete) {
+        "NEW TABLE can only be specified for an INSERT or UPDATE trigger"
+    } else if old == new {
+        "OLD TABLE name and NEW TABLE name cannot be the same"
+    } else {
+        return Ok(());
     };
     Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message))
 }
 
 fn misplaced(create: &CreateTrigger, is_view: bool) -> Option<&'static str> {
     let options = &create.options;
-    Some(match () {
-        () if !is_view && options.is_instead => "Tables cannot have INSTEAD OF triggers.",
-        () if !is_view => return None,
-        () if create.is_for_rows && !options.is_instead => {
-            "Views cannot have row-level BEFORE or AFTER triggers."
-        }
-        () if create.events.contains(&Event::Truncate) => "Views cannot have TRUNCATE triggers.",
-        () if options.has_transition_tables() => "Triggers on views cannot have transition tables.",
-        () => return None,
+    Some(if !is_view && options.is_instead {
+        "Tables cannot have INSTEAD OF triggers."
+    } else if !is_view {
+        return None;
+    } else if create.is_for_rows && !options.is_instead {
+        "Views cannot have row-level BEFORE or AFTER triggers."
+    } else if create.events.contains(&Event::Truncate) {
+        "Views cannot have TRUNCATE triggers."
+    } else if options.has_transition_tables() {
+        "Triggers on views cannot have transition tables."
+    } else {
+        return None;
     })
 }
 
 /// What PostgreSQL does not support either.
 fn unsupported(create: &CreateTrigger) -> Option<&'static str> {
-    let (options, truncates) = (&create.options, create.events.contains(&Event::Truncate));
-    Some(match () {
-        () if options.is_constraint && create.or_replace => {
-            "CREATE OR REPLACE CONSTRAINT TRIGGER is not supported"
-        }
-        () if create.is_for_rows && truncates => "TRUNCATE FOR EACH ROW triggers are not supported",
-        () if options.is_instead && !create.is_for_rows => {
-            "INSTEAD OF triggers must be FOR EACH ROW"
-        }
-        () if options.is_instead && create.condition.is_some() => {
-            "INSTEAD OF triggers cannot have WHEN conditions"
-        }
-        () if options.is_instead && !create.columns.is_empty() => {
-            "INSTEAD OF triggers cannot have column lists"
-        }
-        () if !options.has_transition_tables() => return None,
-        () if truncates => "TRUNCATE triggers with transition tables are not supported",
-        () if create.events.len() > 1 => {
-            "transition tables cannot be specified for triggers with more than one event"
-        }
-        () if !create.columns.is_empty() => {
-            "transition tables cannot be specified for triggers with column lists"
-        }
-        () => return None,
+    let options = &create.options;
+    let truncates = create.events.contains(&Event::Truncate);
+    Some(if options.is_constraint && create.or_replace {
+        "CREATE OR REPLACE CONSTRAINT TRIGGER is not supported"
+    } else if create.is_for_rows && truncates {
+        "TRUNCATE FOR EACH ROW triggers are not supported"
+    } else if options.is_instead && !create.is_for_rows {
+        "INSTEAD OF triggers must be FOR EACH ROW"
+    } else if options.is_instead && create.condition.is_some() {
+        "INSTEAD OF triggers cannot have WHEN conditions"
+    } else if options.is_instead && !create.columns.is_empty() {
+        "INSTEAD OF triggers cannot have column lists"
+    } else if !options.has_transition_tables() {
+        return None;
+    } else if truncates {
+        "TRUNCATE triggers with transition tables are not supported"
+    } else if create.events.len() > 1 {
+        "transition tables cannot be specified for triggers with more than one event"
+    } else if !create.columns.is_empty() {
+        "transition tables cannot be specified for triggers with column lists"
+    } else {
+        return None;
     })
 }

@@ -88,7 +88,8 @@ impl Binder<'_> {
 
     /// Finds the row type of a table or view.
     fn table_type(&self, name: &TypeName) -> Result<Option<Type>> {
-        let (schema, place) = (self.binding.schema, name.place);
+        let schema = self.binding.schema;
+        let place = name.place;
         let path: Vec<_> = name
             .path
             .iter()

@@ -26,7 +26,8 @@ impl Binder<'_> {
         let with = self.with(update.with.as_ref())?;
         let mut written = self.enter_written(&update.table, update.alias.as_ref(), "update")?;
         written.leave_out_partitions(update.only);
-        let (table, relation) = (written.table.clone(), written.relation);
+        let table = written.table.clone();
+        let relation = written.relation;
         written.assign(update.set.iter().flat_map(|it| &it.columns))?;
         let mut from = self.other_relations(&update.from)?;
         let set = self.assignments(&written.named, &update.set)?;
@@ -46,10 +47,8 @@ impl Binder<'_> {
         let commands = commands(Privileges::UPDATE, &written, read, &from);
         let mut checks = self.policy_checks(&written, CheckedRow::New, &commands)?;
         checks.extend(self.view_checks(&written)?);
-        let (visible, filter) = (
-            self.rows_to_change(&written, &commands)?,
-            written.restricted(filter),
-        );
+        let visible = self.rows_to_change(&written, &commands)?;
+        let filter = written.restricted(filter);
         self.query_returning(&mut returning, (relation, &table), &from, &with)?;
         self.scopes.pop();
         self.commons.truncate(outside);
@@ -76,7 +75,8 @@ impl Binder<'_> {
         let mut written =
             self.enter_written(&delete.table, delete.alias.as_ref(), "delete from")?;
         written.leave_out_partitions(delete.only);
-        let (table, relation) = (written.table.clone(), written.relation);
+        let table = written.table.clone();
+        let relation = written.relation;
         let using = self.other_relations(&delete.using)?;
         let filter = match &delete.cursor {
             Some(cursor) => Some(self.current_of(cursor, &delete.table, &written)?),
@@ -86,10 +86,8 @@ impl Binder<'_> {
         self.secure(&written, Privileges::DELETE, &[])?;
         let read = filter.iter().chain(returned(&returning));
         let commands = commands(Privileges::DELETE, &written, read, &using);
-        let (visible, filter) = (
-            self.rows_to_change(&written, &commands)?,
-            written.restricted(filter),
-        );
+        let visible = self.rows_to_change(&written, &commands)?;
+        let filter = written.restricted(filter);
         self.query_returning(&mut returning, (relation, &table), &using, &with)?;
         self.scopes.pop();
         self.commons.truncate(outside);
@@ -198,9 +196,10 @@ impl Binder<'_> {
             Node::Scalar(query) => {
                 let query = self.query(query, true)?;
                 self.check_count(assignment, query.columns.len())?;
-                let row = match visit::is_volatile_query(&query) {
-                    true => Some(self.set_row(&query)),
-                    false => None,
+                let row = if visit::is_volatile_query(&query) {
+                    Some(self.set_row(&query))
+                } else {
+                    None
                 };
                 let mut values = Vec::with_capacity(assignment.columns.len());
                 for (at, name) in assignment.columns.iter().enumerate() {
@@ -253,7 +252,8 @@ impl Binder<'_> {
     /// item. All columns that are assigned from the query get their values from
     /// one evaluation.
     fn set_row(&mut self, query: &Bound) -> Expression {
-        let (inner, outer) = (self.relation(), self.relation());
+        let inner = self.relation();
+        let outer = self.relation();
         let columns = query.columns.iter().enumerate();
         let columns = columns.map(|(at, c)| Expression::column(inner, at, c.ty.clone()));
         let row = Expression {

@@ -90,7 +90,8 @@ impl Definer<'_> {
             if found.result.0.same_base(&self.stand_in(state)) {
                 return Ok(found);
             }
-            let (name, state) = (dotted(path), self.type_list(&[state]));
+            let name = dotted(path);
+            let state = self.type_list(&[state]);
             let message = format!("return type of {role} function {name} is not {state}");
             Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
         };
@@ -178,7 +179,8 @@ impl Definer<'_> {
             }
             if !fits(given, wanted) {
                 let wanted: Vec<_> = found.arguments.iter().map(|it| it.0.oid()).collect();
-                let (name, wanted) = (dotted(path), self.type_list(&wanted));
+                let name = dotted(path);
+                let wanted = self.type_list(&wanted);
                 let message = format!("function {name}({wanted}) requires run-time type coercion");
                 return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
             }
@@ -190,7 +192,8 @@ impl Definer<'_> {
 impl Binder<'_> {
     /// Resolves the name of a function that returns one value for its arguments.
     fn plain_function(&self, path: &Path, types: &[Type]) -> Result<Found> {
-        let (schema, mut routines) = (self.binding.schema, self.routines(path)?);
+        let schema = self.binding.schema;
+        let mut routines = self.routines(path)?;
         routines
             .retain(|it| it.kind() == 'f' && !it.returns_set && it.inputs().count() == types.len());
         let (name, qualifiers) = path
@@ -210,9 +213,8 @@ impl Binder<'_> {
             && let Some(chosen) =
                 resolve::routine(&dotted(path), &built_in, candidates.collect(), types)?
         {
-            let (routine, is_pseudo) = (routines[chosen.place], |oid| {
-                pseudo_type_name(oid).is_some()
-            });
+            let routine = routines[chosen.place];
+            let is_pseudo = |oid| pseudo_type_name(oid).is_some();
             if !self.may_call(routine) {
                 return Err(denied(schema, routine.id.0));
             }

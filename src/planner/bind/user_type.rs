@@ -159,7 +159,8 @@ impl Definer<'_> {
 
     /// Gives a type a name that must be free in its namespace.
     pub(super) fn name_type(&self, user: &mut UserType, name: &str) -> Result<()> {
-        let (schema, namespace) = (&self.schema, user.namespace);
+        let schema = &self.schema;
+        let namespace = user.namespace;
         if schema.user_type_named(namespace, name).is_some()
             || schema.table_named(namespace, name).is_some()
             || schema.view_named(namespace, name).is_some()

@@ -316,10 +316,8 @@ impl Binder<'_> {
         })?;
         let table = self.written_table(path, Privileges::INSERT)?;
         let table = self.with_partitions(table);
-        let (columns, opened) = (
-            self.copied_columns(&table, names)?,
-            self.checked.open(table.id),
-        );
+        let columns = self.copied_columns(&table, names)?;
+        let opened = self.checked.open(table.id);
         let ids = columns.iter().map(|at| table.columns[*at].id);
         self.need_on(&opened, ids, Privileges::INSERT)?;
         if self.has_row_security(&opened)? {

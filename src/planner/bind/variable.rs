@@ -171,7 +171,8 @@ impl Binder<'_> {
         let ([name], [_, ..]) = (&path[..], self.visible_variables()) else {
             return None;
         };
-        let (variable, place) = (format!("{TRANSITION} {}", name.text), name.place);
+        let variable = format!("{TRANSITION} {}", name.text);
+        let place = name.place;
         self.variable(&[&variable])?;
         let named = |text: &str| Name {
             text: text.to_owned(),

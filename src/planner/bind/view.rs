@@ -63,7 +63,8 @@ impl<'a> Binder<'a> {
             },
         };
         let mut item = Item::table(&table, relation, alias);
-        let (alias, is_read) = (item.alias.clone(), self.notes.is_none());
+        let alias = item.alias.clone();
+        let is_read = self.notes.is_none();
         if is_read {
             self.open(&table, relation)?;
         }

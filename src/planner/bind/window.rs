@@ -267,9 +267,10 @@ impl Binder<'_> {
                 format!("argument of {what} must not contain variables"),
             ));
         }
-        Ok(match precedes {
-            true => FrameBound::Preceding(value),
-            false => FrameBound::Following(value),
+        Ok(if precedes {
+            FrameBound::Preceding(value)
+        } else {
+            FrameBound::Following(value)
         })
     }
 

@@ -81,9 +81,10 @@ impl EntrySizes {
 
     /// Like [`EntrySizes::check`] for the values of one index entry.
     pub(super) fn check_values(&self, index: &str, values: &[Value]) -> Result<()> {
-        match self.applies() {
-            true => check(index, values.iter()),
-            false => Ok(()),
+        if self.applies() {
+            check(index, values.iter())
+        } else {
+            Ok(())
         }
     }
 }

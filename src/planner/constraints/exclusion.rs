@@ -27,7 +27,8 @@ impl Exclusion {
         parts: Vec<Expression>,
         condition: Option<Expression>,
     ) -> Result<Exclusion> {
-        let (mut terms, mut equal) = (Vec::new(), Vec::new());
+        let mut terms = Vec::new();
+        let mut equal = Vec::new();
         for (at, (operator, part)) in operators.iter().zip(&parts).enumerate() {
             let parameter = Expression {
                 kind: ExpressionKind::Parameter(at),

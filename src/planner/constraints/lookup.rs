@@ -16,11 +16,12 @@ pub const LOOKUP: RelationId = RelationId(0);
 
 /// Checks that a stored expression uses the relation id of lookup queries.
 pub(super) fn over_lookup(expression: &Expression, relation: RelationId) -> Result<Expression> {
-    match relation == LOOKUP {
-        true => Ok(expression.clone()),
-        false => Err(Error::internal(
+    if relation == LOOKUP {
+        Ok(expression.clone())
+    } else {
+        Err(Error::internal(
             "a stored expression is bound over another relation",
-        )),
+        ))
     }
 }
 
@@ -69,16 +70,17 @@ pub(super) fn lookup_by(
             kind: ExpressionKind::Parameter(number),
             ty: side.ty.clone(),
         };
-        conditions.push(match nulls_equal {
-            true => Expression {
+        conditions.push(if nulls_equal {
+            Expression {
                 kind: ExpressionKind::IsDistinct {
                     left: Box::new(side),
                     right: Box::new(parameter),
                     negated: true,
                 },
                 ty: Type::Bool,
-            },
-            false => comparison("=", side, parameter)?,
+            }
+        } else {
+            comparison("=", side, parameter)?
         });
     }
     conditions.extend(condition);

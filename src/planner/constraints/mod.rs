@@ -17,10 +17,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use entry_size::EntrySizes;
-use exclusion::Exclusion;
-use generated::Generated;
-use lookup::{LOOKUP, lookup, lookup_by, over_lookup};
 use pyql_base::error::{Error, Result};
 use pyql_catalog::routine::has_calls;
 use pyql_catalog::schema::{Index, IndexKey, PrimaryKey, Schema, Table};
@@ -32,13 +28,18 @@ use pyql_expression::query::{Query, RelationId};
 use pyql_types::claim::{ClaimKey, PRIMARY_KEY};
 use pyql_types::id::ObjectId;
 use pyql_types::{Row, Type, Value};
-pub use reference::Reference;
-use triggers::Armed;
 
 use crate::bind;
 use crate::bind::Binding;
 use crate::partition::tree::{Fence, Leaf, Partitions};
 use crate::reach::Reach;
+
+use entry_size::EntrySizes;
+use exclusion::Exclusion;
+use generated::Generated;
+use lookup::{LOOKUP, lookup, lookup_by, over_lookup};
+pub use reference::Reference;
+use triggers::Armed;
 
 /// The compiled constraints of a table.
 pub struct Rules {
@@ -257,9 +258,10 @@ impl Rules {
 
     /// Fails if the table is a partition to which the row does not belong.
     pub fn check_bounds(&self, row: &Row, context: &Context) -> Result<()> {
-        match self.fence.encloses(row, context)? {
-            true => Ok(()),
-            false => Err(violation::partition(&self.table, row, context.io())),
+        if self.fence.encloses(row, context)? {
+            Ok(())
+        } else {
+            Err(violation::partition(&self.table, row, context.io()))
         }
     }
 
@@ -347,7 +349,8 @@ impl Rules {
                     self.sizes.check_values(&unique.name, &values)?;
                 }
                 let hash = |values: &[Value]| ClaimKey::of(self.table.id, unique.id, values);
-                let (identity, exclusion) = (hash(&values), unique.exclusion.as_ref());
+                let identity = hash(&values);
+                let exclusion = unique.exclusion.as_ref();
                 keys.push(UniqueKey {
                     place,
                     claim: exclusion.map_or(identity, |it| hash(&it.claimed(&values))),

@@ -67,12 +67,13 @@ impl Reference {
     /// The positions of the columns that the action sets if the parent row is deleted or changed.
     pub fn set_places(&self, is_deleted: bool) -> Vec<usize> {
         let named = &self.key.delete_columns;
-        match is_deleted && !named.is_empty() {
-            true => named
+        if is_deleted && !named.is_empty() {
+            named
                 .iter()
                 .filter_map(|it| self.child.position(*it))
-                .collect(),
-            false => self.child_places.clone(),
+                .collect()
+        } else {
+            self.child_places.clone()
         }
     }
 

@@ -159,7 +159,8 @@ fn child_error(child: &Table, constraint: &str, detail: String) -> Error {
 
 /// The error 23503 for a row of `parent` to which `child` still refers.
 pub fn still_referenced(parent: &Table, child: &Table, constraint: &str, key: &str) -> Error {
-    let (parent, child) = (&parent.name, &child.name);
+    let parent = &parent.name;
+    let child = &child.name;
     let message = format!(
         "update or delete on table \"{parent}\" violates foreign key constraint \"{constraint}\" on table \"{child}\""
     );
@@ -172,7 +173,8 @@ pub fn still_referenced(parent: &Table, child: &Table, constraint: &str, key: &s
 
 /// The error 23503 for detaching a partition whose rows are referenced.
 pub fn detached(partition: &Table, child: &Table, constraint: &str, key: &str) -> Error {
-    let (partition, child) = (&partition.name, &child.name);
+    let partition = &partition.name;
+    let child = &child.name;
     let message = format!(
         "removing partition \"{partition}\" violates foreign key constraint \"{constraint}\""
     );

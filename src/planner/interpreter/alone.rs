@@ -71,7 +71,8 @@ impl Programs {
 impl Routines for Programs {
     fn run(&self, invocation: &Invocation, outer: &Context) -> Result<Value> {
         step(outer)?;
-        let (program, mut context) = (self.get(invocation)?, outer.over(&outer.schema));
+        let program = self.get(invocation)?;
+        let mut context = outer.over(&outer.schema);
         context.calling.trigger_depth += u32::from(invocation.firing.is_some());
         let caller = context.calling.frame.take();
         context.calling.frame = Some(Frame::new(Some(invocation.routine.id), caller));
@@ -87,7 +88,8 @@ impl Routines for Programs {
                     .clone_from(values);
             }
         }
-        let (here, outermost) = (std::ptr::from_ref(&program).addr(), OUTERMOST.get());
+        let here = std::ptr::from_ref(&program).addr();
+        let outermost = OUTERMOST.get();
         if outermost.is_some_and(|it| it.abs_diff(here) > STACK_BYTES_MAX) {
             return Err(too_deep());
         }

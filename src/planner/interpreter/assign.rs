@@ -25,7 +25,8 @@ impl Script<'_> {
         let (ty, constrained) = match &declaration.ty {
             Declared::Record => (Type::Record, None),
             Declared::Cursor(cursor) => {
-                let (name, ty) = (&declaration.name, Type::packed(Kind::Refcursor));
+                let name = &declaration.name;
+                let ty = Type::packed(Kind::Refcursor);
                 self.variables.add(Variable {
                     cursor: Some(cursor.clone()),
                     ..Variable::new(name, ty, Value::cursor(name)).under(label)
@@ -278,12 +279,13 @@ impl Script<'_> {
                     });
             return converted.collect::<Result<_>>().map(Value::Record);
         }
-        let constant = match can_coerce(&from, to, Strength::Assignment) {
-            true => Expression::constant(value, from),
-            false => Expression::constant(
+        let constant = if can_coerce(&from, to, Strength::Assignment) {
+            Expression::constant(value, from)
+        } else {
+            Expression::constant(
                 self.output((value, from))?.map_or(Value::Null, Value::text),
                 Type::Unknown,
-            ),
+            )
         };
         let context = &*self.context;
         evaluate(
@@ -295,9 +297,10 @@ impl Script<'_> {
 
     /// The text that a client would get; `None` for NULL.
     pub(super) fn output(&self, (value, ty): Typed) -> Result<Option<String>> {
-        let (value, ty) = match prints_names(&ty) {
-            true => (self.converted((value, ty), &Type::Text)?, Type::Text),
-            false => (value, ty),
+        let (value, ty) = if prints_names(&ty) {
+            (self.converted((value, ty), &Type::Text)?, Type::Text)
+        } else {
+            (value, ty)
         };
         Ok((!value.is_null()).then(|| text::to_text(&value, &ty, self.context.io())))
     }

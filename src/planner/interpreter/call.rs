@@ -43,7 +43,8 @@ pub async fn call(
 
 impl Script<'_> {
     fn declare_parameters(&mut self, routine: &Routine, arguments: &[Typed]) {
-        let (mut arguments, result) = (arguments.iter(), self.output.ty.clone());
+        let mut arguments = arguments.iter();
+        let result = self.output.ty.clone();
         let is_sql = routine.language == Language::Sql;
         let visible = routine
             .parameters
@@ -95,7 +96,8 @@ impl Script<'_> {
         if !has_details {
             return;
         }
-        let (count, arguments) = (trigger.arguments.len(), trigger.arguments.iter());
+        let count = trigger.arguments.len();
+        let arguments = trigger.arguments.iter();
         let arguments = Array {
             element: Type::Text,
             dimensions: vec![(count as i32, 0)],

@@ -127,8 +127,10 @@ impl Script<'_> {
             let message = "BY value of FOR loop must be greater than zero";
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
-        let (outer, direction) = (self.variables.count(), if is_reverse { -1 } else { 1 });
-        let (mut jump, mut has_run) = (None, false);
+        let outer = self.variables.count();
+        let direction = if is_reverse { -1 } else { 1 };
+        let mut jump = None;
+        let mut has_run = false;
         self.variables
             .add(Variable::new(name, Type::Int4, Value::Null).under(body.label));
         while jump.is_none() && (last - next) * direction >= 0 {
@@ -228,13 +230,15 @@ impl Script<'_> {
         are_rows: bool,
         body: Body<'_>,
     ) -> Flow {
-        let (mut jump, has_run) = (None, !values.is_empty());
+        let mut jump = None;
+        let has_run = !values.is_empty();
         let mut kept = Kept::new(&self.context.limits);
         kept.resize(row_bytes(&values))?;
         for value in values {
-            match are_rows {
-                true => self.store_row(targets, (value, ty.clone()))?,
-                false => self.store(&targets[0], (value, ty.clone()))?,
+            if are_rows {
+                self.store_row(targets, (value, ty.clone()))?
+            } else {
+                self.store(&targets[0], (value, ty.clone()))?
             }
             jump = self.round(body).await?;
             if jump.is_some() {
@@ -246,8 +250,10 @@ impl Script<'_> {
     }
 
     async fn over_cursor(&mut self, record: &str, cursor: &str, body: Body<'_>) -> Flow {
-        let (outer, targets) = (self.variables.count(), [vec![record.to_owned()]]);
-        let (mut jump, mut has_run) = (None, false);
+        let outer = self.variables.count();
+        let targets = [vec![record.to_owned()]];
+        let mut jump = None;
+        let mut has_run = false;
         self.variables.add(Variable {
             is_record: true,
             ..Variable::new(record, Type::Record, Value::Null).under(body.label)

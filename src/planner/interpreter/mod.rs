@@ -17,11 +17,7 @@ mod variables;
 
 use std::sync::Arc;
 
-pub use alone::Programs;
-pub use call::call;
 use futures::future::BoxFuture;
-pub use host::{Found, Host, Opening, rows_type};
-use program::Plans;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{Kept, scope};
 use pyql_expression::context::Context;
@@ -30,6 +26,11 @@ use pyql_parser::command::TransactionStatement;
 use pyql_parser::parse::validate_script;
 use pyql_parser::script::{Block, Body, Jump, Step};
 use pyql_types::{Type, Value};
+
+pub use alone::Programs;
+pub use call::call;
+pub use host::{Found, Host, Opening, rows_type};
+use program::Plans;
 use variables::{Variable, Variables};
 
 /// The work after which a script without loops lets others run and looks for a cancel request.

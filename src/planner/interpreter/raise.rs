@@ -14,7 +14,8 @@ const LEVELS: [&str; 5] = ["DEBUG", "LOG", "NOTICE", "WARNING", "INFO"];
 
 impl Script<'_> {
     pub(super) async fn raise(&mut self, raise: &Raise) -> Result<()> {
-        let (mut message, mut total) = (raise.format.first().cloned(), Total::default());
+        let mut message = raise.format.first().cloned();
+        let mut total = Total::default();
         for (argument, after) in raise.arguments.iter().zip(raise.format.iter().skip(1)) {
             let value = self.printed(argument).await?;
             message

@@ -118,7 +118,8 @@ impl Script<'_> {
     ) -> Result<(String, Vec<Typed>)> {
         let sql = self.printed(text).await?;
         let sql = sql.ok_or_else(|| null("query string argument of EXECUTE is null"))?;
-        let (mut values, mut total) = (Vec::with_capacity(parameters.len()), Total::default());
+        let mut values = Vec::with_capacity(parameters.len());
+        let mut total = Total::default();
         for parameter in parameters {
             let value = self.value(parameter).await?;
             total.add(value.0.heap_bytes(), &self.context)?;

@@ -141,7 +141,9 @@ impl Variables {
     }
 
     fn names(&self) -> (Arc<[Named]>, Vec<Place>) {
-        let (mut names, mut places, conflict) = (Vec::<Named>::new(), Vec::new(), self.conflict);
+        let mut names = Vec::<Named>::new();
+        let mut places = Vec::new();
+        let conflict = self.conflict;
         let mut seen = HashSet::new();
         for (at, variable) in self.all.iter().enumerate().rev() {
             let at = variable.alias_of.unwrap_or(at);

@@ -93,7 +93,8 @@ impl Expansion<'_> {
                 alias,
             } if table.includes_partitions() => {
                 let partitions = (self.lookup)(table)?;
-                let (relation, mut leaves) = (*relation, Vec::new());
+                let relation = *relation;
+                let mut leaves = Vec::new();
                 let pruning = Pruning {
                     relation,
                     parameters: self.parameters,

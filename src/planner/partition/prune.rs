@@ -68,7 +68,8 @@ impl Pruning<'_> {
     }
 
     fn term(&self, router: &Router, term: &Expression) -> Option<Possible> {
-        let (first, is_single) = (&router.parts[0], router.parts.len() == 1);
+        let first = &router.parts[0];
+        let is_single = router.parts.len() == 1;
         let values: Vec<Value> = match &term.kind {
             ExpressionKind::And(terms) => return self.all(router, &Vec::from_iter(terms)),
             ExpressionKind::Or(ways) => {
@@ -109,14 +110,15 @@ impl Pruning<'_> {
                 return compared(router, comparison, &value);
             }
         };
-        match is_single {
-            true => with_keys(router, values.into_iter().map(|it| vec![it])),
-            false => any(
+        if is_single {
+            with_keys(router, values.into_iter().map(|it| vec![it]))
+        } else {
+            any(
                 router,
                 values
                     .iter()
                     .map(|it| compared(router, Comparison::Equal, it)),
-            ),
+            )
         }
     }
 
@@ -131,10 +133,12 @@ impl Pruning<'_> {
         }
         let (function, left, right) = term.as_binary_call()?;
         let comparison = Comparison::of(function.operator?)?;
-        let (comparison, other) = match () {
-            () if self.is_part(left, part) => (comparison, right),
-            () if self.is_part(right, part) => (comparison.mirrored(), left),
-            () => return None,
+        let (comparison, other) = if self.is_part(left, part) {
+            (comparison, right)
+        } else if self.is_part(right, part) {
+            (comparison.mirrored(), left)
+        } else {
+            return None;
         };
         let value = as_value_of(self.value(other)?, &other.ty, part, self.context)?;
         Some((comparison, value))
@@ -197,7 +201,8 @@ fn with_keys(router: &Router, keys: impl IntoIterator<Item = Vec<Value>>) -> Opt
 fn compared(router: &Router, comparison: Comparison, value: &Value) -> Option<Possible> {
     use Comparison::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual};
     let is_in_range = |from: &[Limit], to: &[Limit]| {
-        let (start, end) = (from[0].compare_to(value), to[0].compare_to(value));
+        let start = from[0].compare_to(value);
+        let end = to[0].compare_to(value);
         // With further parts, the first part of the end is within the range.
         let reaches = end.is_gt() || end.is_eq() && to.len() > 1;
         match comparison {

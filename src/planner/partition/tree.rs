@@ -205,7 +205,8 @@ impl Leaf {
 
 impl Fence {
     pub fn of(table: &Arc<Table>, binding: &Binding<'_>) -> Result<Fence> {
-        let (schema, mut fence) = (binding.schema, Fence::default());
+        let schema = binding.schema;
+        let mut fence = Fence::default();
         for (own, parent) in schema
             .lineage(table.id)
             .zip(schema.lineage(table.id).skip(1))

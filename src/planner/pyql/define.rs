@@ -179,7 +179,8 @@ fn foreign_key(local: &str, target: &Json) -> Result<String> {
             ))
         })
     };
-    let (table, column) = (member("table")?, member("ref")?);
+    let table = member("table")?;
+    let column = member("ref")?;
     let mods = match target.get("mods") {
         None | Some(Json::Null) => "",
         _ => member("mods")?,

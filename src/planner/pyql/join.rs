@@ -54,7 +54,8 @@ impl Scope {
 
     fn join_by_foreign_key(&mut self, schema: &Schema, name: &str) -> Result<()> {
         let joined = self.add(schema, name)?;
-        let (base, parent) = (&self.tables[0].table, &self.tables[joined].table);
+        let base = &self.tables[0].table;
+        let parent = &self.tables[joined].table;
         let key = base
             .foreign_keys
             .iter()
@@ -95,7 +96,8 @@ impl Scope {
             };
             for (left, right) in pairs {
                 let right = right.as_text().ok_or_else(wrong_shape)?;
-                let (left, right) = (self.prefixed(left)?, self.prefixed(right)?);
+                let left = self.prefixed(left)?;
+                let right = self.prefixed(right)?;
                 self.tables[left.0.max(right.0)].on.push([left, right]);
                 if right.0 == joined {
                     self.tables[joined].dropped.push(right.1);
@@ -204,7 +206,8 @@ impl Scope {
             sql.push_str(&format!(" JOIN {} ON ", relation(&joined.table)));
             for (number, [left, right]) in joined.on.iter().enumerate() {
                 sql.push_str(if number == 0 { "" } else { " AND " });
-                let (left, right) = (self.name(left.0, left.1), self.name(right.0, right.1));
+                let left = self.name(left.0, left.1);
+                let right = self.name(right.0, right.1);
                 sql.push_str(&format!("{left} = {right}"));
             }
         }

@@ -17,16 +17,17 @@ mod value;
 
 use std::sync::Arc;
 
-pub use condition::{Condition, conditions};
-pub use define::{RESERVED_PREFIX, check_description, create_table};
-pub use describe::describe;
-pub use join::Scope;
-pub use json::Json;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::{Column, Namespace, PrimaryKey, Schema, Table};
 use pyql_types::name::{public, quote};
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value};
+
+pub use condition::{Condition, conditions};
+pub use define::{RESERVED_PREFIX, check_description, create_table};
+pub use describe::describe;
+pub use join::Scope;
+pub use json::Json;
 pub use request::{Change, Wanted};
 pub use value::convert;
 
@@ -138,7 +139,8 @@ pub fn insert(table: &Table, row: &Json, io: Io<'_>) -> Result<Translation> {
             values.sql.push_str(", ");
         }
         names.push(quote(&column.name));
-        let (value, ty) = (convert(value, column, io)?, column.ty.without_modifier());
+        let value = convert(value, column, io)?;
+        let ty = column.ty.without_modifier();
         values.push_parameter(value, ty);
     }
     let head = format!("INSERT INTO {}", relation(table));
@@ -234,7 +236,8 @@ fn render_select(
         if number > 0 {
             translation.sql.push_str(", ");
         }
-        let (name, ty) = (scope.name(table, column), &scope.column(table, column).ty);
+        let name = scope.name(table, column);
+        let ty = &scope.column(table, column).ty;
         translation.sql.push_str(&name);
         translation.selected.push((name, ty.clone()));
         translation.keys.push(key);

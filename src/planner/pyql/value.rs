@@ -92,11 +92,12 @@ fn array(items: &[Json], element: &Type, io: Io<'_>) -> Result<Value> {
         .iter()
         .map(|item| of_type(item, ty, io))
         .collect::<Result<_>>()?;
-    match is_nested {
-        true => pyql_expression::evaluate::subscript::stack(element.clone(), values),
-        false => Ok(Value::Array(
+    if is_nested {
+        pyql_expression::evaluate::subscript::stack(element.clone(), values)
+    } else {
+        Ok(Value::Array(
             Array::one_dimensional(element.clone(), values).into(),
-        )),
+        ))
     }
 }
 

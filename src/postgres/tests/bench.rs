@@ -26,14 +26,16 @@ async fn transactions_per_second() {
          CREATE TABLE c (id int PRIMARY KEY, p int REFERENCES p)",
     )
     .await;
-    let (parent, child) = (pair.table("p"), pair.table("c"));
+    let parent = pair.table("p");
+    let child = pair.table("c");
     let rows = ENTRIES * BATCH;
     let named = |n: u64, name: &str| vec![Value::Int(n as i64), Value::text(format!("{name} {n}"))];
     let insert = |table: &Table, row: Row| Write::Insert {
         table: table.id,
         rows: vec![row],
     };
-    let (one, two) = (parent.clone(), child.clone());
+    let one = parent.clone();
+    let two = child.clone();
     let writes: [(&str, NumberedWrite<'_>); 4] = [
         (
             "insert, two indexes",

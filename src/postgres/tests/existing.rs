@@ -165,7 +165,8 @@ async fn chosen_tables_come_with_their_own_sequences() {
         let names = found.sequences.iter().map(|it| it.name.clone());
         names.collect::<Vec<_>>()
     };
-    let (a, b) = (chosen("a").await, chosen("b").await);
+    let a = chosen("a").await;
+    let b = chosen("b").await;
     assert_eq!(names(&a), ["a_id_seq", "free"]);
     assert_eq!(names(&b), ["For B", "free"]);
     assert_eq!((a.comments.len(), b.comments.len()), (1, 0));

@@ -54,7 +54,8 @@ async fn an_abandoned_delivery_is_settled() {
     let mut pair = Pair::new(TABLES).await;
     let table = pair.table("t");
     for polls in 0..12 {
-        let (key, name) = (polls.to_string(), format!("n{polls}"));
+        let key = polls.to_string();
+        let name = format!("n{polls}");
         let transactions = [pair.transaction(vec![insert(&table, &[&key, &name])])];
         let contents = [pair.batch(&transactions)];
         let new = portion(pair.embedded.standing().applied, &contents);

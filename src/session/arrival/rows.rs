@@ -29,7 +29,8 @@ impl Session {
         let schema = self.schema()?;
         let hidden = schema.table_named(Namespace::Public, table);
         let hidden = hidden.ok_or_else(|| super::not_allowed(&format!("write to {table}")))?;
-        let (earlier, cancel) = (self.digest(hidden).await?, self.token());
+        let earlier = self.digest(hidden).await?;
+        let cancel = self.token();
         let first_page = async |skip| {
             cancel
                 .run_until_cancelled(seed.first_page(place, skip))
@@ -82,7 +83,8 @@ impl Session {
                 }
             }
             self.copy_end(None).await?;
-            let (began, others_write) = (runtime.now(), self.definition()?.last_write != written);
+            let began = runtime.now();
+            let others_write = self.definition()?.last_write != written;
             self.run_text("COMMIT").await?;
             written = self.definition()?.last_write;
             if others_write {

@@ -226,15 +226,17 @@ impl CursorRows {
         self.must_scroll()?;
         let passed = count.min(self.position.saturating_sub(1));
         let first = self.position.saturating_sub(1);
-        let taken = match take {
-            true => (0..passed)
+        let taken = if take {
+            (0..passed)
                 .filter_map(|back| self.kept.get((first - back - 1) as usize).cloned())
-                .collect(),
-            false => Vec::new(),
+                .collect()
+        } else {
+            Vec::new()
         };
-        self.position = match passed == count {
-            true => self.position - passed,
-            false => 0,
+        self.position = if passed == count {
+            self.position - passed
+        } else {
+            0
         };
         Ok((passed, taken))
     }
@@ -344,12 +346,13 @@ impl Drop for CursorRows {
 }
 
 fn check_size(bytes: usize) -> Result<()> {
-    match bytes <= HELD_BYTES_MAX {
-        true => Ok(()),
-        false => Err(Error::new(
+    if bytes <= HELD_BYTES_MAX {
+        Ok(())
+    } else {
+        Err(Error::new(
             SqlState::PROGRAM_LIMIT_EXCEEDED,
             format!("cursors of a session hold at most {HELD_BYTES_MAX} bytes of rows"),
-        )),
+        ))
     }
 }
 

@@ -117,7 +117,8 @@ impl Database {
 
     /// Whether there are violations of deferred foreign keys now.
     pub(crate) fn has_unresolved_keys(&self) -> bool {
-        let (mut current, mut highest) = (0, 0);
+        let mut current = 0;
+        let mut highest = 0;
         // SAFETY: the handle lives as long as the connection, both integers
         // outlive the call, and no other thread uses the connection during it.
         let result = unsafe {

@@ -87,12 +87,11 @@ impl DeferredUniques {
 /// Fails if any two rows of a table have the same key.
 fn check_all(database: &Database, table: &StoredTable, unique: &Unique) -> Done<()> {
     let columns = columns(table, unique);
-    let nulls = match unique.nulls_not_distinct {
-        true => String::new(),
-        false => {
-            let known: Vec<String> = columns.iter().map(|c| format!("{c} IS NOT NULL")).collect();
-            format!("WHERE {}", known.join(" AND "))
-        }
+    let nulls = if unique.nulls_not_distinct {
+        String::new()
+    } else {
+        let known: Vec<String> = columns.iter().map(|c| format!("{c} IS NOT NULL")).collect();
+        format!("WHERE {}", known.join(" AND "))
     };
     let all: Vec<String> = table.table.columns.iter().map(|c| quote(&c.name)).collect();
     let sql = format!(

@@ -30,12 +30,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-pub(super) use database::Database;
-#[cfg(test)]
-pub(super) use database::{Injection, Manner};
-pub use expression::Conversion;
-use foreign::{CheckTime, Touched};
-pub use partial::{EntryChanges, Partial, TableChanges};
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::change::{SchemaChange, SchemaStep};
 use pyql_catalog::schema::Schema;
@@ -44,14 +38,21 @@ use pyql_types::id::{Index, SchemaVersion, TableId, TransactionId};
 use pyql_types::piece::Pieces;
 use pyql_types::write::{Applied, Failure, Outcome, RowHash, Transaction, Write};
 use pyql_types::{Row, Value};
+use xxhash_rust::xxh3::Xxh3;
+
+use super::{StorageError, schema};
+
+pub(super) use database::Database;
+#[cfg(test)]
+pub(super) use database::{Injection, Manner};
+pub use expression::Conversion;
+use foreign::{CheckTime, Touched};
+pub use partial::{EntryChanges, Partial, TableChanges};
 pub use searches::Search;
 pub use side::SideEntries;
 pub(super) use side::{SideLookup, fill as fill_side_table};
 use table::StoredTable;
 pub(super) use table::Tables;
-use xxhash_rust::xxh3::Xxh3;
-
-use super::{StorageError, schema};
 
 /// The number of written rows that are stored to report which of them violates
 /// a foreign key. If a large transaction writes more, the stored rows are

@@ -221,8 +221,9 @@ impl Partial {
     ) -> Result<Option<Vec<Vec<Outcome>>>, StorageError> {
         loop {
             self.begin_attempt(true)?;
-            let (database, tables, savepoints) =
-                (&self.database, &mut self.tables, self.savepoints);
+            let database = &self.database;
+            let tables = &mut self.tables;
+            let savepoints = self.savepoints;
             let outcomes = entries
                 .iter()
                 .map(|entry| transactions(database, tables, entry, changed, savepoints));
@@ -268,7 +269,8 @@ impl Partial {
         if emptied {
             loaded.clear();
         }
-        let (mut removed, mut added) = (Vec::new(), Vec::new());
+        let mut removed = Vec::new();
+        let mut added = Vec::new();
         let names = pyql_executor::layout::all_names(&table.table);
         let sql = format!("SELECT {names} FROM {}", quote(&table.table.flat_name()));
         let mut statement = self.database.prepare(&sql)?;
@@ -310,7 +312,8 @@ impl Partial {
             loaded.clear();
         }
         let bytes = |bytes: Vec<u8>| Value::Bytes(bytes.into());
-        let (mut removed, mut added) = (Vec::new(), Vec::new());
+        let mut removed = Vec::new();
+        let mut added = Vec::new();
         let sql = format!(
             "SELECT entry, owner FROM {}",
             quote(&side_table_name(index))

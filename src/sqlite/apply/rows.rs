@@ -281,9 +281,10 @@ impl Running<'_> {
     }
 
     fn note_late(&mut self, table: &Arc<StoredTable>, row: &Row) -> Done<()> {
-        match table.has_deferrable() {
-            true => self.late.note(table, row),
-            false => Ok(()),
+        if table.has_deferrable() {
+            self.late.note(table, row)
+        } else {
+            Ok(())
         }
     }
 

@@ -118,7 +118,8 @@ impl StoredTable {
     pub(super) fn new(table: &Arc<Table>, schema: &Arc<Schema>) -> Result<StoredTable> {
         let key = table.key_positions();
         let by_key = conditions(table, &key, 1);
-        let (name, columns) = (quote(&table.flat_name()), all_names(table));
+        let name = quote(&table.flat_name());
+        let columns = all_names(table);
         let places: Vec<String> = (1..=table.columns.len()).map(|n| format!("?{n}")).collect();
         let mut checks = Vec::new();
         // Only the leader has routines, a clock and settings, and it has evaluated such checks.

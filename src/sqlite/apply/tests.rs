@@ -383,7 +383,8 @@ fn a_repeat_gives_the_same_outcomes_and_changes_nothing() {
 
 #[test]
 fn skipped_transactions_leave_no_trace() {
-    let (mut with, mut without) = (Replica::new(), Replica::new());
+    let mut with = Replica::new();
+    let mut without = Replica::new();
     let transactions = mixed_batch();
     let skip = [numbered(12), numbered(15), numbered(16)];
     let entry = Entry {
@@ -490,7 +491,8 @@ fn a_full_or_locked_database_is_the_replica_s_fault_and_passes() {
             .map(|n| transaction(n, vec![insert(PARENT, long(n))]))
             .collect()
     };
-    let (first, second) = (many(100), many(200));
+    let first = many(100);
+    let second = many(200);
     let pages = "PRAGMA max_page_count";
     replica.writer.sql(&format!("{pages} = 20")).unwrap();
     let full = replica.apply(&first).unwrap_err();

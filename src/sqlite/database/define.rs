@@ -46,12 +46,13 @@ fn definition(column: &Column, key: &[ColumnId]) -> Result<String> {
     let name = quote(&column.name);
     let is_key = key == [column.id];
     if column.identity.is_some() {
-        return match is_key {
-            true => Ok(format!("{name} INTEGER PRIMARY KEY AUTOINCREMENT")),
-            false => Err(Error::unsupported(format_args!(
+        return if is_key {
+            Ok(format!("{name} INTEGER PRIMARY KEY AUTOINCREMENT"))
+        } else {
+            Err(Error::unsupported(format_args!(
                 "AUTO_INCREMENT of column {}, which is not the primary key, on SQLite",
                 column.name
-            ))),
+            )))
         };
     }
     let ty = match &column.ty {

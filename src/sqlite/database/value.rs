@@ -133,9 +133,10 @@ pub(crate) fn numeric(digits: &str) -> Result<Stored> {
     let number: f64 = digits.parse().map_err(|_| not_storable(digits))?;
     let parse = |text: &str| Numeric::parse(text).map(Value::Numeric);
     let exact = compare(&parse(&number.to_string())?, &parse(digits)?).is_eq();
-    match number.is_finite() && exact {
-        true => Ok(Stored::Real(number)),
-        false => Err(not_storable(digits)),
+    if number.is_finite() && exact {
+        Ok(Stored::Real(number))
+    } else {
+        Err(not_storable(digits))
     }
 }
 

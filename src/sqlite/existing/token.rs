@@ -83,7 +83,8 @@ fn is_letter(c: char) -> bool {
 /// statement.
 fn quoted(text: &str, open: char) -> (String, usize) {
     let close = if open == '[' { ']' } else { open };
-    let (mut out, mut at) = (String::new(), 1);
+    let mut out = String::new();
+    let mut at = 1;
     loop {
         let Some(end) = text[at..].find(close) else {
             return (out, text.len());

@@ -175,7 +175,8 @@ impl Step<'_> {
 
     /// Gives a small table and its columns their new names, unless other tables contain these.
     fn rename_if_small(&self, id: TableId) -> Result<bool, StorageError> {
-        let (old, mut children) = (self.table_before(id)?, self.before.children_of(id));
+        let old = self.table_before(id)?;
+        let mut children = self.before.children_of(id);
         Ok(children.all(|(child, _)| child.id == id)
             && self.replace_if_small(&old.flat_name(), &all_names(old), id)?)
     }
@@ -237,7 +238,8 @@ impl Step<'_> {
     /// many rows than for few. Source: SQLite's documentation of ALTER TABLE, "Making Other
     /// Kinds Of Table Schema Changes". Does nothing unless the constraint is a valid foreign key.
     fn add_foreign_key(&self, id: TableId, constraint: ObjectId) -> Result<(), StorageError> {
-        let (table, connection) = (self.table_after(id)?, self.database.connection());
+        let table = self.table_after(id)?;
+        let connection = self.database.connection();
         let Some(key) = table.valid_foreign_keys().find(|it| it.id == constraint) else {
             return Ok(());
         };
@@ -273,7 +275,8 @@ impl Step<'_> {
 
     /// Changes the type of a column by evaluating the expression for each row.
     fn set_type(&self, id: TableId, column: ColumnId, using: &str) -> Result<(), StorageError> {
-        let (old, new) = (self.table_before(id)?, self.table_after(id)?);
+        let old = self.table_before(id)?;
+        let new = self.table_after(id)?;
         let place = new.position(column);
         let place = place.ok_or_else(|| StorageError::failed("no such column"))?;
         self.create_rebuilt(new)?;
@@ -306,7 +309,8 @@ impl Step<'_> {
     }
 
     fn rebuild_from(&self, id: TableId, sources: &str) -> Result<(), StorageError> {
-        let (old, new) = (self.table_before(id)?, self.table_after(id)?);
+        let old = self.table_before(id)?;
+        let new = self.table_after(id)?;
         self.create_rebuilt(new)?;
         self.sql(&format!(
             "INSERT INTO {REBUILT} ({}) SELECT {sources} FROM {}",
@@ -318,7 +322,8 @@ impl Step<'_> {
 
     /// The values of a table's columns after the change, as expressions over those before it.
     fn sources(&self, id: TableId, fill: &Value) -> Result<String, StorageError> {
-        let (old, new) = (self.table_before(id)?, self.table_after(id)?);
+        let old = self.table_before(id)?;
+        let new = self.table_after(id)?;
         let sources = new.columns.iter().map(|it| match old.column(it.id) {
             Some(column) => quote(&column.name),
             None => source_of_new(old, new, it, fill),

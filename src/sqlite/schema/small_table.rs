@@ -45,8 +45,10 @@ impl Replacement<'_> {
             return Ok(false);
         };
         database.run(&format!("DROP TABLE {}; {}", quote(self.from), self.create))?;
-        let (name, width) = (quote(&self.new.flat_name()), self.new.columns.len());
-        let (names, places) = (all_names(self.new), vec!["?"; width].join(", "));
+        let name = quote(&self.new.flat_name());
+        let width = self.new.columns.len();
+        let names = all_names(self.new);
+        let places = vec!["?"; width].join(", ");
         let insert = format!("INSERT INTO {name} ({names}) VALUES ({places})");
         for row in values.chunks(width) {
             database.execute(&insert, params_from_iter(row))?;
@@ -62,7 +64,8 @@ impl Replacement<'_> {
     fn read(&self, database: &Database, mut bytes: usize) -> rusqlite::Result<Option<Vec<Value>>> {
         let select = format!("SELECT {} FROM {}", self.sources, quote(self.from));
         let mut statement = database.connection().prepare(&select)?;
-        let (mut rows, mut values) = (statement.query([])?, Vec::new());
+        let mut rows = statement.query([])?;
+        let mut values = Vec::new();
         while let Some(row) = rows.next()? {
             for place in 0..self.new.columns.len() {
                 let value = row.get_ref(place)?;

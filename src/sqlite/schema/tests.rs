@@ -141,7 +141,8 @@ impl File {
     }
 
     fn try_change(&mut self, changes: &[SchemaChange]) -> Result<Vec<Outcome>, StorageError> {
-        let (id, before) = (self.id(), self.writer.standing().schema);
+        let id = self.id();
+        let before = self.writer.standing().schema;
         self.deliver(Content::Schema {
             id,
             before,
@@ -376,7 +377,8 @@ fn a_new_column_is_filled_after_the_table_was_built_anew() {
                 after: Some(with(Value::Int(7))),
             }],
         }];
-        let (id, before) = (file.id(), file.writer.standing().schema);
+        let id = file.id();
+        let before = file.writer.standing().schema;
         let filled = file.deliver(Content::Schema {
             id,
             before,
@@ -595,7 +597,8 @@ fn a_change_that_fails_leaves_everything_as_it_was() {
     for id in [1, 2] {
         assert_eq!(file.insert(row(id, "same", "1")), "ok");
     }
-    let (standing, schema) = (file.writer.standing(), file.writer.schema().clone());
+    let standing = file.writer.standing();
+    let schema = file.writer.schema().clone();
     let failed = file.try_change(&[
         SchemaChange::SetNotNull {
             table: TABLE,

@@ -41,7 +41,9 @@ impl Layout {
             get: String::new(),
             holds: String::new(),
         };
-        let (columns, latest, older) = (layout.columns(), layout.latest(), layout.older());
+        let columns = layout.columns();
+        let latest = layout.latest();
+        let older = layout.older();
         let width = table.columns.len();
         let places: Vec<String> = (1..=width + 2).map(|place| format!("?{place}")).collect();
         let places = places.join(", ");
@@ -95,8 +97,10 @@ impl Layout {
                 format!("{} {ty}", self.name(place))
             })
             .collect();
-        let (columns, key) = (columns.join(", "), self.names(self.key.iter().copied()));
-        let (latest, older) = (self.latest(), self.older());
+        let columns = columns.join(", ");
+        let key = self.names(self.key.iter().copied());
+        let latest = self.latest();
+        let older = self.older();
         let both = format!("{columns}, _pyql_live INTEGER, _pyql_number INTEGER");
         let mut sql = format!(
             "CREATE TABLE {latest} ({both}, PRIMARY KEY ({key})) WITHOUT ROWID;
@@ -144,9 +148,10 @@ impl Layout {
         let live: bool = stored.get(width).map_err(broken)?;
         let number: i64 = stored.get(width + 1).map_err(broken)?;
         Ok(Version {
-            row: match live {
-                true => Some(stored_row(stored, &self.table)?),
-                false => None,
+            row: if live {
+                Some(stored_row(stored, &self.table)?)
+            } else {
+                None
             },
             number: number as u64,
         })
@@ -176,7 +181,8 @@ impl Layout {
             let places: Vec<String> = (first..=bound.len()).map(|n| format!("?{n}")).collect();
             conditions.push_str(&format!(" AND ({key}) > ({})", places.join(", ")));
         }
-        let (latest, older) = (self.latest(), self.older());
+        let latest = self.latest();
+        let older = self.older();
         let mut sql = format!("SELECT {columns} FROM {latest} WHERE {conditions}");
         if number != u64::MAX {
             bound.push(ToSqlOutput::Owned(SqlValue::Integer(number as i64)));
@@ -196,7 +202,8 @@ impl Layout {
         }
         let mut statement = connection.prepare_cached(&sql).map_err(broken)?;
         let mut stored = statement.query(params_from_iter(bound)).map_err(broken)?;
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         while let Some(row) = stored.next().map_err(broken)? {
             let row = stored_row(row, &self.table)?;
             bytes += estimated_bytes(&row);

@@ -155,7 +155,8 @@ fn copy_tables(connection: &Connection, tell: &dyn Fn(u64)) -> Result<(), Storag
             connection.execute_batch(create)?;
             if kind == "table" {
                 // SQLite copies the rows as they are, since both tables are equal.
-                let (is_own, name) = (name.starts_with(OWN), quote(name));
+                let is_own = name.starts_with(OWN);
+                let name = quote(name);
                 let insert = format!("INSERT INTO main.{name} SELECT * FROM {COPY}.{name}");
                 let inserted = connection.execute(&insert, [])?;
                 if !is_own {

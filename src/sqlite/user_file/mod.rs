@@ -20,16 +20,17 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub use load::load;
 use pyql_catalog::schema::Schema;
 use pyql_types::id::ClusterId;
-pub(super) use room::make_room_for;
 use rusqlite::{Connection, OpenFlags, OptionalExtension};
-pub use seed::{Seed, examine};
 
 use super::existing::KEPT;
 use super::file::{BUSY_TIMEOUT, beside};
 use super::{StorageError, stored_schema};
+
+pub use load::load;
+pub(super) use room::make_room_for;
+pub use seed::{Seed, examine};
 
 /// The tables that are not the replica's. They stay when it ends or is replaced.
 const IDENTITY: &str = "_pyql_identity";

@@ -144,7 +144,8 @@ fn ordinary_schema(connection: &Connection, schema: &Schema) -> Result<Schema, S
 
 /// Whether SQLite's numbers can represent all values of a numeric column.
 fn fits(connection: &Connection, table: &Table, column: &Column) -> Result<bool, StorageError> {
-    let (column, table) = (quote(&column.name), quote(&table.flat_name()));
+    let column = quote(&column.name);
+    let table = quote(&table.flat_name());
     let sql = format!("SELECT {column} FROM {table} WHERE {column} IS NOT NULL");
     let mut statement = connection.prepare(&sql)?;
     let mut rows = statement.query([])?;

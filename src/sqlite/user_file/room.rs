@@ -15,7 +15,8 @@ pub(crate) fn make_room_for(
     work: &SchemaWork<'_>,
     schema: &Schema,
 ) -> Result<(), StorageError> {
-    let (steps, mut after) = (work.steps(), schema.clone());
+    let steps = work.steps();
+    let mut after = schema.clone();
     for change in steps.iter().flat_map(|step| step.changes) {
         after
             .apply_one(change)
@@ -23,7 +24,8 @@ pub(crate) fn make_room_for(
         let Some(table) = change.table().and_then(|id| after.table(id)) else {
             continue;
         };
-        let (name, mut own) = (table.flat_name(), schema.tables.values());
+        let name = table.flat_name();
+        let mut own = schema.tables.values();
         if !own.any(|table| table.flat_name().eq_ignore_ascii_case(&name)) {
             make_room(connection, &name)?;
         }
@@ -45,7 +47,8 @@ pub(super) fn make_room(connection: &Connection, name: &str) -> Result<(), Stora
     };
     let kept = free_name(connection, &format!("{KEPT}{name}"))?;
     tracing::info!(name, kept, "renamed to make room for a replica's table");
-    let (old, new) = (quote(&name), quote(&kept));
+    let old = quote(&name);
+    let new = quote(&kept);
     if kind == "table" {
         return Ok(connection.execute_batch(&format!("ALTER TABLE {old} RENAME TO {new}"))?);
     }

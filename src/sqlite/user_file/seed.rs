@@ -59,7 +59,8 @@ impl Seed {
         names: &[String],
         runtime: &Runtime,
     ) -> Result<(Seed, Existing), StorageError> {
-        let (path, names) = (path.to_owned(), names.to_vec());
+        let path = path.to_owned();
+        let names = names.to_vec();
         let (describe, described) = oneshot::channel();
         let (commands, mut received) = mpsc::channel(1);
         let read = move || {
@@ -219,7 +220,8 @@ fn send_rows(
     let mut statement = connection.prepare(&select(table))?;
     let mut rows = statement.query([])?;
     loop {
-        let (mut page, mut bytes) = (Vec::new(), 0);
+        let mut page = Vec::new();
+        let mut bytes = 0;
         while page.len() < PAGE_ROWS
             && bytes < PAGE_BYTES
             && let Some(row) = rows.next()?

@@ -146,8 +146,10 @@ mod tests {
     /// them.
     #[test]
     fn only_what_is_committed_is_there() {
-        let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (mut plain, mut ahead) = (writer(&one), writer(&two));
+        let one = tempfile::tempdir().unwrap();
+        let two = tempfile::tempdir().unwrap();
+        let mut plain = writer(&one);
+        let mut ahead = writer(&two);
         let rows = |writer: &Writer| hash::whole(writer.path(), TABLE).rows;
         let mut told = 0;
         for index in 2..=7_u64 {

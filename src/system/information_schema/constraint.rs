@@ -51,11 +51,13 @@ pub(crate) fn table_constraints(view: &CatalogView) -> Rows {
             .iter()
             .filter(|index| index.constraint && index.unique)
         {
-            let (kind, nulls) = match index.primary {
-                true => ("PRIMARY KEY", None),
-                false => ("UNIQUE", Some(!index.nulls_not_distinct)),
+            let (kind, nulls) = if index.primary {
+                ("PRIMARY KEY", None)
+            } else {
+                ("UNIQUE", Some(!index.nulls_not_distinct))
             };
-            let (deferrable, deferred) = (index.deferrable, index.initially_deferred);
+            let deferrable = index.deferrable;
+            let deferred = index.initially_deferred;
             add(index.name, kind, deferrable, deferred, nulls);
         }
         for key in &shown.table.foreign_keys {

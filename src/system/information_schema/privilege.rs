@@ -40,7 +40,8 @@ pub(crate) fn administrable_roles(view: &CatalogView) -> Rows {
 }
 
 fn granted_roles(view: &CatalogView, needs_option: bool) -> Rows {
-    let (users, actor) = (&view.catalog.users, &view.context.actor);
+    let users = &view.catalog.users;
+    let actor = &view.context.actor;
     let own = actor
         .user
         .iter()
@@ -60,13 +61,12 @@ fn granted_roles(view: &CatalogView, needs_option: bool) -> Rows {
 
 /// The grants on an object. Those of the system have [`Role::Owner`] as their grantor.
 fn grants_on(view: &CatalogView, oid: u32, kind: Kind) -> Grants {
-    let (own, usual) = (
-        view.schema.rights_of(oid).grants.as_ref(),
-        kind.usual_grants(),
-    );
-    match view.schema.has_object(oid) {
-        true => view.resolved(oid, own.unwrap_or(&usual)),
-        false => Grants(vec![Grant::by_owner(Role::Public, Privileges::SELECT)]),
+    let own = view.schema.rights_of(oid).grants.as_ref();
+    let usual = kind.usual_grants();
+    if view.schema.has_object(oid) {
+        view.resolved(oid, own.unwrap_or(&usual))
+    } else {
+        Grants(vec![Grant::by_owner(Role::Public, Privileges::SELECT)])
     }
 }
 
@@ -78,7 +78,8 @@ fn rows(
     grants: &Grants,
     with_public: bool,
 ) -> Vec<Row> {
-    let (actor, mut rows) = (&view.context.actor, Vec::new());
+    let actor = &view.context.actor;
+    let mut rows = Vec::new();
     let is_enabled =
         |role| matches!(role, Role::User(_) | Role::DatabaseOwner) && actor.acts_as(role);
     for grant in &grants.0 {
@@ -125,15 +126,14 @@ pub(crate) fn on_tables<const WITH_PUBLIC: bool>(view: &CatalogView) -> Rows {
 pub(crate) fn on_columns<const WITH_PUBLIC: bool>(view: &CatalogView) -> Rows {
     let mut all = Vec::new();
     for (shown, object) in relations(view) {
-        let (oid, mut whole) = (shown.oid(), grants_on(view, shown.oid(), Kind::Table));
+        let oid = shown.oid();
+        let mut whole = grants_on(view, shown.oid(), Kind::Table);
         for grant in &mut whole.0 {
             grant.privileges = grant.privileges & Privileges::OF_COLUMN;
         }
         for column in shown.columns() {
-            let (own, mut grants) = (
-                view.schema.rights_of(oid).columns.get(&column.id),
-                whole.clone(),
-            );
+            let own = view.schema.rights_of(oid).columns.get(&column.id);
+            let mut grants = whole.clone();
             let own = own.into_iter().flat_map(|it| view.resolved(oid, it).0);
             own.for_each(|it| grants.add(it));
             let object = [&object[..], &[Value::text(column.name.as_str())]].concat();
@@ -146,7 +146,8 @@ pub(crate) fn on_columns<const WITH_PUBLIC: bool>(view: &CatalogView) -> Rows {
 /// `routine_privileges` and `role_routine_grants`.
 pub(crate) fn on_routines<const WITH_PUBLIC: bool>(view: &CatalogView) -> Rows {
     let all = view.schema.routines.values().flat_map(|routine| {
-        let (oid, schema) = (routine.id.0, Value::text(routine.namespace.name()));
+        let oid = routine.id.0;
+        let schema = Value::text(routine.namespace.name());
         let names = [format!("{}_{oid}", routine.name), routine.name.clone()];
         let object = names.map(|name| [view.catalog_name(), schema.clone(), Value::text(name)]);
         let grants = grants_on(view, oid, Kind::Routine);

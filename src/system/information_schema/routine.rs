@@ -173,10 +173,8 @@ pub(super) fn triggers(view: &CatalogView) -> Rows {
                 .iter()
                 .filter(|it| is_alike(it) && it.name <= trigger.name)
                 .count();
-            let (mut row, action) = (
-                placed(view, table, trigger),
-                routine_text::action(trigger, &view.context),
-            );
+            let mut row = placed(view, table, trigger);
+            let action = routine_text::action(trigger, &view.context);
             row.extend([event.name(), &action, trigger.level(), trigger.timing()].map(Value::text));
             row.extend([
                 int(order as u64),

@@ -19,7 +19,8 @@ pub(super) fn views(view: &CatalogView) -> Rows {
             .views
             .get(&table.id)
             .and_then(|it| it.check_option());
-        let (mut row, is_simple) = (named(view, table), view.schema.is_insertable(table.id));
+        let mut row = named(view, table);
+        let is_simple = view.schema.is_insertable(table.id);
         row.extend([
             view.query_of(table),
             Value::text(option.unwrap_or("none").to_uppercase()),

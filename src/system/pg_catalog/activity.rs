@@ -56,7 +56,8 @@ pub(super) fn sessions(view: &CatalogView) -> Rows {
     let row = |session: SessionView| {
         let database = view.clusters().find(|it| it.id.oid() == session.database);
         let user = view.catalog.user_named(&session.user);
-        let (activity, address) = (&session.activity, session.client.address);
+        let activity = &session.activity;
+        let address = session.client.address;
         let time = |at: Option<i64>| at.map_or(Value::Null, Value::Timestamptz);
         let running = activity.statement_at.filter(|_| activity.is_active);
         let (kind, event) = match waits.get(&session.id) {

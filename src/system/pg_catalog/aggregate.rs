@@ -30,7 +30,8 @@ pub(crate) fn aggregates(view: &CatalogView) -> Rows {
     let built_in =
         built_in.map(|it| start(oids::of(&it), if it.is_aggregate() { 'n' } else { 'o' }));
     let own = view.schema.routines.values().filter_map(|routine| {
-        let (it, mut row) = (routine.aggregate.as_ref()?, start(routine.id.0, 'n'));
+        let it = routine.aggregate.as_ref()?;
+        let mut row = start(routine.id.0, 'n');
         row.extend([Some(&it.step), it.finish.as_ref(), it.combine.as_ref()].map(function));
         row.extend([
             Value::Bool(it.has_extra),

@@ -70,10 +70,8 @@ pub(crate) fn classes(view: &CatalogView) -> Rows {
 
 /// Completes the row of a relation up to `reloptions`. It is logged if `logged_with` is.
 fn with_properties(view: &CatalogView, mut row: Row, relation: u32, logged_with: u32) -> Row {
-    let (properties, no) = (
-        view.schema.relation_properties(relation),
-        Value::Bool(false),
-    );
+    let properties = view.schema.relation_properties(relation);
+    let no = Value::Bool(false);
     if view.schema.relation_properties(logged_with).is_unlogged {
         row[7] = letter('u');
     }

@@ -55,9 +55,10 @@ pub(crate) fn databases(view: &CatalogView) -> Rows {
             oid(TABLESPACE),
             Value::text("C"),
             Value::text("C"),
-            match is_system {
-                true => access::system_database(view),
-                false => access::database(view, cluster),
+            if is_system {
+                access::system_database(view)
+            } else {
+                access::database(view, cluster)
             },
         ]
     };
@@ -204,7 +205,8 @@ pub(crate) fn users(view: &CatalogView) -> Rows {
 
 /// The memberships among the visible users. Who has granted them is not recorded.
 pub(super) fn memberships(view: &CatalogView) -> Rows {
-    let (users, mut rows) = (visible_users(view), Vec::new());
+    let users = visible_users(view);
+    let mut rows = Vec::new();
     let visible: BTreeSet<_> = users.iter().map(|it| it.id).collect();
     for member in users {
         let roles = member.options.member_of.iter();
@@ -239,9 +241,10 @@ pub(super) fn settings(view: &CatalogView) -> Rows {
             None => [Value::Null, Value::Null],
         };
         let words: Vec<Value> = setting.words.iter().copied().map(Value::text).collect();
-        let words = match words.is_empty() {
-            true => Value::Null,
-            false => Value::Array(Arc::new(Array::one_dimensional(Type::Text, words))),
+        let words = if words.is_empty() {
+            Value::Null
+        } else {
+            Value::Array(Arc::new(Array::one_dimensional(Type::Text, words)))
         };
         vec![
             Value::text(setting.name),

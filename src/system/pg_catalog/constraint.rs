@@ -39,7 +39,8 @@ const COLUMNS: &[&str] = &[
 ];
 
 pub(super) fn constraints(view: &CatalogView) -> Rows {
-    let (mut rows, equalities) = (Vec::new(), Equalities::new());
+    let mut rows = Vec::new();
+    let equalities = Equalities::new();
     for shown in object::tables(view) {
         for index in object::indexes(shown.table)
             .iter()

@@ -205,10 +205,8 @@ impl Found<'_> {
 
     fn constraints(&mut self, table: &Arc<Table>) {
         for check in &table.checks {
-            let (own, used) = (
-                (CONSTRAINT, check.id.0, 0),
-                self.view.used_columns(table, &check.expression),
-            );
+            let own = (CONSTRAINT, check.id.0, 0);
+            let used = self.view.used_columns(table, &check.expression);
             self.on_relation(own, table.id.0, &used, AUTOMATIC);
             self.on_columns(own, table.id.0, &used, NORMAL);
             self.on_text(own, &check.expression);
@@ -225,7 +223,8 @@ impl Found<'_> {
     }
 
     fn index(&mut self, table: &Arc<Table>, index: &ShownIndex<'_>) {
-        let (own, constraint) = ((CLASS, index.id.0, 0), (CONSTRAINT, index.id.0, 0));
+        let own = (CLASS, index.id.0, 0);
+        let constraint = (CONSTRAINT, index.id.0, 0);
         let mut columns = index.include.to_vec();
         for (at, column) in index.columns.iter().enumerate() {
             match &column.key {
@@ -291,7 +290,8 @@ impl Found<'_> {
 
     fn partitions(&mut self) {
         for (id, parent, table) in links(&self.view.schema) {
-            let (own, parent) = ((CLASS, id, 0), (CLASS, parent, 0));
+            let own = (CLASS, id, 0);
+            let parent = (CLASS, parent, 0);
             if id == table {
                 self.add(own, parent, AUTOMATIC);
             } else {

@@ -75,7 +75,8 @@ pub(super) fn versions(view: &CatalogView) -> Rows {
         "schema",
     ];
     let row = |it: &Available| {
-        let (mut row, fixed) = (described(it), it.permanent());
+        let mut row = described(it);
+        let fixed = it.permanent();
         row.extend([is_installed(view, it), true, true, fixed.is_none()].map(Value::Bool));
         row.push(optional(fixed.as_ref().map(|it| it.namespace.name())));
         row

@@ -112,10 +112,12 @@ fn called(procedure: Procedure) -> Row {
 }
 
 fn described(function: &Function, namespace: Namespace, types: Types) -> Row {
-    let kind = match () {
-        () if function.is_aggregate() || function.is_ordered_set() => 'a',
-        () if function.is_window() => 'w',
-        () => 'f',
+    let kind = if function.is_aggregate() || function.is_ordered_set() {
+        'a'
+    } else if function.is_window() {
+        'w'
+    } else {
+        'f'
     };
     let columns = match &function.result {
         Returns::Columns(columns) => Some(columns),

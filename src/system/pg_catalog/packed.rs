@@ -20,7 +20,8 @@ pub(crate) fn ranges(_: &CatalogView) -> Rows {
         "rngsubdiff",
     ];
     let row = |subtype: Subtype| {
-        let (range, bound) = (Kind::Range(subtype), subtype.ty());
+        let range = Kind::Range(subtype);
+        let bound = subtype.ty();
         let named = |purpose| function(&format!("{}_{purpose}", range.name()));
         vec![
             oid(range.oid()),

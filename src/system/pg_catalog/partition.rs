@@ -22,8 +22,10 @@ pub(super) fn tables(view: &CatalogView) -> Rows {
     ];
     let schema = &view.schema;
     let rows = schema.partitioning.iter().filter_map(|(id, own)| {
-        let (key, table) = (own.key.as_ref()?, schema.table(*id)?);
-        let (mut numbers, mut expressions) = (Vec::new(), Vec::new());
+        let key = own.key.as_ref()?;
+        let table = schema.table(*id)?;
+        let mut numbers = Vec::new();
+        let mut expressions = Vec::new();
         for part in &key.parts {
             numbers.push(match part {
                 KeyPart::Column(id) => i64::from(id.0),

@@ -12,11 +12,10 @@ use crate::value::{int, int2_vector, letter, list, oid, oid_vector, optional};
 
 /// A row of `pg_proc`, with the columns that [`super::function`] lists.
 pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {
-    let (all, options) = (&routine.parameters, &routine.options);
-    let (has_modes, has_names) = (
-        all.iter().any(|it| it.mode != Mode::In),
-        all.iter().any(|it| !it.name.is_empty()),
-    );
+    let all = &routine.parameters;
+    let options = &routine.options;
+    let has_modes = all.iter().any(|it| it.mode != Mode::In);
+    let has_names = all.iter().any(|it| !it.name.is_empty());
     let only_if = |is_there: bool, value| if is_there { value } else { Value::Null };
     let variadic = all
         .iter()

@@ -23,7 +23,8 @@ pub(super) fn dependencies(view: &CatalogView) -> Rows {
         "refobjid",
         "deptype",
     ];
-    let (schema, mut all) = (&view.schema, BTreeSet::new());
+    let schema = &view.schema;
+    let mut all = BTreeSet::new();
     let others = |grants: &Grants, owner: u32| {
         let named = grants.roles().filter(|it| *it != Role::Owner);
         named
@@ -32,7 +33,8 @@ pub(super) fn dependencies(view: &CatalogView) -> Rows {
             .collect::<Vec<_>>()
     };
     for (class, id) in owned(view) {
-        let (owner, rights) = (view.owner_of(id), schema.rights_of(id));
+        let owner = view.owner_of(id);
+        let rights = schema.rights_of(id);
         all.insert((class, id, 0, owner, 'o'));
         let of_columns = rights.columns.iter().map(|(column, it)| (column.0, it));
         for (column, grants) in rights.grants.iter().map(|it| (0, it)).chain(of_columns) {

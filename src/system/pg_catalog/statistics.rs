@@ -182,7 +182,8 @@ const UNCOUNTED: [(&str, Type); 17] = [
 /// The relation that the extension `pg_stat_statements` makes known in its schema.
 pub(crate) fn statements_relation() -> Relation {
     let times = |of| ["total", "min", "max", "mean", "stddev"].map(|it| format!("{it}_{of}_time"));
-    let (planning, running) = (times("plan"), times("exec"));
+    let planning = times("plan");
+    let running = times("exec");
     let mut columns = vec![
         ("userid", Type::Oid),
         ("dbid", Type::Oid),
@@ -221,11 +222,13 @@ fn statements(view: &CatalogView) -> Rows {
         "plans",
     ];
     let row = |it: StatementCounts| {
-        let (id, text) = match view.may(|user| is_admin(user) || it.user == user.id.oid()) {
-            true => (Value::Int(it.id), Value::Text(it.text)),
-            false => (Value::Null, Value::text(HIDDEN)),
+        let (id, text) = if view.may(|user| is_admin(user) || it.user == user.id.oid()) {
+            (Value::Int(it.id), Value::Text(it.text))
+        } else {
+            (Value::Null, Value::text(HIDDEN))
         };
-        let (database, calls) = (oid(view.cluster.id.oid()), it.calls as f64);
+        let database = oid(view.cluster.id.oid());
+        let calls = it.calls as f64;
         let mut row = vec![oid(it.user), database, Value::Bool(true), id, text];
         row.extend([it.calls, it.rows].map(int));
         let deviation = (it.squares / calls).sqrt();

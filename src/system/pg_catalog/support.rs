@@ -114,7 +114,8 @@ pub(crate) fn languages(_: &CatalogView) -> Rows {
         row.extend(functions.map(function));
         row
     };
-    let (sql, plpgsql) = (Language::Sql, Language::PlPgSql);
+    let sql = Language::Sql;
+    let plpgsql = Language::PlPgSql;
     let rows = vec![
         row(
             INTERNAL_LANGUAGE,
@@ -149,10 +150,8 @@ pub(crate) fn casts(_: &CatalogView) -> Rows {
     let row = |line: &str| {
         let (numbers, method) = line.rsplit_once(' ')?;
         let numbers: Vec<u32> = numbers.split(' ').flat_map(str::parse).collect();
-        let (from, to) = (
-            Type::from_oid(*numbers.get(1)?)?,
-            Type::from_oid(*numbers.get(2)?)?,
-        );
+        let from = Type::from_oid(*numbers.get(1)?)?;
+        let to = Type::from_oid(*numbers.get(2)?)?;
         // A cast to the same type applies a modifier.
         let same = (from == to).then_some(Strength::Implicit);
         let context = match same.or(coerce::in_catalog(&from, &to))? {

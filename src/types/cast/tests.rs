@@ -18,7 +18,8 @@ fn agrees_with_postgresql() {
     };
     let mut wrong = Vec::new();
     for [from, text, to, expected] in cases(CASES) {
-        let (from, to) = (ty(&from), ty(&to));
+        let from = ty(&from);
+        let to = ty(&to);
         let value = text::input(&text, &from, io).unwrap();
         let actual = match cast(&value, &from, &to, true, io) {
             Ok(Value::Null) => "NULL".to_owned(),

@@ -94,10 +94,8 @@ pub fn age(a: i64, b: i64) -> Result<Interval> {
     if is_infinite(a) || is_infinite(b) {
         return Err(interval_out_of_range());
     }
-    let (later, earlier) = (
-        Civil::from_timestamp(a.max(b)),
-        Civil::from_timestamp(a.min(b)),
-    );
+    let later = Civil::from_timestamp(a.max(b));
+    let earlier = Civil::from_timestamp(a.min(b));
     let mut time = later.time - earlier.time;
     let mut days = i64::from(later.day) - i64::from(earlier.day);
     let mut months = i64::from(later.month) - i64::from(earlier.month);

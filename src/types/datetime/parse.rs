@@ -9,7 +9,6 @@ mod parts;
 mod token;
 mod word;
 
-use decode::{Decoded, NamedTime};
 use pyql_base::error::{Error, Result, SqlState};
 
 use super::zone::Zone;
@@ -20,6 +19,8 @@ use super::{
 use crate::Type;
 use crate::datetime::timetz::Timetz;
 use crate::settings::Io;
+
+use decode::{Decoded, NamedTime};
 
 /// The type that is read, which error messages name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +89,8 @@ pub fn time(text: &str, io: Io<'_>) -> Result<i64> {
 
 /// Reads a time with its offset. Without a zone in the text the session's zone applies.
 pub fn timetz(text: &str, io: Io<'_>) -> Result<Timetz> {
-    let (zone, now) = (Zone::of(&io.settings.time_zone)?, io.transaction_time);
+    let zone = Zone::of(&io.settings.time_zone)?;
+    let now = io.transaction_time;
     match decode::decode(text, Target::Timetz, io)? {
         NamedTime::Now => Timetz::from_utc(now, zone.offset_at(now)),
         NamedTime::At(decoded) => {
@@ -183,11 +185,9 @@ fn iso_time(text: &str) -> Option<(i64, &str)> {
     if bytes.len() < 8 || bytes[2] != b':' || bytes[5] != b':' {
         return None;
     }
-    let (hour, minute, second) = (
-        digits(&bytes[..2])?,
-        digits(&bytes[3..5])?,
-        digits(&bytes[6..8])?,
-    );
+    let hour = digits(&bytes[..2])?;
+    let minute = digits(&bytes[3..5])?;
+    let second = digits(&bytes[6..8])?;
     if hour > 23 || minute > 59 || second > 59 {
         return None;
     }

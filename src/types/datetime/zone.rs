@@ -333,7 +333,8 @@ pub fn without_abbreviation(setting: &str) -> &str {
 /// The name that PostgreSQL gives a fixed offset, in seconds east of Greenwich:
 /// `SET TIME ZONE 2` is shown as `<+02>-02`.
 pub fn fixed_name(seconds: i32) -> String {
-    let (mut east, mut west) = (String::new(), String::new());
+    let mut east = String::new();
+    let mut west = String::new();
     super::format::write_offset(seconds, &mut east);
     super::format::write_offset(-seconds, &mut west);
     format!("<{east}>{west}")

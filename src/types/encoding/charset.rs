@@ -113,7 +113,8 @@ impl Charset {
             (Form::Ukrainian, '╝' | '╬') => encoding_rs::KOI8_R,
             _ => self.1,
         };
-        let (mut text, mut buffer) = ([0; CHARACTER_BYTES_MAX], [0; 4 * CHARACTER_BYTES_MAX]);
+        let mut text = [0; CHARACTER_BYTES_MAX];
+        let mut buffer = [0; 4 * CHARACTER_BYTES_MAX];
         let text = character.encode_utf8(&mut text);
         let mut encoder = table.new_encoder();
         let (result, _, length) =

@@ -8,11 +8,12 @@ mod names;
 
 use std::borrow::Cow;
 
-use charset::Charset;
-use names::{Conversion, ENCODINGS};
 use pyql_base::error::{Error, Result, SqlState};
 
 use super::Type;
+
+use charset::Charset;
+use names::{Conversion, ENCODINGS};
 
 /// An encoding, by its number in PostgreSQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -122,9 +123,10 @@ impl Encoding {
     /// Converts the UTF-8 from `start` on to this encoding. It stays as it is after an error.
     #[inline]
     pub fn encode_from(self, out: &mut Vec<u8>, start: usize) -> Result<()> {
-        match self.converts() {
-            true => self.encode_with(out, start, None),
-            false => Ok(()),
+        if self.converts() {
+            self.encode_with(out, start, None)
+        } else {
+            Ok(())
         }
     }
 
@@ -180,13 +182,16 @@ impl Encoding {
 
     /// The error for bytes that are no character.
     pub fn invalid(self, bytes: &[u8]) -> Error {
-        let (name, bytes) = (self.name(), shown(bytes));
+        let name = self.name();
+        let bytes = shown(bytes);
         let message = format!("invalid byte sequence for encoding \"{name}\": {bytes}");
         Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, message)
     }
 
     fn untranslatable(self, bytes: &[u8], to: Encoding) -> Error {
-        let (from, to, bytes) = (self.name(), to.name(), shown(bytes));
+        let from = self.name();
+        let to = to.name();
+        let bytes = shown(bytes);
         let message = format!(
             "character with byte sequence {bytes} in encoding \"{from}\" has no equivalent in encoding \"{to}\""
         );
@@ -215,7 +220,8 @@ mod tests {
     #[test]
     fn a_text_may_be_cut_anywhere() {
         for name in ["SJIS", "EUC_JP", "GB18030", "BIG5"] {
-            let (encoding, text) = (Encoding::named(name).unwrap(), "a表\\能");
+            let encoding = Encoding::named(name).unwrap();
+            let text = "a表\\能";
             let mut bytes = text.as_bytes().to_vec();
             encoding.encode_from(&mut bytes, 0).unwrap();
             for cut in 0..=bytes.len() {

@@ -136,7 +136,8 @@ impl Interval {
         };
         let months = apply(f64::from(self.months));
         let days = apply(f64::from(self.days));
-        let (whole_months, whole_days) = (whole(months)?, whole(days)?);
+        let whole_months = whole(months)?;
+        let whole_days = whole(days)?;
         let month_days = to_microsecond((months - f64::from(whole_months)) * DAYS_PER_MONTH as f64);
         let mut seconds = to_microsecond(
             (days - f64::from(whole_days) + month_days - month_days.trunc()) * SECONDS_PER_DAY,

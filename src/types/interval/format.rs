@@ -49,7 +49,8 @@ impl Parts {
 
     /// `1 year 2 mons -3 days +04:05:06`.
     fn write_postgres(&self, out: &mut String) {
-        let (mut is_first, mut was_negative) = (true, false);
+        let mut is_first = true;
+        let mut was_negative = false;
         for (value, unit) in [
             (self.years, "year"),
             (self.months, "mon"),
@@ -127,7 +128,8 @@ impl Parts {
             self.days.signum(),
             time_sign,
         ];
-        let (has_negative, has_positive) = (signs.contains(&-1), signs.contains(&1));
+        let has_negative = signs.contains(&-1);
+        let has_positive = signs.contains(&1);
         let has_months = self.years != 0 || self.months != 0;
         let has_time = self.days != 0 || time_sign != 0;
         if !has_negative && !has_positive {

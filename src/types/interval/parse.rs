@@ -377,7 +377,8 @@ fn add_year_month(sum: &mut Sum, word: &str, negative: bool) -> Result<(), Troub
     if unsigned.contains('.') || months.contains('-') {
         return Err(Trouble::Format);
     }
-    let (years, months) = (Number::parse(years)?, Number::parse(months)?);
+    let years = Number::parse(years)?;
+    let months = Number::parse(months)?;
     if months.whole > 11 {
         return Err(Trouble::Overflow);
     }
@@ -411,11 +412,9 @@ fn add_clock(sum: &mut Sum, word: &str, negative: bool) -> Result<(), Trouble> {
         [hours, minutes] => (hours, minutes, "0"),
         _ => return Err(Trouble::Format),
     };
-    let (hours, minutes, seconds) = (
-        Number::parse(hours)?,
-        Number::parse(minutes)?,
-        Number::parse(seconds)?,
-    );
+    let hours = Number::parse(hours)?;
+    let minutes = Number::parse(minutes)?;
+    let seconds = Number::parse(seconds)?;
     if hours.fraction != 0.0 || minutes.fraction != 0.0 {
         return Err(Trouble::Format);
     }

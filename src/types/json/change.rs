@@ -139,7 +139,8 @@ impl Json {
 
     /// Assigns to subscripts. Missing objects and arrays are created, and gaps get nulls.
     pub fn assign(&mut self, path: &[String], value: Json) -> Result<()> {
-        let (mut target, mut is_new) = (self, false);
+        let mut target = self;
+        let mut is_new = false;
         for (step, position) in path.iter().zip(1..) {
             if is_new {
                 *target = match index(step, position) {

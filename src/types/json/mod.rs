@@ -16,11 +16,12 @@ use std::cmp::Ordering;
 use std::fmt::Write;
 use std::sync::Arc;
 
-pub use parse::{parse, validate};
 use pyql_base::error::Result;
 use pyql_base::limits::{sorted, spend};
 
 use super::numeric::Numeric;
+
+pub use parse::{parse, validate};
 
 /// The work that printing or comparing one value counts as.
 const VALUE_UNITS: usize = 8;

@@ -216,7 +216,9 @@ impl<'a> Iterator for Parts<'a> {
 
 /// The length of the value at the start of the bytes.
 fn value_length(bytes: &[u8]) -> usize {
-    let (mut depth, mut quoted, mut escaped) = (0_usize, false, false);
+    let mut depth = 0_usize;
+    let mut quoted = false;
+    let mut escaped = false;
     for (at, byte) in bytes.iter().enumerate() {
         if quoted {
             match byte {

@@ -234,7 +234,8 @@ fn agrees_with_postgresql() {
         }
     }
     for [a, b, expected] in cases(include_str!("../cases/json_order.txt")) {
-        let (left, right) = (parse(&a).unwrap(), parse(&b).unwrap());
+        let left = parse(&a).unwrap();
+        let right = parse(&b).unwrap();
         let order = match left.compare(&right) {
             Ordering::Less => '<',
             Ordering::Equal => '=',

@@ -145,7 +145,8 @@ fn significant(digits: &BigInt) -> (BigInt, i64) {
         return (digits.clone(), 0);
     }
     let divisor = power_of_ten(excess);
-    let (leading, rest) = (digits / &divisor, digits % &divisor);
+    let leading = digits / &divisor;
+    let rest = digits % &divisor;
     // One more digit tells whether the number lies exactly between two floats.
     (leading * 10 + rest.signum(), excess - 1)
 }

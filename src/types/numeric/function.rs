@@ -117,7 +117,8 @@ impl Numeric {
                 _ => Numeric::PositiveInfinity,
             });
         };
-        let (base_weight, weight) = (self.logarithm_weight(), number.logarithm_weight());
+        let base_weight = self.logarithm_weight();
+        let weight = number.logarithm_weight();
         let result_scale = (MINIMUM_SIGNIFICANT_DIGITS - (weight - base_weight))
             .max(i64::from(*s.max(t)))
             .clamp(0, MAXIMUM_DISPLAY_SCALE);
@@ -348,9 +349,10 @@ const SHORT_ROOT_BITS: u64 = 2048;
 /// The square root of a number that is not negative, rounded down.
 fn square_root(square: &BigInt) -> BigInt {
     if square.bits() < SHORT_ROOT_BITS || !may_go_on(square) {
-        return match square.bits() < SHORT_ROOT_BITS {
-            true => square.sqrt(),
-            false => BigInt::one(),
+        return if square.bits() < SHORT_ROOT_BITS {
+            square.sqrt()
+        } else {
+            BigInt::one()
         };
     }
     // One step of Newton's method doubles the number of correct digits. Its
@@ -374,7 +376,9 @@ fn may_go_on(number: &BigInt) -> bool {
 /// `atanh(z)` in fixed-point arithmetic, for |z| < 1/2.
 fn inverse_tangent_series(z: &BigInt, unit: &BigInt) -> BigInt {
     let square = z * z / unit;
-    let (mut power, mut sum, mut divisor) = (z.clone(), z.clone(), 3);
+    let mut power = z.clone();
+    let mut sum = z.clone();
+    let mut divisor = 3;
     while !power.is_zero() && may_go_on(unit) {
         power = power * &square / unit;
         sum += &power / divisor;
@@ -392,7 +396,9 @@ fn exponential(x: &BigInt, precision: i64) -> BigInt {
     let inside = precision + halvings / 3 + 5;
     let unit = power_of_ten(inside);
     let reduced = rescale(x, precision, inside) >> halvings;
-    let (mut term, mut sum, mut count) = (unit.clone(), unit.clone(), 1);
+    let mut term = unit.clone();
+    let mut sum = unit.clone();
+    let mut count = 1;
     loop {
         term = term * &reduced / &unit / count;
         if term.is_zero() || !may_go_on(&unit) {
@@ -428,7 +434,8 @@ fn power_of_mantissa(
         let excess = (length - kept).max(0);
         (mantissa / power_of_ten(excess), power + excess)
     };
-    let (mut result, mut result_power) = (BigInt::one(), 0);
+    let mut result = BigInt::one();
+    let mut result_power = 0;
     let (mut square, mut square_power) = shorten(digits.clone(), power);
     let mut remaining = exponent;
     while remaining > 0 && may_go_on(&square) {

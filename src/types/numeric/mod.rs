@@ -12,12 +12,13 @@ mod short;
 use std::cmp::Ordering;
 use std::fmt;
 
-pub(crate) use convert::cut_to_scale;
 use num_bigint::{BigInt, Sign};
 use num_traits::{Signed, ToPrimitive, Zero};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
 use serde::{Deserialize, Serialize};
+
+pub(crate) use convert::cut_to_scale;
 pub use short::{PRINTED_BYTES, ShortDecimal};
 
 /// The maximum number of digits before the decimal point.
@@ -134,7 +135,8 @@ impl Numeric {
         let Numeric::Finite { digits, scale } = self else {
             return self.clone();
         };
-        let (mut digits, mut scale) = (digits.clone(), *scale);
+        let mut digits = digits.clone();
+        let mut scale = *scale;
         if let Some(mut small) = digits.to_i128() {
             while scale > 0 && small % 10 == 0 {
                 small /= 10;
@@ -292,9 +294,10 @@ fn compare_scaled(a: &BigInt, power: i64, b: &BigInt) -> Ordering {
     } else {
         return (a * power_of_ten(power)).cmp(b);
     };
-    match a.is_negative() {
-        true => order.reverse(),
-        false => order,
+    if a.is_negative() {
+        order.reverse()
+    } else {
+        order
     }
 }
 

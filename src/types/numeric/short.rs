@@ -17,7 +17,8 @@ pub const PRINTED_BYTES: usize = 41;
 
 /// The powers of ten that fit into an i128.
 const POWERS: [i128; 39] = {
-    let (mut powers, mut place) = ([1; 39], 1);
+    let mut powers = [1; 39];
+    let mut place = 1;
     while place < powers.len() {
         powers[place] = powers[place - 1] * 10;
         place += 1;
@@ -40,9 +41,12 @@ impl ShortDecimal {
         if unsigned.len() > 2 * DIGITS_MAX || !unsigned.first()?.is_ascii_digit() {
             return None;
         }
-        let (mut digits, mut scale, mut rest) = (0_i128, None, unsigned.len());
+        let mut digits = 0_i128;
+        let mut scale = None;
+        let mut rest = unsigned.len();
         for part in unsigned.chunks(DIGITS_MAX) {
-            let (mut number, mut shift) = (0_i64, 1_i64);
+            let mut number = 0_i64;
+            let mut shift = 1_i64;
             for byte in part {
                 rest -= 1;
                 match byte {
@@ -118,9 +122,10 @@ impl ShortDecimal {
         let dividend = self.digits.checked_mul(*shift)?;
         let quotient = dividend.checked_div(other.digits)?;
         let rest = (dividend - quotient * other.digits).unsigned_abs();
-        let away = match rest * 2 >= other.digits.unsigned_abs() {
-            true => dividend.signum() * other.digits.signum(),
-            false => 0,
+        let away = if rest * 2 >= other.digits.unsigned_abs() {
+            dividend.signum() * other.digits.signum()
+        } else {
+            0
         };
         ShortDecimal::new(quotient + away, scale)
     }
@@ -134,9 +139,10 @@ impl ShortDecimal {
         let exponent = i64::from(last) - i64::from(self.scale);
         let excess = i64::from(last) - exponent.rem_euclid(GROUP_DIGITS);
         let power = POWERS[excess.unsigned_abs() as usize].unsigned_abs();
-        let first = match excess >= 0 {
-            true => magnitude / power,
-            false => magnitude * power,
+        let first = if excess >= 0 {
+            magnitude / power
+        } else {
+            magnitude * power
         };
         (exponent.div_euclid(GROUP_DIGITS), first as i64)
     }
@@ -150,10 +156,8 @@ impl ShortDecimal {
 
     /// The text that PostgreSQL prints, at the end of `buffer`. `None` if it is too long.
     pub fn print(self, buffer: &mut [u8; PRINTED_BYTES]) -> Option<&[u8]> {
-        let (magnitude, word) = (
-            self.digits.unsigned_abs(),
-            POWERS[DIGITS_MAX].unsigned_abs(),
-        );
+        let magnitude = self.digits.unsigned_abs();
+        let word = POWERS[DIGITS_MAX].unsigned_abs();
         let (mut high, mut rest) = match u64::try_from(magnitude) {
             Ok(all) => (0, all),
             Err(_) => (
@@ -244,7 +248,8 @@ mod tests {
             let quotient = x.checked_div(y).map(|it| (Some(it), m.div(&n)));
             assert!(quotient.is_some() || n.is_zero() || a.len().max(b.len()) > 6);
             for (short, long) in pairs.chain(quotient) {
-                let (short, long) = (short.unwrap(), long.unwrap());
+                let short = short.unwrap();
+                let long = long.unwrap();
                 assert_eq!(Numeric::from(short), long, "{a} {b}");
                 let mut text = String::new();
                 long.write(&mut text);

@@ -43,10 +43,8 @@ fn parses_and_prints() {
             format!("22P02 invalid input syntax for type numeric: \"{bad}\"")
         );
     }
-    let (long, fine) = (
-        "9".repeat(20_000_000),
-        format!("0.{}", "1".repeat(20_000_000)),
-    );
+    let long = "9".repeat(20_000_000);
+    let fine = format!("0.{}", "1".repeat(20_000_000));
     for big in [
         "1e131072",
         "1e-16384",
@@ -108,7 +106,8 @@ fn result_scales_match_postgresql() {
         ),
         ("0.0", "5", "5.0", "0.0", "0.00000000000000000000", "0.0"),
     ] {
-        let (a, b) = (n(a), n(b));
+        let a = n(a);
+        let b = n(b);
         assert_eq!(shown(a.add(&b)), sum, "{a}+{b}");
         assert_eq!(shown(a.mul(&b)), product, "{a}*{b}");
         assert_eq!(shown(a.div(&b)), quotient, "{a}/{b}");

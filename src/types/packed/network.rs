@@ -92,9 +92,10 @@ impl Network {
 
     /// The text with the prefix. Unless it is `complete`, that of a single host has none.
     pub fn text(self, complete: bool) -> String {
-        match complete || self.prefix != self.width {
-            true => format!("{}/{}", self.host(), self.prefix),
-            false => self.host(),
+        if complete || self.prefix != self.width {
+            format!("{}/{}", self.host(), self.prefix)
+        } else {
+            self.host()
         }
     }
 
@@ -148,9 +149,10 @@ impl Network {
     }
 
     fn checked(self, kind: Kind, error: impl Fn() -> Error) -> Result<Network> {
-        match kind == Kind::Cidr && self != self.network() {
-            true => Err(error().detail("Value has bits set to right of mask.")),
-            false => Ok(self),
+        if kind == Kind::Cidr && self != self.network() {
+            Err(error().detail("Value has bits set to right of mask."))
+        } else {
+            Ok(self)
         }
     }
 }

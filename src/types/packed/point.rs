@@ -39,9 +39,10 @@ impl Point {
         let (x, y) = pair.split_once(',').ok_or_else(wrong)?;
         let read = |number: &str| {
             float::parse_f64(number.trim_ascii()).map_err(|error| {
-                match error.state() == SqlState::INVALID_TEXT_REPRESENTATION {
-                    true => wrong(),
-                    false => error,
+                if error.state() == SqlState::INVALID_TEXT_REPRESENTATION {
+                    wrong()
+                } else {
+                    error
                 }
             })
         };

@@ -153,10 +153,8 @@ pub fn spans(value: &Value) -> Vec<Span> {
 pub fn pack(kind: Kind, spans: impl IntoIterator<Item = Span>) -> Value {
     let parts = spans.into_iter().flat_map(|Span { lower, upper }| {
         let is_bounded = Value::Bool(!lower.value.is_null());
-        let (excludes, includes) = (
-            Value::Bool(!lower.is_included),
-            Value::Bool(upper.is_included),
-        );
+        let excludes = Value::Bool(!lower.is_included);
+        let includes = Value::Bool(upper.is_included);
         [is_bounded, lower.value, excludes, upper.value, includes]
     });
     Value::Packed(kind, parts.collect())
@@ -189,9 +187,10 @@ pub fn intersection(mut left: &[Span], mut right: &[Span]) -> Result<Vec<Span>> 
             b
         };
         let earlier;
-        (earlier, left, right) = match a.upper.compare(&b.upper).is_le() {
-            true => (a, left_rest, right),
-            false => (b, left, right_rest),
+        (earlier, left, right) = if a.upper.compare(&b.upper).is_le() {
+            (a, left_rest, right)
+        } else {
+            (b, left, right_rest)
         };
         if !earlier.is_before(later) {
             common.push(Span {
@@ -205,7 +204,8 @@ pub fn intersection(mut left: &[Span], mut right: &[Span]) -> Result<Vec<Span>> 
 
 pub fn difference(left: &[Span], right: &[Span]) -> Result<Vec<Span>> {
     let all = Span::between((Value::Null, false), (Value::Null, false));
-    let (mut gaps, mut start) = (Vec::new(), Some(all.lower));
+    let mut gaps = Vec::new();
+    let mut start = Some(all.lower);
     for Span { lower, upper } in right {
         if let Some(start) = start.filter(|_| !lower.value.is_null()) {
             gaps.push(Span {

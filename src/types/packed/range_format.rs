@@ -51,7 +51,8 @@ pub(super) fn parse_multirange(
     if !reader.take('{') {
         return Err(reader.malformed("Missing left brace."));
     }
-    let (mut all, mut has_ended) = (Vec::new(), reader.take('}'));
+    let mut all = Vec::new();
+    let mut has_ended = reader.take('}');
     while !has_ended {
         reader.expect_more()?;
         if let Some(span) = read(reader.range("Expected range start.")?, subtype, bound)? {
@@ -116,7 +117,8 @@ impl Reader<'_> {
 
     /// Reads a bound and the mark after it.
     fn bound(&mut self) -> Result<(Option<String>, char)> {
-        let (mut text, mut is_quoted) = (None::<String>, false);
+        let mut text = None::<String>;
+        let mut is_quoted = false;
         loop {
             let letter = match self.next()? {
                 mark @ (',' | ')' | ']') if !is_quoted => return Ok((text, mark)),

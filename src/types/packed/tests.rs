@@ -64,7 +64,8 @@ fn read(literal: &str, name: &str) -> (Value, Type) {
 fn every_format_keeps_the_value() {
     for (name, literals) in ASCENDING {
         for (value, ty) in literals.iter().map(|it| read(it, name)) {
-            let (mut sent, mut encoded) = (Vec::new(), Vec::new());
+            let mut sent = Vec::new();
+            let mut encoded = Vec::new();
             binary::send(&value, &ty, &mut sent);
             encode_row(std::slice::from_ref(&value), &mut encoded);
             assert_eq!(binary::receive(&sent, &ty).unwrap(), value);
@@ -84,7 +85,8 @@ fn every_format_keeps_the_value() {
 fn parts_sort_as_the_values_do() {
     for (name, literals) in ASCENDING {
         for pair in literals.windows(2) {
-            let (a, b) = (read(pair[0], name).0, read(pair[1], name).0);
+            let a = read(pair[0], name).0;
+            let b = read(pair[1], name).0;
             assert!(compare(&a, &b).is_lt(), "{pair:?}");
             assert!(ordered::encode([&a]) < ordered::encode([&b]), "{pair:?}");
         }

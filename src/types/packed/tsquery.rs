@@ -62,9 +62,10 @@ impl Word {
     }
 
     pub fn accepts_text(&self, lexeme: &[u8]) -> bool {
-        match self.is_prefix {
-            true => lexeme.starts_with(self.text.as_bytes()),
-            false => lexeme == self.text.as_bytes(),
+        if self.is_prefix {
+            lexeme.starts_with(self.text.as_bytes())
+        } else {
+            lexeme == self.text.as_bytes()
         }
     }
 }
@@ -136,9 +137,10 @@ impl Node {
                 rest.push((operator, other));
             }
         }
-        match rest.len() > NODES_MAX {
-            true => Err(too_large()),
-            false => Ok(Node::Chain(first, rest, depth)),
+        if rest.len() > NODES_MAX {
+            Err(too_large())
+        } else {
+            Ok(Node::Chain(first, rest, depth))
         }
     }
 
@@ -226,7 +228,8 @@ impl Query {
     }
 
     pub fn pack(self) -> Result<Value> {
-        let (count, mut bytes) = (self.0.as_ref().map_or(0, Node::size), 0);
+        let count = self.0.as_ref().map_or(0, Node::size);
+        let mut bytes = 0;
         for word in self.0.iter().flat_map(Node::words) {
             word::check(&word.text)?;
             bytes += word.text.len() + 1;

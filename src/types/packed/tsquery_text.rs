@@ -84,9 +84,10 @@ pub fn parse(text: &str, operand: &dyn Fn(Word) -> Result<Part>) -> Result<Query
         return Ok(Query(None));
     }
     let whole = parser.chain(Operator::Or.priority(), 0)?;
-    match parser.reader.has_more() {
-        true => Err(parser.reader.syntax_error()),
-        false => Ok(whole.query()),
+    if parser.reader.has_more() {
+        Err(parser.reader.syntax_error())
+    } else {
+        Ok(whole.query())
     }
 }
 
@@ -145,9 +146,10 @@ impl Parser<'_> {
         }
         if self.reader.take('(') {
             let inner = self.chain(Operator::Or.priority(), depth + 1)?;
-            return match self.reader.take(')') {
-                true => Ok(inner),
-                false => Err(self.reader.syntax_error()),
+            return if self.reader.take(')') {
+                Ok(inner)
+            } else {
+                Err(self.reader.syntax_error())
             };
         }
         let mut word = Word {

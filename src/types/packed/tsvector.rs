@@ -109,7 +109,9 @@ impl Vector {
 
     /// Keeps only so many positions of each lexeme.
     pub fn pack_first(self, most: usize) -> Result<Value> {
-        let (count, mut size, mut bytes) = (self.0.len(), 0_usize, vec![0; HEADER_BYTES]);
+        let count = self.0.len();
+        let mut size = 0_usize;
+        let mut bytes = vec![0; HEADER_BYTES];
         for (text, mut positions) in self.0 {
             positions.sort_unstable_by_key(|it| (it.place, !it.weight));
             positions.dedup_by_key(|it| it.place);
@@ -145,7 +147,8 @@ impl Vector {
         };
         let mut vector = Vector::default();
         while reader.has_more() {
-            let (word, mut positions) = (reader.word()?, Vec::new());
+            let word = reader.word()?;
+            let mut positions = Vec::new();
             while reader.take(if positions.is_empty() { ':' } else { ',' }) {
                 push(&mut positions, read_position(&mut reader)?)?;
             }
@@ -161,10 +164,12 @@ impl Vector {
     pub(super) fn receive(input: &mut &[u8]) -> Result<Vector> {
         let mut vector = Vector::default();
         for _ in 0..take_i32(input)? as u32 {
-            let (text, mut positions) = (take_terminated(input)?, Vec::<Position>::new());
+            let text = take_terminated(input)?;
+            let mut positions = Vec::<Position>::new();
             for _ in 0..u16::from_be_bytes(take(input)?) {
                 let bits = u16::from_be_bytes(take(input)?);
-                let (place, weight) = (bits & PLACE_MAX, (bits >> 14) as u8);
+                let place = bits & PLACE_MAX;
+                let weight = (bits >> 14) as u8;
                 if place <= positions.last().map_or(0, |it| it.place) {
                     return Err(invalid("position information is misordered"));
                 }

@@ -51,7 +51,8 @@ impl Reader<'_> {
 
     /// Reads a lexeme, which may be in quotes.
     pub(super) fn word(&mut self) -> Result<String> {
-        let (is_quoted, is_query) = (self.take('\''), self.kind == Kind::Tsquery);
+        let is_quoted = self.take('\'');
+        let is_query = self.kind == Kind::Tsquery;
         let mut word = String::new();
         loop {
             let ends = |it: char| {
@@ -71,9 +72,10 @@ impl Reader<'_> {
             }
         }
         spend(WORD_UNITS + word.len())?;
-        match word.is_empty() {
-            true => Err(self.syntax_error()),
-            false => Ok(word),
+        if word.is_empty() {
+            Err(self.syntax_error())
+        } else {
+            Ok(word)
         }
     }
 

@@ -95,18 +95,20 @@ fn check(body: &str, as_document: bool) -> Result<()> {
         }
         _ => as_document,
     };
-    let tokens = match is_document {
-        true => Tokenizer::from(body),
-        false => Tokenizer::from_fragment(body, 0..body.len()),
+    let tokens = if is_document {
+        Tokenizer::from(body)
+    } else {
+        Tokenizer::from_fragment(body, 0..body.len())
     };
     let mut checker = Checker::default();
     for token in tokens {
         spend(TOKEN_UNITS)?;
         checker.take(token.map_err(|error| malformed(&format!("Found {error}.")))?)?;
     }
-    match checker.open.is_empty() && (checker.has_element || !is_document) {
-        true => Ok(()),
-        false => Err(malformed("The text ends too early.")),
+    if checker.open.is_empty() && (checker.has_element || !is_document) {
+        Ok(())
+    } else {
+        Err(malformed("The text ends too early."))
     }
 }
 
@@ -167,9 +169,10 @@ impl<'a> Checker<'a> {
 }
 
 fn name<'a>(prefix: StrSpan<'a>, local: StrSpan<'a>) -> Result<Name<'a>> {
-    match prefix.len() + local.len() > NAME_BYTES_MAX {
-        true => Err(malformed("A name is too long.")),
-        false => Ok((prefix.as_str(), local.as_str())),
+    if prefix.len() + local.len() > NAME_BYTES_MAX {
+        Err(malformed("A name is too long."))
+    } else {
+        Ok((prefix.as_str(), local.as_str()))
     }
 }
 

@@ -6,8 +6,9 @@
 
 mod alphabet;
 
-pub use alphabet::Alphabet;
 use pyql_base::error::{Error, Result, SqlState};
+
+pub use alphabet::Alphabet;
 
 /// The options in the flags argument.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -109,9 +110,10 @@ pub fn translate(pattern: &str, flags: &mut Flags, reversed: bool) -> Result<Tra
             groups: 0,
         },
     };
-    match flags.literal {
-        true => translator.out.text = ::regex::escape(rest),
-        false => translator.run()?,
+    if flags.literal {
+        translator.out.text = ::regex::escape(rest);
+    } else {
+        translator.run()?
     }
     Ok(translator.out)
 }
@@ -243,9 +245,10 @@ impl Translator {
     }
 
     fn quantified(&mut self, quantifiable: bool) -> Result<()> {
-        match quantifiable {
-            true => Ok(()),
-            false => Err(invalid("quantifier operand invalid")),
+        if quantifiable {
+            Ok(())
+        } else {
+            Err(invalid("quantifier operand invalid"))
         }
     }
 

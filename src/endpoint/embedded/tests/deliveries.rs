@@ -125,7 +125,9 @@ async fn what_was_prepared_waits_for_its_delivery() {
     let replica = Replica::new().await;
     replica.apply(vec![schema(5)]).await.unwrap();
     let at = replica.position().await;
-    let (six, seven, other) = (insert(6), insert(7), insert(6));
+    let six = insert(6);
+    let seven = insert(7);
+    let other = insert(6);
     replica
         .embedded
         .prepare(replica.request(&at, vec![six.clone()]));

@@ -46,7 +46,9 @@ async fn pieces_of_a_table_add_up_to_it() {
     replica.apply(entries).await.unwrap();
     let position = replica.position().await;
     let whole = replica.hash().await;
-    let (mut rows, mut hash, mut after) = (0, 0u128, None);
+    let mut rows = 0;
+    let mut hash = 0u128;
+    let mut after = None;
     for _ in 0..4 {
         let mut request = hash_request(&position, position.applied, 3);
         request.after = after.take();

@@ -64,7 +64,8 @@ async fn reads_at_once_need_all_that_others_wait_for() {
     assert_eq!(ids_now(embedded, &read(Level::Any)), Some(2));
     embedded.stable_at(Index(7));
     assert_eq!(ids_now(embedded, &strong), Some(2));
-    let (mut other, mut later) = (strong.clone(), strong.clone());
+    let mut other = strong.clone();
+    let mut later = strong.clone();
     other.incarnation = Incarnation(1);
     later.schema = SchemaVersion(2);
     assert_eq!(ids_now(embedded, &other), None, "another incarnation");

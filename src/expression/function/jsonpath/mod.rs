@@ -10,12 +10,13 @@ use pyql_types::json::Json;
 use pyql_types::packed::jsonpath;
 use pyql_types::packed::jsonpath::Path;
 use pyql_types::{Value, json};
-use walk::{Walk, count, is_of_data};
 
 use super::arguments::text;
 use super::definition::{Definition, rows, scalar};
 use super::memo::Memo;
 use super::rows::one_column;
+
+use walk::{Walk, count, is_of_data};
 
 /// Defines a function with and without its optional arguments.
 macro_rules! with_options {
@@ -98,7 +99,8 @@ fn with_walk<T>(arguments: &[Value], act: impl FnOnce(Walk<'_>, &Path) -> Result
 
 /// The texts of the items. If it is silent, an error only ends them.
 fn query(arguments: &[Value], is_silent: bool) -> Result<Vec<String>> {
-    let (mut items, mut bytes) = (Vec::new(), 0);
+    let mut items = Vec::new();
+    let mut bytes = 0;
     let walked = with_walk(arguments, |walk, path| {
         Ok(walk.each(&path.term, &mut |item| {
             let text = item.to_text();

@@ -40,9 +40,10 @@ pub(super) fn is_of_data(error: &Error) -> bool {
 pub(super) fn count(bytes: &mut usize, more: usize) -> Result<()> {
     let before = *bytes;
     *bytes += more;
-    match bytes.leading_zeros() < before.leading_zeros() {
-        true => check_allocation(2 * *bytes),
-        false => spend(more),
+    if bytes.leading_zeros() < before.leading_zeros() {
+        check_allocation(2 * *bytes)
+    } else {
+        spend(more)
     }
 }
 
@@ -85,10 +86,8 @@ impl<'a> Walk<'a> {
                     .try_for_each(|it| take(&Json::Number(method::signed(sign, it)?)))
             }
             Term::Arithmetic(operator, both) => {
-                let (left, right) = (
-                    self.operands(&both[0], true)?,
-                    self.operands(&both[1], true)?,
-                );
+                let left = self.operands(&both[0], true)?;
+                let right = self.operands(&both[1], true)?;
                 take(&Json::Number(method::arithmetic(
                     operator,
                     [&left, &right],
@@ -120,7 +119,8 @@ impl<'a> Walk<'a> {
 
     /// Collects items for an operator, which does not look into arrays and objects.
     fn operands(self, term: &Term, unwraps: bool) -> Result<Vec<Json>> {
-        let (mut all, mut bytes) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut bytes = 0;
         self.each(term, &mut |item| {
             let items = match item {
                 Json::Array(elements) if unwraps && !self.is_strict => elements,
@@ -165,10 +165,8 @@ impl<'a> Walk<'a> {
     }
 
     fn step(self, step: &Step, item: &Json, take: Take<'_>) -> Result<()> {
-        let (no_member, no_array) = (
-            SqlState::SQL_JSON_MEMBER_NOT_FOUND,
-            SqlState::SQL_JSON_ARRAY_NOT_FOUND,
-        );
+        let no_member = SqlState::SQL_JSON_MEMBER_NOT_FOUND;
+        let no_array = SqlState::SQL_JSON_ARRAY_NOT_FOUND;
         match (step, item, self.elements(item)) {
             (Step::Key(key), Json::Object(_), _) => match item.get(key) {
                 Some(value) => take(value),
@@ -226,9 +224,10 @@ impl<'a> Walk<'a> {
     }
 
     fn unsuitable(self, state: SqlState, what: &str, wanted: &str) -> Result<()> {
-        match self.checks_structure {
-            true => Err(misapplied(state, what, wanted)),
-            false => Ok(()),
+        if self.checks_structure {
+            Err(misapplied(state, what, wanted))
+        } else {
+            Ok(())
         }
     }
 
@@ -291,7 +290,8 @@ impl<'a> Walk<'a> {
     fn test_or_fail(self, condition: &Condition) -> Result<Option<bool>> {
         Ok(match condition {
             Condition::Logic(operator, both) => {
-                let (deciding, left) = (Some(*operator == "||"), self.test(&both[0])?);
+                let deciding = Some(*operator == "||");
+                let left = self.test(&both[0])?;
                 if left == deciding {
                     return Ok(left);
                 }
@@ -320,7 +320,8 @@ impl<'a> Walk<'a> {
 
     /// Whether a result is true. An unknown one overrides that in strict mode.
     fn any(self, results: impl Iterator<Item = Result<Option<bool>>>) -> Result<Option<bool>> {
-        let (deciding, mut all) = ((!self.is_strict).then_some(true), Some(false));
+        let deciding = (!self.is_strict).then_some(true);
+        let mut all = Some(false);
         for result in results {
             spend(STEP_UNITS)?;
             match result? {

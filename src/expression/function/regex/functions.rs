@@ -162,12 +162,13 @@ fn flags(arguments: &[Value], place: usize) -> Result<Flags> {
 }
 
 fn without_global(function: &str, flags: Flags) -> Result<Flags> {
-    match flags.global {
-        false => Ok(flags),
-        true => Err(Error::new(
+    if flags.global {
+        Err(Error::new(
             SqlState::INVALID_PARAMETER_VALUE,
             format!("{function}() does not support the \"global\" option"),
-        )),
+        ))
+    } else {
+        Ok(flags)
     }
 }
 
@@ -242,7 +243,9 @@ fn substring_similar(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     }
     parts.resize(3, String::new());
     let whole = |part: &str| Expression::get(&format!("^(?:{part})$"), Flags::default(), source);
-    let (before, wanted, after) = (whole(&parts[0])?, whole(&parts[1])?, whole(&parts[2])?);
+    let before = whole(&parts[0])?;
+    let wanted = whole(&parts[1])?;
+    let after = whole(&parts[2])?;
     let rest = whole(&format!("(?:{})(?:{})", parts[1], parts[2]))?;
     let cuts = |from: usize| (from..=source.len()).filter(|at| source.is_char_boundary(*at));
     for start in cuts(0) {

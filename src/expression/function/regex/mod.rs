@@ -88,9 +88,10 @@ impl Expression {
         spend(COMPILE_UNITS + pattern.len() * COMPILE_UNITS_PER_BYTE)?;
         let translated = translate(pattern, &mut flags, false)?;
         let ambiguous = translated.alternation && translated.groups > 0;
-        let reversed = match ambiguous {
-            true => Some(translate(pattern, &mut flags, true)?.text),
-            false => None,
+        let reversed = if ambiguous {
+            Some(translate(pattern, &mut flags, true)?.text)
+        } else {
+            None
         };
         let regex = build(&translated.text, flags.ignore_case)?;
         let choice = match (translated.lazy, translated.greedy, translated.alternation) {
@@ -275,9 +276,10 @@ fn find_all(
         };
         let (start, end) = next.whole();
         spend(MATCH_UNITS + end.saturating_sub(from))?;
-        from = match end > start {
-            true => end,
-            false => end + source[end..].chars().next().map_or(1, char::len_utf8),
+        from = if end > start {
+            end
+        } else {
+            end + source[end..].chars().next().map_or(1, char::len_utf8)
         };
         found.push(next);
     }

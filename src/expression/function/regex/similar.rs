@@ -26,7 +26,8 @@ pub(super) fn parts(pattern: &str, escape: Option<&str>) -> Result<Vec<String>> 
             }
         }
     };
-    let (mut parts, mut out) = (Vec::new(), String::new());
+    let mut parts = Vec::new();
+    let mut out = String::new();
     let mut characters = pattern.chars().peekable();
     let mut in_bracket = false;
     while let Some(c) = characters.next() {

@@ -62,9 +62,12 @@ pub(super) fn each_lexeme(
     text: &str,
     mut take: impl FnMut(Option<String>) -> Result<()>,
 ) -> Result<()> {
-    tokens::split(text, |class, token| match is_counted(class) {
-        true => take(lexeme(configuration, class, token)),
-        false => Ok(()),
+    tokens::split(text, |class, token| {
+        if is_counted(class) {
+            take(lexeme(configuration, class, token))
+        } else {
+            Ok(())
+        }
     })
 }
 

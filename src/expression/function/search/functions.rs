@@ -192,10 +192,8 @@ fn of_text(configuration: Configuration, arguments: &[Value]) -> Result<Value> {
 
 /// The lexemes of all values that are strings.
 fn of_json(configuration: Configuration, arguments: &[Value]) -> Result<Value> {
-    let (mut document, whole) = (
-        Document::new(configuration),
-        json::parse(text(&arguments[0])?)?,
-    );
+    let mut document = Document::new(configuration);
+    let whole = json::parse(text(&arguments[0])?)?;
     let mut due = vec![&whole];
     while let Some(json) = due.pop() {
         match json {
@@ -210,7 +208,8 @@ fn of_json(configuration: Configuration, arguments: &[Value]) -> Result<Value> {
 
 fn marked(configuration: Configuration, arguments: &[Value]) -> Result<Value> {
     let options = Options::parse(arguments.get(2).map(text).transpose()?.map_or("", |it| it))?;
-    let (document, query) = (text(&arguments[0])?, Query::of(&arguments[1]));
+    let document = text(&arguments[0])?;
+    let query = Query::of(&arguments[1]);
     headline::headline(configuration, document, &query, &options).map(Value::text)
 }
 
@@ -325,19 +324,23 @@ fn of_array(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 fn without_nulls<'a>(list: &'a Value, what: &str) -> Result<&'a [Value]> {
     let values = &array(list)?.values;
-    match values.iter().any(Value::is_null) {
-        true => Err(Error::new(
+    if values.iter().any(Value::is_null) {
+        Err(Error::new(
             SqlState::NULL_VALUE_NOT_ALLOWED,
             format!("{what} array may not contain nulls"),
-        )),
-        false => Ok(values),
+        ))
+    } else {
+        Ok(values)
     }
 }
 
 fn row_of(lexeme: Lexeme<'_>) -> Row {
-    let list = |ty, part: fn(Position) -> Value| match lexeme.has_positions() {
-        true => one_dimensional(ty, lexeme.positions().map(part).collect()),
-        false => Value::Null,
+    let list = |ty, part: fn(Position) -> Value| {
+        if lexeme.has_positions() {
+            one_dimensional(ty, lexeme.positions().map(part).collect())
+        } else {
+            Value::Null
+        }
     };
     vec![
         Value::text(lexeme.text()),

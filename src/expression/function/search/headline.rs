@@ -66,7 +66,8 @@ fn tokens_of<'a>(
     query: &'a Query,
 ) -> Result<Vec<Token<'a>>> {
     let words: Vec<&Word> = query.0.iter().flat_map(Node::words).collect();
-    let (mut tokens, mut place) = (Vec::new(), 0);
+    let mut tokens = Vec::new();
+    let mut place = 0;
     tokens::split(text, |class, text| {
         spend(words.len())?;
         place = PLACE_MAX.min(place + u16::from(is_counted(class)));
@@ -323,8 +324,10 @@ impl Headline<'_> {
     }
 
     fn text(&self) -> Result<String> {
-        let (options, mut out) = (self.options, String::new());
-        let (mut has_begun, mut has_gap) = (false, false);
+        let options = self.options;
+        let mut out = String::new();
+        let mut has_begun = false;
+        let mut has_gap = false;
         for token in self.tokens.iter().filter(|it| !it.is_repeated) {
             if token.is_shown && has_begun && has_gap {
                 append(&mut out, &options.between_fragments)?;

@@ -125,7 +125,8 @@ fn combined(left: Option<Ends>, operator: Operator, right: Option<Ends>) -> Opti
     if !holds(!missing[0], !missing[1]) {
         return Some(Ends::default());
     }
-    let (left, right) = (left?, right?);
+    let left = left?;
+    let right = right?;
     let [left_width, right_width] =
         [&left, &right].map(|it| if it.is_nowhere() { 0 } else { it.width });
     let width = match operator {

@@ -30,7 +30,9 @@ pub(super) fn phrase(configuration: Configuration, text: &str) -> Result<Query> 
 
 /// `websearch_to_tsquery`: words, phrases in quotes, `or` and `-`. No text is a syntax error.
 pub(super) fn web(configuration: Configuration, text: &str) -> Result<Query> {
-    let (mut any, mut all, mut rest) = (Part::default(), Part::default(), text);
+    let mut any = Part::default();
+    let mut all = Part::default();
+    let mut rest = text;
     while !rest.is_empty() {
         let (operand, after) = web_operand(configuration, rest)?;
         all = all.joined(Operator::And, operand)?;
@@ -81,7 +83,8 @@ fn joined(
     like: &Word,
     operator: Operator,
 ) -> Result<Part> {
-    let (mut whole, mut skipped) = (None::<Part>, 0);
+    let mut whole = None::<Part>;
+    let mut skipped = 0;
     each_lexeme(configuration, text, |lexeme| {
         skipped += 1;
         let Some(text) = lexeme else {

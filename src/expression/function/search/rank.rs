@@ -90,7 +90,8 @@ pub(super) fn by_words(
         Some(Operator::And | Operator::Phrase(_)) if words.len() > 1 => nearness(&found, weights)?,
         _ => frequency(&found, weights)?,
     };
-    let (length, count) = (length(lexemes), lexemes.0.len() as f64);
+    let length = length(lexemes);
+    let count = lexemes.0.len() as f64;
     let divisors = [
         (BY_LOG_OF_LENGTH, binary_logarithm(length + 1.0)),
         (BY_LENGTH, length),
@@ -109,16 +110,19 @@ pub(super) fn by_words(
 
 /// The positions of a lexeme. One that has none counts as being at the end.
 fn positions(lexeme: &Lexeme<'_>) -> Vec<Position> {
-    match lexeme.has_positions() {
-        true => lexeme.positions().collect(),
-        false => vec![Position::new(PLACE_MAX.into(), 0)],
+    if lexeme.has_positions() {
+        lexeme.positions().collect()
+    } else {
+        vec![Position::new(PLACE_MAX.into(), 0)]
     }
 }
 
 fn frequency(found: &[&[Lexeme<'_>]], weights: Weights) -> Result<f32> {
     let mut rank = 0.0_f32;
     for lexeme in found.iter().copied().flatten() {
-        let (mut sum, mut best, mut best_share) = (0.0_f32, -1.0, 0.0);
+        let mut sum = 0.0_f32;
+        let mut best = -1.0;
+        let mut best_share = 0.0;
         for (position, number) in positions(lexeme).into_iter().zip(1_u32..) {
             spend(1)?;
             let weight = weights[usize::from(position.weight)];
@@ -134,13 +138,15 @@ fn frequency(found: &[&[Lexeme<'_>]], weights: Weights) -> Result<f32> {
 }
 
 fn nearness(found: &[&[Lexeme<'_>]], weights: Weights) -> Result<f32> {
-    let (mut rank, mut earlier) = (None::<f32>, Vec::<&Lexeme<'_>>::new());
+    let mut rank = None::<f32>;
+    let mut earlier = Vec::<&Lexeme<'_>>::new();
     for lexemes in found {
         for (one, other) in lexemes
             .iter()
             .flat_map(|one| earlier.iter().map(move |it| (one, *it)))
         {
-            let (own, others) = (positions(one), positions(other));
+            let own = positions(one);
+            let others = positions(other);
             spend(16 * own.len() * others.len())?;
             for (a, b) in own.iter().flat_map(|a| others.iter().map(move |b| (a, b))) {
                 let closeness = match a.place.abs_diff(b.place) {
@@ -174,11 +180,14 @@ pub(super) fn by_covers(
     flags: i64,
 ) -> Result<f32> {
     let hits = hits(lexemes, node)?;
-    let (mut rank, mut start, mut centres) = (0.0, 0, Vec::new());
+    let mut rank = 0.0;
+    let mut start = 0;
+    let mut centres = Vec::new();
     while let Some((first, last)) = cover(&hits, start, node)? {
         let inverse = |it: &Hit<'_>| 1.0 / f64::from(weights[usize::from(it.0.weight)]);
         let mean = (last - first + 1) as f64 / hits[first..=last].iter().map(inverse).sum::<f64>();
-        let (from, to) = (hits[first].0.place, hits[last].0.place);
+        let from = hits[first].0.place;
+        let to = hits[last].0.place;
         let others = usize::from(to - from).checked_sub(last - first);
         rank += mean / (1 + others.unwrap_or((last - first) / 2)) as f64;
         centres.push(f64::from(from + to) / 2.0);
@@ -189,7 +198,8 @@ pub(super) fn by_covers(
         .map(|it| it[1] - it[0])
         .filter(|it| *it > 0.0);
     let density: f64 = gaps.map(|it| 1.0 / it).sum();
-    let (length, count) = (length(lexemes), lexemes.0.len() as f64);
+    let length = length(lexemes);
+    let count = lexemes.0.len() as f64;
     let divisors = [
         (BY_LOG_OF_LENGTH, (length + 1.0).ln()),
         (BY_LENGTH, length),

@@ -25,7 +25,8 @@ pub(super) fn split<'a>(
             _ => Ok(()),
         }
     };
-    let (mut at, mut is_in_script) = (0, false);
+    let mut at = 0;
+    let mut is_in_script = false;
     while at < whole.len() {
         let (class, end) = match next(text, at, &mut is_in_script) {
             Found::Single(class, end) => (class, end),
@@ -101,7 +102,8 @@ fn next(text: Text<'_>, at: usize, is_in_script: &mut bool) -> Found {
 
 /// Returns the end of a number, and whether it is a version such as 1.2.3.
 fn number(text: Text<'_>, at: usize) -> Option<(usize, bool)> {
-    let (mut end, mut dots) = (text.digits(at)?, 0);
+    let mut end = text.digits(at)?;
+    let mut dots = 0;
     while let Some(further) = text.mark(end, ".").and_then(|it| text.digits(it)) {
         (end, dots) = (further, dots + 1);
     }
@@ -121,7 +123,8 @@ fn word_or_number(text: Text<'_>, at: usize) -> Found {
         return Found::Single(Class::Number, end);
     }
     let end = text.skip_chars(at, continues_word);
-    let (class, is_ascii) = (class_of(&text.0[at..end]), text.0[at..end].is_ascii());
+    let class = class_of(&text.0[at..end]);
+    let is_ascii = text.0[at..end].is_ascii();
     let longer = match class {
         Class::Word if is_ascii && text.has(end, "://") => {
             return Found::Single(Class::Unindexed, end + 3);

@@ -54,10 +54,8 @@ pub fn update_vector(firing: &Firing) -> Result<Value> {
             format!("text search configuration name \"{configuration}\" must be schema-qualified");
         return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
     }
-    let (mut document, mut fields) = (
-        Document::new(Configuration::parse(configuration)?),
-        fields.to_vec(),
-    );
+    let mut document = Document::new(Configuration::parse(configuration)?);
+    let mut fields = fields.to_vec();
     for name in sources {
         let is_text = |it: &Type| {
             matches!(it, Type::Text | Type::Varchar(_) | Type::Char(_)) || it.is_citext()

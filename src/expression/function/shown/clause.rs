@@ -147,10 +147,13 @@ impl Printer<'_> {
                 operand,
                 query,
                 negated,
-            } => match negated {
-                true => self.not(|it| it.compared(operand, " IN ", query)),
-                false => self.compared(operand, " IN ", query),
-            },
+            } => {
+                if *negated {
+                    self.not(|it| it.compared(operand, " IN ", query))
+                } else {
+                    self.compared(operand, " IN ", query)
+                }
+            }
             Node::Quantified {
                 left,
                 symbol,

@@ -70,9 +70,10 @@ impl<'a> Printer<'a> {
 
     fn finish(mut self, print: impl FnOnce(&mut Self)) -> Result<String> {
         print(&mut self);
-        match self.failed {
-            true => Err(Error::unsupported("a view with this query")),
-            false => Ok(self.out),
+        if self.failed {
+            Err(Error::unsupported("a view with this query"))
+        } else {
+            Ok(self.out)
         }
     }
 
@@ -97,7 +98,9 @@ impl<'a> Printer<'a> {
     }
 
     fn query(&mut self, query: &Query) {
-        let (indent, commons, sources) = (self.indent, self.commons.len(), self.sources.len());
+        let indent = self.indent;
+        let commons = self.commons.len();
+        let sources = self.sources.len();
         let table = self.table.take();
         query.with.iter().for_each(|with| self.with(with));
         match &query.body {
@@ -153,10 +156,8 @@ impl<'a> Printer<'a> {
                 [left, right].iter().for_each(|it| self.note_sources(it))
             }
             FromItem::Table { path, alias, .. } => {
-                let (schema, parts) = (
-                    &self.context.schema,
-                    path.iter().map(|it| quote_identifier(&it.text)),
-                );
+                let schema = &self.context.schema;
+                let parts = path.iter().map(|it| quote_identifier(&it.text));
                 let oid =
                     names::stored_relation_oid(&parts.collect::<Vec<_>>().join("."), self.context);
                 let heading = oid
@@ -204,9 +205,10 @@ impl<'a> Printer<'a> {
     }
 
     fn search(&mut self, search: &Search) {
-        self.push(match search.is_depth_first {
-            true => " SEARCH DEPTH FIRST BY ",
-            false => " SEARCH BREADTH FIRST BY ",
+        self.push(if search.is_depth_first {
+            " SEARCH DEPTH FIRST BY "
+        } else {
+            " SEARCH BREADTH FIRST BY "
         });
         self.separated(&search.columns, ", ", Self::name);
         self.push(" SET ");

@@ -89,22 +89,24 @@ impl DateTimeParts {
     /// Returns the year for printing. 1 BC is stored as 0 and printed as 1. The
     /// years of an interval are unchanged.
     fn shown_year(&self) -> i64 {
-        match self.year <= 0 && !self.is_interval {
-            true => 1 - self.year,
-            false => self.year,
+        if self.year <= 0 && !self.is_interval {
+            1 - self.year
+        } else {
+            self.year
         }
     }
 
     /// Fails for an interval, since only dates have eras, time zones and names
     /// of months and days.
     fn require_date(&self) -> Result<()> {
-        match self.is_interval {
-            false => Ok(()),
-            true => Err(Error::new(
+        if self.is_interval {
+            Err(Error::new(
                 SqlState::INVALID_DATETIME_FORMAT,
                 "invalid format specification for an interval value",
             )
-            .hint("Intervals are not tied to specific calendar dates.")),
+            .hint("Intervals are not tied to specific calendar dates."))
+        } else {
+            Ok(())
         }
     }
 
@@ -143,9 +145,10 @@ impl DateTimeParts {
 /// Returns PostgreSQL's day number for a date whose month or day may be out of
 /// range.
 fn days_since_2000(year: i32, month: i32, day: i32) -> i64 {
-    let (year, month) = match month > 2 {
-        true => (i64::from(year) + 4800, i64::from(month) + 1),
-        false => (i64::from(year) + 4799, i64::from(month) + 13),
+    let (year, month) = if month > 2 {
+        (i64::from(year) + 4800, i64::from(month) + 1)
+    } else {
+        (i64::from(year) + 4799, i64::from(month) + 13)
     };
     let century = year / 100;
     let julian = year * 365 - 32_167 + year / 4 - century + century / 4;
@@ -331,7 +334,8 @@ fn write_zone(parts: &DateTimeParts, field: &Field, out: &mut String) {
         return;
     };
     let sign = if *offset < 0 { '-' } else { '+' };
-    let (hours, minutes) = (offset.abs() / 3600, offset.abs() / 60 % 60);
+    let hours = offset.abs() / 3600;
+    let minutes = offset.abs() / 60 % 60;
     match field.kind {
         Kind::ZoneHours => out.push_str(&format!("{sign}{hours:02}")),
         Kind::ZoneMinutes => out.push_str(&format!("{minutes:02}")),

@@ -70,7 +70,8 @@ pub(super) fn split<F>(
 /// Returns the English ordinal suffix for a number.
 pub(super) fn ordinal(digits: &str, upper: bool) -> &'static str {
     let mut last = digits.bytes().rev();
-    let (ones, tens) = (last.next(), last.next());
+    let ones = last.next();
+    let tens = last.next();
     let ending = match (tens, ones) {
         (Some(b'1'), _) => ["th", "TH"],
         (_, Some(b'1')) => ["st", "ST"],

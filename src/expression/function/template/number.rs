@@ -187,9 +187,10 @@ impl Template {
                     ));
                 }
                 self.before_sign = self.before;
-                self.sign = Some(match self.point {
-                    true => SignPlace::After,
-                    false => SignPlace::Before,
+                self.sign = Some(if self.point {
+                    SignPlace::After
+                } else {
+                    SignPlace::Before
                 });
             }
             Field::Minus => self.minus = true,
@@ -232,9 +233,12 @@ fn print_float(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 fn rounded(value: f64, template: &Template) -> Option<String> {
     let after = template.after;
     let plain = value.is_finite() && template.shift == 0 && !template.roman;
-    plain.then(|| match template.exponent {
-        true => format!("{value:.after$e}"),
-        false => format!("{value:.after$}"),
+    plain.then(|| {
+        if template.exponent {
+            format!("{value:.after$e}")
+        } else {
+            format!("{value:.after$}")
+        }
     })
 }
 
@@ -310,9 +314,10 @@ struct Writer<'a> {
 impl<'a> Writer<'a> {
     fn new(template: &'a Template, digits: Vec<u8>, negative: bool, blanks: usize) -> Writer<'a> {
         let own_sign = template.plus || template.minus;
-        let sign_written = match own_sign {
-            true => !template.plus || template.minus,
-            false => !negative && template.fill && template.sign.is_none(),
+        let sign_written = if own_sign {
+            !template.plus || template.minus
+        } else {
+            !negative && template.fill && template.sign.is_none()
         };
         let sign = match template.sign {
             Some(SignPlace::Before) if template.before_sign == template.before => {
@@ -527,13 +532,15 @@ fn roman(value: &Numeric, template: &Template) -> Result<Value> {
         match piece {
             Piece::Literal(c, _) => out.push(*c),
             Piece::Field(Field::Roman(upper)) => {
-                let numeral = match upper {
-                    true => numeral.clone(),
-                    false => numeral.to_lowercase(),
+                let numeral = if *upper {
+                    numeral.clone()
+                } else {
+                    numeral.to_lowercase()
                 };
-                match template.fill {
-                    true => out.push_str(&numeral),
-                    false => out.push_str(&format!("{numeral:>ROMAN_WIDTH$}")),
+                if template.fill {
+                    out.push_str(&numeral)
+                } else {
+                    out.push_str(&format!("{numeral:>ROMAN_WIDTH$}"))
                 }
             }
             Piece::Field(_) => {}

@@ -184,9 +184,10 @@ fn pad(shown: &str, width: i64, left: bool, out: &mut String) -> Result<()> {
     }
     let missing = (width.unsigned_abs() as usize).saturating_sub(shown.chars().count());
     let blanks = " ".repeat(missing);
-    let parts = match left {
-        true => [shown, blanks.as_str()],
-        false => [blanks.as_str(), shown],
+    let parts = if left {
+        [shown, blanks.as_str()]
+    } else {
+        [blanks.as_str(), shown]
     };
     parts.into_iter().try_for_each(|part| append(out, part))
 }

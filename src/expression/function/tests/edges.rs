@@ -283,7 +283,8 @@ fn edges(ty: &Type, context: &Context) -> Vec<Value> {
 fn arrays(element: &Type, context: &Context) -> Vec<Value> {
     let values = edges(element, context);
     let array = |dimensions: &[(i32, i32)], values: Vec<Value>| {
-        let (element, dimensions) = (element.clone(), dimensions.to_vec());
+        let element = element.clone();
+        let dimensions = dimensions.to_vec();
         Value::Array(
             Array {
                 element,
@@ -372,7 +373,8 @@ fn use_value(value: &Value, ty: &Type, context: &Context) {
 }
 
 fn run(function: FunctionRef, call: &Call<'_>, values: &[Value]) -> Result<(), String> {
-    let (context, ty) = (call.context, call.result_type);
+    let context = call.context;
+    let ty = call.result_type;
     let use_rows = |rows: Vec<Vec<Value>>| {
         let types = match &function.result {
             Returns::Columns(columns) => columns.iter().map(|c| c.1.clone()).collect(),

@@ -205,9 +205,10 @@ impl Endpoint for Fake {
     }
 
     async fn revoke(&self) -> Result<(), Fault> {
-        match self.ills.lock().keeps_lease {
-            true => Err(Fault::Failed("it keeps its lease".to_owned())),
-            false => Ok(()),
+        if self.ills.lock().keeps_lease {
+            Err(Fault::Failed("it keeps its lease".to_owned()))
+        } else {
+            Ok(())
         }
     }
 
@@ -252,7 +253,8 @@ impl Bench {
             .expect("a log opens");
         make_cluster(&log, count).await;
         let leadership = Leadership::new(runtime.clone());
-        let (node, boot) = (log.node(), log.boot());
+        let node = log.node();
+        let boot = log.boot();
         let opened = log
             .propose(Command::Opened {
                 node,
@@ -264,7 +266,8 @@ impl Bench {
         leadership.opened(opened.expect("it leads").index);
         let tasks = TaskSet::new(&runtime);
         if proves {
-            let (leadership, log) = (leadership.clone(), log.clone());
+            let leadership = leadership.clone();
+            let log = log.clone();
             tasks.spawn("prove", async move { leadership.prove(log).await });
         }
         let metrics = Arc::default();

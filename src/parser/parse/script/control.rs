@@ -61,9 +61,10 @@ impl Parser<'_> {
             Some("for") => self.for_head()?,
             Some(_) => {
                 let targets = self.list(Self::script_target)?;
-                let dimensions = match self.take_keyword("slice") {
-                    true => usize::try_from(self.signed_integer()?).unwrap_or(usize::MAX),
-                    false => 0,
+                let dimensions = if self.take_keyword("slice") {
+                    usize::try_from(self.signed_integer()?).unwrap_or(usize::MAX)
+                } else {
+                    0
                 };
                 self.expect_keywords(&["in", "array"])?;
                 Loop::Elements(targets, self.query_until(&["loop"])?, dimensions)
@@ -89,7 +90,8 @@ impl Parser<'_> {
                 },
             ));
         }
-        let (is_reverse, start) = (self.take_keyword("reverse"), self.at);
+        let is_reverse = self.take_keyword("reverse");
+        let start = self.at;
         let first = self.text_until(&["..", "loop"])?;
         if !is_reverse && !self.is_mark("..") {
             let end = std::mem::replace(&mut self.at, start);
@@ -107,9 +109,10 @@ impl Parser<'_> {
             ));
         };
         let last = self.query_until(&["by", "loop"])?;
-        let step = match self.take_keyword("by") {
-            true => self.query_until(&["loop"])?,
-            false => "SELECT 1".to_owned(),
+        let step = if self.take_keyword("by") {
+            self.query_until(&["loop"])?
+        } else {
+            "SELECT 1".to_owned()
         };
         Ok(Loop::Integers {
             variable,

@@ -43,14 +43,16 @@ impl Parser<'_> {
     }
 
     fn scroll_option(&mut self) -> Option<bool> {
-        match self.take_keywords(&["no", "scroll"]) {
-            true => Some(false),
-            false => self.take_keyword("scroll").then_some(true),
+        if self.take_keywords(&["no", "scroll"]) {
+            Some(false)
+        } else {
+            self.take_keyword("scroll").then_some(true)
         }
     }
 
     pub(super) fn open_step(&mut self) -> Result<Step> {
-        let (cursor, scroll) = (self.script_target()?, self.scroll_option());
+        let cursor = self.script_target()?;
+        let scroll = self.scroll_option();
         let action = if scroll.is_none() && !self.is_keyword("for") {
             CursorAction::OpenBound(self.cursor_arguments()?)
         } else {
@@ -62,12 +64,13 @@ impl Parser<'_> {
 
     /// Takes a statement or EXECUTE, up to the semicolon.
     pub(super) fn source(&mut self) -> Result<Source> {
-        Ok(match self.take_keyword("execute") {
-            true => Source::Computed {
+        Ok(if self.take_keyword("execute") {
+            Source::Computed {
                 text: self.query_until(&["using"])?,
                 parameters: self.using(";")?,
-            },
-            false => Source::Written(self.text_until(&[])?.to_owned()),
+            }
+        } else {
+            Source::Written(self.text_until(&[])?.to_owned())
         })
     }
 
@@ -103,7 +106,8 @@ impl Parser<'_> {
     pub(super) fn fetch_step(&mut self, only_moves: bool) -> Result<Step> {
         let (direction, count) = self.direction()?;
         self.take_one_of(&["from", "in"]);
-        let (cursor, mut targets) = (self.script_target()?, Vec::new());
+        let cursor = self.script_target()?;
+        let mut targets = Vec::new();
         if !only_moves {
             self.expect_keyword("into")?;
             targets = self.list(Self::script_target)?;

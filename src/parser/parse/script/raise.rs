@@ -36,7 +36,9 @@ const ERROR_ITEMS: &[&str] = &[
 impl Parser<'_> {
     pub(super) fn raise(&mut self) -> Result<Raise> {
         let level = self.take_one_of(LEVELS).unwrap_or("exception");
-        let (mut state, mut format, mut arguments) = (None, Vec::new(), Vec::new());
+        let mut state = None;
+        let mut format = Vec::new();
+        let mut arguments = Vec::new();
         if let Token::String(text) = self.token(0) {
             self.advance();
             format = format_parts(text);
@@ -100,11 +102,14 @@ impl Parser<'_> {
 
 /// Splits the format of RAISE at each `%` that is not doubled.
 fn format_parts(format: &str) -> Vec<String> {
-    let (mut parts, mut part, mut rest) = (Vec::new(), String::new(), format.chars().peekable());
+    let mut parts = Vec::new();
+    let mut part = String::new();
+    let mut rest = format.chars().peekable();
     while let Some(character) = rest.next() {
-        match character == '%' && rest.next_if_eq(&'%').is_none() {
-            true => parts.push(std::mem::take(&mut part)),
-            false => part.push(character),
+        if character == '%' && rest.next_if_eq(&'%').is_none() {
+            parts.push(std::mem::take(&mut part))
+        } else {
+            part.push(character)
         }
     }
     parts.push(part);

@@ -62,7 +62,8 @@ impl Parser<'_> {
         if assigns {
             return self.assignment_step();
         }
-        let (word, first) = (self.word(0), self.at);
+        let word = self.word(0);
+        let first = self.at;
         self.advance();
         Ok(match word {
             Some("if") => self.if_step()?,
@@ -98,7 +99,8 @@ impl Parser<'_> {
     }
 
     fn assignment_step(&mut self) -> Result<Step> {
-        let (target, mut subscripts) = (self.script_target()?, Vec::new());
+        let target = self.script_target()?;
+        let mut subscripts = Vec::new();
         while self.take_mark("[") {
             subscripts.push(self.query_until(&["]", ":"])?);
             if self.is_mark(":") {
@@ -121,7 +123,8 @@ impl Parser<'_> {
 
     /// Takes a statement of SQL, and its INTO apart from it.
     fn sql_step(&mut self) -> Result<Step> {
-        let (start, mut after_verb) = (self.place().0 as usize, false);
+        let start = self.place().0 as usize;
+        let mut after_verb = false;
         let mut taken = None;
         while !self.is_mark(";") && !self.at_end() {
             if taken.is_none() && self.is_keyword("into") && !after_verb {
@@ -162,9 +165,10 @@ impl Parser<'_> {
 
     /// Takes the parameters of EXECUTE, which may end before this word.
     pub(super) fn using(&mut self, end: &str) -> Result<Vec<Query>> {
-        match self.take_keyword("using") {
-            true => self.list(|it| it.query_until(&[",", end])),
-            false => Ok(Vec::new()),
+        if self.take_keyword("using") {
+            self.list(|it| it.query_until(&[",", end]))
+        } else {
+            Ok(Vec::new())
         }
     }
 

@@ -101,9 +101,10 @@ impl<'a> Rewriter<'a> {
             _ => self.expression(operand)?,
         }
         let operand = std::mem::replace(operand, node(Node::Null));
-        match is_needed {
-            true => self.cast(operand, ty),
-            false => Ok(operand),
+        if is_needed {
+            self.cast(operand, ty)
+        } else {
+            Ok(operand)
         }
     }
 
@@ -270,9 +271,10 @@ fn with_operators(written: Node) -> Result<Expr> {
         } => {
             let side = |symbol, bound: &Expr| binary((*operand).clone(), symbol, bound.clone());
             let within = |low: &Expr, high: &Expr| {
-                node(match negated {
-                    true => Node::Or(vec![side("<", low), side(">", high)]),
-                    false => Node::And(vec![side(">=", low), side("<=", high)]),
+                node(if negated {
+                    Node::Or(vec![side("<", low), side(">", high)])
+                } else {
+                    Node::And(vec![side(">=", low), side("<=", high)])
                 })
             };
             match (symmetric, negated) {

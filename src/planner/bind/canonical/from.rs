@@ -47,8 +47,9 @@ impl Rewriter<'_> {
             &mut self.aliases,
         );
         let renamed = alias.as_ref().map_or(0, |it| it.columns.len());
-        let (mut taken, mut list, mut is_listed) =
-            (HashSet::new(), Vec::new(), is_function || renamed > 0);
+        let mut taken = HashSet::new();
+        let mut list = Vec::new();
+        let mut is_listed = is_function || renamed > 0;
         let mut by_position = vec![String::new(); noted.columns.len()];
         for (position, wanted) in self.columns_of(noted, renamed) {
             let column = unused(&wanted, &mut taken);
@@ -154,12 +155,14 @@ impl Rewriter<'_> {
 
     /// Returns USING if the compared columns still have the same names, otherwise ON.
     fn using(&self, places: impl Iterator<Item = Place>) -> Result<JoinCondition> {
-        let (mut names, mut equal) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut equal = Vec::new();
         for [left, right] in places
             .filter_map(|it| self.notes.compared.get(&it))
             .flatten()
         {
-            let (left, right) = (self.column(left)?, self.column(right)?);
+            let left = self.column(left)?;
+            let right = self.column(right)?;
             names.extend(
                 column_name(&left)
                     .filter(|it| column_name(&right) == Some(it))
@@ -187,7 +190,8 @@ fn column_name(expr: &Expr) -> Option<&Name> {
 
 /// Takes a name, with a number at its end if it is in use.
 fn unused(wanted: &str, taken: &mut HashSet<String>) -> String {
-    let (mut chosen, mut number) = (wanted.to_owned(), 0);
+    let mut chosen = wanted.to_owned();
+    let mut number = 0;
     while !taken.insert(chosen.clone()) {
         number += 1;
         let suffix = format!("_{number}");

@@ -127,7 +127,8 @@ impl Rewriter<'_> {
         &mut self,
         Target { mut expr, alias }: Target,
     ) -> Result<Vec<(String, Expr)>> {
-        let (place, mut implied) = (start(&expr), name_of(&expr));
+        let place = start(&expr);
+        let mut implied = name_of(&expr);
         let all = self.notes.stars.get(&place).into_iter().flatten();
         match &mut expr.node {
             Node::Field {

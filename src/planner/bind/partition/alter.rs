@@ -51,9 +51,10 @@ impl Definer<'_> {
                 _ => {}
             }
         }
-        match self.is_only && !self.schema.partitions_of(id).is_empty() {
-            true => expect_alone(&table, action),
-            false => Ok(()),
+        if self.is_only && !self.schema.partitions_of(id).is_empty() {
+            expect_alone(&table, action)
+        } else {
+            Ok(())
         }
     }
 

@@ -123,7 +123,8 @@ impl Definer<'_> {
                     _ => error.map_texts(|it| it.replace("DEFAULT expression", "partition bound")),
                 })?;
             if !coerce::can_coerce(&value.ty, ty, Strength::Assignment) {
-                let (ty, column) = (ty.without_modifier(), part_text(parent, part));
+                let ty = ty.without_modifier();
+                let column = part_text(parent, part);
                 let message =
                     format!("specified value cannot be cast to type {ty} for column \"{column}\"");
                 return Err(self.error(SqlState::DATATYPE_MISMATCH, start(expr), message));
@@ -158,9 +159,10 @@ impl Definer<'_> {
         };
         let place = match (&written.values, bound, other) {
             (BoundValues::Range(from, to), Bound::Range(own, end), Bound::Range(start, _)) => {
-                match compare_limits(own, start).is_ge() {
-                    true => deciding(from, own, start),
-                    false => deciding(to, end, start),
+                if compare_limits(own, start).is_ge() {
+                    deciding(from, own, start)
+                } else {
+                    deciding(to, end, start)
                 }
             }
             (BoundValues::List(list), Bound::List(own), Bound::List(taken)) => {

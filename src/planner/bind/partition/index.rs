@@ -22,10 +22,8 @@ impl Definer<'_> {
         model: &Index,
         is_joining: bool,
     ) -> Result<ObjectId> {
-        let (mut index, taken) = (
-            moved(model, parent, table),
-            self.schema.partitioning_of(table.id).inherited,
-        );
+        let mut index = moved(model, parent, table);
+        let taken = self.schema.partitioning_of(table.id).inherited;
         // As in PostgreSQL, only a new index of the parent adopts one that some partitions lack.
         let is_free = |it: &Index| {
             !taken.contains_key(&it.id)
@@ -82,7 +80,8 @@ impl Definer<'_> {
         let (table, id) = self
             .find_index(path)
             .ok_or_else(|| self.unknown_relation(path))?;
-        let (parent, table) = (self.current(parent)?, self.current(table)?);
+        let parent = self.current(parent)?;
+        let table = self.current(table)?;
         let Some((model, own)) = index_with(&parent, of).zip(index_with(&table, id)) else {
             return Err(Error::internal("an index is gone from its table"));
         };
@@ -93,10 +92,8 @@ impl Definer<'_> {
             );
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
-        let (heir, state) = (
-            self.schema.heir(table.id, of),
-            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-        );
+        let heir = self.schema.heir(table.id, of);
+        let state = SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;
         let (state, detail) = match self.schema.partition_parent(table.id) {
             _ if heir == Some(id) => return Ok(()),
             _ if heir.is_some() => (
@@ -111,15 +108,13 @@ impl Definer<'_> {
                 format!("Index \"{}\" is attached to another index.", own.name),
             ),
             Some((above, _)) if above == parent.id => {
-                match serves(&own, &moved(&model, &parent, &table)) {
-                    true => {
-                        return self
-                            .edit_partitioning(table.id, |it| it.inherited.extend([(id, of)]));
-                    }
-                    false => (
+                if serves(&own, &moved(&model, &parent, &table)) {
+                    return self.edit_partitioning(table.id, |it| it.inherited.extend([(id, of)]));
+                } else {
+                    (
                         SqlState::INVALID_OBJECT_DEFINITION,
                         "The index definitions do not match.".to_owned(),
-                    ),
+                    )
                 }
             }
             _ => (

@@ -20,7 +20,8 @@ use crate::bind::naming::joined;
 impl Definer<'_> {
     /// Lets all partitions below a table follow it, if it has changed.
     pub(super) fn pass_down(&mut self, parent: TableId) -> Result<()> {
-        let (old, new) = (self.binding.schema, &self.schema);
+        let old = self.binding.schema;
+        let new = &self.schema;
         if old.table(parent) == new.table(parent)
             && old.triggers_of(parent) == new.triggers_of(parent)
         {
@@ -36,11 +37,9 @@ impl Definer<'_> {
 
     /// Drops and renames in a partition what the statement has dropped and renamed in its parent.
     pub(super) fn drop_orphans(&mut self, parent: TableId, id: TableId) -> Result<()> {
-        let (old, new, table) = (
-            self.binding.schema.table(parent),
-            self.current(parent)?,
-            self.current(id)?,
-        );
+        let old = self.binding.schema.table(parent);
+        let new = self.current(parent)?;
+        let table = self.current(id)?;
         for check in old.iter().flat_map(|it| &it.checks) {
             let own = table
                 .checks
@@ -65,10 +64,8 @@ impl Definer<'_> {
                 Some(_) => {}
             }
         }
-        let (remaining, mut inherited) = (
-            objects_of(&self.schema, parent),
-            self.schema.partitioning_of(id).inherited,
-        );
+        let remaining = objects_of(&self.schema, parent);
+        let mut inherited = self.schema.partitioning_of(id).inherited;
         for (own, _) in inherited
             .extract_if(.., |_, of| !remaining.contains(of))
             .collect::<Vec<_>>()
@@ -249,10 +246,8 @@ impl Definer<'_> {
         table: &Table,
         model: &Trigger,
     ) -> Result<ObjectId> {
-        let (mut all, heir) = (
-            self.triggers(table.id),
-            self.schema.heir(table.id, model.id),
-        );
+        let mut all = self.triggers(table.id);
+        let heir = self.schema.heir(table.id, model.id);
         let own = all
             .iter()
             .position(|it| Some(it.id) == heir)

@@ -98,7 +98,8 @@ impl Definer<'_> {
 
     /// Writes a new name of a column into the expressions of a table's key.
     pub(super) fn rename_in_key(&mut self, id: TableId) -> Result<()> {
-        let (key, new) = (self.schema.partition_key(id).cloned(), self.current(id)?);
+        let key = self.schema.partition_key(id).cloned();
+        let new = self.current(id)?;
         let Some((mut key, old)) = key.zip(self.binding.schema.table(id)) else {
             return Ok(());
         };

@@ -93,12 +93,13 @@ impl Definer<'_> {
         let old = self.schema.partitioning_of(table);
         let mut partitioning = old.clone();
         edit(&mut partitioning);
-        match partitioning == old {
-            true => Ok(()),
-            false => self.change(SchemaChange::PutPartitioning {
+        if partitioning == old {
+            Ok(())
+        } else {
+            self.change(SchemaChange::PutPartitioning {
                 table,
                 partitioning,
-            }),
+            })
         }
     }
 

@@ -48,7 +48,8 @@ impl Definer<'_> {
                     .iter()
                     .all(|it| it.key != IndexKey::Column(*column))
                 {
-                    let (name, column) = (&table.name, part_text(&table, part));
+                    let name = &table.name;
+                    let column = part_text(&table, part);
                     return Err(error("unique constraint on partitioned table must include all partitioning columns")
                         .detail(format!("{kind} constraint on table \"{name}\" lacks column \"{column}\" which is part of the partition key.")));
                 }
@@ -112,7 +113,8 @@ impl Definer<'_> {
         let (Some(((parent, _), _)), Some(old)) = (parents, self.binding.schema.table(id)) else {
             return Ok(());
         };
-        let (parent, table) = (self.current(parent)?, self.current(id)?);
+        let parent = self.current(parent)?;
+        let table = self.current(id)?;
         self.expect_same_columns(&parent, &table)?;
         if let Some(name) = nullable_column(&parent, &table) {
             return Err(invalid(format!(
@@ -125,18 +127,17 @@ impl Definer<'_> {
             .find(|it| table.checks.iter().all(|own| own.name != it.name))
         {
             let is_renamed = table.checks.len() == old.checks.len();
-            return Err(match is_renamed {
-                true => invalid(format!(
+            return Err(if is_renamed {
+                invalid(format!(
                     "cannot rename inherited constraint \"{}\"",
                     check.name
-                )),
-                false => inherited_constraint(&check.name, &table),
+                ))
+            } else {
+                inherited_constraint(&check.name, &table)
             });
         }
-        let (remaining, inherited) = (
-            objects_of(&self.schema, id),
-            self.schema.partitioning_of(id).inherited,
-        );
+        let remaining = objects_of(&self.schema, id);
+        let inherited = self.schema.partitioning_of(id).inherited;
         if let Some((own, of)) = inherited.iter().find(|it| !remaining.contains(it.0)) {
             return Err(self.still_required((old, *own), (&parent, *of)));
         }
@@ -145,7 +146,8 @@ impl Definer<'_> {
             let Some(model) = above.find(|it| inherited.get(&trigger.id) == Some(&it.id)) else {
                 continue;
             };
-            let (name, table) = (&model.name, &table.name);
+            let name = &model.name;
+            let table = &table.name;
             if trigger.name != *name {
                 let message = format!("cannot rename trigger \"{name}\" on table \"{table}\"");
                 return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
@@ -273,7 +275,8 @@ impl Definer<'_> {
             )));
         }
         for model in &parent.checks {
-            let (name, child) = (&model.name, &table.name);
+            let name = &model.name;
+            let child = &table.name;
             return Err(match table.checks.iter().find(|it| it.name == *name) {
                 None => mismatch(format!("child table is missing constraint \"{name}\"")),
                 Some(own) if own.expression != model.expression => mismatch(format!(

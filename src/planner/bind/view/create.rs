@@ -32,9 +32,10 @@ impl Definer<'_> {
                 materialized,
                 alter,
             } => {
-                let (kind, tag) = match materialized {
-                    true => ("materialized view", "ALTER MATERIALIZED VIEW"),
-                    false => ("view", "ALTER VIEW"),
+                let (kind, tag) = if *materialized {
+                    ("materialized view", "ALTER MATERIALIZED VIEW")
+                } else {
+                    ("view", "ALTER VIEW")
                 };
                 self.view_of_kind(&alter.path, kind)?;
                 self.alter_table(alter).map(|_| tag)

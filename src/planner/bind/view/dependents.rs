@@ -43,7 +43,8 @@ impl Definer<'_> {
     /// that it names.
     pub(super) fn views_over(&self, objects: &[u32]) -> Vec<(TableId, u32)> {
         let mut seen: BTreeSet<u32> = objects.iter().copied().collect();
-        let (mut open, mut found) = (objects.to_vec(), Vec::new());
+        let mut open = objects.to_vec();
+        let mut found = Vec::new();
         while let Some(oid) = open.pop() {
             for view in self.schema.views.values() {
                 if view.depends_on(oid) && seen.insert(view.id.0) {

@@ -26,12 +26,10 @@ impl Definer<'_> {
         let Some(id) = self.changes.iter().find_map(|it| it.table()) else {
             return Ok(TAG);
         };
-        let (table, kind) = (
-            self.current(id)?,
-            ViewKind::Materialized {
-                is_populated: create.with_data,
-            },
-        );
+        let table = self.current(id)?;
+        let kind = ViewKind::Materialized {
+            is_populated: create.with_data,
+        };
         let view = self.define_view(&written, &table, kind).map_err(not_kept)?;
         self.put_view(view)?;
         if !create.with_data {
@@ -58,7 +56,8 @@ impl Definer<'_> {
             self.check_concurrent(view, with_data)?;
         }
         if with_data {
-            let (query, table) = (binder.view_query(view)?, self.current(view.id)?);
+            let query = binder.view_query(view)?;
+            let table = self.current(view.id)?;
             // A restored definition may come from anywhere.
             let stored = table.visible().map(|(_, it)| it.ty.oid());
             if !stored.eq(query.columns.iter().map(|it| it.ty.oid())) {

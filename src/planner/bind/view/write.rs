@@ -201,7 +201,8 @@ impl Binder<'_> {
 
     /// The checks that keep ON CONFLICT DO UPDATE from rows that a view hides.
     pub(in crate::bind) fn conflict_checks(&mut self, written: &Written) -> Result<Vec<ViewCheck>> {
-        let (row, all) = (CheckedRow::ConflictingInView, written.conditions.iter());
+        let row = CheckedRow::ConflictingInView;
+        let all = written.conditions.iter();
         all.map(|it| self.check_of(written, (row, &it.view), it.filter.clone()))
             .collect()
     }

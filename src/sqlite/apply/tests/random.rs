@@ -60,7 +60,8 @@ fn three_files_stay_equal_whatever_happens_on_the_way() {
                 .map(|n| random_transaction(n, &mut random, &rows))
                 .collect()
         };
-        let (first, second) = (entry(index * 100), entry(index * 100 + 50));
+        let first = entry(index * 100);
+        let second = entry(index * 100 + 50);
         let entries = || vec![batch(index, &first), batch(index + 1, &second)];
         let smooth = files[0].deliver(index - 1, index + 1, entries()).unwrap();
         refused += smooth

@@ -5,12 +5,13 @@ mod print;
 mod token;
 mod tree;
 
-pub use parse::parse;
 use pyql_base::error::Result;
-pub use tree::{Condition, LAST_LEVEL, Method, Path, Step, Term};
 
 use super::kind::Kind;
 use crate::Value;
+
+pub use parse::parse;
+pub use tree::{Condition, LAST_LEVEL, Method, Path, Step, Term};
 
 /// Reads a path.
 pub(super) fn input(text: &str) -> Result<Value> {

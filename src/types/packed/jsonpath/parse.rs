@@ -112,9 +112,10 @@ impl Parser<'_> {
                 self.depth -= 1;
                 return Ok(left);
             };
-            left = match self.take("like_regex") {
-                true => Term::Condition(Box::new(self.like(left)?)),
-                false => self.binary(left, operator, own + 1)?,
+            left = if self.take("like_regex") {
+                Term::Condition(Box::new(self.like(left)?))
+            } else {
+                self.binary(left, operator, own + 1)?
             };
         }
     }
@@ -140,7 +141,8 @@ impl Parser<'_> {
     }
 
     fn like(&mut self, left: Term) -> Result<Condition> {
-        let (left, pattern) = (self.as_operand(left)?, self.string()?);
+        let left = self.as_operand(left)?;
+        let pattern = self.string()?;
         let flags = self.take("flag").then(|| self.string()).transpose()?;
         let flags = flags.unwrap_or_default();
         if flags.contains('x') {
@@ -181,9 +183,10 @@ impl Parser<'_> {
         while let Some(step) = self.step()? {
             steps.push(step);
         }
-        Ok(match steps.is_empty() {
-            true => first,
-            false => Term::Steps(Box::new(first), steps),
+        Ok(if steps.is_empty() {
+            first
+        } else {
+            Term::Steps(Box::new(first), steps)
         })
     }
 

@@ -12,9 +12,10 @@ struct Within<'a>(&'a dyn Display, Option<u8>, u8);
 
 impl Display for Within<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        match self.1.is_some_and(|own| own <= self.2) {
-            true => write!(f, "({})", self.0),
-            false => self.0.fmt(f),
+        if self.1.is_some_and(|own| own <= self.2) {
+            write!(f, "({})", self.0)
+        } else {
+            self.0.fmt(f)
         }
     }
 }
@@ -89,9 +90,10 @@ impl Display for Condition {
             Condition::Compare(operator, both) => binary(operator, both, f),
             Condition::Like(term, pattern, flags) => {
                 write!(f, "{} like_regex {}", term.within(SIGN), quoted(pattern))?;
-                match flags.is_empty() {
-                    true => Ok(()),
-                    false => write!(f, " flag \"{flags}\""),
+                if flags.is_empty() {
+                    Ok(())
+                } else {
+                    write!(f, " flag \"{flags}\"")
                 }
             }
         }

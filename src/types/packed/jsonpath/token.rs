@@ -23,7 +23,8 @@ pub(super) enum Token {
 
 /// Returns each token with its text.
 pub(super) fn tokens(text: &str) -> Result<Vec<(Token, &str)>> {
-    let (mut all, mut rest) = (Vec::new(), text.trim_ascii_start());
+    let mut all = Vec::new();
+    let mut rest = text.trim_ascii_start();
     while !rest.is_empty() {
         if all.len() >= TOKENS_MAX {
             let message = format!("a jsonpath has at most {TOKENS_MAX} tokens");
@@ -88,7 +89,8 @@ fn number_length(text: &str) -> usize {
 
 /// The string in quotes at the start of a text, and its length with them.
 fn string(text: &str) -> Result<(String, usize)> {
-    let (mut string, mut rest) = (String::new(), text[1..].chars());
+    let mut string = String::new();
+    let mut rest = text[1..].chars();
     loop {
         let mut next = || rest.next().ok_or_else(|| unexpected(None));
         string.push(match next()? {
