@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pyql_backup::format::{Definitions, Header, Kind, Part};
+use pyql_base::msgpack;
 use pyql_catalog::partition::Bound;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{IndexKey, Namespace, PrimaryKey, Schema, Table, View};
@@ -121,10 +122,10 @@ const FORGERIES: [Forgery; 15] = [
 ];
 
 fn with_definitions(parts: &Parts, change: impl FnOnce(&mut Definitions)) -> Parts {
-    let mut definitions = rmp_serde::from_slice(&parts[1].1).expect("they are intact");
+    let mut definitions = msgpack::decode(&parts[1].1).expect("they are intact");
     change(&mut definitions);
     let mut parts = parts.clone();
-    parts[1].1 = rmp_serde::to_vec_named(&definitions).expect("they can be encoded");
+    parts[1].1 = msgpack::encode(&definitions).expect("they can be encoded");
     parts
 }
 

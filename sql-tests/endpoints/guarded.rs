@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use pyql_base::msgpack;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -65,7 +66,7 @@ async fn answers_of_endpoints_are_bounded() {
     for (body, reason) in [
         (vec![0; 9 << 20], "too long"),
         (expanding, "too much memory"),
-        (vec![0x91; 100_000], "depth limit"),
+        (vec![0x91; 100_000], "cannot be read"),
         (b"<html>".to_vec(), "cannot be read"),
     ] {
         let address = answering(body).await;
@@ -74,7 +75,7 @@ async fn answers_of_endpoints_are_bounded() {
     }
     let web_server = answering(b"<html>".to_vec()).await;
     assert_eq!(refusal(&ann, &web_server).await, closed);
-    let long = rmp_serde::to_vec_named(&json!({"Err": {"Failed": "x".repeat(50_000)}}));
+    let long = msgpack::encode(&json!({"Err": {"Failed": "x".repeat(50_000)}}));
     let told = refusal(&ann, &answering(long.expect("it is encoded")).await).await;
     assert!(told.contains("xxx") && told.len() < 3000, "{told}");
 }

@@ -23,6 +23,7 @@ use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::msgpack;
 use pyql_catalog::Counters;
 use pyql_catalog::privilege::Privileges;
 use pyql_catalog::schema::Schema;
@@ -46,9 +47,6 @@ const CHECKSUM_BYTES: usize = 32;
 
 /// The maximum length of a part, which is that of a request's body.
 pub const PART_BYTES_MAX: usize = 16 << 20;
-
-/// The maximum nesting of the definitions. A level of composite types takes six.
-const DEPTH_MAX: usize = 512;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -207,14 +205,13 @@ impl Part<'_> {
 
     pub(super) fn decode<T: DeserializeOwned>(&self) -> Result<T> {
         let content = self.content()?;
-        let mut decoder = rmp_serde::Deserializer::from_read_ref(&content);
-        decoder.set_max_depth(DEPTH_MAX);
-        T::deserialize(&mut decoder).map_err(damaged)
+        // The length of the content is limited, and with it the memory.
+        msgpack::decode_untrusted(&content, &|| true).map_err(damaged)
     }
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Result<Vec<u8>> {
-    rmp_serde::to_vec_named(value).map_err(|error| Error::internal(error.to_string()))
+    msgpack::encode(value).map_err(|error| Error::internal(error.to_string()))
 }
 
 /// Takes bytes from the beginning of the input.

@@ -1,5 +1,5 @@
 //! What every other crate uses: the one [`error`] type, the [`limits`] on memory and work,
-//! [`metrics`], [`tls`], and the [`runtime`] through which all code gets its clock, randomness,
+//! [`metrics`], [`msgpack`], [`tls`], and the [`runtime`] through which all code gets its clock, randomness,
 //! disk and tasks.
 //!
 //! It knows nothing of SQL, data clusters or nodes.
@@ -10,5 +10,6 @@
 pub mod error;
 pub mod limits;
 pub mod metrics;
+pub mod msgpack;
 pub mod runtime;
 pub mod tls;

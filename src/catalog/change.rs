@@ -278,9 +278,10 @@ impl SchemaChange {
 mod tests {
     use super::*;
     use crate::properties::Collation;
+    use pyql_base::msgpack;
 
     fn read_back(written: &impl Serialize) -> SchemaChange {
-        rmp_serde::from_slice(&rmp_serde::to_vec_named(written).unwrap()).unwrap()
+        msgpack::decode(&msgpack::encode(written).unwrap()).unwrap()
     }
 
     #[test]

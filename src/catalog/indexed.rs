@@ -182,6 +182,7 @@ where
 
 #[cfg(test)]
 mod tests {
+    use pyql_base::msgpack;
     use std::collections::BTreeMap;
 
     use proptest::prelude::*;
@@ -207,9 +208,9 @@ mod tests {
             let expected = plain.values().filter(|it| it.0.contains(&part));
             assert!(found.map(Arc::as_ref).eq(expected));
         }
-        let encoded = rmp_serde::to_vec(plain).unwrap();
-        assert_eq!(rmp_serde::to_vec(indexed).unwrap(), encoded);
-        let decoded: Indexed<Parts> = rmp_serde::from_slice(&encoded).unwrap();
+        let encoded = msgpack::encode(plain).unwrap();
+        assert_eq!(msgpack::encode(indexed).unwrap(), encoded);
+        let decoded: Indexed<Parts> = msgpack::decode(&encoded).unwrap();
         assert_eq!((&decoded, &decoded.index), (indexed, &indexed.index));
     }
 

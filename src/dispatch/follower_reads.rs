@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use pyql_base::msgpack;
 use pyql_catalog::group::{FORMAT_FOLLOWER_READS, Version};
 use pyql_expression::monitor::Interrupt;
 use pyql_leader::claim::Owner;
@@ -76,15 +77,15 @@ impl Dispatch {
         if !Version::knows(version, FORMAT_FOLLOWER_READS) || self.log.is_quiet(node) {
             return None;
         }
-        let call = peers.call(node, READS, rmp_serde::to_vec_named(request).ok()?);
+        let call = peers.call(node, READS, msgpack::encode(request).ok()?);
         let answer = self.runtime.timeout(ANSWER_MAX, call).await.ok()?;
-        rmp_serde::from_slice(&answer.ok()?).ok()
+        msgpack::decode(&answer.ok()?).ok()
     }
 
     /// Answers the leader's request about the reads of this node. `None` if it cannot be read.
     pub fn answer_about_reads(&self, bytes: &[u8]) -> Option<Vec<u8>> {
         let mut report = Report::default();
-        match rmp_serde::from_slice(bytes).ok()? {
+        match msgpack::decode(bytes).ok()? {
             Request::Interrupt(process, how) => {
                 if let Some(session) = self.presences.get(process) {
                     (session.interrupt)(how);
@@ -103,6 +104,6 @@ impl Dispatch {
                 }
             }
         }
-        rmp_serde::to_vec_named(&report).ok()
+        msgpack::encode(&report).ok()
     }
 }

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use pyql_base::msgpack;
 use pyql_catalog::group::Version;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Counters, EngineKind};
@@ -388,10 +389,10 @@ pub enum Answer {
 pub type Outcome = Result<Answer, Fault>;
 
 pub fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, Fault> {
-    rmp_serde::to_vec_named(message).map_err(|error| Fault::Failed(error.to_string()))
+    msgpack::encode(message).map_err(|error| Fault::Failed(error.to_string()))
 }
 
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Fault> {
-    rmp_serde::from_slice(bytes)
+    msgpack::decode(bytes)
         .map_err(|error| Fault::Failed(format!("a message of a node cannot be read: {error}")))
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::BufMut;
 use pyql_base::error::{Error, Result};
+use pyql_base::msgpack;
 use pyql_parser::command::TransactionModes;
 use pyql_peer::{Peers, SessionStream};
 use pyql_session::{Client, SessionState};
@@ -59,7 +60,7 @@ pub(super) struct Ahead {
 
 impl Ahead {
     pub(super) fn put(&self, out: &mut Vec<u8>) -> Result<()> {
-        let body = rmp_serde::to_vec_named(self).map_err(|it| Error::internal(it.to_string()))?;
+        let body = msgpack::encode(self).map_err(|it| Error::internal(it.to_string()))?;
         put_message(out, AHEAD, |out| out.extend_from_slice(&body));
         Ok(())
     }
@@ -82,8 +83,26 @@ pub(super) struct News {
 }
 
 impl News {
-    /// Appends the message. The usual one, which follows each write, has no names of fields:
-    /// every version reads that form, too.
+    /// Reads the body of the message in either form.
+    pub(super) fn decode(body: &[u8]) -> Option<News> {
+        let Ok((stable, answered, is_bound)) = msgpack::decode(body) else {
+            return msgpack::decode(body).ok();
+        };
+        let progress = Progress {
+            answered,
+            is_bound,
+            modes: None,
+            statements: Vec::new(),
+        };
+        Some(News {
+            state: None,
+            stable,
+            progress: Some(progress),
+            heard: None,
+        })
+    }
+
+    /// Appends the message. The usual one, which follows each write, is shortened to three values.
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         put_message(out, NEWS, |out| {
             let written = match self {
@@ -98,11 +117,8 @@ impl News {
                             modes: None,
                             statements,
                         }),
-                } if statements.is_empty() => rmp_serde::encode::write(
-                    out,
-                    &((), stable, (answered, is_bound, (), statements)),
-                ),
-                _ => rmp_serde::encode::write_named(out, self),
+                } if statements.is_empty() => msgpack::append(&(stable, answered, is_bound), out),
+                _ => msgpack::append(self, out),
             };
             // The other node takes what it cannot read for the end of all news.
             drop(written);
@@ -183,7 +199,7 @@ pub(super) struct Introduction {
 
 impl Introduction {
     pub(super) fn decode(packet: &[u8]) -> Result<Introduction> {
-        rmp_serde::from_slice(packet).map_err(|error| Error::internal(error.to_string()))
+        msgpack::decode(packet).map_err(|error| Error::internal(error.to_string()))
     }
 }
 
@@ -224,7 +240,7 @@ pub(super) async fn offer(
 ) -> io::Result<(u8, SessionStream)> {
     let connected = async {
         let mut stream = peers.connect(leader).await?;
-        let introduction = rmp_serde::to_vec_named(introduction).map_err(io::Error::other)?;
+        let introduction = msgpack::encode(introduction).map_err(io::Error::other)?;
         let mut out = Vec::with_capacity(introduction.len() + startup.len() + 8);
         for packet in [&introduction, startup] {
             out.put_u32(packet.len() as u32 + 4);
@@ -263,8 +279,8 @@ mod tests {
         };
         let mut out = Vec::new();
         news.put(&mut out);
-        let read: News = rmp_serde::from_slice(&out[5..]).unwrap();
-        let named = [news, read].map(|it| rmp_serde::to_vec_named(&it).unwrap());
+        let read = News::decode(&out[5..]).unwrap();
+        let named = [news, read].map(|it| msgpack::encode(&it).unwrap());
         assert!(named[0] == named[1] && out.len() < named[0].len() / 2);
     }
 }

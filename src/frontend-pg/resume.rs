@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::{Error, SqlState};
+use pyql_base::msgpack;
 use pyql_dispatch::Dispatch;
 use pyql_session::{Recalled, Session, TransactionStatus, has_committed_after};
 use pyql_types::id::Index;
@@ -135,7 +136,7 @@ async fn tell_about_ahead(dispatch: &Dispatch, mut wire: Wire, number: u64, aske
 async fn take_over(server: &Server, wire: &mut Wire, number: u64) -> Result<Resumption, Stop> {
     let packet = wire.packet(RESUMPTION_BYTES_MAX).await?;
     let resumption =
-        rmp_serde::from_slice(&packet).map_err(|error| Error::internal(error.to_string()))?;
+        msgpack::decode(&packet).map_err(|error| Error::internal(error.to_string()))?;
     server.attachments.detach(number).await;
     Ok(resumption)
 }

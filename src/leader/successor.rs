@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::msgpack;
 use pyql_log::Log;
 use pyql_log::command::Command;
 use pyql_peer::{OUTCOME, Peers};
@@ -49,7 +50,7 @@ pub(super) async fn ask(
         let Some(index) = find(log, transaction, since, end).await.ok()? else {
             return Some(Err(leader_has_changed()));
         };
-        let question = rmp_serde::to_vec_named(&Question {
+        let question = msgpack::encode(&Question {
             cluster,
             index,
             transaction,
@@ -58,7 +59,7 @@ pub(super) async fn ask(
         loop {
             let leader = log.state().opening?.node;
             let answer = peers.call(leader, OUTCOME, question.clone()).await.ok();
-            match answer.and_then(|it| rmp_serde::from_slice(&it).ok()) {
+            match answer.and_then(|it| msgpack::decode(&it).ok()) {
                 Some(Stored::Outcome(outcome)) => return Some(Ok((index, outcome))),
                 Some(Stored::Skipped) => return Some(Err(leader_has_changed())),
                 Some(Stored::Forgotten) => return None,

@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use pyql_base::msgpack;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_64;
@@ -74,13 +75,11 @@ pub(super) fn encode_inner<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecErro
 }
 
 pub(super) fn decode_inner<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    rmp_serde::from_slice(bytes).map_err(|error| CodecError::Shape(error.to_string()))
+    msgpack::decode(bytes).map_err(|error| CodecError::Shape(error.to_string()))
 }
 
 fn append<T: Serialize>(value: &T, bytes: &mut Vec<u8>) -> Result<(), CodecError> {
-    let mut serializer = rmp_serde::Serializer::new(bytes).with_struct_map();
-    let done = value.serialize(&mut serializer);
-    done.map_err(|error| CodecError::Shape(error.to_string()))
+    msgpack::append(value, bytes).map_err(|error| CodecError::Shape(error.to_string()))
 }
 
 #[cfg(test)]

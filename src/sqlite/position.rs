@@ -3,6 +3,7 @@
 //!
 //! All of it is changed in the transaction that changes the rows.
 
+use pyql_base::msgpack;
 use pyql_catalog::schema::Schema;
 use pyql_types::id::{Index, SchemaVersion, Term};
 use pyql_types::write::Outcome;
@@ -198,11 +199,11 @@ pub(super) fn load_outcomes(
 
 /// Encodes a schema or outcomes as they are stored.
 pub fn pack<T: serde::Serialize>(value: &T) -> Result<Vec<u8>, StorageError> {
-    rmp_serde::to_vec_named(value).map_err(|error| StorageError::failed(error.to_string()))
+    msgpack::encode(value).map_err(|error| StorageError::failed(error.to_string()))
 }
 
 pub fn unpack<T: serde::de::DeserializeOwned>(stored: &[u8]) -> Result<T, StorageError> {
-    rmp_serde::from_slice(stored)
+    msgpack::decode(stored)
         .map_err(|error| StorageError::failed(format!("stored schema or outcomes: {error}")))
 }
 

@@ -32,7 +32,7 @@ pub struct Receipt {
 /// A request that another node has passed on to the leader.
 /// Each write of such a request logs it, so it is written without the names of its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(into = "(u64, u64, bool)")]
+#[serde(from = "(u64, u64, bool)", into = "(u64, u64, bool)")]
 pub struct Relayed {
     /// A random number.
     pub session: u64,
@@ -40,6 +40,16 @@ pub struct Relayed {
     pub request: u64,
     /// Whether no other transaction has ended in the same request.
     pub is_first: bool,
+}
+
+impl From<(u64, u64, bool)> for Relayed {
+    fn from((session, request, is_first): (u64, u64, bool)) -> Self {
+        Relayed {
+            session,
+            request,
+            is_first,
+        }
+    }
 }
 
 impl From<Relayed> for (u64, u64, bool) {

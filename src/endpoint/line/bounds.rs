@@ -3,16 +3,13 @@
 //! A byte of MessagePack can become dozens in memory, so the allocator's count is checked while
 //! an answer is decoded.
 
-use std::io;
-
 use pyql_base::limits::{NodeLimits, memory};
-use serde::Deserialize;
-use serde::de::IgnoredAny;
+use pyql_base::msgpack::{self, MsgpackError};
 
 use crate::message::{Call, Outcome, Request, SeedRequest};
 use crate::{Fault, message};
 
-/// Every answer may have this size. It is decoded without checks of memory.
+/// Every answer may have this size.
 pub(super) const SHORT_BYTES: usize = 64 << 10;
 
 /// The maximum size of an answer that has neither rows nor a schema.
@@ -25,14 +22,8 @@ const ROWS_BYTES_MAX: usize = 1 << 30;
 /// The memory that an answer may take when it is decoded, even if statements get less.
 const DECODED_BYTES_MIN: usize = 64 << 20;
 
-/// The maximum nesting of arrays and maps.
-const DEPTH_MAX: usize = 512;
-
 /// The maximum length of the text of a fault, which may be stored in the log.
 const TEXT_BYTES_MAX: usize = 2000;
-
-/// The number of bytes that are decoded between two checks of memory.
-const CHECK_EVERY: usize = 4096;
 
 /// The maximum size of the answer to an encoded call.
 pub(super) fn answer_max(call: &[u8], limits: &NodeLimits) -> usize {
@@ -54,26 +45,13 @@ fn decoded_max(limits: &NodeLimits) -> usize {
 }
 
 /// Decodes an answer. Fails if it is nested too deeply or needs too much memory.
-pub(super) fn decode(
-    bytes: &[u8],
-    limits: &NodeLimits,
-) -> Result<Outcome, rmp_serde::decode::Error> {
-    // The decoder does not count the nesting of enums, but it does while it skips them.
-    if bytes.len() > DEPTH_MAX {
-        let mut skipping = rmp_serde::Deserializer::from_read_ref(bytes);
-        skipping.set_max_depth(DEPTH_MAX);
-        IgnoredAny::deserialize(&mut skipping)?;
-    }
-    let mut outcome: Outcome = if bytes.len() <= SHORT_BYTES {
-        rmp_serde::from_slice(bytes)?
-    } else {
-        rmp_serde::from_read(Metered {
-            rest: bytes,
-            unchecked: 0,
-            before: memory::of_thread(),
-            limits,
-        })?
+pub(super) fn decode(bytes: &[u8], limits: &NodeLimits) -> Result<Outcome, MsgpackError> {
+    let before = memory::of_thread();
+    let has_memory = || {
+        let held = usize::try_from(memory::of_thread() - before).unwrap_or(0);
+        held <= PLAIN_BYTES_MAX || held <= decoded_max(limits) && limits.check_available(0).is_ok()
     };
+    let mut outcome: Outcome = msgpack::decode_untrusted(bytes, &has_memory)?;
     if let Err(
         Fault::Tampered(text)
         | Fault::Failed(text)
@@ -90,30 +68,4 @@ pub(super) fn decode(
 /// The beginning of a text from a program, without NUL, which would end it in a client's protocol.
 pub(super) fn shortened(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].replace('\0', " ")
-}
-
-/// Bytes that cannot be read any further once their reader has allocated too much.
-struct Metered<'a> {
-    rest: &'a [u8],
-    unchecked: usize,
-    /// The thread's count of allocated bytes at the beginning.
-    before: isize,
-    limits: &'a NodeLimits,
-}
-
-impl io::Read for Metered<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.unchecked >= CHECK_EVERY {
-            self.unchecked = 0;
-            let held = usize::try_from(memory::of_thread() - self.before).unwrap_or(0);
-            if held > decoded_max(self.limits)
-                || held > PLAIN_BYTES_MAX && self.limits.check_available(0).is_err()
-            {
-                return Err(io::Error::other("it needs too much memory"));
-            }
-        }
-        let length = self.rest.read(buffer)?;
-        self.unchecked += length;
-        Ok(length)
-    }
 }

@@ -1,6 +1,7 @@
 //! An answer that the leader has sent ahead of its commit.
 
 use bytes::{Buf, BytesMut};
+use pyql_base::msgpack;
 use pyql_types::id::Index;
 
 use crate::introduction::Ahead;
@@ -15,7 +16,7 @@ pub(super) struct HeldAnswer {
 
 impl HeldAnswer {
     pub(super) fn decode(body: &[u8]) -> Option<HeldAnswer> {
-        let ahead: Ahead = rmp_serde::from_slice(body).ok()?;
+        let ahead: Ahead = msgpack::decode(body).ok()?;
         Some(HeldAnswer {
             after: ahead.after,
             responses: Some(ahead.responses[..].into()),

@@ -295,7 +295,7 @@ impl Conversation {
             self.ahead = None;
         }
         match part.tag {
-            NEWS => self.learn(rmp_serde::from_slice(body(&message)).ok()),
+            NEWS => self.learn(News::decode(body(&message))),
             AHEAD => self.ahead = HeldAnswer::decode(body(&message)),
             b'K' => {
                 let key = body(&message).split_first_chunk::<4>();

@@ -25,6 +25,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{Kept, Limits};
+use pyql_base::msgpack;
 use pyql_frontend::waiting::Place;
 use pyql_peer::SessionStream;
 use pyql_types::id::NodeId;
@@ -446,7 +447,7 @@ impl Leader {
                 resumption.is_cancelled = server
                     .recent_cancels
                     .has_after(cancels, &resumption.cancel_key);
-                let packet = rmp_serde::to_vec_named(&resumption)
+                let packet = msgpack::encode(&resumption)
                     .map_err(|error| Error::internal(error.to_string()))?;
                 let opened = tokio::select! {
                     opened = introduction::offer(peers, node, &introduction, &packet) => opened,

@@ -20,6 +20,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use pyql_base::error::Error;
+use pyql_base::msgpack;
 use pyql_base::runtime::Threads;
 use pyql_dispatch::NodeParts;
 use pyql_dispatch::detour::DETOUR;
@@ -244,12 +245,12 @@ impl Server {
 
     /// Tells a former leader what has become of a transaction.
     async fn outcome(&self, bytes: &[u8]) -> Option<Vec<u8>> {
-        let question: Question = rmp_serde::from_slice(bytes).ok()?;
+        let question: Question = msgpack::decode(bytes).ok()?;
         let cluster = self.http.dispatch()?.cluster(question.cluster).ok()?;
         let stored = cluster
             .replicas
             .outcome_of(question.index, question.transaction);
-        rmp_serde::to_vec_named(&stored.await.ok()?).ok()
+        msgpack::encode(&stored.await.ok()?).ok()
     }
 
     /// Begins the removal of a node that asks for it. Returns why not, or nothing.

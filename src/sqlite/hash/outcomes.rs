@@ -3,6 +3,7 @@
 //! Every replica must return the same outcome to a client that asks again. The
 //! texts of messages are not hashed, as in the chain hash.
 
+use pyql_base::msgpack;
 use pyql_types::Value;
 use pyql_types::encode::encoded_row_hash;
 use pyql_types::id::Index;
@@ -65,7 +66,7 @@ pub fn add_up(
     let mut last = None;
     for entry in stored {
         let (index, bytes) = entry?;
-        let outcomes: Vec<Outcome> = rmp_serde::from_slice(&bytes)
+        let outcomes: Vec<Outcome> = msgpack::decode(&bytes)
             .map_err(|error| StorageError::Unreadable(format!("stored outcomes: {error}")))?;
         let hash = encoded_row_hash(&canonical(index, &outcomes)).0;
         sum.hash = sum.hash.wrapping_add(hash);
