@@ -178,7 +178,7 @@ fn a_newcomer_can_follow_readme_and_the_tour() {
 }
 
 #[test]
-#[ignore = "builds a release; runs with ./test all"]
+#[ignore = "builds from nothing; runs with ./test all"]
 fn a_newcomer_can_begin_with_an_empty_clone() {
     run("walk", &[]);
 }

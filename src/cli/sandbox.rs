@@ -15,6 +15,13 @@ use super::tls::Hangups;
 /// The maximum number of replicas of a sandbox.
 const REPLICAS_MAX: u32 = 9;
 
+/// What a program that was built without optimisation says about itself.
+const UNOPTIMISED: &str = "\
+This build is not optimised, and many times slower than a release. For measurements and real use:
+
+  cargo run --release -- sandbox
+";
+
 const EXAMPLES: &str = "\
 Examples:
   # With data that are removed at the end
@@ -97,4 +104,7 @@ Admin: {admin} / {admin_password}. Press Ctrl-C to stop.
         admin = ADMIN.0,
         admin_password = ADMIN.1,
     ));
+    if cfg!(unoptimised) {
+        print(UNOPTIMISED);
+    }
 }
