@@ -199,7 +199,7 @@ impl Caller<'_> {
             }
             let bytes = row_bytes(&row) + returned.last().map_or(0, |it| row_bytes(it));
             total.add(bytes, self.context)?;
-            growth += rules.growth(None, &row)?;
+            growth += self.cluster.sequencer.storage.growth(&rules, None, &row)?;
             complete.push(row);
         }
         // A row may reference another row of the same statement, because

@@ -4,11 +4,13 @@
 //! subtract an estimate for each transaction that they admit.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::budget::Limit;
+use pyql_planner::constraints::Rules;
+use pyql_types::Row;
 use pyql_types::id::Index;
 
 /// What the data clusters of one owner leave of its limit. They share it.
@@ -40,7 +42,11 @@ pub struct Measurement {
 
 /// The storage of one data cluster.
 #[derive(Default)]
-pub struct Storage(Mutex<State>);
+pub struct Storage {
+    state: Mutex<State>,
+    /// Whether there is an allowance. Every written row asks, so it needs no lock.
+    is_limited: AtomicBool,
+}
 
 #[derive(Default)]
 struct State {
@@ -62,26 +68,26 @@ impl State {
 
 impl Storage {
     pub fn measured(&self) -> Measurement {
-        self.0.lock().measured
+        self.state.lock().measured
     }
 
     /// The bytes of the file once the admitted transactions are applied.
     pub fn used(&self) -> u64 {
-        let state = self.0.lock();
+        let state = self.state.lock();
         let beyond_free = state.unmeasured.saturating_sub(state.measured.free_bytes);
         state.measured.file_bytes.saturating_add(beyond_free)
     }
 
     /// Called before a measurement, with the last entry that has changed the data cluster.
     pub fn await_measurement(&self, last_write: Index) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         let unmeasured = state.unmeasured;
         state.awaited.get_or_insert((last_write, unmeasured));
     }
 
     /// Replaces the estimates of the transactions that a measurement includes.
     pub fn record(&self, measured: Measurement) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.measured = measured;
         if let Some((_, included)) = state.awaited.take_if(|(entry, _)| *entry <= measured.at) {
             state.unmeasured -= included;
@@ -89,12 +95,25 @@ impl Storage {
     }
 
     pub fn allow(&self, allowance: Option<Arc<Allowance>>) {
-        self.0.lock().allowance = allowance;
+        let mut state = self.state.lock();
+        self.is_limited
+            .store(allowance.is_some(), Ordering::Relaxed);
+        state.allowance = allowance;
+    }
+
+    /// The bytes that writing a row in place of `old` counts towards the limit. Without a limit
+    /// it is 0, since the estimate evaluates the expressions of unique indexes.
+    pub fn growth(&self, rules: &Rules, old: Option<&Row>, new: &Row) -> Result<u64> {
+        if !self.is_limited.load(Ordering::Relaxed) || rules.table.id.is_temporary() {
+            return Ok(0);
+        }
+        let before = old.map_or(Ok(0), |old| rules.footprint(old))?;
+        Ok(rules.footprint(new)?.saturating_sub(before))
     }
 
     /// The bytes that a transaction may add now; `None` if there is no limit.
     pub fn room(&self) -> Option<u64> {
-        let state = self.0.lock();
+        let state = self.state.lock();
         let left = state.allowance.as_ref()?.left.load(Ordering::Relaxed);
         Some(left.saturating_add(state.free_bytes()))
     }
@@ -102,7 +121,7 @@ impl Storage {
     /// Fails with 53400 if there is no room for so many bytes.
     pub fn check(&self, bytes: u64) -> Result<()> {
         let is_short = self.room().is_some_and(|room| room < bytes);
-        match &self.0.lock().allowance {
+        match &self.state.lock().allowance {
             Some(allowance) if is_short => Err(allowance.exceeded()),
             _ => Ok(()),
         }
@@ -110,7 +129,7 @@ impl Storage {
 
     /// Counts a transaction that adds about so many bytes. Fails with 53400 if less is left.
     pub(super) fn take(&self, bytes: u64) -> Result<()> {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         let Some(allowance) = &state.allowance else {
             return Ok(());
         };

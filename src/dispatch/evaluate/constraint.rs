@@ -54,7 +54,12 @@ impl Evaluator<'_> {
     pub(super) async fn add_row(&mut self, rules: &Arc<Rules>, row: Row) -> Attempt<()> {
         self.check_rules(rules, &row).await?;
         self.claim_parents(rules, None, &row).await?;
-        self.transaction.growth += rules.growth(None, &row)?;
+        self.transaction.growth += self
+            .transaction
+            .cluster
+            .sequencer
+            .storage
+            .growth(rules, None, &row)?;
         match self.transaction.written.add(rules, row)? {
             None => Ok(()),
             Some(taken) => Err(rules.duplicate(&taken, &self.context).into()),
@@ -66,7 +71,12 @@ impl Evaluator<'_> {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.note_made(rules, &row);
         }
-        self.transaction.growth += rules.growth(None, &row)?;
+        self.transaction.growth += self
+            .transaction
+            .cluster
+            .sequencer
+            .storage
+            .growth(rules, None, &row)?;
         self.transaction
             .written
             .put(rules, rules.key_of(&row), None, Some(row.clone()))?;
@@ -157,7 +167,12 @@ impl Evaluator<'_> {
             .is_some_and(|after| same_values(after, &before));
         let in_place = new.filter(|_| stays).cloned();
         if let Some(new) = new {
-            self.transaction.growth += rules.growth(Some(old), new)?;
+            self.transaction.growth +=
+                self.transaction
+                    .cluster
+                    .sequencer
+                    .storage
+                    .growth(rules, Some(old), new)?;
         }
         let written = &mut self.transaction.written;
         written.put(rules, before, Some(old), in_place)?;

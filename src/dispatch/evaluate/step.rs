@@ -342,7 +342,11 @@ impl Evaluator<'_> {
                 if table.columns[place].not_null && filled[place].is_null() {
                     return Err(contains_nulls(&table.columns[place].name, &table).into());
                 }
-                self.transaction.growth += rules.growth(Some(&row), &filled)?;
+                self.transaction.growth += self.transaction.cluster.sequencer.storage.growth(
+                    &rules,
+                    Some(&row),
+                    &filled,
+                )?;
                 let key = rules.key_of(&row);
                 let written = &mut self.transaction.written;
                 written.put(&rules, key, Some(&row), Some(filled))?;

@@ -29,13 +29,4 @@ impl Rules {
         }
         Ok(bytes)
     }
-
-    /// The bytes that writing a row in place of another adds to a replica.
-    pub fn growth(&self, old: Option<&Row>, new: &Row) -> Result<u64> {
-        if self.table.id.is_temporary() {
-            return Ok(0);
-        }
-        let before = old.map_or(Ok(0), |old| self.footprint(old))?;
-        Ok(self.footprint(new)?.saturating_sub(before))
-    }
 }
