@@ -10,11 +10,10 @@ use std::sync::Arc;
 use pyql_base::error::{Error, SqlState};
 use pyql_leader::claim::Mode;
 use pyql_leader::transaction::ReadState;
-use pyql_planner::constraints::{Rules, UniqueKey, same_keys};
+use pyql_planner::constraints::{Rules, UniqueKey, same_keys, same_values};
 use pyql_types::Row;
 
 use super::evaluator::{Attempt, Evaluator};
-use super::lookup::same_values;
 use super::triggers::RowEvent;
 
 /// The maximum depth of nested foreign-key actions.
@@ -54,13 +53,7 @@ impl Evaluator<'_> {
     pub(super) async fn add_row(&mut self, rules: &Arc<Rules>, row: Row) -> Attempt<()> {
         self.check_rules(rules, &row).await?;
         self.claim_parents(rules, None, &row).await?;
-        self.transaction.growth += self
-            .transaction
-            .cluster
-            .sequencer
-            .storage
-            .growth(rules, None, &row)?;
-        match self.transaction.written.add(rules, row)? {
+        match self.transaction.add_row(rules, row)? {
             None => Ok(()),
             Some(taken) => Err(rules.duplicate(&taken, &self.context).into()),
         }
@@ -71,15 +64,7 @@ impl Evaluator<'_> {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.note_made(rules, &row);
         }
-        self.transaction.growth += self
-            .transaction
-            .cluster
-            .sequencer
-            .storage
-            .growth(rules, None, &row)?;
-        self.transaction
-            .written
-            .put(rules, rules.key_of(&row), None, Some(row.clone()))?;
+        self.transaction.write_row(rules, None, Some(row.clone()))?;
         Ok(row)
     }
 
@@ -161,24 +146,7 @@ impl Evaluator<'_> {
                 return Err(self.conflict(rules, &key, &found).into());
             }
         }
-        let after = new.map(|new| rules.key_of(new));
-        let stays = after
-            .as_ref()
-            .is_some_and(|after| same_values(after, &before));
-        let in_place = new.filter(|_| stays).cloned();
-        if let Some(new) = new {
-            self.transaction.growth +=
-                self.transaction
-                    .cluster
-                    .sequencer
-                    .storage
-                    .growth(rules, Some(old), new)?;
-        }
-        let written = &mut self.transaction.written;
-        written.put(rules, before, Some(old), in_place)?;
-        if let (Some(key), Some(new), false) = (after, new, stays) {
-            written.put(rules, key, None, Some(new.clone()))?;
-        }
+        self.transaction.write_row(rules, Some(old), new.cloned())?;
         Ok(())
     }
 

@@ -9,13 +9,12 @@ use pyql_leader::deferral::UniqueCheck;
 use pyql_leader::refused::Refused;
 use pyql_leader::transaction::ReadState;
 use pyql_planner::constraints::lookup::LOOKUP;
-use pyql_planner::constraints::{Rules, UniqueKey, violation};
+use pyql_planner::constraints::{Rules, UniqueKey, same_values, violation};
 use pyql_planner::evaluation::{from_table, plain};
 use pyql_types::id::{ObjectId, TableId};
 use pyql_types::{Row, Type, Value};
 
 use super::evaluator::{Attempt, Evaluator};
-use super::lookup::same_values;
 use super::queries::PARENT;
 
 impl Evaluator<'_> {

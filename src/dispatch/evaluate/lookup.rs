@@ -12,7 +12,7 @@ use pyql_expression::query::Query;
 use pyql_leader::transaction::ReadState;
 use pyql_planner::constraints::{Rules, UniqueKey};
 use pyql_types::id::Index;
-use pyql_types::{Row, Value, compare};
+use pyql_types::{Row, Value};
 
 use super::evaluator::{Attempt, Evaluator};
 use crate::read;
@@ -75,15 +75,4 @@ impl Evaluator<'_> {
         }
         Ok((index, current))
     }
-}
-
-/// Whether two keys have the same values. Nulls are equal to each other.
-pub(super) fn same_values(a: &[Value], b: &[Value]) -> bool {
-    a.iter()
-        .zip(b)
-        .all(|(a, b)| match (a.is_null(), b.is_null()) {
-            (true, true) => true,
-            (false, false) => compare::is_equal(a, b),
-            _ => false,
-        })
 }

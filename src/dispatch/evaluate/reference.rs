@@ -13,13 +13,12 @@ use pyql_leader::deferral::{Deferred, End, ForeignCheck};
 use pyql_leader::transaction::{ReadState, concurrent_update};
 use pyql_planner::bind;
 use pyql_planner::bind::Binding;
-use pyql_planner::constraints::{Reference, Rules};
+use pyql_planner::constraints::{Reference, Rules, same_values};
 use pyql_types::encode::encode_row;
 use pyql_types::id::{Index, TableId};
 use pyql_types::{Row, Value, cast, row_bytes};
 
 use super::evaluator::{Attempt, Evaluator};
-use super::lookup::same_values;
 
 impl Evaluator<'_> {
     /// Claims the rows that a row newly references, and schedules the checks

@@ -342,14 +342,8 @@ impl Evaluator<'_> {
                 if table.columns[place].not_null && filled[place].is_null() {
                     return Err(contains_nulls(&table.columns[place].name, &table).into());
                 }
-                self.transaction.growth += self.transaction.cluster.sequencer.storage.growth(
-                    &rules,
-                    Some(&row),
-                    &filled,
-                )?;
-                let key = rules.key_of(&row);
-                let written = &mut self.transaction.written;
-                written.put(&rules, key, Some(&row), Some(filled))?;
+                self.transaction
+                    .write_row(&rules, Some(&row), Some(filled))?;
                 self.spill_if_large()
                     .await
                     .map_err(Interrupted::into_refused)?;

@@ -6,6 +6,8 @@
 //! them at once.
 
 mod commit;
+mod rows;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

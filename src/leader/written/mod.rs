@@ -218,7 +218,7 @@ impl Written {
 
     /// Adds a row whose unique keys are not on any replica. If a written row
     /// has one of these keys, returns that key and adds nothing.
-    pub fn add(&mut self, rules: &Arc<Rules>, row: Row) -> Result<Option<UniqueKey>> {
+    pub(crate) fn add(&mut self, rules: &Arc<Rules>, row: Row) -> Result<Option<UniqueKey>> {
         if let Some(temporary) = self.temporary_with(rules.table.id) {
             let taken = temporary.table(rules.table.id)?.taken_key(&row)?;
             if taken.is_none() {
@@ -254,7 +254,7 @@ impl Written {
     /// Writes a row, or deletes it if `row` is `None`. `committed` is the row
     /// with this key on the replicas. It is used only for the first change of a
     /// key.
-    pub fn put(
+    pub(crate) fn put(
         &mut self,
         rules: &Arc<Rules>,
         key: Vec<Value>,

@@ -27,7 +27,7 @@ use pyql_expression::pin::is_quick;
 use pyql_expression::query::{Query, RelationId};
 use pyql_types::claim::{ClaimKey, PRIMARY_KEY};
 use pyql_types::id::ObjectId;
-use pyql_types::{Row, Type, Value};
+use pyql_types::{Row, Type, Value, compare};
 
 use crate::bind;
 use crate::bind::Binding;
@@ -126,6 +126,17 @@ impl UniqueKey {
 /// Whether two lists have the same keys in the same order.
 pub fn same_keys(a: &[UniqueKey], b: &[UniqueKey]) -> bool {
     a.len() == b.len() && a.iter().zip(b).all(|(a, b)| a.is(b))
+}
+
+/// Whether two keys have the same values. Nulls are equal to each other.
+pub fn same_values(a: &[Value], b: &[Value]) -> bool {
+    a.iter()
+        .zip(b)
+        .all(|(a, b)| match (a.is_null(), b.is_null()) {
+            (true, true) => true,
+            (false, false) => compare::is_equal(a, b),
+            _ => false,
+        })
 }
 
 pub enum KeyPart {

@@ -1,0 +1,48 @@
+//! Writes rows in an open transaction, and counts them towards the limit on storage.
+
+use std::sync::Arc;
+
+use pyql_base::error::Result;
+use pyql_planner::constraints::{Rules, UniqueKey, same_values};
+use pyql_types::Row;
+
+use super::OpenTransaction;
+
+impl OpenTransaction {
+    /// Adds a row whose unique keys are not on any replica. If a written row has one of these
+    /// keys, returns that key and adds nothing.
+    pub fn add_row(&mut self, rules: &Arc<Rules>, row: Row) -> Result<Option<UniqueKey>> {
+        self.count_growth(rules, None, &row)?;
+        self.written.add(rules, row)
+    }
+
+    /// Inserts a row if there is no `old`, deletes one if there is no `new`, and otherwise
+    /// replaces it. The caller has checked the constraints.
+    pub fn write_row(
+        &mut self,
+        rules: &Arc<Rules>,
+        old: Option<&Row>,
+        new: Option<Row>,
+    ) -> Result<()> {
+        if let Some(new) = &new {
+            self.count_growth(rules, old, new)?;
+        }
+        let mut new = new.map(|row| (rules.key_of(&row), row));
+        if let Some(old) = old {
+            let old_key = rules.key_of(old);
+            // A row whose key changes is deleted here, and inserted below.
+            let in_place = new.take_if(|(key, _)| same_values(key, &old_key));
+            let in_place = in_place.map(|(_, row)| row);
+            self.written.put(rules, old_key, Some(old), in_place)?;
+        }
+        match new {
+            Some((key, row)) => self.written.put(rules, key, None, Some(row)),
+            None => Ok(()),
+        }
+    }
+
+    fn count_growth(&mut self, rules: &Rules, old: Option<&Row>, new: &Row) -> Result<()> {
+        self.growth += self.cluster.sequencer.storage.growth(rules, old, new)?;
+        Ok(())
+    }
+}
