@@ -7,7 +7,7 @@ use std::time::Duration;
 use pyql_base::error::Result;
 use pyql_catalog::budget::Limit;
 use pyql_catalog::group::FORMAT_BUDGETS;
-use pyql_catalog::{Catalog, Cluster};
+use pyql_catalog::{Catalog, Cluster, Place};
 use pyql_expression::monitor::Stored;
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::storage::{Allowance, Measurement};
@@ -103,6 +103,9 @@ impl Dispatch {
                 let all = [Stored::Database(own.id.oid()), Stored::FreePages];
                 all.map(|stored| own.statistics.size(&own.replicas, stored))
             };
+            let here = Place::Embedded(self.node);
+            let mut replicas = definition.replicas.values();
+            let is_stored_here = replicas.any(|replica| replica.place == here);
             match self.runtime.blocking(sizes).await {
                 [Ok(Some(file)), Ok(Some(free))] => {
                     measured = Measurement {
@@ -112,7 +115,8 @@ impl Dispatch {
                     };
                 }
                 // The leader keeps no replica, so the rows take none of its disk.
-                [Ok(None), _] => measured.at = at,
+                [Ok(None), _] if !is_stored_here => measured.at = at,
+                // The replica here is out of sync or cannot be read.
                 _ => {}
             }
         }
