@@ -1,18 +1,13 @@
 //! Checks that a PostgreSQL replica can index the existing rows after a schema change.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::IndexKey;
 use pyql_leader::refused::Refused;
-use pyql_planner::evaluation::{from_table, of_select, plain, whole_row};
 use pyql_types::id::TableId;
 
 use super::evaluator::Evaluator;
-use super::found::Found;
-use super::queries::CHILD;
-use crate::read;
 
 impl Evaluator<'_> {
     /// Fails with 54000 if changes that were just made lead to too large an index entry.
@@ -32,15 +27,7 @@ impl Evaluator<'_> {
         }
         for (id, rules) in limited {
             let table = self.table(id).await?;
-            let select = plain(
-                whole_row(&table, CHILD),
-                vec![from_table(&table, CHILD)],
-                None,
-            );
-            let mut question = self.question_now(Arc::new(of_select(select)), Arc::from([]));
-            question.overlay = self.transaction.written.overlay()?;
-            let mut found =
-                Found::portions(read::read(&self.transaction.cluster, &question).await?);
+            let mut found = self.scan_now(&table).await?;
             while let rows = found.next().await?
                 && !rows.is_empty()
             {

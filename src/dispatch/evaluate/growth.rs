@@ -13,14 +13,10 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{IndexKey, Schema};
 use pyql_leader::conversion::TableConversion;
 use pyql_leader::refused::Refused;
-use pyql_planner::evaluation::{from_table, of_select, plain, whole_row};
 use pyql_types::id::TableId;
 use pyql_types::value::estimated_bytes;
 
 use super::evaluator::Evaluator;
-use super::found::Found;
-use super::queries::CHILD;
-use crate::read;
 
 /// No row takes fewer bytes of a file.
 const ROW_BYTES_MIN: u64 = 4;
@@ -58,11 +54,7 @@ impl Evaluator<'_> {
             let old = self.table(new.id).await?;
             let old_rules = self.rules(&old)?;
             let new_rules = self.transaction.cluster.rules(&after, new, &self.context)?;
-            let select = plain(whole_row(&old, CHILD), vec![from_table(&old, CHILD)], None);
-            let mut question = self.question_now(Arc::new(of_select(select)), Arc::from([]));
-            question.overlay = self.transaction.written.overlay()?;
-            let mut found =
-                Found::portions(read::read(&self.transaction.cluster, &question).await?);
+            let mut found = self.scan_now(&old).await?;
             let own: Vec<_> = conversions.iter().filter(|it| it.table == new.id).collect();
             while let rows = found.next().await?
                 && !rows.is_empty()
@@ -122,10 +114,8 @@ impl Evaluator<'_> {
         let mut schema = self.schema.stored().clone();
         let mut conversions = Vec::new();
         for change in changes.iter().filter(|change| !change.is_temporary()) {
-            let mut after = schema.apply(slice::from_ref(change))?;
-            after.version = self.transaction.cluster.draft_version();
-            let after = Arc::new(after);
-            conversions.extend(TableConversion::of(change, &schema, &after)?);
+            let (after, conversion) = self.draft_after(&schema, change)?;
+            conversions.extend(conversion);
             schema = after;
         }
         Ok((schema, conversions))

@@ -6,9 +6,9 @@ use pyql_base::error::{Error, Result};
 use pyql_catalog::schema::Table;
 use pyql_expression::expression::{Aggregate, Expression, ExpressionKind};
 use pyql_expression::function::resolve;
-use pyql_expression::query::{RelationId, Select};
+use pyql_expression::query::{Query, RelationId, Select};
 use pyql_leader::refused::Refused;
-use pyql_planner::evaluation::of_select;
+use pyql_planner::evaluation::{from_table, of_select, plain, whole_row};
 use pyql_planner::partition::expand::expand;
 use pyql_types::{Row, Type, Value};
 
@@ -18,6 +18,12 @@ use super::evaluator::Evaluator;
 /// references.
 pub(super) const CHILD: RelationId = RelationId(u32::MAX - 1);
 pub(super) const PARENT: RelationId = RelationId(u32::MAX - 2);
+
+/// Returns the query for all rows of a table, with all stored columns.
+pub(super) fn all_rows(table: &Arc<Table>) -> Arc<Query> {
+    let from = vec![from_table(table, CHILD)];
+    Arc::new(of_select(plain(whole_row(table, CHILD), from, None)))
+}
 
 /// Returns the expression `count(*)`.
 pub(super) fn count_of_rows() -> Result<Expression> {

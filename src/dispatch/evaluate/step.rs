@@ -28,7 +28,6 @@ use pyql_leader::conversion::{SchemaChangeEffects, TableConversion, sort_by_key}
 use pyql_leader::deferral::{Deferred, End, ForeignCheck};
 use pyql_leader::refused::Refused;
 use pyql_planner::constraints::Rules;
-use pyql_planner::evaluation::{from_table, of_select, plain, whole_row};
 use pyql_planner::statement::ColumnFill;
 use pyql_types::id::{ColumnId, TableId};
 use pyql_types::{Row, Value};
@@ -36,7 +35,7 @@ use pyql_types::{Row, Value};
 use super::evaluator::{Evaluator, Interrupted};
 use super::existing::contains_nulls;
 use super::found::Found;
-use super::queries::CHILD;
+use super::queries::all_rows;
 use crate::read;
 use crate::read::Question;
 
@@ -79,13 +78,24 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Applies a change that will be logged. Returns the schema that the session then sees.
-    async fn take_stored_change(&mut self, change: &SchemaChange) -> Result<Arc<Schema>, Refused> {
-        let before = self.schema.stored().clone();
+    /// Returns the uncommitted schema after a change, and how the change converts rows.
+    pub(super) fn draft_after(
+        &self,
+        before: &Arc<Schema>,
+        change: &SchemaChange,
+    ) -> Result<(Arc<Schema>, Option<TableConversion>)> {
         let mut after = before.apply(slice::from_ref(change))?;
         after.version = self.transaction.cluster.draft_version();
         let after = Arc::new(after);
-        let conversion = TableConversion::of(change, &before, &after)?.map(Arc::new);
+        let conversion = TableConversion::of(change, before, &after)?;
+        Ok((after, conversion))
+    }
+
+    /// Applies a change that will be logged. Returns the schema that the session then sees.
+    async fn take_stored_change(&mut self, change: &SchemaChange) -> Result<Arc<Schema>, Refused> {
+        let before = self.schema.stored().clone();
+        let (after, conversion) = self.draft_after(&before, change)?;
+        let conversion = conversion.map(Arc::new);
         if let Some(conversion) = &conversion
             && conversion.moves_keys()
             && self.transaction.written.holds(conversion.table)
@@ -287,6 +297,14 @@ impl Evaluator<'_> {
         Ok(())
     }
 
+    /// Reads a table in portions: its latest committed rows, and those of the transaction.
+    pub(super) async fn scan_now(&mut self, table: &Arc<Table>) -> Result<Found, Refused> {
+        let mut question = self.question_now(all_rows(table), Arc::from([]));
+        question.overlay = self.transaction.written.overlay()?;
+        let rows = read::read(&self.transaction.cluster, &question).await?;
+        Ok(Found::portions(rows))
+    }
+
     /// Returns the rows of a table as the replicas have them.
     async fn stored_rows(&mut self, table: &Arc<Table>) -> Result<Found, Refused> {
         let cluster = self.transaction.cluster.clone();
@@ -295,9 +313,8 @@ impl Evaluator<'_> {
             Some(held) => Level::Evaluate(held.index),
             None => Level::Evaluate(cluster.replicas.unclaimed()),
         };
-        let from = vec![from_table(table, CHILD)];
         let question = Question {
-            query: Arc::new(of_select(plain(whole_row(table, CHILD), from, None))),
+            query: all_rows(table),
             parameters: Arc::from([]),
             context: self.context.clone(),
             schema: self.transaction.read_version(&self.schema, &[table.id])?,
