@@ -19,38 +19,55 @@ const PAGES: &str =
     "SELECT pgsize, iif(pagetype = 'leaf' OR pagetype = 'internal' AND payload > 0, ncell, 0)
     FROM dbstat('main') WHERE name = ?";
 
-const FILE: &str =
-    "SELECT page_count * page_size, 0 FROM pragma_page_count, pragma_page_size WHERE ? IS NOT NULL";
-
-const FREE: &str = "SELECT freelist_count * page_size, 0
-    FROM pragma_freelist_count, pragma_page_size WHERE ? IS NOT NULL";
-
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Size {
     pub bytes: u64,
     pub rows: u64,
 }
 
+/// The size of a database file.
+pub struct FileSize {
+    pub bytes: u64,
+    /// The part that is free pages.
+    pub free_bytes: u64,
+}
+
+impl FileSize {
+    /// Reads the page counts from the header of the file.
+    pub fn of(connection: &Connection) -> rusqlite::Result<FileSize> {
+        let sql = "SELECT page_count * page_size, freelist_count * page_size
+            FROM pragma_page_count, pragma_freelist_count, pragma_page_size";
+        connection.prepare_cached(sql)?.query_row([], |row| {
+            Ok(FileSize {
+                bytes: row.get::<_, i64>(0)?.unsigned_abs(),
+                free_bytes: row.get::<_, i64>(1)?.unsigned_abs(),
+            })
+        })
+    }
+}
+
 /// Reads all pages of a table or index. What the file does not have is empty.
 pub fn measure(connections: &Arc<Connections>, schema: &Schema, stored: Stored) -> Result<Size> {
-    let (sql, names) = match stored {
-        Stored::Database(_) => (FILE, vec![String::new()]),
-        Stored::FreePages => (FREE, vec![String::new()]),
-        Stored::Index(id) => (PAGES, vec![index_name(id), side_table_name(id)]),
-        Stored::Table(id) => {
-            let name = schema.table(id).map(|it| String::from(&*it.flat_name()));
-            (PAGES, Vec::from_iter(name))
-        }
-    };
     let borrowed = connections
         .borrow()
         .map_err(|_| failed("it cannot be opened"))?;
     borrowed
         .end_snapshot()
         .map_err(|_| failed("it cannot be read"))?;
+    let connection = borrowed.connection();
     let mut size = Size::default();
-    for name in names {
-        add_pages(borrowed.connection(), sql, &name, &mut size)?;
+    match stored {
+        Stored::Database(_) => size.bytes = FileSize::of(connection).map_err(failed)?.bytes,
+        Stored::FreePages => size.bytes = FileSize::of(connection).map_err(failed)?.free_bytes,
+        Stored::Index(id) => {
+            add_pages(connection, &index_name(id), &mut size)?;
+            add_pages(connection, &side_table_name(id), &mut size)?;
+        }
+        Stored::Table(id) => {
+            if let Some(table) = schema.table(id) {
+                add_pages(connection, &table.flat_name(), &mut size)?;
+            }
+        }
     }
     Ok(size)
 }
@@ -84,8 +101,8 @@ pub fn estimate_named(connection: &Connection, name: &str) -> Option<Size> {
     }
 }
 
-fn add_pages(connection: &Connection, sql: &str, name: &str, size: &mut Size) -> Result<()> {
-    let mut statement = connection.prepare_cached(sql).map_err(failed)?;
+fn add_pages(connection: &Connection, name: &str, size: &mut Size) -> Result<()> {
+    let mut statement = connection.prepare_cached(PAGES).map_err(failed)?;
     let mut pages = statement.query([name]).map_err(failed)?;
     while let Some(page) = pages.next().map_err(failed)? {
         limits::spend(UNITS_PER_PAGE)?;

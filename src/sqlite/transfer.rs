@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use pyql_catalog::schema::{Schema, Table};
 use pyql_executor::layout::{create_index, create_side_table, create_table, has_side_table};
+use pyql_executor::sizes::FileSize;
 use pyql_executor::{collations, values};
 use pyql_types::id::Index;
 use pyql_types::{Row, row_bytes};
@@ -199,10 +200,8 @@ impl Source {
 
     /// The bytes of the pages that are in use.
     pub fn bytes(&self) -> Result<u64, StorageError> {
-        let sql = "SELECT (page_count - freelist_count) * page_size \
-                   FROM pragma_page_count, pragma_freelist_count, pragma_page_size";
-        let bytes: i64 = self.connection.query_row(sql, [], |row| row.get(0))?;
-        Ok(bytes.unsigned_abs())
+        let file = FileSize::of(&self.connection)?;
+        Ok(file.bytes.saturating_sub(file.free_bytes))
     }
 
     /// The name of a table with a row that violates a foreign key, if there is one.
