@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use pyql_base::error::Result;
 use pyql_catalog::ReplicaState;
 use pyql_leader::replica::floor::{AWAY_BYTES_MAX, AWAY_ENTRIES_MAX, Reach};
+use pyql_log::State;
 use pyql_types::id::Index;
 
 use super::Dispatch;
@@ -26,19 +28,36 @@ struct Worthwhile {
     bytes: u64,
 }
 
+/// What the lengths of the last entries say about the log.
+#[derive(Clone, Copy)]
+struct LogScan {
+    reach: Reach,
+    /// The index that idle replicas must pass. Few large entries fill the disk before they lag by
+    /// many.
+    old: Index,
+}
+
 impl Dispatch {
     /// Starts the task that compacts the log at intervals.
     pub(super) fn start_compaction(self: &Arc<Self>) {
-        self.repeat("compact", LOOK_EVERY, |dispatch| async move {
-            if let Err(error) = dispatch.compact(WORTHWHILE).await {
-                tracing::warn!(%error, "the log is not compacted");
+        let last_scan = Arc::new(Mutex::new(None));
+        self.repeat("compact", LOOK_EVERY, move |dispatch| {
+            let last_scan = last_scan.clone();
+            async move {
+                if let Err(error) = dispatch.compact(WORTHWHILE, &last_scan).await {
+                    tracing::warn!(%error, "the log is not compacted");
+                }
             }
         });
     }
 
     /// Compacts the log if enough entries or bytes can be removed.
-    async fn compact(&self, worthwhile: Worthwhile) -> Result<()> {
-        let Some(floor) = self.floor().await? else {
+    async fn compact(
+        &self,
+        worthwhile: Worthwhile,
+        last_scan: &Mutex<Option<LogScan>>,
+    ) -> Result<()> {
+        let Some(floor) = self.floor(last_scan).await? else {
             return Ok(());
         };
         let floor = self.keeping.lower(floor, &self.log, &self.runtime).await?;
@@ -56,30 +75,40 @@ impl Dispatch {
         Ok(())
     }
 
-    /// Returns the last index that no data cluster needs any more, or `None`
-    /// while this is unknown for one of them.
-    async fn floor(&self) -> Result<Option<Index>> {
-        let state = self.log.state();
+    /// Reads the lengths of the last entries, unless none was applied since the last scan.
+    async fn scan(&self, state: &State, last_scan: &Mutex<Option<LogScan>>) -> Result<LogScan> {
+        let end = state.applied;
+        let last = *last_scan.lock();
+        if let Some(last) = last.filter(|scan| scan.reach.end == end) {
+            return Ok(last);
+        }
+        let log = &self.log;
         let mut clusters = state.catalog.clusters.values();
         let is_bounded = clusters.any(|cluster| {
             let mut replicas = cluster.replicas.values();
             replicas.any(|it| it.state != ReplicaState::InSync || it.place.is_remote())
         });
-        let end = state.applied;
         let bytes_after = if is_bounded {
-            self.log
-                .bytes_after(AWAY_BYTES_MAX, AWAY_ENTRIES_MAX)
-                .await?
+            log.bytes_after(AWAY_BYTES_MAX, AWAY_ENTRIES_MAX).await?
         } else {
             Index(0)
         };
-        let reach = Reach { end, bytes_after };
-        // Few large entries fill the disk before idle replicas lag by many.
-        let old = self
-            .log
-            .bytes_after(WORTHWHILE.bytes, WORTHWHILE.entries)
-            .await?;
-        let mut floor = end;
+        let scan = LogScan {
+            reach: Reach { end, bytes_after },
+            old: log
+                .bytes_after(WORTHWHILE.bytes, WORTHWHILE.entries)
+                .await?,
+        };
+        *last_scan.lock() = Some(scan);
+        Ok(scan)
+    }
+
+    /// Returns the last index that no data cluster needs any more, or `None`
+    /// while this is unknown for one of them.
+    async fn floor(&self, last_scan: &Mutex<Option<LogScan>>) -> Result<Option<Index>> {
+        let state = self.log.state();
+        let LogScan { reach, old } = self.scan(&state, last_scan).await?;
+        let mut floor = reach.end;
         for id in state.catalog.clusters.keys() {
             if Some(*id) == state.catalog.system_cluster {
                 continue;
