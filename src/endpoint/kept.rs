@@ -85,3 +85,28 @@ fn append(path: &Path, rows: &[Difference]) -> Result<(), StorageError> {
 fn failed(error: impl std::fmt::Display) -> StorageError {
     StorageError::Failed(format!("kept rows: {error}"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_newest_rows_stay_in_memory() {
+        let directory = tempfile::tempdir().unwrap();
+        let replica = directory.path().join("replica.db");
+        let row = |number| Difference {
+            noticed: number as i64,
+            table: "t".to_owned(),
+            held: None,
+            agreed: None,
+        };
+        let mut found = Found::default();
+        found.kept.extend((0..ROWS_MAX + 5).map(row));
+        let kept = Kept::open(&replica);
+        assert_eq!(kept.add(found).unwrap(), ROWS_MAX as u64 + 5);
+        for rows in [kept.rows(), Kept::open(&replica).rows()] {
+            assert_eq!(rows.len(), ROWS_MAX);
+            assert_eq!(rows[0], row(5));
+        }
+    }
+}

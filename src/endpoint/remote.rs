@@ -564,3 +564,39 @@ impl Endpoint for Remote {
         self.ask_within(SHORT_MAX, Request::Check).await.map(drop)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use pyql_peer::Peers;
+
+    use super::*;
+
+    #[test]
+    fn only_the_last_differing_rows_of_an_untrusted_replica_are_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path();
+        let runtime = Runtime::simulated(1);
+        let line = Line::Node {
+            peers: Peers::open(data, &runtime).unwrap(),
+            node: NodeId(2),
+        };
+        let id = (ClusterId(uuid::Uuid::nil()), ReplicaId(1));
+        let space = (data.to_owned(), &Arc::new(NodeLimits::new(None, data)));
+        let trusted = Remote::new(line, EngineKind::Sqlite, &runtime, id, None, space);
+        // Three of these rows fit, since each also has a fixed size.
+        let row = |noticed| Difference {
+            noticed,
+            table: "t".to_owned(),
+            held: Some("h".repeat(KEPT_BYTES_MAX / 8)),
+            agreed: Some("a".repeat(KEPT_BYTES_MAX / 8)),
+        };
+        let rows: Vec<_> = (0..10).map(row).collect();
+        trusted.keep(rows.clone());
+        assert_eq!(trusted.kept().len(), rows.len());
+
+        let untrusted = trusted.expecting(Box::new(|| None));
+        untrusted.keep(rows);
+        let kept: Vec<_> = untrusted.kept().iter().map(|row| row.noticed).collect();
+        assert_eq!(kept, [7, 8, 9]);
+    }
+}

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use pyql_catalog::{Replica, ReplicaState};
 use pyql_types::id::Index;
 
-use super::{Member, Replicas};
+use super::{Replicas, Status};
 
 /// The number of entries that are kept for replicas that are not reachable.
 pub const AWAY_ENTRIES_MAX: u64 = 16_384;
@@ -57,7 +57,7 @@ impl Replicas {
         let mut floor = end;
         for replica in definition.replicas.values() {
             let needs = match self.member(replica.id) {
-                Some(member) => needs_after(&member, replica, reach, can_be_copied)?,
+                Some(member) => needs_after(&member.status(), replica, reach, can_be_copied)?,
                 // A replica of another node: keep the entries for which that
                 // node may ask.
                 None => reach.away(),
@@ -69,25 +69,89 @@ impl Replicas {
 }
 
 fn needs_after(
-    member: &Member,
+    status: &Status,
     replica: &Replica,
     reach: Reach,
     can_be_copied: bool,
 ) -> Option<Index> {
-    let status = member.status();
     let away = status.last_reported.unwrap_or(Index(0)).max(reach.away());
     match replica.state {
         ReplicaState::InSync => {
-            let position = status.position?;
+            let position = status.position.as_ref()?;
             // Any user's program can say that nothing is durable.
             let is_bounded = can_be_copied && replica.place.is_remote();
             let oldest = if is_bounded { reach.away() } else { Index(0) };
             Some(position.durable.max(oldest).min(position.applied))
         }
         ReplicaState::Copying | ReplicaState::CatchingUp => {
-            let stands = status.position.map(|position| position.durable);
+            let stands = status.position.as_ref().map(|position| position.durable);
             Some(status.copying_after.or(stands).unwrap_or(away))
         }
         _ => Some(away),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pyql_catalog::{EngineKind, Place, Program};
+    use pyql_endpoint::Position;
+    use pyql_types::id::{Incarnation, NodeId, ReplicaId, SchemaVersion, Term};
+
+    use super::*;
+
+    const END: Index = Index(100_000);
+
+    /// The floor for a replica in sync that has applied everything and says that nothing is durable.
+    fn floor_of(place: Place, bytes_after: Index, can_be_copied: bool) -> Option<Index> {
+        let replica = Replica {
+            id: ReplicaId(1),
+            endpoint: uuid::Uuid::nil(),
+            engine: place.engine(),
+            place,
+            state: ReplicaState::InSync,
+            incarnation: Some(Incarnation(1)),
+            since: Index(1),
+            lost_votes_at: Vec::new(),
+            reason: None,
+        };
+        let status = Status {
+            position: Some(Position {
+                incarnation: Incarnation(1),
+                applied: END,
+                durable: Index(0),
+                chain: 0,
+                term: Term(1),
+                schema: SchemaVersion(1),
+            }),
+            ..Status::default()
+        };
+        let reach = Reach {
+            end: END,
+            bytes_after,
+        };
+        needs_after(&status, &replica, reach, can_be_copied)
+    }
+
+    fn joined() -> Place {
+        Place::Remote(Program {
+            address: "db:8081".to_owned(),
+            engine: EngineKind::Postgres,
+            token: String::new(),
+        })
+    }
+
+    #[test]
+    fn a_forged_durable_index_holds_back_a_bounded_part_of_the_log() {
+        let by_entries = Index(END.0 - AWAY_ENTRIES_MAX);
+        assert_eq!(floor_of(joined(), Index(0), true), Some(by_entries));
+        let by_bytes = Index(END.0 - 10);
+        assert_eq!(floor_of(joined(), by_bytes, true), Some(by_bytes));
+    }
+
+    #[test]
+    fn the_durable_index_counts_for_a_node_and_for_a_replica_that_cannot_be_copied() {
+        let embedded = Place::Embedded(NodeId(1));
+        assert_eq!(floor_of(embedded, Index(0), true), Some(Index(0)));
+        assert_eq!(floor_of(joined(), Index(0), false), Some(Index(0)));
     }
 }
