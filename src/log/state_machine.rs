@@ -130,6 +130,23 @@ impl StateMachine {
         self.publish();
     }
 
+    /// Asserts that a running Raft applies each committed entry once, in order.
+    fn assert_next(&self, applied: Option<LogId>, next: LogId) {
+        debug_assert!(
+            !self.is_running() || applied.is_none_or(|last| last.index + 1 == next.index),
+            "entry {next} is applied after {applied:?}"
+        );
+        debug_assert!(
+            !self.is_running()
+                || self
+                    .0
+                    .store
+                    .committed()
+                    .is_some_and(|last| next.index <= last.index),
+            "entry {next} is applied before it is committed"
+        );
+    }
+
     fn publish(&self) {
         let state = self.0.contents.lock().machine.state();
         let applied = state.applied;
@@ -208,7 +225,11 @@ impl RaftStateMachine<Group> for StateMachine {
     {
         let answers = {
             let mut contents = self.0.contents.lock();
-            entries.into_iter().map(|it| contents.apply(&it)).collect()
+            let apply = |entry: Entry| {
+                self.assert_next(contents.applied, entry.log_id);
+                contents.apply(&entry)
+            };
+            entries.into_iter().map(apply).collect()
         };
         self.publish();
         Ok(answers)

@@ -405,6 +405,7 @@ impl Machine {
         if floor <= self.floor {
             return;
         }
+        assert!(floor <= self.applied, "only applied entries are removed");
         self.floor = floor;
         self.receipts
             .retain(|id| self.catalog.clusters.contains_key(id));

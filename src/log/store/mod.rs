@@ -182,6 +182,11 @@ impl Store {
         self.0.marks.lock().end
     }
 
+    /// The last entry that is known to be committed.
+    pub(super) fn committed(&self) -> Option<LogId> {
+        self.0.marks.lock().committed
+    }
+
     /// Allows the deletion of all entries before `first`, which deliverers no
     /// longer need.
     pub(super) async fn forget_before(&self, first: u64) -> Result<(), String> {
@@ -217,6 +222,10 @@ impl Store {
                     found = self.stored(from, to, limit).await?;
                 }
             }
+            debug_assert!(
+                (found.iter().zip(from..)).all(|(entry, index)| entry.log_id.index == index),
+                "entries are read without gaps"
+            );
             from = found.last().map_or(from, |entry| entry.log_id.index + 1);
         }
         Ok(found)

@@ -69,6 +69,10 @@ impl Tail {
             self.bytes -= bytes;
             self.entries.pop_back();
         }
+        debug_assert!(
+            !self.entries.is_empty() || self.bytes == 0,
+            "the bytes of the tail are those of its entries"
+        );
         self.flushed = self.flushed.min(since.saturating_sub(1));
     }
 
