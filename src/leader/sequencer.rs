@@ -517,6 +517,10 @@ impl Worker {
         if let Some((state, message)) = proposed.answer.refused {
             return Err(Error::new(SqlState(state), message));
         }
+        assert!(
+            self.last_entry < proposed.index,
+            "the log keeps the order of the sequencer"
+        );
         self.last_entry = proposed.index;
         self.dropped = proposed.answer.forgotten;
         Ok(proposed.index)

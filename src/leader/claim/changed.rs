@@ -45,6 +45,7 @@ impl Changed {
     }
 
     pub(super) fn unwatch(&mut self, index: Index) {
+        debug_assert!(self.snapshots.contains_key(&index), "a watch ends once");
         if let Some(count) = self.snapshots.get_mut(&index) {
             *count -= 1;
             if *count == 0 {

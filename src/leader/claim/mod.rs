@@ -257,6 +257,7 @@ impl Claims {
                     state.changed.remember(index, keys);
                 }
                 for (key, mode) in keys {
+                    debug_assert!(state.slots.contains_key(key), "a lock is released twice");
                     if let Some(slot) = state.slots.get_mut(key) {
                         slot.uncount(*mode);
                     }
@@ -419,6 +420,7 @@ impl State {
             }
         }
         if slot.is_empty() {
+            debug_assert!(slot.holders.is_empty(), "every holder is counted");
             self.slots.remove(&key);
         }
     }

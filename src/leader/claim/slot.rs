@@ -79,6 +79,10 @@ impl Slot {
     /// Adds a mode to an owner's claim. Returns `false` if the owner already
     /// had it.
     pub(super) fn hold(&mut self, owner: Owner, mode: Mode) -> bool {
+        debug_assert!(
+            !self.excludes(owner, mode),
+            "two owners hold a key in conflicting modes"
+        );
         match self.holders.iter_mut().find(|(other, _)| *other == owner) {
             Some((_, held)) if held.has(mode) => return false,
             Some((_, held)) => held.add(mode),
@@ -99,6 +103,7 @@ impl Slot {
     }
 
     fn uncount_number(&mut self, number: usize) {
+        debug_assert!(self.counts[number] > 0, "a lock is released twice");
         self.counts[number] = self.counts[number].saturating_sub(1);
         if self.counts[number] == 0 {
             self.held.0 &= !(1 << number);
@@ -110,6 +115,10 @@ impl Slot {
         let Some(place) = self.holders.iter().position(|(other, _)| *other == owner) else {
             return;
         };
+        debug_assert!(
+            kept.0 & !self.holders[place].1.0 == 0,
+            "a release adds no mode"
+        );
         let lost = Modes(self.holders[place].1.0 & !kept.0);
         match kept.0 {
             0 => drop(self.holders.swap_remove(place)),

@@ -304,6 +304,12 @@ impl Replicas {
             && position.applied >= must_reach
             && upto.0.saturating_sub(position.applied.0) < IDLE_ENTRIES_MAX;
         let upto = if idle { position.applied } else { upto };
+        debug_assert!(
+            entries
+                .iter()
+                .all(|entry| after < entry.index && entry.index <= upto.min(target)),
+            "only committed entries after the replica's position are delivered"
+        );
         let request = Apply {
             cluster: self.cluster,
             term: self.log.own_term(),
@@ -359,6 +365,7 @@ impl Replicas {
                 break;
             }
             for entry in read.into_iter().take_while(|entry| entry.index <= target) {
+                assert_eq!(entry.index.0, upto.0 + 1, "a delivery skips no entry");
                 upto = entry.index;
                 deliveries.extend(delivery(&self.log, self.cluster, entry));
             }

@@ -412,7 +412,8 @@ impl Replicas {
     /// before the transaction is proposed.
     pub fn expect(&self, id: TransactionId, since: Instant) -> oneshot::Receiver<Decided> {
         let (answer, receiver) = oneshot::channel();
-        self.waiters.lock().insert(id, Waiter { since, answer });
+        let earlier = self.waiters.lock().insert(id, Waiter { since, answer });
+        debug_assert!(earlier.is_none(), "transaction {id:?} is submitted twice");
         receiver
     }
 
@@ -497,6 +498,13 @@ impl Replicas {
                 // their clients may read at once.
                 self.learn_stable(self.stable());
             }
+            debug_assert!(
+                decision
+                    .settled
+                    .iter()
+                    .all(|(index, _)| *index <= self.stable()),
+                "a write is answered before it is stable"
+            );
         }
         if !decision.settled.is_empty() {
             let mut waiters = self.waiters.lock();
