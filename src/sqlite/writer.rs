@@ -298,6 +298,14 @@ impl Writer {
         upto: Index,
         term: Term,
     ) -> Result<Run, StorageError> {
+        debug_assert!(!self.has_prepared(), "one run is open at a time");
+        let applied = self.standing.applied;
+        debug_assert!(
+            entries
+                .iter()
+                .all(|entry| applied < entry.index && entry.index <= upto),
+            "an entry is applied once, and the position covers it"
+        );
         match self.try_carry_out(entries, upto, term, false) {
             Err(Broken::NeedsSavepoints) => {
                 self.roll_back()?;
@@ -360,6 +368,10 @@ impl Writer {
             let lost = "the index of its write-ahead log was truncated";
             return Err(StorageError::failed(lost));
         }
+        debug_assert!(
+            self.standing.applied <= run.after.applied && self.standing.term <= run.after.term,
+            "a commit never moves the position back"
+        );
         let alters = run.schema.is_some();
         announce(&Change {
             tables: &run.changed,
@@ -376,6 +388,10 @@ impl Writer {
         if let Some(schema) = run.schema {
             self.take_schema(schema);
         }
+        debug_assert_eq!(
+            self.standing.schema, self.schema.version,
+            "the position names the schema in use"
+        );
         Ok(run.outcomes)
     }
 
