@@ -48,8 +48,9 @@
 //! | `cli`, `node`, `rest` | the commands, and what each starts and stops |
 //! | `frontend-pg`, `frontend-http`, `frontend` | the protocols of clients |
 //! | `backup`, `session` | backups and restores; a client's settings, cursors and transaction |
-//! | `dispatch` | runs a plan; manages the nodes and replicas |
-//! | `leader` | claims, the order of writes, their delivery, and repairs |
+//! | `dispatch` | runs a plan |
+//! | `manager` | the group: its nodes and users, where replicas are, how much log is kept |
+//! | `leader` | one data cluster: claims, the order of writes, their delivery, and repairs |
 //! | `host`, `endpoint` | a node's own replicas; one replica, in this process or in another |
 //! | `system` | `pg_catalog`, `information_schema` and the schema `pyql` |
 //! | `postgres`, `mysql`, `db-server`, `sqlite` | the engines, which apply writes |

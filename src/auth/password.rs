@@ -8,6 +8,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, Mac};
+use pyql_base::runtime::Runtime;
 use pyql_catalog::ScramVerifier;
 use pyql_types::id::UserId;
 use quick_cache::sync::Cache;
@@ -30,6 +31,13 @@ pub const MAX_ITERATIONS: u32 = 1_000_000;
 const CACHED_PASSWORDS: usize = 4096;
 
 type HmacSha256 = Hmac<Sha256>;
+
+/// Computes the [`verifier`] of a password with a random salt.
+pub fn random_verifier(password: &str, runtime: &Runtime) -> ScramVerifier {
+    let mut salt = [0; 16];
+    runtime.random_bytes(&mut salt);
+    verifier(password, &salt)
+}
 
 /// Computes the verifier that is stored instead of a password.
 pub fn verifier(password: &str, salt: &[u8]) -> ScramVerifier {

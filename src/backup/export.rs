@@ -41,7 +41,7 @@ const FIRST_ROWS: u32 = 2;
 
 /// Answers the calls of a backup until its job is to end.
 pub(super) async fn run(job: &Job, name: &str, calls: &mut Calls) -> Result<()> {
-    let cluster = job.dispatch.cluster_named(name, &*job.user()?)?;
+    let cluster = job.dispatch.clusters.named(name, &*job.user()?)?;
     if cluster.is_system() {
         return Err(Error::unsupported("a backup of the system's own database"));
     }
@@ -86,11 +86,11 @@ impl Drop for CopyFile {
 
 /// Copies the data cluster with all writes that were acknowledged before.
 async fn snapshot(job: &Job, cluster: &DataCluster) -> Result<(CopyFile, Head, Definitions)> {
-    job.dispatch.prove_leadership().await?;
+    job.dispatch.group.prove_leadership().await?;
     cluster.replicas.rest.note_use();
     let mut time = cluster.runtime.unix_micros();
     let state = cluster.log.state();
-    let _hold = job.dispatch.hold_log(state.applied);
+    let _hold = job.dispatch.manager()?.compactor.hold_log(state.applied);
     let catalog = &state.catalog;
     let before = catalog.cluster(cluster.id).ok_or_else(dropped)?;
     wait_until_stable(cluster, before.last_write).await?;

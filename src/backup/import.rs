@@ -5,7 +5,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use pyql_base::error::Result;
 use pyql_catalog::Counters;
-use pyql_dispatch::keeping::LogHold;
+use pyql_manager::keeping::LogHold;
+use pyql_manager::restoring::restores_in;
 
 use super::check::checked;
 use super::format::{Definitions, Head, Kind, Part};
@@ -83,7 +84,7 @@ async fn begin(job: &Job, restore: &Restore, bytes: Vec<u8>) -> Result<(Shared, 
         let reader = Reader::new(&Part::open(&bytes)?, dispatch.system().schema().clone())?;
         Stage::new(
             reader,
-            &dispatch.restores_directory(),
+            &restores_in(&dispatch.group.parts.space.directory),
             dispatch.runtime(),
             &limits,
         )
@@ -91,9 +92,10 @@ async fn begin(job: &Job, restore: &Restore, bytes: Vec<u8>) -> Result<(Shared, 
     let mut stage = stage.await?;
     let head = &mut stage.reader.head;
     let now = job.dispatch.runtime().unix_micros();
-    let hold = restore.at.map(|_| job.dispatch.hold_log(head.index));
+    let compactor = &job.dispatch.manager()?.compactor;
+    let hold = restore.at.map(|_| compactor.hold_log(head.index));
     if let Some(at) = restore.at {
-        head.index = check_reach(&job.dispatch.log, head, at, now)?;
+        head.index = check_reach(&job.dispatch.group.log, head, at, now)?;
     }
     Ok((Arc::new(Mutex::new(stage)), hold))
 }
@@ -162,7 +164,10 @@ async fn replay(
     (head, at): (&Head, i64),
     counters: &mut Counters,
 ) -> Result<()> {
-    let (log, told) = (&job.dispatch.log, job.begin("applying the log", "entries"));
+    let (log, told) = (
+        &job.dispatch.group.log,
+        job.begin("applying the log", "entries"),
+    );
     let history = History::find(log, head, at).await?;
     let mut after = head.index;
     while let entries = history::page(log, after, history.end).await?

@@ -63,7 +63,7 @@ impl Job {
         id: Uuid,
         request: Request,
     ) -> (Arc<Job>, Calls) {
-        let cancel = dispatch.ended().child_token();
+        let cancel = dispatch.group.ended().child_token();
         let (sender, calls) = mpsc::channel(1);
         let token = cancel.clone();
         let limits = Limits::new(dispatch.limits().clone(), move || token.is_cancelled());

@@ -104,7 +104,7 @@ impl Backups {
         jobs.insert(key, job.clone());
         let own = job.clone();
         let all = self.jobs.clone();
-        self.dispatch.spawn("backup or restore", async move {
+        self.dispatch.group.spawn("backup or restore", async move {
             let work = async {
                 match &own.request {
                     Request::Backup { cluster } => export::run(&own, cluster, &mut calls).await,

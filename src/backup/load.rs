@@ -13,7 +13,6 @@ use pyql_catalog::defaults::Sessions;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{Cluster, Counter, EngineKind, ReplicaState};
 use pyql_dispatch::evaluate::format::check_format;
-use pyql_dispatch::restoring::restoring_name;
 use pyql_expression::context::constant_context;
 use pyql_leader::claim::{ClaimKey, Contended, Mode};
 use pyql_leader::cluster::DataCluster;
@@ -21,6 +20,7 @@ use pyql_leader::order::{Content, Order};
 use pyql_leader::pieces::{ENTRY_BYTES_MAX, abandon, log_piece};
 use pyql_leader::transaction::{OpenTransaction, ReadState, WaitLimits};
 use pyql_log::command::{PieceList, SchemaEntry};
+use pyql_manager::restoring::restoring_name;
 use pyql_parser::command::Isolation;
 use pyql_session::checked_default;
 use pyql_sqlite::transfer::Source;
@@ -64,6 +64,7 @@ impl Staged {
 /// Loads the contents into the data cluster that is to have them. A new one gets its name last.
 pub(super) async fn load(job: &Job, restore: &Restore, staged: &Staged) -> Result<()> {
     let dispatch = &job.dispatch;
+    let admin = &dispatch.manager()?.admin;
     let catalog = dispatch.catalog();
     let user = job.user()?;
     let target = Target::find(&catalog, &user, restore)?;
@@ -88,22 +89,22 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &Staged) -> Resul
         Target::New { name, owner } => {
             let hidden = restoring_name(dispatch.runtime().random_u64());
             let filled = async {
-                let id = dispatch.create_cluster(&hidden, *owner, None).await?;
+                let id = admin.create_cluster(&hidden, *owner, None).await?;
                 replace(id).await?;
                 notes.extend(set_defaults(job, id, &staged.definitions).await?);
-                dispatch.rename_cluster(id, name, None).await
+                admin.rename_cluster(id, name, None).await
             };
             let filled = filled.await;
             let now = dispatch.catalog();
             if let Some(left) = now.clusters.values().find(|it| it.name == hidden) {
                 // If this fails too, the next leader drops it.
-                let _ = dispatch.drop_cluster(left.id, None).await;
+                let _ = admin.drop_cluster(left.id, None).await;
             }
             filled?;
             notes.extend(access_notes(&staged.definitions, name));
         }
     }
-    dispatch.spread_catalog().await;
+    dispatch.clusters.spread_catalog().await;
     tracing::info!(
         cluster = restore.cluster,
         user = user.name,
@@ -145,8 +146,12 @@ async fn set_defaults(job: &Job, id: ClusterId, definitions: &Definitions) -> Re
                     cluster,
                     user: None,
                 };
-                let command = job.dispatch.default_change(sessions, change)?;
-                job.dispatch.agree(command).await?;
+                let command = job
+                    .dispatch
+                    .manager()?
+                    .admin
+                    .default_change(sessions, change)?;
+                job.dispatch.group.agree(command).await?;
             }
             Err(error) => notes.push(format!(
                 "the setting {name} is left out: {}",
@@ -163,7 +168,7 @@ async fn replace(
     id: ClusterId,
     (staged, schema): (&Staged, &Schema),
 ) -> Result<()> {
-    let cluster = job.dispatch.cluster(id)?;
+    let cluster = job.dispatch.clusters.get(id)?;
     let transaction = OpenTransaction::new(cluster.clone(), Isolation::ReadCommitted, false);
     let limits = WaitLimits {
         cancel: job.cancel.clone(),
@@ -236,7 +241,7 @@ async fn replace(
 /// The bytes that a restore adds to a data cluster. Fails with 53400 if its owner lacks the room.
 async fn growth(job: &Job, cluster: &DataCluster, staged: &Staged) -> Result<u64> {
     // A new data cluster has no allowance yet.
-    job.dispatch.measure_storage().await;
+    job.dispatch.manager()?.budgets.measure_storage().await;
     let storage = &cluster.sequencer.storage;
     // The new tables take the pages of the old ones.
     let measured = storage.measured();

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use clap::Args;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_dispatch::keeping::{KEPT_BYTES, KeptLog};
 use pyql_frontend_pg::RESERVED_SESSIONS;
 use pyql_leader::cluster::TRANSACTION_BYTES;
+use pyql_manager::keeping::{KEPT_BYTES, KeptLog};
 use pyql_node::{AUTHENTICATION_TIMEOUT, NodeConfig, SESSIONS_MAX};
 use pyql_session::LoggedStatements;
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::Args;
+use pyql_auth::password::random_verifier;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::UserKind;
@@ -188,8 +189,10 @@ async fn first_admin(
         }
     };
     let chosen = password.as_ref().or(generated.as_ref());
-    let verifier = chosen.map(|chosen| dispatch.verifier(chosen));
+    let verifier = chosen.map(|chosen| random_verifier(chosen, dispatch.runtime()));
     dispatch
+        .manager()?
+        .admin
         .create_user(ADMIN, None, UserKind::Admin, verifier, None)
         .await?;
     Ok(generated)

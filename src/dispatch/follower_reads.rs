@@ -43,8 +43,8 @@ struct Report {
 impl Dispatch {
     /// Collects the reads of all nodes for a statement in this data cluster.
     pub async fn gather_reads(&self, own: ClusterId) {
-        let asked_at = self.runtime.unix_micros() + UNIX_EPOCH;
-        let catalog = self.catalog();
+        let asked_at = self.group.runtime.unix_micros() + UNIX_EPOCH;
+        let catalog = self.group.catalog();
         let request = Request::Report(own);
         // This node is among them, since its clients from before its election are still relayed.
         let nodes = catalog.nodes.keys();
@@ -53,11 +53,11 @@ impl Dispatch {
         for report in reports.into_iter().flatten() {
             sessions.extend(report.sessions);
             for (id, commits) in report.commits {
-                if let Some(cluster) = self.clusters.get(&id) {
+                if let Ok(cluster) = self.clusters.get(id) {
                     cluster.statistics.add(Owner(0), Event::Commit, commits);
                 }
             }
-            if let Some(cluster) = self.clusters.get(&own) {
+            if let Ok(cluster) = self.clusters.get(own) {
                 cluster.statistics.statements.add(report.statements);
             }
         }
@@ -71,14 +71,14 @@ impl Dispatch {
     }
 
     async fn ask_about_reads(&self, node: NodeId, request: &Request) -> Option<Report> {
-        let peers = self.peers.as_ref()?;
-        let catalog = self.catalog();
+        let peers = self.group.parts.peers.as_ref()?;
+        let catalog = self.group.catalog();
         let version = catalog.nodes.get(&node)?.version.as_ref();
-        if !Version::knows(version, FORMAT_FOLLOWER_READS) || self.log.is_quiet(node) {
+        if !Version::knows(version, FORMAT_FOLLOWER_READS) || self.group.log.is_quiet(node) {
             return None;
         }
         let call = peers.call(node, READS, msgpack::encode(request).ok()?);
-        let answer = self.runtime.timeout(ANSWER_MAX, call).await.ok()?;
+        let answer = self.group.runtime.timeout(ANSWER_MAX, call).await.ok()?;
         msgpack::decode(&answer.ok()?).ok()
     }
 
@@ -93,7 +93,7 @@ impl Dispatch {
             }
             Request::Report(own) => {
                 report.sessions = self.presences.with_statements();
-                for cluster in self.data_clusters() {
+                for cluster in self.clusters.all() {
                     let statistics = &cluster.statistics;
                     report
                         .commits

@@ -8,6 +8,7 @@ use pyql_catalog::{Cluster, User};
 use pyql_expression::context::Context;
 use pyql_expression::monitor::Stored;
 use pyql_leader::cluster::DataCluster;
+use pyql_manager::{GroupHandle, Manager, OpenClusters};
 use pyql_system::statistics::{DatabaseCounts, StatementCounts};
 use pyql_system::work::{JobView, QuorumView, TransactionView};
 use pyql_system::{Live, LockView, NodeView, ReplicaView, SessionView};
@@ -15,11 +16,15 @@ use pyql_types::difference::Difference;
 use pyql_types::id::{ClusterId, NodeId, ReplicaId, TableId, UserId};
 use pyql_types::two_phase::PreparedTransaction;
 
-use super::{Dispatch, transactions};
+use super::presence::Presences;
+use super::transactions;
 
 /// The node as one statement sees it.
 pub(super) struct Viewpoint {
-    pub(super) dispatch: Arc<Dispatch>,
+    pub(super) group: Arc<GroupHandle>,
+    pub(super) clusters: Arc<OpenClusters>,
+    pub(super) manager: Arc<Manager>,
+    pub(super) presences: Arc<Presences>,
     pub(super) own: Arc<DataCluster>,
     pub(super) user: Arc<User>,
     pub(super) context: Arc<Context>,
@@ -32,7 +37,7 @@ impl Viewpoint {
         if !self.own.is_system() {
             return vec![self.own.clone()];
         }
-        let mut all = self.dispatch.data_clusters();
+        let mut all = self.clusters.all();
         all.retain(|it| it.definition().is_ok_and(|it| it.is_visible_to(&self.user)));
         all
     }
@@ -40,26 +45,24 @@ impl Viewpoint {
 
 impl Live for Viewpoint {
     fn nodes(&self) -> BTreeMap<NodeId, NodeView> {
-        self.dispatch.node_views()
+        self.manager.nodes.views()
     }
 
     fn usage(&self, limit: Limit, owner: UserId) -> (Option<u64>, u64) {
-        self.dispatch.usage(limit, owner)
+        self.manager.budgets.usage(limit, owner)
     }
 
     fn quorum(&self) -> QuorumView {
-        self.dispatch.quorum_view()
+        self.group.quorum_view()
     }
 
     fn jobs(&self) -> Vec<JobView> {
-        self.dispatch.jobs(&self.shown())
+        self.manager.jobs(&self.shown())
     }
 
     fn replicas(&self) -> Vec<ReplicaView> {
         let shown = self.shown().into_iter();
-        shown
-            .flat_map(|it| self.dispatch.replicas_of(&it))
-            .collect()
+        shown.flat_map(|it| self.manager.replicas_of(&it)).collect()
     }
 
     fn differences(&self) -> Vec<(ReplicaId, Difference)> {
@@ -84,7 +87,7 @@ impl Live for Viewpoint {
     }
 
     fn sessions(&self) -> Vec<SessionView> {
-        self.dispatch.presences.views_with_reads()
+        self.presences.views_with_reads()
     }
 
     fn transactions(&self) -> Vec<TransactionView> {
@@ -105,7 +108,7 @@ impl Live for Viewpoint {
         let cluster = if id == self.own.id {
             self.own.clone()
         } else {
-            self.dispatch.clusters.get(&id)?.clone()
+            self.clusters.get(id).ok()?
         };
         let schema = cluster.definition().ok()?.schema.clone();
         Some(cluster.statistics.counts(|it| schema.table(it).is_some()))

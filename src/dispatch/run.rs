@@ -157,7 +157,7 @@ impl Dispatch {
                 Error::unsupported("EXPLAIN ANALYZE with a function that runs statements").into(),
             );
         }
-        self.write(&call, transaction, Some(caller)).await
+        write(&call, transaction, Some(caller)).await
     }
 
     async fn run_plan(
@@ -171,7 +171,7 @@ impl Dispatch {
                 self.system_query(cluster, call, query)
             }
             Statement::Query(query) if !call.plan.locking => {
-                Box::pin(self.query(cluster, call, query, transaction)).await
+                Box::pin(run_query(cluster, call, query, transaction)).await
             }
             Statement::Copy(copy) => match &copy.direction {
                 CopyDirection::Out { query } if cluster.is_read_in_memory(call.plan) => {
@@ -181,7 +181,7 @@ impl Dispatch {
                     Err(Error::unsupported("COPY of a query that locks rows").into())
                 }
                 CopyDirection::Out { query } => {
-                    Box::pin(self.query(cluster, call, query, transaction)).await
+                    Box::pin(run_query(cluster, call, query, transaction)).await
                 }
                 CopyDirection::In { .. } => {
                     Err(Error::internal("COPY FROM has no rows yet").into())
@@ -201,246 +201,235 @@ impl Dispatch {
             | Statement::Compound(_)
             | Statement::Truncate { .. }
             | Statement::Schema(_) => match transaction {
-                Some(transaction) => Box::pin(self.write(call, transaction, None)).await,
-                None => self.autocommit(cluster, call).await,
+                Some(transaction) => Box::pin(write(call, transaction, None)).await,
+                None => autocommit(cluster, call).await,
             },
             _ => Err(Error::internal("the session runs this statement itself").into()),
         }
     }
+}
 
-    async fn query(
-        &self,
-        cluster: &Arc<DataCluster>,
-        call: &Call<'_>,
-        query: &Query,
-        transaction: Option<&mut OpenTransaction>,
-    ) -> Result<RunResult, Refused> {
-        let shared = call.plan.shared_query(query);
-        let Some(transaction) = transaction else {
-            let mut question = question(cluster, call, shared).await?;
-            if call.plan.uses_temporary() {
-                let temporary = call.temporary.snapshot();
-                question.overlay = Some(Arc::new(Overlay {
-                    temporary,
-                    ..Overlay::default()
-                }));
-            }
-            let rows = read::read(cluster, &question).await?;
-            return Ok(RunResult::Rows(rows.stream));
-        };
-        if !transaction.conversions.is_empty() {
-            let mut evaluator = evaluator(call, transaction);
-            Box::pin(evaluator.load_converted_tables(&call.plan.tables)).await?;
-        }
-        transaction.note_reads(call.plan.tables_read());
-        let snapshot = read::snapshot_of(transaction, &call.schema).await?;
+async fn run_query(
+    cluster: &Arc<DataCluster>,
+    call: &Call<'_>,
+    query: &Query,
+    transaction: Option<&mut OpenTransaction>,
+) -> Result<RunResult, Refused> {
+    let shared = call.plan.shared_query(query);
+    let Some(transaction) = transaction else {
         let mut question = question(cluster, call, shared).await?;
-        question.schema = transaction.read_version(&call.schema, &call.plan.tables)?;
-        question.overlay = transaction.overlay()?;
-        question.snapshot = snapshot;
+        if call.plan.uses_temporary() {
+            let temporary = call.temporary.snapshot();
+            question.overlay = Some(Arc::new(Overlay {
+                temporary,
+                ..Overlay::default()
+            }));
+        }
         let rows = read::read(cluster, &question).await?;
-        Ok(RunResult::Rows(rows.stream))
-    }
-
-    /// Logs changes of sequences that were made without a write, so that their
-    /// values are not used again.
-    pub async fn keep_counters(&self, cluster: &Arc<DataCluster>) -> Result<()> {
-        let mut transaction =
-            OpenTransaction::new(cluster.clone(), Isolation::ReadCommitted, false);
-        transaction.used_sequence = true;
-        let never = CancellationToken::new();
-        transaction.commit(&never).await.map(|_| ())
-    }
-
-    /// Runs a writing statement outside a transaction block, as a point write
-    /// or as a transaction with one statement.
-    async fn autocommit(
-        &self,
-        cluster: &Arc<DataCluster>,
-        call: &Call<'_>,
-    ) -> Result<RunResult, Refused> {
-        let caller = point::Caller {
-            cluster,
-            schema: &call.schema,
-            context: &call.context,
-            parameters: &call.parameters,
-            user: call.user.id,
-        };
-        if !call.read_only
-            && !call.plan.uses_temporary()
-            && (call.uncommitted.is_none() || !returns_many_values(call.plan))
-            && let Some(point) = caller.recognise(&call.plan.statement)?
-            && (call.uncommitted.is_none() || point.fits_receipt())
-        {
-            let drew = call.used_sequence.load(Ordering::Relaxed);
-            let done = point::run(&caller, point, drew, call.relayed, &call.wait_limits).await;
-            if let Some(done) = done? {
-                call.used_sequence.store(false, Ordering::Relaxed);
-                return Ok(wrote(call, done.rows, done.returning));
-            }
-        }
-        // Point writes are not to carry this large future.
-        Box::pin(self.write_and_commit(cluster, call)).await
-    }
-
-    async fn write_and_commit(
-        &self,
-        cluster: &Arc<DataCluster>,
-        call: &Call<'_>,
-    ) -> Result<RunResult, Refused> {
-        let mut transaction = OpenTransaction::new(cluster.clone(), call.isolation, call.read_only);
-        transaction.user = Some(call.user.id);
-        transaction.include(call.temporary);
-        if let Some(own) = &call.sequences {
-            transaction.sequences = own.clone();
-        }
-        let ran = match self.write(call, &mut transaction, None).await {
-            Ok(ran) => ran,
-            Err(refused) => {
-                transaction.rollback();
-                if matches!(&refused, Refused::Error(it) if it.state().as_str().starts_with("23")) {
-                    cluster.replicas.confirm_evaluation().await?;
-                }
-                return Err(refused);
-            }
-        };
-        if let Some(relayed) = call.relayed {
-            let (rows, returning) = ran.written();
-            let mut receipt = Receipt::of_statement(relayed, Some(rows), returning);
-            if !is_answerable_again(call.plan) {
-                receipt.results = Vec::from_iter(schema_change_result(call.plan, rows));
-            }
-            if let Some(place) = call.uncommitted.filter(|_| receipt.results.is_empty()) {
-                *place.lock() = Some(Box::new(transaction));
-                return Ok(ran);
-            }
-            transaction.receipt = Some(Arc::new(receipt));
-        }
-        let committed = self.commit(transaction, &call.context, &call.schema, &call.wait_limits);
-        if committed.await?.is_some() {
-            call.used_sequence.store(false, Ordering::Relaxed);
-        }
-        Ok(ran)
-    }
-
-    /// Runs a writing statement in an open transaction.
-    async fn write(
-        &self,
-        call: &Call<'_>,
-        transaction: &mut OpenTransaction,
-        caller: Option<&mut (dyn Caller + 'static)>,
-    ) -> Result<RunResult, Refused> {
-        let is_copy = matches!(call.plan.statement, Statement::Copy(_)) && !call.plan.locking;
-        if transaction.read_only && !call.plan.writes_only_temporary() && !is_copy {
-            let message = format!(
-                "cannot execute {} in a read-only transaction",
-                verb(&call.plan.statement)
-            );
-            return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message).into());
-        }
-        transaction.note_reads(call.plan.tables_read());
-        transaction.has_evaluated |= call.plan.tables.iter().any(|it| !it.is_temporary());
+        return Ok(RunResult::Rows(rows.stream));
+    };
+    if !transaction.conversions.is_empty() {
         let mut evaluator = evaluator(call, transaction);
-        evaluator.caller = caller;
-        evaluator.load_converted_tables(&call.plan.tables).await?;
-        if call.plan.needs_session && call.plan.needs_frozen_rows() {
-            Box::pin(evaluator.freeze()).await?;
-        }
-        let done = match &call.plan.statement {
-            Statement::Query(query)
-            | Statement::Copy(Copy {
-                direction: CopyDirection::Out { query },
-                ..
-            }) => {
-                let query = call.plan.shared_query(query);
-                let rows = if call.plan.needs_session {
-                    Box::pin(evaluator.query_with_calls(query)).await?
-                } else {
-                    evaluator.rows_locked(query).await?
-                };
-                Box::pin(evaluator.transaction.cluster.replicas.confirm_lead()).await?;
-                return Ok(RunResult::Rows(RowStream::Ready(rows)));
-            }
-            Statement::Insert(_)
-            | Statement::Update(_)
-            | Statement::Delete(_)
-            | Statement::Compound(_) => evaluator.run(&Writing::of(call.plan)?).await?,
-            Statement::Truncate {
-                tables,
-                restart_identity,
-            } => {
-                evaluator
-                    .truncate_statement(tables, *restart_identity)
-                    .await?;
-                Done::default()
-            }
-            Statement::Schema(statement) => {
-                // Changes of temporary objects do not claim the schema, so the statement may
-                // have to be planned again after it has made some.
-                let place = evaluator.transaction.place();
-                let rows = evaluator.change_schema(statement).await;
-                let rows = rows.inspect_err(|_| evaluator.transaction.return_to(&place))?;
-                Done::new(rows, Vec::new())
-            }
-            _ => return Err(Error::internal("no writing statement").into()),
-        };
-        if let Statement::Compound(compound) = &call.plan.statement
-            && compound.is_query()
-        {
-            return Ok(RunResult::Rows(RowStream::Ready(done.returning)));
-        }
-        Ok(wrote(call, done.rows, done.returning))
+        Box::pin(evaluator.load_converted_tables(&call.plan.tables)).await?;
     }
+    transaction.note_reads(call.plan.tables_read());
+    let snapshot = read::snapshot_of(transaction, &call.schema).await?;
+    let mut question = question(cluster, call, shared).await?;
+    question.schema = transaction.read_version(&call.schema, &call.plan.tables)?;
+    question.overlay = transaction.overlay()?;
+    question.snapshot = snapshot;
+    let rows = read::read(cluster, &question).await?;
+    Ok(RunResult::Rows(rows.stream))
+}
 
-    /// Does what a transaction has left for its end: deferred checks and ON COMMIT.
-    pub async fn complete(
-        &self,
-        transaction: &mut OpenTransaction,
-        context: &Arc<Context>,
-        schema: &Arc<Schema>,
-        wait_limits: &WaitLimits,
-    ) -> Result<(), Refused> {
-        let has_temporary = transaction
-            .written
-            .temporary
-            .as_ref()
-            .is_some_and(|it| it.is_used());
-        if has_temporary || !transaction.deferred.is_empty() {
-            let schema = transaction.with_temporary(schema.clone());
-            let context = context.clone();
-            let mut evaluator = Evaluator::new(transaction, schema, context, wait_limits.clone());
-            evaluator.check_deferred(None).await?;
-            evaluator.act_on_commit().await?;
-        }
-        Ok(())
-    }
+/// Logs changes of sequences that were made without a write, so that their
+/// values are not used again.
+pub async fn keep_counters(cluster: &Arc<DataCluster>) -> Result<()> {
+    let mut transaction = OpenTransaction::new(cluster.clone(), Isolation::ReadCommitted, false);
+    transaction.used_sequence = true;
+    let never = CancellationToken::new();
+    transaction.commit(&never).await.map(|_| ())
+}
 
-    /// Checks deferred constraints and commits the transaction. Returns the
-    /// index of its log entry, if it wrote anything.
-    pub async fn commit(
-        &self,
-        mut transaction: OpenTransaction,
-        context: &Arc<Context>,
-        schema: &Arc<Schema>,
-        wait_limits: &WaitLimits,
-    ) -> Result<Option<Index>, Refused> {
-        self.complete(&mut transaction, context, schema, wait_limits)
-            .await?;
-        let temporary = transaction.temporary.take();
-        let counters = transaction.sequences.take_temporary();
-        // The snapshots of the other levels are strong reads.
-        let unconfirmed = (transaction.has_evaluated
-            && transaction.isolation == Isolation::ReadCommitted)
-            .then(|| transaction.cluster.replicas.clone());
-        let index = transaction.commit(&wait_limits.cancel).await?;
-        if let Some(replicas) = unconfirmed.filter(|_| index.is_none()) {
-            Box::pin(replicas.confirm_evaluation()).await?;
+/// Runs a writing statement outside a transaction block, as a point write
+/// or as a transaction with one statement.
+async fn autocommit(cluster: &Arc<DataCluster>, call: &Call<'_>) -> Result<RunResult, Refused> {
+    let caller = point::Caller {
+        cluster,
+        schema: &call.schema,
+        context: &call.context,
+        parameters: &call.parameters,
+        user: call.user.id,
+    };
+    if !call.read_only
+        && !call.plan.uses_temporary()
+        && (call.uncommitted.is_none() || !returns_many_values(call.plan))
+        && let Some(point) = caller.recognise(&call.plan.statement)?
+        && (call.uncommitted.is_none() || point.fits_receipt())
+    {
+        let drew = call.used_sequence.load(Ordering::Relaxed);
+        let done = point::run(&caller, point, drew, call.relayed, &call.wait_limits).await;
+        if let Some(done) = done? {
+            call.used_sequence.store(false, Ordering::Relaxed);
+            return Ok(wrote(call, done.rows, done.returning));
         }
-        if let Some(temporary) = temporary {
-            temporary.commit(&counters);
-        }
-        Ok(index)
     }
+    // Point writes are not to carry this large future.
+    Box::pin(write_and_commit(cluster, call)).await
+}
+
+async fn write_and_commit(
+    cluster: &Arc<DataCluster>,
+    call: &Call<'_>,
+) -> Result<RunResult, Refused> {
+    let mut transaction = OpenTransaction::new(cluster.clone(), call.isolation, call.read_only);
+    transaction.user = Some(call.user.id);
+    transaction.include(call.temporary);
+    if let Some(own) = &call.sequences {
+        transaction.sequences = own.clone();
+    }
+    let ran = match write(call, &mut transaction, None).await {
+        Ok(ran) => ran,
+        Err(refused) => {
+            transaction.rollback();
+            if matches!(&refused, Refused::Error(it) if it.state().as_str().starts_with("23")) {
+                cluster.replicas.confirm_evaluation().await?;
+            }
+            return Err(refused);
+        }
+    };
+    if let Some(relayed) = call.relayed {
+        let (rows, returning) = ran.written();
+        let mut receipt = Receipt::of_statement(relayed, Some(rows), returning);
+        if !is_answerable_again(call.plan) {
+            receipt.results = Vec::from_iter(schema_change_result(call.plan, rows));
+        }
+        if let Some(place) = call.uncommitted.filter(|_| receipt.results.is_empty()) {
+            *place.lock() = Some(Box::new(transaction));
+            return Ok(ran);
+        }
+        transaction.receipt = Some(Arc::new(receipt));
+    }
+    let committed = commit(transaction, &call.context, &call.schema, &call.wait_limits);
+    if committed.await?.is_some() {
+        call.used_sequence.store(false, Ordering::Relaxed);
+    }
+    Ok(ran)
+}
+
+/// Runs a writing statement in an open transaction.
+async fn write(
+    call: &Call<'_>,
+    transaction: &mut OpenTransaction,
+    caller: Option<&mut (dyn Caller + 'static)>,
+) -> Result<RunResult, Refused> {
+    let is_copy = matches!(call.plan.statement, Statement::Copy(_)) && !call.plan.locking;
+    if transaction.read_only && !call.plan.writes_only_temporary() && !is_copy {
+        let message = format!(
+            "cannot execute {} in a read-only transaction",
+            verb(&call.plan.statement)
+        );
+        return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message).into());
+    }
+    transaction.note_reads(call.plan.tables_read());
+    transaction.has_evaluated |= call.plan.tables.iter().any(|it| !it.is_temporary());
+    let mut evaluator = evaluator(call, transaction);
+    evaluator.caller = caller;
+    evaluator.load_converted_tables(&call.plan.tables).await?;
+    if call.plan.needs_session && call.plan.needs_frozen_rows() {
+        Box::pin(evaluator.freeze()).await?;
+    }
+    let done = match &call.plan.statement {
+        Statement::Query(query)
+        | Statement::Copy(Copy {
+            direction: CopyDirection::Out { query },
+            ..
+        }) => {
+            let query = call.plan.shared_query(query);
+            let rows = if call.plan.needs_session {
+                Box::pin(evaluator.query_with_calls(query)).await?
+            } else {
+                evaluator.rows_locked(query).await?
+            };
+            Box::pin(evaluator.transaction.cluster.replicas.confirm_lead()).await?;
+            return Ok(RunResult::Rows(RowStream::Ready(rows)));
+        }
+        Statement::Insert(_)
+        | Statement::Update(_)
+        | Statement::Delete(_)
+        | Statement::Compound(_) => evaluator.run(&Writing::of(call.plan)?).await?,
+        Statement::Truncate {
+            tables,
+            restart_identity,
+        } => {
+            evaluator
+                .truncate_statement(tables, *restart_identity)
+                .await?;
+            Done::default()
+        }
+        Statement::Schema(statement) => {
+            // Changes of temporary objects do not claim the schema, so the statement may
+            // have to be planned again after it has made some.
+            let place = evaluator.transaction.place();
+            let rows = evaluator.change_schema(statement).await;
+            let rows = rows.inspect_err(|_| evaluator.transaction.return_to(&place))?;
+            Done::new(rows, Vec::new())
+        }
+        _ => return Err(Error::internal("no writing statement").into()),
+    };
+    if let Statement::Compound(compound) = &call.plan.statement
+        && compound.is_query()
+    {
+        return Ok(RunResult::Rows(RowStream::Ready(done.returning)));
+    }
+    Ok(wrote(call, done.rows, done.returning))
+}
+
+/// Does what a transaction has left for its end: deferred checks and ON COMMIT.
+pub async fn complete(
+    transaction: &mut OpenTransaction,
+    context: &Arc<Context>,
+    schema: &Arc<Schema>,
+    wait_limits: &WaitLimits,
+) -> Result<(), Refused> {
+    let has_temporary = transaction
+        .written
+        .temporary
+        .as_ref()
+        .is_some_and(|it| it.is_used());
+    if has_temporary || !transaction.deferred.is_empty() {
+        let schema = transaction.with_temporary(schema.clone());
+        let context = context.clone();
+        let mut evaluator = Evaluator::new(transaction, schema, context, wait_limits.clone());
+        evaluator.check_deferred(None).await?;
+        evaluator.act_on_commit().await?;
+    }
+    Ok(())
+}
+
+/// Checks deferred constraints and commits the transaction. Returns the
+/// index of its log entry, if it wrote anything.
+pub async fn commit(
+    mut transaction: OpenTransaction,
+    context: &Arc<Context>,
+    schema: &Arc<Schema>,
+    wait_limits: &WaitLimits,
+) -> Result<Option<Index>, Refused> {
+    complete(&mut transaction, context, schema, wait_limits).await?;
+    let temporary = transaction.temporary.take();
+    let counters = transaction.sequences.take_temporary();
+    // The snapshots of the other levels are strong reads.
+    let unconfirmed = (transaction.has_evaluated
+        && transaction.isolation == Isolation::ReadCommitted)
+        .then(|| transaction.cluster.replicas.clone());
+    let index = transaction.commit(&wait_limits.cancel).await?;
+    if let Some(replicas) = unconfirmed.filter(|_| index.is_none()) {
+        Box::pin(replicas.confirm_evaluation()).await?;
+    }
+    if let Some(temporary) = temporary {
+        temporary.commit(&counters);
+    }
+    Ok(index)
 }
 
 /// Tells before a point write has drawn its keys that it would be given up.

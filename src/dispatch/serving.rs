@@ -6,16 +6,22 @@ use std::time::Duration;
 
 use pyql_base::error::{Error, Result};
 use pyql_log::Leadership;
+use pyql_manager::NodeParts;
 use pyql_types::id::NodeId;
 use tokio::sync::watch;
 
-use super::{Dispatch, NodeParts};
+use super::Dispatch;
 
 /// The maximum time that a client waits until a leader is elected.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
 
 /// The pause before a node that was elected, but could not begin, tries again.
 const RETRY: Duration = Duration::from_millis(500);
+
+/// The time that open transactions have before the lead is handed over, during which no new
+/// ones begin, and the interval at which they are looked at.
+const FINISH_MAX: Duration = Duration::from_secs(1);
+const FINISH_LOOK: Duration = Duration::from_millis(10);
 
 /// The node that serves clients.
 #[derive(Clone)]
@@ -56,7 +62,7 @@ impl Serving {
         })
     }
 
-    pub fn parts(&self) -> &NodeParts {
+    pub fn parts(&self) -> &Arc<NodeParts> {
         &self.parts
     }
 
@@ -104,7 +110,7 @@ impl Serving {
         let log = &self.parts.log;
         let term = log.term();
         let replaced = role.wait_for(|role| match role {
-            Role::Leads(dispatch) => dispatch.node != leader,
+            Role::Leads(dispatch) => dispatch.node() != leader,
             Role::Follows(other) => *other != leader || log.term() != term,
             Role::CutOff(_) => true,
             Role::Unknown | Role::Failed(_) => false,
@@ -138,7 +144,7 @@ impl Serving {
         let metric = &self.parts.metrics.leader;
         metric.store(leads.into(), Ordering::Relaxed);
         match &role {
-            Role::Leads(dispatch) => self.parts.metrics.led_by(dispatch.node.0),
+            Role::Leads(dispatch) => self.parts.metrics.led_by(dispatch.node().0),
             Role::Follows(leader) => self.parts.metrics.led_by(leader.0),
             _ => {}
         }
@@ -178,7 +184,7 @@ impl Serving {
             if let Role::Leads(dispatch) = role
                 && !stopped.is_cancelled()
             {
-                tracing::warn!(node = %dispatch.node, "this node no longer leads");
+                tracing::warn!(node = %dispatch.node(), "this node no longer leads");
                 // New clients need not wait until everything of the term has ended.
                 self.set(following(log.leadership()));
                 dispatch.end().await;
@@ -193,10 +199,10 @@ impl Serving {
     async fn give_up(&self, role: &Role) {
         match role {
             Role::Leads(dispatch) => {
-                dispatch.leaving.cancelled().await;
-                if !dispatch.ended.is_cancelled() {
+                dispatch.group.leaving(false).cancelled().await;
+                if !dispatch.group.ended().is_cancelled() {
                     self.set(Role::Unknown);
-                    dispatch.resign().await;
+                    resign(dispatch).await;
                 }
             }
             Role::Failed(_) => {
@@ -230,4 +236,13 @@ impl Serving {
             }
         })
     }
+}
+
+/// Waits a little for the sessions that were asked to leave, and lets another node be elected.
+async fn resign(dispatch: &Dispatch) {
+    let deadline = dispatch.group.runtime.now() + FINISH_MAX;
+    while !dispatch.presences.is_empty() && dispatch.group.runtime.now() < deadline {
+        dispatch.group.runtime.sleep(FINISH_LOOK).await;
+    }
+    dispatch.group.log.hand_over().await;
 }

@@ -108,9 +108,9 @@ async fn vitals(http: &Http) -> Vitals {
     Vitals {
         in_quorum: quorum.in_quorum,
         ready: quorum.ready,
-        disk: dispatch.log.disk_bytes(),
-        is_rolled_back: dispatch.log.is_rolled_back(),
-        refuses_writes: dispatch.log.check_disk_space().is_err(),
+        disk: dispatch.group.log.disk_bytes(),
+        is_rolled_back: dispatch.group.log.is_rolled_back(),
+        refuses_writes: dispatch.group.log.check_disk_space().is_err(),
         certificate_ends: *dispatch.metrics().certificate_ends.lock(),
         time: dispatch.runtime().unix_micros(),
     }
@@ -123,7 +123,7 @@ async fn group(
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
     let dispatch = &http.dispatch;
-    if dispatch.log.removed().is_cancelled() {
+    if dispatch.group.log.removed().is_cancelled() {
         let message = format!("node {} was removed from its group", dispatch.node());
         return Err(Failure::read(&Error::unavailable(message)));
     }
@@ -149,7 +149,7 @@ async fn group(
 async fn examine_program(http: &Http, cluster: ClusterId, program: &Program) -> ExaminedProgram {
     let runtime = http.dispatch.runtime();
     let sent = runtime.unix_micros();
-    let asked = http.dispatch.ask_program(cluster, program.clone());
+    let asked = pyql_manager::ask_program(&http.dispatch.group, cluster, program.clone());
     let (machine, failure) = match runtime.timeout(ANSWER_MAX, asked).await {
         Ok(Ok(description)) => (description.machine, None),
         Ok(Err(fault)) => (None, Some(fault.to_string())),
@@ -188,7 +188,7 @@ async fn examine(http: &Http, node: &Node, headers: &HeaderMap) -> Examined {
     Examined {
         id: node.id.0,
         address: node.address.clone(),
-        is_voter: http.dispatch.log.voters().contains_key(&node.id),
+        is_voter: http.dispatch.group.log.voters().contains_key(&node.id),
         version: node.version.clone(),
         answers,
         vitals,

@@ -64,7 +64,8 @@ pub(super) async fn create_named(
     let allowed = caller.user.check_creates_databases();
     allowed.map_err(|error| Failure::request(&error))?;
     let created = http
-        .dispatch
+        .manager()?
+        .admin
         .create_cluster(name, caller.user.id, request)
         .await;
     created.map_err(|error| Failure::request(&error))

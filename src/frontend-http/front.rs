@@ -11,10 +11,11 @@ use hyper::body::Incoming;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
 use pyql_dispatch::Dispatch;
-use pyql_dispatch::detour::DETOUR;
 use pyql_dispatch::serving::{Role, Serving};
 use pyql_frontend::logins::Logins;
 use pyql_host as host;
+use pyql_manager::Quorum;
+use pyql_manager::detour::DETOUR;
 use pyql_peer as peer;
 use pyql_peer::keys::Key;
 use tokio::sync::Semaphore;
@@ -94,11 +95,13 @@ impl Front {
         let attempt = Attempt::of(request.headers());
         let dispatch = match (self.serving.dispatch(), attempt) {
             (Some(dispatch), _)
-                if attempt.is_none_or(|it| Some(it.opening) == dispatch.opening()) =>
+                if attempt.is_none_or(|it| Some(it.opening) == dispatch.group.opening()) =>
             {
                 dispatch
             }
-            (dispatch, Some(_)) => return relay::refusal(dispatch.and_then(|it| it.opening())),
+            (dispatch, Some(_)) => {
+                return relay::refusal(dispatch.and_then(|it| it.group.opening()));
+            }
             _ if system::is_about_node(request.uri().path()) => {
                 return route(self.following.clone(), request).await;
             }
@@ -108,7 +111,10 @@ impl Front {
             }
         };
         let answer = route(self.routes(dispatch.clone()), request).await;
-        if attempt.is_some() && !answer.status().is_success() && dispatch.check_term().is_err() {
+        if attempt.is_some()
+            && !answer.status().is_success()
+            && dispatch.group.check_term().is_err()
+        {
             StatusCode::MISDIRECTED_REQUEST.into_response()
         } else {
             answer
@@ -167,7 +173,7 @@ impl Answer for Front {
         };
         metrics.http_answer(failure.status.as_u16());
         if failure.status == StatusCode::SERVICE_UNAVAILABLE {
-            failure.body["quorum"] = quorum_json(&self.serving.following().quorum().await);
+            failure.body["quorum"] = quorum_json(&Quorum::check(&self.following().clusters).await);
         }
         ([(request_id::HEADER, id)], failure).into_response()
     }

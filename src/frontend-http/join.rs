@@ -11,9 +11,9 @@ use pyql_auth::rights;
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::SYSTEM_CLUSTER;
 use pyql_catalog::group::Version;
-use pyql_dispatch::joining::Applicant;
-use pyql_dispatch::members::NodeRecord;
 use pyql_leader::refused::dropped;
+use pyql_manager::joining::Applicant;
+use pyql_manager::members::NodeRecord;
 use pyql_planner::pyql::{Json, check_description};
 use pyql_session::joining;
 use pyql_session::joining::Joining;
@@ -70,7 +70,11 @@ async fn remove_node(
     let id = named
         .or(node.parse().ok().map(NodeId))
         .filter(|_| cluster == SYSTEM_CLUSTER);
-    let removed = http.dispatch.remove_node(id.ok_or_else(missing)?).await;
+    let removed = http
+        .manager()?
+        .nodes
+        .remove_node(id.ok_or_else(missing)?)
+        .await;
     let note = removed.map_err(|error| match error.state() {
         SqlState::UNDEFINED_OBJECT => missing(),
         _ => Failure::request(&error),
@@ -135,7 +139,7 @@ async fn set_embedded(
     let embedded = embedded(&body.json_of(&["embedded"])?)?;
     let missing = || Failure::error(StatusCode::BAD_REQUEST, "missing embedded");
     let embedded = embedded.ok_or_else(missing)?;
-    let set = http.dispatch.set_embedded(&cluster, embedded).await;
+    let set = http.manager()?.joins.set_embedded(&cluster, embedded).await;
     set.map_err(|error| Failure::request(&error))?;
     let message = if embedded {
         format!("the nodes keep replicas of cluster {name}")
@@ -226,7 +230,7 @@ async fn join(
         let current = http.dispatch.catalog().cluster(cluster.id).cloned();
         // If the join can be resumed, the data cluster has hidden tables.
         if is_new && current.is_some_and(|it| it.schema.tables.is_empty()) {
-            let _ = http.dispatch.drop_cluster(cluster.id, None).await;
+            let _ = http.manager()?.admin.drop_cluster(cluster.id, None).await;
         }
         return Err(Failure::request(&error));
     }
@@ -319,7 +323,7 @@ async fn join_node(http: &Http, caller: &Caller, body: &Body) -> Result<Response
     {
         check_all_read(&sent, &json!(record)).map_err(|error| Failure::request(&error))?;
     }
-    let admitted = http.dispatch.admit(&record).await;
+    let admitted = http.manager()?.nodes.admit(&record).await;
     let admission = admitted.map_err(|error| Failure::request(&error))?;
     Ok(ok(&json!(admission)))
 }

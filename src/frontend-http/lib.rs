@@ -54,11 +54,13 @@ use axum::{Router, middleware};
 use parking_lot::Mutex;
 use pyql_backup::Backups;
 use pyql_base::tls::ListenerTls;
-use pyql_dispatch::{Dispatch, Quorum};
+use pyql_dispatch::Dispatch;
 use pyql_frontend::logins::Logins;
+use pyql_manager::{Manager, Quorum};
 use tokio::net::TcpListener;
 
 use credentials::Passwords;
+use error::Failure;
 pub use front::Front;
 use plans::PlanCache;
 use server::around;
@@ -93,6 +95,13 @@ impl Http {
         })
     }
 
+    /// Returns the parts that manage the group, which a follower does not have.
+    fn manager(&self) -> Result<&Arc<Manager>, Failure> {
+        self.dispatch
+            .manager()
+            .map_err(|error| Failure::request(&error))
+    }
+
     /// Returns the state of the quorum, which is at most [`QUORUM_AGE`] old.
     async fn recent_quorum(&self) -> Quorum {
         let kept = self.quorum.lock().clone();
@@ -103,7 +112,7 @@ impl Http {
     }
 
     async fn check_quorum(&self) -> Quorum {
-        let quorum = self.dispatch.quorum().await;
+        let quorum = Quorum::check(&self.dispatch.clusters).await;
         *self.quorum.lock() = Some((Instant::now(), quorum.clone()));
         quorum
     }

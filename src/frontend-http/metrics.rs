@@ -7,7 +7,8 @@ use std::sync::atomic::Ordering;
 use axum::extract::State;
 use pyql_base::error::Kind;
 use pyql_base::metrics::{Metrics, Page};
-use pyql_dispatch::{Dispatch, Quorum};
+use pyql_dispatch::Dispatch;
+use pyql_manager::{Manager, Quorum};
 
 use super::Http;
 
@@ -19,8 +20,8 @@ pub(super) async fn render(State(http): State<Arc<Http>>) -> String {
     errors(&mut page, dispatch.metrics());
     node(&mut page, dispatch, &quorum);
     replicas(&mut page, dispatch);
-    if dispatch.opening().is_some() {
-        lag(&mut page, dispatch);
+    if let Ok(manager) = dispatch.manager() {
+        lag(&mut page, dispatch, manager);
         activity(&mut page, dispatch);
     }
     page.text
@@ -49,8 +50,8 @@ fn errors(page: &mut Page, metrics: &Metrics) {
 }
 
 fn node(page: &mut Page, dispatch: &Dispatch, quorum: &Quorum) {
-    let view = dispatch.quorum_view();
-    let log = &dispatch.log;
+    let view = dispatch.group.quorum_view();
+    let log = &dispatch.group.log;
     page.gauge(
         "in_quorum",
         "Whether this node is part of a majority with a leader.",
@@ -138,21 +139,21 @@ fn replicas(page: &mut Page, dispatch: &Dispatch) {
     }
 }
 
-fn lag(page: &mut Page, dispatch: &Dispatch) {
+fn lag(page: &mut Page, dispatch: &Dispatch, manager: &Manager) {
     page.begin(
         "node_lag_entries",
         "gauge",
         "Log entries that a node lacks.",
     );
-    for (id, follower) in dispatch.log.followers() {
+    for (id, follower) in dispatch.group.log.followers() {
         if let Some(behind) = follower.behind {
             page.sample(&[("node_id", &id)], behind);
         }
     }
-    let clusters = dispatch.data_clusters();
+    let clusters = dispatch.clusters.all();
     let replicas: Vec<_> = clusters
         .iter()
-        .flat_map(|it| dispatch.replicas_of(it))
+        .flat_map(|it| manager.replicas_of(it))
         .collect();
     page.begin(
         "replica_lag_entries",
@@ -195,7 +196,7 @@ fn activity(page: &mut Page, dispatch: &Dispatch) {
             sessions.iter().filter(|it| it.state == state).count(),
         );
     }
-    let open = pyql_dispatch::transactions::views(&dispatch.data_clusters(), &sessions);
+    let open = pyql_dispatch::transactions::views(&dispatch.clusters.all(), &sessions);
     let ages = open.iter().filter_map(|it| it.seconds);
     page.gauge(
         "transactions_open",

@@ -1,6 +1,6 @@
 //! The JSON form of a node's quorum, for responses and errors.
 
-use pyql_dispatch::Quorum;
+use pyql_manager::Quorum;
 use serde_json::{Value as Json, json};
 
 /// Returns the quorum object. It has the names from the README of the original

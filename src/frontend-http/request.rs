@@ -77,7 +77,7 @@ impl FromRequestParts<Arc<Http>> for Caller {
     async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Caller, Failure> {
         let mut quorum = http.recent_quorum().await;
         // The users and all else in the catalog may be outdated on a deposed leader.
-        if quorum.in_quorum && http.dispatch.confirm_lead().await.is_err() {
+        if quorum.in_quorum && http.dispatch.group.confirm_lead().await.is_err() {
             quorum.in_quorum = false;
             quorum.ready = false;
         }
@@ -132,7 +132,7 @@ impl FromRequestParts<Arc<Http>> for Joiner {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Joiner, Failure> {
-        let confirmed = http.dispatch.confirm_lead().await;
+        let confirmed = http.dispatch.group.confirm_lead().await;
         confirmed.map_err(|error| Failure::read(&error))?;
         let (caller, purpose) = authenticate(http, parts).await?;
         if purpose == Purpose::Join
@@ -170,7 +170,7 @@ impl FromRequestParts<Arc<Http>> for Creation {
             return Ok(Creation::Due(None));
         };
         if attempt.lost.is_some() {
-            let log = &http.dispatch.log;
+            let log = &http.dispatch.group.log;
             let found = log.session_receipt(attempt.key, attempt.since);
             if found.map_err(|error| Failure::read(&error))?.is_some() {
                 return Ok(Creation::Done);

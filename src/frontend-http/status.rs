@@ -43,22 +43,22 @@ pub(super) async fn own_status(
     State(http): State<Arc<Http>>,
     Observer(user): Observer,
 ) -> Response {
-    if http.dispatch.log.removed().is_cancelled() {
+    if http.dispatch.group.log.removed().is_cancelled() {
         let message = format!("node {} was removed from its group", http.dispatch.node());
         return Failure::read(&Error::unavailable(message)).into_response();
     }
     let dispatch = &http.dispatch;
     let in_quorum = http.check_quorum().await.in_quorum;
     let catalog = dispatch.catalog();
-    let view = dispatch.quorum_view();
-    let missing = dispatch.log.missing();
+    let view = dispatch.group.quorum_view();
+    let missing = dispatch.group.log.missing();
     let mut nodes = Vec::new();
     let mut clusters = Vec::new();
     let mut replicas = Vec::new();
-    let rolled_back = dispatch.log.rolled_back();
+    let rolled_back = dispatch.group.log.rolled_back();
     for (id, node) in &catalog.nodes {
         let is_asked = *id == dispatch.node();
-        let state = if rolled_back.contains(id) || is_asked && dispatch.log.is_rolled_back() {
+        let state = if rolled_back.contains(id) || is_asked && dispatch.group.log.is_rolled_back() {
             "rolled_back"
         } else if missing.contains_key(id) {
             "missing"

@@ -13,7 +13,7 @@ use futures::future::join_all;
 use http_body_util::BodyExt;
 use pyql_auth::rights;
 use pyql_catalog::{Catalog, Cluster, ReplicaState, SYSTEM_CLUSTER};
-use pyql_dispatch::Quorum;
+use pyql_manager::Quorum;
 use pyql_peer as peer;
 use pyql_planner::pyql;
 use pyql_types::id::NodeId;
@@ -327,7 +327,9 @@ async fn set_state(
     let copy = wanted == Some(Some("new"));
     let state = cluster.replicas.get(&replica).map(|it| it.state);
     if !(in_sync && state == Some(ReplicaState::InSync)) {
-        let repair = http.dispatch.repair(cluster.id, replica, copy && !in_sync);
+        let served = http.dispatch.clusters.get(cluster.id);
+        let served = served.map_err(|error| Failure::request(&error))?;
+        let repair = served.replicas.request_repair(replica, copy && !in_sync);
         repair.await.map_err(|error| Failure::request(&error))?;
     }
     Ok(ok(&acknowledged(&[node_name(&http)], "OK")))
@@ -347,8 +349,9 @@ async fn table_logs(
         ));
     }
     let (cluster, replica) = replica_of(&http, &cluster, &table, &endpoint)?;
-    let lacking = http.dispatch.lacking(cluster.id, replica);
-    let lacking = lacking.map_err(|error| Failure::request(&error))?;
+    let served = http.dispatch.clusters.get(cluster.id);
+    let served = served.map_err(|error| Failure::request(&error))?;
+    let lacking = served.replicas.lacking(replica);
     Ok(ok(&json!({ "availableTxns": lacking })))
 }
 

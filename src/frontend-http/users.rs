@@ -7,6 +7,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
+use pyql_auth::password::random_verifier;
 use pyql_auth::password::{MAX_PASSWORD_BYTES, MIN_PASSWORD_CHARACTERS};
 use pyql_auth::{rights, token};
 use pyql_base::error::{Error, SqlState};
@@ -93,8 +94,9 @@ async fn register(
     if catalog.users.values().any(taken) {
         return Err(wrong(format!("email {email} is taken")));
     }
-    let verifier = http.dispatch.verifier(password);
-    http.dispatch
+    let verifier = random_verifier(password, http.dispatch.runtime());
+    http.manager()?
+        .admin
         .create_user(name, Some(email), kind, Some(verifier), request)
         .await
         .map_err(|error| Failure::request(&error))?;
@@ -184,7 +186,8 @@ async fn list_token(
         expires: created + i64::from(seconds) * 1_000_000,
     };
     let listed = http
-        .dispatch
+        .manager()?
+        .joins
         .change_joins(JoinChange::AddToken(id, token))
         .await;
     listed.map_err(|error| Failure::request(&error))?;

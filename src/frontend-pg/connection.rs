@@ -120,7 +120,7 @@ impl Connection {
         server
             .cancels
             .set_reader(self.registration.process, introduction.reader);
-        self.leaving = self.dispatch.leaving(false).child_token();
+        self.leaving = self.dispatch.group.leaving(false).child_token();
         self.asked_to_leave
             .set(self.leaving.clone().cancelled_owned());
         let Some(session) = introduction.session else {
@@ -194,7 +194,7 @@ impl Connection {
     ) -> Connection {
         // Every message checks the token. A token of its own saves the lock
         // that all connections would share.
-        let leaving = dispatch.leaving(true).child_token();
+        let leaving = dispatch.group.leaving(true).child_token();
         Connection {
             registration,
             wire,
@@ -215,7 +215,7 @@ impl Connection {
             dispatch: dispatch.clone(),
             asked_to_leave: Box::pin(leaving.clone().cancelled_owned()),
             leaving,
-            closing: [dispatch.ended().clone(), CancellationToken::new()],
+            closing: [dispatch.group.ended().clone(), CancellationToken::new()],
             permit: None,
             resumable: None,
         }
@@ -356,7 +356,11 @@ impl Connection {
 
     /// Releases the locks of a client that has lost its rights or its node.
     async fn check_idle(&mut self) -> Result<(), Stop> {
-        if self.reader.and_then(|it| self.dispatch.silence_of(it)) >= Some(NODE_SILENCE_MAX) {
+        if self
+            .reader
+            .and_then(|it| self.dispatch.group.silence_of(it))
+            >= Some(NODE_SILENCE_MAX)
+        {
             return Err(Stop::Gone(std::io::ErrorKind::TimedOut.into()));
         }
         self.session.release_if_revoked().map_err(Stop::Fatal)?;
@@ -467,7 +471,7 @@ impl Connection {
     /// Withholds the answer if the client's node can get a better one from the next leader.
     fn abandon_if_deposed(&mut self) {
         if self.is_resumable()
-            && (self.dispatch.check_term().is_err() || self.closing[1].is_cancelled())
+            && (self.dispatch.group.check_term().is_err() || self.closing[1].is_cancelled())
         {
             self.wire.abandon();
         }

@@ -201,7 +201,10 @@ impl Server {
             let packet = wire.startup_packet().await?;
             let introduction = Introduction::decode(&packet)?;
             wire.delivery = delivery.filter(|_| introduction.takes_answers_ahead);
-            let dispatch = self.serving.dispatch().filter(|it| it.check_term().is_ok());
+            let dispatch = self
+                .serving
+                .dispatch()
+                .filter(|it| it.group.check_term().is_ok());
             let leads = dispatch.is_some() || introduction.cancels_read;
             // A resumption is answered when it has succeeded.
             if !(introduction.resumes && dispatch.is_some()) {

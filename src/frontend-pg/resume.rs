@@ -90,7 +90,7 @@ pub(super) async fn serve(
     if !resumption.unanswered.is_empty()
         && let Err(error) = connection.session.recall(resumption.since).await
     {
-        if dispatch.check_term().is_ok() {
+        if dispatch.group.check_term().is_ok() {
             put_error(&mut connection.wire.out, "FATAL", &error);
             // The node may have left.
             let _ = connection.wire.close().await;
@@ -111,7 +111,7 @@ async fn tell_outcome(connection: &mut Connection, dispatch: &Dispatch, since: I
         Ok(Recalled::Committed) => COMMITTED,
         Ok(Recalled::Nothing) => NOT_COMMITTED,
         // The next leader may know more.
-        Err(_) if dispatch.check_term().is_err() => return false,
+        Err(_) if dispatch.group.check_term().is_err() => return false,
         Ok(Recalled::NoRows) | Err(_) => LEADS,
     };
     connection.wire.out.push(outcome);
@@ -125,7 +125,7 @@ async fn tell_about_ahead(dispatch: &Dispatch, mut wire: Wire, number: u64, aske
         Ok(true) => AHEAD_IS_TRUE,
         Ok(false) => AHEAD_IS_FALSE,
         // The next leader may know more.
-        Err(_) if dispatch.check_term().is_err() => return,
+        Err(_) if dispatch.group.check_term().is_err() => return,
         Err(_) => LEADS,
     });
     // The node may have left.

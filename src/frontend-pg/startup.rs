@@ -235,9 +235,9 @@ async fn find_leader(
     loop {
         let leader = match server.serving.known_role().await? {
             // A deposed leader would check the password against outdated users.
-            Role::Leads(dispatch) => match dispatch.confirm_lead().await {
+            Role::Leads(dispatch) => match dispatch.group.confirm_lead().await {
                 Ok(()) => return Ok(Leader::Here(dispatch)),
-                Err(error) if tries == LEADER_TRIES || dispatch.check_term().is_ok() => {
+                Err(error) if tries == LEADER_TRIES || dispatch.group.check_term().is_ok() => {
                     return Err(error);
                 }
                 Err(_) => {

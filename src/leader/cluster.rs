@@ -1,5 +1,5 @@
-//! The state that the leader keeps for a data cluster: replicas, sequencer,
-//! claims and sequence counters.
+//! The state that the leader keeps for a data cluster: replicas, sequencer, claims, sequence
+//! counters, prepared transactions and the account of its storage.
 
 use std::collections::{HashMap, VecDeque};
 use std::path::PathBuf;
@@ -11,8 +11,9 @@ use pyql_base::error::Result;
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::{Runtime, TaskSet};
 use pyql_catalog::schema::{Schema, Table};
-use pyql_catalog::{Cluster, EngineKind, SYSTEM_CLUSTER};
+use pyql_catalog::{Cluster, EngineKind, Place, SYSTEM_CLUSTER};
 use pyql_expression::context::Context;
+use pyql_expression::monitor::Stored;
 use pyql_log::Log;
 use pyql_peer::Peers;
 use pyql_planner::Plan;
@@ -28,6 +29,7 @@ use super::refused::{Refused, dropped};
 use super::sequence::Counters;
 use super::sequencer::Sequencer;
 use super::statistics::Statistics;
+use super::storage::Measurement;
 use crate::replica::Replicas;
 
 /// The default for the approximate number of bytes that an open transaction
@@ -165,6 +167,43 @@ impl DataCluster {
         let mut replicas = definition.replicas.values();
         let has_limit = replicas.any(|replica| replica.engine != EngineKind::Sqlite);
         self.has_entry_limit.store(has_limit, Ordering::Relaxed);
+    }
+
+    /// Measures the file if the data cluster has changed. If that fails, the estimates go on counting.
+    pub async fn measure_storage(self: &Arc<Self>, definition: &Cluster) {
+        let storage = &self.sequencer.storage;
+        let mut measured = storage.measured();
+        let is_unwritten = definition.last_write <= definition.created_at;
+        storage.await_measurement(if is_unwritten {
+            measured.at
+        } else {
+            definition.last_write
+        });
+        if !is_unwritten && definition.last_write > measured.at {
+            let at = self.replicas.stable();
+            let own = self.clone();
+            let sizes = move || {
+                let all = [Stored::Database(own.id.oid()), Stored::FreePages];
+                all.map(|stored| own.statistics.size(&own.replicas, stored))
+            };
+            let here = Place::Embedded(self.log.node());
+            let mut replicas = definition.replicas.values();
+            let is_stored_here = replicas.any(|replica| replica.place == here);
+            match self.runtime.blocking(sizes).await {
+                [Ok(Some(file)), Ok(Some(free))] => {
+                    measured = Measurement {
+                        at,
+                        file_bytes: file.bytes,
+                        free_bytes: free.bytes,
+                    };
+                }
+                // The leader keeps no replica, so the rows take none of its disk.
+                [Ok(None), _] if !is_stored_here => measured.at = at,
+                // The replica here is out of sync or cannot be read.
+                _ => {}
+            }
+        }
+        storage.record(measured);
     }
 
     /// Whether this is the system cluster, which shows system relations and has

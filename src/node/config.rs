@@ -7,7 +7,7 @@ use std::time::Duration;
 use pyql_base::error::{Error, SqlState};
 use pyql_base::tls::client::Roots;
 use pyql_base::tls::{TlsConfig, TlsError};
-use pyql_dispatch::keeping::KeptLog;
+use pyql_manager::keeping::KeptLog;
 use pyql_peer::joining::Login;
 
 /// The configuration of a node.

@@ -30,9 +30,8 @@ use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::{DirectoryLock, Runtime, TaskSet, Threads};
 use pyql_base::tls::{ListenerTls, TlsError};
 use pyql_catalog::TokenKey;
-use pyql_dispatch::restoring::restores_in;
+use pyql_dispatch::Dispatch;
 use pyql_dispatch::serving::Serving;
-use pyql_dispatch::{Dispatch, NodeParts};
 use pyql_endpoint::embedded::found;
 use pyql_executor::{memory, options};
 use pyql_frontend::logins::Logins;
@@ -42,6 +41,8 @@ use pyql_host::Host;
 use pyql_leader::cluster::{Space, TransactionIds};
 use pyql_log::command::Command;
 use pyql_log::{Log, LogConfig};
+use pyql_manager::NodeParts;
+use pyql_manager::restoring::restores_in;
 use pyql_sqlite::scratch::Scratch;
 use pyql_types::id::{ClusterId, NodeId};
 use tokio::net::TcpListener;
@@ -157,6 +158,7 @@ impl Node {
             http: http.clone(),
             pg: pg.clone(),
             statements: Threads::current(),
+            detours: Default::default(),
         });
         let acceptor = peers.acceptor().map_err(refused_certificate)?;
         let served = peer::serve(listener, acceptor, server);
@@ -251,7 +253,7 @@ impl Node {
             self.parts.stopped.cancel();
         }
         if let Some(dispatch) = self.serving.dispatch() {
-            dispatch.leaving(true).cancel();
+            dispatch.group.leaving(true).cancel();
         }
         // Meanwhile it serves the clients of other nodes as before.
         self.clients.shutdown(DRAIN_MAX).await;
@@ -264,7 +266,7 @@ impl Node {
             .dispatch()
             .filter(|_| leaves || log.is_dispensable())
         {
-            dispatch.hand_over().await;
+            dispatch.group.hand_over().await;
         }
         if leaves {
             self.membership.leave(&self.parts).await;
@@ -361,6 +363,8 @@ async fn log_config(config: &NodeConfig, runtime: &Runtime, membership: &Members
 /// signing tokens and the id of the system cluster.
 async fn prepare(dispatch: Arc<Dispatch>, membership: Arc<Membership>) -> Result<()> {
     dispatch
+        .manager()?
+        .nodes
         .register(membership.node, &membership.record)
         .await?;
     let catalog = dispatch.catalog();
@@ -368,11 +372,14 @@ async fn prepare(dispatch: Arc<Dispatch>, membership: Arc<Membership>) -> Result
     if catalog.token_key.is_none() {
         let mut key = vec![0; 32];
         runtime.random_bytes(&mut key);
-        dispatch.agree(Command::SetTokenKey(TokenKey(key))).await?;
+        dispatch
+            .group
+            .agree(Command::SetTokenKey(TokenKey(key)))
+            .await?;
     }
     if catalog.system_cluster.is_none() {
         let id = ClusterId(runtime.random_uuid());
-        dispatch.agree(Command::SetSystemCluster(id)).await?;
+        dispatch.group.agree(Command::SetSystemCluster(id)).await?;
     }
     Ok(())
 }

@@ -14,9 +14,9 @@ use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
-use pyql_dispatch::members::Admission;
 use pyql_dispatch::serving::Serving;
 use pyql_log::Log;
+use pyql_manager::members::Admission;
 use pyql_peer::joining::plain_client;
 use serde_json::{Value as Json, json};
 use tokio::net::TcpListener;
@@ -211,7 +211,7 @@ impl Pod {
                 && missing.contains_key(&node.id)
                 && (1..=ordinal).contains(&wanted)
             {
-                dispatch.dismiss(node.id).await?;
+                dispatch.manager()?.nodes.dismiss(node.id).await?;
             }
         }
         Ok(())

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use pyql_catalog::Catalog;
-use pyql_dispatch::NodeParts;
+use pyql_manager::NodeParts;
 use pyql_peer::{LEAVE, NODE, Peers, ROSTER, Roster, says_removed};
 use pyql_types::id::NodeId;
 

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use pyql_auth::password::random_verifier;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::UserKind;
 use pyql_dispatch::Dispatch;
@@ -28,23 +29,24 @@ pub const ROWS: &str = include_str!("sandbox/rows.sql");
 
 /// Creates the users, the data cluster and the sample data unless they exist.
 pub async fn prepare(dispatch: &Arc<Dispatch>) -> Result<()> {
+    let admin = &dispatch.manager()?.admin;
     let user = |name: &str| dispatch.catalog().user_named(name).cloned();
-    let password = |password: &str| Some(dispatch.verifier(password));
+    let password = |password: &str| Some(random_verifier(password, dispatch.runtime()));
     if user(ADMIN.0).is_none() {
         let email = Some("admin@pyql.example");
-        dispatch
+        admin
             .create_user(ADMIN.0, email, UserKind::Admin, password(ADMIN.1), None)
             .await?;
     }
     if user(DEMO.0).is_none() {
         let email = Some("demo@pyql.example");
-        dispatch
+        admin
             .create_user(DEMO.0, email, UserKind::User, password(DEMO.1), None)
             .await?;
     }
     let demo = user(DEMO.0).ok_or_else(|| Error::internal("the sandbox's user is missing"))?;
     if dispatch.catalog().clusters_named(CLUSTER, &demo).is_empty() {
-        dispatch.create_cluster(CLUSTER, demo.id, None).await?;
+        admin.create_cluster(CLUSTER, demo.id, None).await?;
     }
     let mut session = Session::open(dispatch.clone(), demo, CLUSTER, &[])?;
     // This is one transaction: if the sandbox is killed here, it has no sample

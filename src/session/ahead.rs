@@ -117,7 +117,7 @@ pub async fn has_committed_after(
     (number, state): (u64, &SessionState),
     after: Index,
 ) -> Result<bool> {
-    let cluster = dispatch.cluster(state.cluster)?;
+    let cluster = dispatch.clusters.get(state.cluster)?;
     let found = cluster.log.session_receipt(number, after)?;
     let Some(logged) = found.filter(|it| it.index > after) else {
         return Ok(false);

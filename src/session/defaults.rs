@@ -58,7 +58,7 @@ impl Session {
             (None, Some(_)) => {}
         }
         let cluster = database.map(|name| match user {
-            Some(_) => Ok(self.dispatch.cluster_named(name, &self.user)?.id),
+            Some(_) => Ok(self.dispatch.clusters.named(name, &self.user)?.id),
             None => self.existing(&catalog, name).map(|it| it.id),
         });
         let cluster = cluster.transpose()?;
@@ -102,7 +102,7 @@ impl Session {
         if concerns_log {
             self.need_admin()?;
         }
-        let command = self.dispatch.default_change(of, change)?;
+        let command = self.dispatch.manager()?.admin.default_change(of, change)?;
         self.change_roles(command).await
     }
 }

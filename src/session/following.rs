@@ -144,9 +144,12 @@ impl Session {
             .cloned()
             .ok_or_else(|| no_access(&state.database))?;
         let cluster = if catalog.system_cluster == Some(state.cluster) {
-            dispatch.cluster_named(SYSTEM_CLUSTER, &user)?
+            dispatch.clusters.named(SYSTEM_CLUSTER, &user)?
         } else {
-            dispatch.cluster(state.cluster).map_err(|_| dropped())?
+            dispatch
+                .clusters
+                .get(state.cluster)
+                .map_err(|_| dropped())?
         };
         let variables = SessionVariables::of(&state.settings, &state.initial_settings);
         let mut session = Session::over(
@@ -189,7 +192,7 @@ impl Session {
         if state.needs_leader() {
             return None;
         }
-        let cluster = dispatch.followed(state.cluster)?;
+        let cluster = dispatch.clusters.followed(state.cluster)?;
         let user = dispatch.catalog().users.get(&state.user)?.clone();
         let variables = SessionVariables::of(&state.settings, &state.initial_settings);
         let database = state.database.clone();

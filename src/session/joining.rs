@@ -11,11 +11,11 @@ use pyql_base::error::{Error, Kind, Result, SqlState};
 use pyql_catalog::schema::Arrival;
 use pyql_catalog::{Cluster, User};
 use pyql_dispatch::Dispatch;
-use pyql_dispatch::joining::{Applicant, has_table, known_replica, refuse_clash};
-use pyql_dispatch::seed::Seed;
 use pyql_endpoint::message::Description;
 use pyql_endpoint::user_database::room_needed;
 use pyql_leader::refused::{cancelled, dropped};
+use pyql_manager::joining::{Applicant, has_table, known_replica, refuse_clash};
+use pyql_manager::seed::Seed;
 use pyql_types::digest::Digest;
 use pyql_types::id::ClusterId;
 use tokio_util::sync::CancellationToken;
@@ -46,14 +46,19 @@ pub async fn join(
         let message = "permission denied to join databases: see pyql.join_rules";
         return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
     }
-    let _turn = dispatch.begin_join(user.id)?;
+    let _turn = dispatch.manager()?.joins.begin_join(user.id)?;
     let open = || open(dispatch, user, cluster);
     let arrivals = &cluster.schema.arrivals;
     let resumes = joining
         .applicant
         .database
         .is_some_and(|it| arrivals.contains_key(&it));
-    let mut found = match dispatch.examine(cluster, &joining.applicant).await {
+    let mut found = match dispatch
+        .manager()?
+        .joins
+        .examine(cluster, &joining.applicant)
+        .await
+    {
         // It has answered before, so its program should ask again.
         Err(error) if resumes && error.state() == SqlState::CONNECTION_FAILURE => {
             return Err(Error::unavailable(error.message()));
@@ -70,8 +75,16 @@ pub async fn join(
     }
     let is_known = known_replica(cluster, found.database).is_some();
     if let Some(other) = found.cluster.filter(|it| *it != cluster.id && !is_known) {
-        dispatch.release_from(other, &joining.applicant).await?;
-        found = dispatch.examine(cluster, &joining.applicant).await?;
+        dispatch
+            .manager()?
+            .joins
+            .release_from(other, &joining.applicant)
+            .await?;
+        found = dispatch
+            .manager()?
+            .joins
+            .examine(cluster, &joining.applicant)
+            .await?;
     }
     if is_known || found.cluster.is_some() {
         // A program repeats its request at each start. Only named tables that are not
@@ -90,10 +103,17 @@ pub async fn join(
         if !arrivals.contains_key(&found.database) {
             check_room(dispatch, cluster, &found, brought)?;
         }
-        let seed = dispatch.seed(cluster, &joining.applicant, &found)?;
+        let seed = dispatch
+            .manager()?
+            .joins
+            .seed(cluster, &joining.applicant, &found)?;
         notes.extend(bring_or_discard(open, &seed, &joining).await?);
         // Copying them may have taken hours.
-        found = dispatch.examine(cluster, &joining.applicant).await?;
+        found = dispatch
+            .manager()?
+            .joins
+            .examine(cluster, &joining.applicant)
+            .await?;
     }
     notes.extend(finish(dispatch, user, cluster.id, &joining, found).await?);
     Ok(notes)
@@ -110,7 +130,7 @@ fn check_room(
         .iter()
         .filter(|name| !has_table(cluster, name, found.engine));
     let needed = room_needed(new.filter_map(|name| found.sizes.get(name)));
-    match dispatch.log.disk_bytes() {
+    match dispatch.group.log.disk_bytes() {
         Some([free, _]) if free < needed => {
             let message = format!(
                 "the tables need about {} MiB on each node, and the leader has {} MiB free: add disk space, or bring fewer tables",
@@ -144,7 +164,7 @@ async fn finish(
             .tables
             .extract_if(.., |name| brought.contains_key(name))
             .collect();
-        let seed = dispatch.seed(cluster, applicant, &found)?;
+        let seed = dispatch.manager()?.joins.seed(cluster, applicant, &found)?;
         let moved = move_old_tables(cluster, &seed, (left, brought), applicant.replace);
         notes = joining
             .cancel
@@ -152,13 +172,21 @@ async fn finish(
             .await
             .ok_or_else(cancelled)??;
     }
-    dispatch.add_program(cluster, applicant, &found).await?;
+    dispatch
+        .manager()?
+        .joins
+        .add_program(cluster, applicant, &found)
+        .await?;
     if let Some(embedded) = joining.embedded {
-        dispatch.set_embedded(cluster, embedded).await?;
+        dispatch
+            .manager()?
+            .joins
+            .set_embedded(cluster, embedded)
+            .await?;
     }
     // A replica's program may only tell its address while a client brings its tables.
     if arrival.is_some()
-        && !dispatch.is_bringing(found.database)
+        && !dispatch.manager()?.joins.is_bringing(found.database)
         && let Err(error) = async {
             open(dispatch, user, cluster)?
                 .end_arrival(found.database)
@@ -187,7 +215,7 @@ pub async fn remove(
     database: uuid::Uuid,
 ) -> Result<Option<&'static str>> {
     if let Some(arrival) = cluster.schema.arrivals.get(&database) {
-        if dispatch.is_bringing(database) {
+        if dispatch.manager()?.joins.is_bringing(database) {
             let message =
                 "the database is bringing tables: cancel the join or stop its program first";
             return Err(Error::new(SqlState::OBJECT_IN_USE, message));
@@ -203,6 +231,8 @@ pub async fn remove(
         }
     }
     dispatch
+        .manager()?
+        .joins
         .remove_endpoint(cluster, database)
         .await
         .map(|()| None)

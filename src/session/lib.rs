@@ -233,7 +233,7 @@ impl Session {
         startup: &[(String, String)],
         has_defaults: bool,
     ) -> Result<Session> {
-        let cluster = dispatch.cluster_named(database, &user)?;
+        let cluster = dispatch.clusters.named(database, &user)?;
         let found = cluster.definition()?;
         let mut variables = SessionVariables::default();
         variables.start_limits(dispatch.limits());
@@ -475,7 +475,7 @@ impl Session {
                 transaction.used_sequence = true;
                 Ok(())
             }
-            None => self.dispatch.keep_counters(&self.cluster).await,
+            None => pyql_dispatch::keep_counters(&self.cluster).await,
         }
     }
 

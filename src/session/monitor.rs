@@ -49,7 +49,7 @@ impl Observer {
     }
 
     fn database(&self, oid: u32) -> Option<Arc<DataCluster>> {
-        let mut all = self.dispatch.data_clusters().into_iter();
+        let mut all = self.dispatch.clusters.all().into_iter();
         all.find(|it| it.id.oid() == oid)
     }
 }

@@ -140,7 +140,7 @@ impl Session {
             && listens + notifications.len() > 0
             && (notifications.is_empty() || !self.logs_signals())
         {
-            self.dispatch.prove_leadership().await?;
+            self.dispatch.group.prove_leadership().await?;
         }
         Ok(notifications)
     }

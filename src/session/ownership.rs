@@ -6,9 +6,9 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::privilege::Privileges;
 use pyql_catalog::role::{Granted, RoleChange};
 use pyql_catalog::{Catalog, Cluster};
-use pyql_dispatch::admin::check_user_name;
 use pyql_leader::refused::ambiguous;
 use pyql_log::command::Command;
+use pyql_manager::admin::check_user_name;
 use pyql_parser::parse::Parsed;
 use pyql_parser::syntax;
 use pyql_parser::syntax::RightsStatement;
@@ -107,7 +107,9 @@ impl Session {
                 grantees: users,
                 is_revoke,
             };
-            return self.change_roles(self.dispatch.role_change(change)?).await;
+            return self
+                .change_roles(self.dispatch.manager()?.admin.role_change(change)?)
+                .await;
         }
         let mut access = cluster.access.clone();
         for user in users.into_iter().filter(|_| has_connect) {
@@ -125,6 +127,8 @@ impl Session {
             };
         }
         self.dispatch
+            .manager()?
+            .admin
             .set_access(cluster.id, access, self.relayed)
             .await
     }
@@ -178,6 +182,8 @@ impl Session {
         self.current_user()?.check_creates_databases()?;
         let id = self
             .dispatch
+            .manager()?
+            .admin
             .create_cluster(name, owner, self.relayed)
             .await?;
         self.reuse_name(id).await
@@ -199,7 +205,11 @@ impl Session {
             let message = format!("database \"{name}\" is being accessed by other users");
             return Err(Error::new(SqlState::OBJECT_IN_USE, message));
         }
-        self.dispatch.rename_cluster(id, to, self.relayed).await
+        self.dispatch
+            .manager()?
+            .admin
+            .rename_cluster(id, to, self.relayed)
+            .await
     }
 
     pub(super) async fn set_database_owner(&mut self, name: &str, owner: &str) -> Result<()> {
@@ -209,6 +219,8 @@ impl Session {
         if owner != cluster.owner {
             self.need_admin()?;
             self.dispatch
+                .manager()?
+                .admin
                 .set_owner(vec![cluster.id], owner, self.relayed)
                 .await?;
         }
@@ -228,7 +240,11 @@ impl Session {
         let owned = owned.filter(|cluster| cluster.owner != owner && from.contains(&cluster.owner));
         let owned: Vec<ClusterId> = owned.map(|cluster| cluster.id).collect();
         if !owned.is_empty() {
-            self.dispatch.set_owner(owned, owner, self.relayed).await?;
+            self.dispatch
+                .manager()?
+                .admin
+                .set_owner(owned, owner, self.relayed)
+                .await?;
         }
         Ok(())
     }
@@ -248,7 +264,7 @@ impl Session {
         }
         self.change_objects(RightsStatement::DropOwned(names.to_vec(), cascade))
             .await?;
-        self.dispatch.note_request(self.relayed).await?;
+        self.dispatch.group.note_request(self.relayed).await?;
         for cluster in catalog.clusters.values() {
             if users.iter().any(|it| cluster.granted.contains_key(it)) {
                 let change = RoleChange {
@@ -256,13 +272,20 @@ impl Session {
                     grantees: users.clone(),
                     is_revoke: true,
                 };
-                let command = self.dispatch.role_change(change)?;
-                self.dispatch.agree_everywhere(command, None).await?;
+                let command = self.dispatch.manager()?.admin.role_change(change)?;
+                self.dispatch
+                    .clusters
+                    .agree_everywhere(command, None)
+                    .await?;
             }
             let mut access = cluster.access.clone();
             access.retain(|user| !users.contains(user));
             if access.len() < cluster.access.len() {
-                self.dispatch.set_access(cluster.id, access, None).await?;
+                self.dispatch
+                    .manager()?
+                    .admin
+                    .set_access(cluster.id, access, None)
+                    .await?;
             }
         }
         Ok(())

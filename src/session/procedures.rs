@@ -8,9 +8,9 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::budget::Limit;
 use pyql_catalog::joins::{JoinChange, Network};
 use pyql_catalog::{Catalog, Cluster, SYSTEM_CLUSTER, User};
-use pyql_dispatch::joining::Applicant;
 use pyql_expression::evaluate::evaluate;
 use pyql_expression::procedure::Procedure;
+use pyql_manager::joining::Applicant;
 use pyql_planner::statement::ProcedureCall;
 use pyql_types::Value;
 use pyql_types::id::NodeId;
@@ -47,7 +47,7 @@ impl Session {
         }
         let cluster = self.own_cluster()?;
         let values = self.arguments(call, parameters)?;
-        self.dispatch.note_request(self.relayed).await?;
+        self.dispatch.group.note_request(self.relayed).await?;
         match (call.procedure, values.as_slice()) {
             (Procedure::Join, [address, token, tables, replace, embedded]) => {
                 let joining = Joining {
@@ -73,7 +73,11 @@ impl Session {
                 }
             }
             (Procedure::SetEmbedded, [Value::Bool(embedded)]) => {
-                self.dispatch.set_embedded(&cluster, *embedded).await?;
+                self.dispatch
+                    .manager()?
+                    .joins
+                    .set_embedded(&cluster, *embedded)
+                    .await?;
             }
             _ => return Err(null_argument()),
         }
@@ -84,8 +88,8 @@ impl Session {
         let user = self.current_user()?;
         let change = join_change(&self.dispatch.catalog(), user, procedure, values)?;
         self.check_authors(|author| author.id == user.id || rights::is_admin(author))?;
-        self.dispatch.note_request(self.relayed).await?;
-        self.dispatch.change_joins(change).await?;
+        self.dispatch.group.note_request(self.relayed).await?;
+        self.dispatch.manager()?.joins.change_joins(change).await?;
         Ok(done("CALL"))
     }
 
@@ -111,8 +115,12 @@ impl Session {
             }
             _ => None,
         };
-        self.dispatch.note_request(self.relayed).await?;
-        self.dispatch.set_limit(limit, owner, value).await?;
+        self.dispatch.group.note_request(self.relayed).await?;
+        self.dispatch
+            .manager()?
+            .budgets
+            .set_limit(limit, owner, value)
+            .await?;
         Ok(done("CALL"))
     }
 
@@ -134,8 +142,8 @@ impl Session {
             )
         };
         let id = NodeId(u64::try_from(*id).map_err(unknown)?);
-        self.dispatch.note_request(self.relayed).await?;
-        if let Some(note) = self.dispatch.remove_node(id).await? {
+        self.dispatch.group.note_request(self.relayed).await?;
+        if let Some(note) = self.dispatch.manager()?.nodes.remove_node(id).await? {
             self.notice(note);
         }
         Ok(done("CALL"))

@@ -86,7 +86,7 @@ impl Session {
             return Err(unknown("with it the answers to several transactions"));
         }
         if logged.is_of_catalog() {
-            self.dispatch.spread_catalog().await;
+            self.dispatch.clusters.spread_catalog().await;
             self.block.recorded.is_of_catalog = true;
         } else {
             let effect = self

@@ -39,7 +39,11 @@ impl Session {
     /// Logs a command about roles, or keeps it until the open transaction commits.
     pub(super) async fn change_roles(&mut self, command: Command) -> Result<()> {
         if !self.in_block() {
-            return self.dispatch.agree_everywhere(command, self.relayed).await;
+            return self
+                .dispatch
+                .clusters
+                .agree_everywhere(command, self.relayed)
+                .await;
         }
         if self.block.is_read_only(&self.parsed) {
             let message = "cannot change roles in a read-only transaction";
@@ -117,9 +121,7 @@ impl Session {
         let context = self.context(&schema);
         let limits = self.wait_limits();
         if let Some(transaction) = &mut self.block.transaction {
-            let completed = self
-                .dispatch
-                .complete(transaction, &context, &schema, &limits);
+            let completed = pyql_dispatch::complete(transaction, &context, &schema, &limits);
             completed.await.map_err(Refused::into_error)?;
         }
         self.refresh_draft()?;
@@ -129,12 +131,13 @@ impl Session {
         for (done, command) in commands.iter().enumerate() {
             let logged = self
                 .dispatch
+                .group
                 .agree_for(Command::clone(command), self.relayed);
             if let Err(error) = logged.await {
                 return Err(self.undo_role_changes(&commands[..done], error).await);
             }
         }
-        self.dispatch.spread_catalog().await;
+        self.dispatch.clusters.spread_catalog().await;
         Ok(commands)
     }
 
@@ -158,6 +161,7 @@ impl Session {
             if self.dispatch.catalog().users.contains_key(&id) {
                 let dropped = self
                     .dispatch
+                    .clusters
                     .agree_everywhere(Command::DropUser { id }, None);
                 is_undone &= dropped.await.is_ok();
             }

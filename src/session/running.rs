@@ -217,7 +217,7 @@ impl Session {
     pub async fn confirm_catalog(&self) -> Result<()> {
         match self.parsed.consistency {
             Consistency::Any | Consistency::Session => Ok(()),
-            Consistency::Strong | Consistency::Quorum => self.dispatch.confirm_lead().await,
+            Consistency::Strong | Consistency::Quorum => self.dispatch.group.confirm_lead().await,
         }
     }
 
@@ -228,7 +228,7 @@ impl Session {
             Consistency::Quorum => {
                 // All in-sync replicas have applied what was acknowledged
                 // before this check.
-                Box::pin(self.dispatch.prove_leadership()).await?;
+                Box::pin(self.dispatch.group.prove_leadership()).await?;
                 Level::Quorum(self.cluster.replicas.unclaimed())
             }
             Consistency::Strong => Level::Strong,

@@ -17,7 +17,7 @@ impl Session {
     }
 
     pub(super) fn turn(&self, ticket: u64) -> Turn {
-        Turn(self.dispatch.opening().unwrap_or_default(), ticket)
+        Turn(self.dispatch.group.opening().unwrap_or_default(), ticket)
     }
 
     /// Up to which turn the session has taken its notifications, if it listens.
@@ -74,7 +74,7 @@ impl Session {
     /// Leaves the logged locks as they are when the session is dropped, if the term is ending.
     pub fn keep_locks(&mut self) {
         if let Some(logged) = &mut self.effects.state.lock().logged {
-            logged.moves = self.dispatch.leaving(false).is_cancelled();
+            logged.moves = self.dispatch.group.leaving(false).is_cancelled();
         }
     }
 

@@ -240,10 +240,7 @@ impl Session {
         };
         let context = self.context(&schema);
         let wait_limits = self.wait_limits();
-        let committed = self
-            .dispatch
-            .commit(transaction, &context, &schema, &wait_limits)
-            .await;
+        let committed = pyql_dispatch::commit(transaction, &context, &schema, &wait_limits).await;
         self.count_end(committed.is_ok());
         committed
             .map(drop)

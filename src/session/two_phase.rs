@@ -53,9 +53,7 @@ impl Session {
         let transaction = self.block.transaction.take();
         let mut transaction =
             transaction.ok_or_else(|| Error::internal("no transaction is open"))?;
-        let completed = self
-            .dispatch
-            .complete(&mut transaction, &context, &schema, &limits);
+        let completed = pyql_dispatch::complete(&mut transaction, &context, &schema, &limits);
         completed.await.map_err(Refused::into_error)?;
         let number = self.effects.transaction_number(true).unwrap_or_default();
         let recorded = std::mem::take(&mut self.block.recorded);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pyql_auth::password;
+use pyql_auth::password::random_verifier;
 use pyql_auth::password::{MAX_ITERATIONS, PasswordForm};
 use pyql_auth::rights::is_admin;
 use pyql_base::error::{Error, Result, SqlState};
@@ -114,9 +115,13 @@ impl Session {
             .extend(roles.into_iter().map(|it| (it, false)));
         let kind = kind(given.admin == Some(true));
         let id = UserId(self.dispatch.runtime().random_uuid());
-        let command = self
-            .dispatch
-            .role_creation(id, (name, None), kind, verifier, options)?;
+        let command = self.dispatch.manager()?.admin.role_creation(
+            id,
+            (name, None),
+            kind,
+            verifier,
+            options,
+        )?;
         self.change_roles(command).await
     }
 
@@ -134,9 +139,11 @@ impl Session {
             None => None,
         };
         let kind = given.admin.map(kind);
-        let command = self
-            .dispatch
-            .user_change(id, verifier, kind, given.attributes)?;
+        let command =
+            self.dispatch
+                .manager()?
+                .admin
+                .user_change(id, verifier, kind, given.attributes)?;
         self.change_roles(command).await
     }
 
@@ -166,6 +173,7 @@ impl Session {
             // The request counts as done with its last step.
             let request = self.relayed.filter(|_| at + 1 == ids.len());
             self.dispatch
+                .clusters
                 .agree_everywhere(Command::DropUser { id }, request)
                 .await?;
         }
@@ -230,7 +238,8 @@ impl Session {
             grantees,
             is_revoke,
         };
-        self.change_roles(self.dispatch.role_change(change)?).await
+        self.change_roles(self.dispatch.manager()?.admin.role_change(change)?)
+            .await
     }
 
     /// Creates the predefined roles among these, which only an admin can be the first to grant.
@@ -238,7 +247,13 @@ impl Session {
         for name in names.iter().filter(|it| it.starts_with("pg_")) {
             match PREDEFINED.into_iter().find(|it| it.0 == name) {
                 _ if self.need_admin().is_err() => {}
-                Some((name, id)) => self.dispatch.ensure_predefined(name, id).await?,
+                Some((name, id)) => {
+                    self.dispatch
+                        .manager()?
+                        .admin
+                        .ensure_predefined(name, id)
+                        .await?
+                }
                 None if self.user_id(name).is_ok() => {}
                 None => return Err(Error::unsupported(format!("the predefined role {name}"))),
             }
@@ -254,7 +269,7 @@ impl Session {
         };
         let verifier = match password::password_form(text) {
             PasswordForm::Plain if !text.is_empty() => {
-                return Ok(Some(self.dispatch.verifier(text)));
+                return Ok(Some(random_verifier(text, self.dispatch.runtime())));
             }
             PasswordForm::Plain => None,
             PasswordForm::Verifier(verifier) => not_of_nothing(&self.dispatch, verifier).await?,

@@ -404,7 +404,11 @@ impl Session {
             let message = "cannot drop the currently open database";
             return Err(Error::new(SqlState::OBJECT_IN_USE, message));
         }
-        self.dispatch.drop_cluster(found.id, self.relayed).await
+        self.dispatch
+            .manager()?
+            .admin
+            .drop_cluster(found.id, self.relayed)
+            .await
     }
 }
 

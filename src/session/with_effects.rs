@@ -48,7 +48,7 @@ impl Session {
         let has_new_lock = self.effects.state.lock().statement.has_new_lock;
         if has_new_lock
             && reply.is_ok()
-            && let Err(error) = self.dispatch.prove_leadership().await
+            && let Err(error) = self.dispatch.group.prove_leadership().await
         {
             self.effects.rewind(0);
             reply = Err(error);

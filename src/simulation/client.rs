@@ -151,7 +151,11 @@ impl World {
             .ok_or_else(|| Error::unavailable("it does not lead"))?;
         let process = self.process(node);
         // Front ends end the sessions of a term that is over.
-        let over = dispatch.ended().cancelled().then(|()| self.sleep(500));
+        let over = dispatch
+            .group
+            .ended()
+            .cancelled()
+            .then(|()| self.sleep(500));
         let written = tokio::select! {
             biased;
             written = process.run(write(dispatch.clone(), way, key, item)) => written,

@@ -139,7 +139,7 @@ async fn inject(world: &Arc<World>, fault: Fault, at: u64) {
         Fault::HandOver => world
             .dispatch(at)
             .into_iter()
-            .for_each(|it| it.leaving(false).cancel()),
+            .for_each(|it| it.group.leaving(false).cancel()),
     }
 }
 

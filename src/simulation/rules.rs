@@ -75,7 +75,7 @@ async fn write(world: &Arc<World>, node: u64) -> Verdict {
 fn tell_stable(world: &World, node: u64, stable: Index) {
     let id = world.definition(1).id;
     let pid = world.process(node).pid;
-    if let Some(cluster) = pid.enter(|| world.serving(node).following().followed(id)) {
+    if let Some(cluster) = pid.enter(|| world.serving(node).following().clusters.followed(id)) {
         cluster.replicas.learn_stable(stable);
     }
 }
@@ -329,6 +329,7 @@ fn a_new_leader_learns_from_votes_how_long_the_old_one_led() {
         let end = world
             .dispatch(world.leader().await)
             .unwrap()
+            .group
             .log
             .earlier_proofs_end();
         require(

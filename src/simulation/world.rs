@@ -14,10 +14,10 @@ use pyql_base::runtime::{Runtime, Sleep, TaskSet};
 use pyql_catalog::group::Version;
 use pyql_catalog::{Cluster, EngineKind, Place, Program, ReplicaState, UserKind};
 use pyql_dispatch::Dispatch;
-use pyql_dispatch::members::NodeRecord;
 use pyql_dispatch::serving::Serving;
 use pyql_leader::replica::Replicas;
 use pyql_log::command::Command;
+use pyql_manager::members::NodeRecord;
 use pyql_session::SessionState;
 use pyql_types::id::NodeId;
 
@@ -144,7 +144,10 @@ impl World {
     }
 
     pub(super) fn replicas(&self, leader: u64) -> Option<Arc<Replicas>> {
-        let cluster = self.dispatch(leader)?.cluster(self.session.get()?.cluster);
+        let cluster = self
+            .dispatch(leader)?
+            .clusters
+            .get(self.session.get()?.cluster);
         Some(cluster.ok()?.replicas.clone())
     }
 
@@ -287,12 +290,22 @@ impl World {
                 memory: 0,
                 version: Some(Version::current()),
             };
-            dispatch.register(NodeId(node), &record).await?;
+            dispatch
+                .manager()?
+                .nodes
+                .register(NodeId(node), &record)
+                .await?;
         }
         let owner = dispatch
+            .manager()?
+            .admin
             .create_user(NAME, None, UserKind::User, None, None)
             .await?;
-        dispatch.create_cluster(NAME, owner, None).await?;
+        dispatch
+            .manager()?
+            .admin
+            .create_cluster(NAME, owner, None)
+            .await?;
         let session = &mut session(&dispatch);
         self.session.get_or_init(|| session.state());
         sql(
@@ -320,6 +333,7 @@ impl World {
             token: String::new(),
         });
         dispatch
+            .group
             .agree(Command::AddReplica {
                 cluster,
                 endpoint: DATABASE,
@@ -328,6 +342,7 @@ impl World {
             .await
             .unwrap();
         dispatch
+            .group
             .agree(Command::SetEmbedded { cluster, embedded })
             .await
             .unwrap();
@@ -354,7 +369,7 @@ impl World {
             && cluster.last_write <= replicas.stable()
             && self
                 .dispatch(leader)
-                .is_some_and(|it| it.is_served(cluster.id))
+                .is_some_and(|it| it.clusters.is_served(cluster.id))
     }
 
     async fn settled(&self) -> Verdict {

@@ -218,7 +218,8 @@ pub(super) fn other_job_rows(dispatch: &Dispatch) -> Vec<Row> {
         .nodes
         .get(&dispatch.node())
         .map_or(Value::Null, |it| text(&it.name));
-    let jobs = dispatch.jobs(&dispatch.data_clusters()).into_iter();
+    let manager = dispatch.manager().into_iter();
+    let jobs = manager.flat_map(|manager| manager.jobs(&dispatch.clusters.all()));
     let rows = jobs.filter(|job| job.replica.is_none()).map(|job| {
         let name = job
             .subject

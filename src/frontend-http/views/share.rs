@@ -36,7 +36,8 @@ pub(crate) async fn write(
     let shared = sharing(&catalog, change, &input).map_err(|error| Failure::request(&error))?;
     for (cluster, access) in shared {
         audit::note(|| format!("shared={cluster} "));
-        http.dispatch
+        http.manager()?
+            .admin
             .set_access(cluster, access, None)
             .await
             .map_err(|error| Failure::request(&error))?;
@@ -61,7 +62,7 @@ async fn offer_name(http: &Http, cluster: ClusterId) -> Result<()> {
         return Ok(());
     }
     let command = Command::BindName { cluster, users };
-    http.dispatch.agree_everywhere(command, None).await
+    http.dispatch.clusters.agree_everywhere(command, None).await
 }
 
 /// Returns the data clusters that an update of `access` selects, and the users

@@ -42,7 +42,6 @@ impl Replicas {
     /// The delivery that will probably come next, for a replica that has
     /// applied everything before it.
     fn expected(&self, member: &Member) -> Option<Apply> {
-        self.leadership.opening()?;
         let definition = self.definition()?;
         let replica = definition.replicas.get(&member.id)?;
         let position = member.status().position?;

@@ -15,6 +15,7 @@ use pyql_endpoint::{Applied, Apply, Delivery, DeliveryContent, Fault, Position, 
 use pyql_host::delivery::{DELIVERY_BYTES_MAX, delivery};
 use pyql_types::id::Index;
 
+use super::lease::Leadership;
 use super::void::Poison;
 use super::{Member, Replicas};
 
@@ -116,7 +117,7 @@ impl Replicas {
         let Some(replica) = self.replica(member.id) else {
             return false;
         };
-        if self.leadership.opening().is_none() || self.log.check_tenure().is_err() {
+        if self.log.check_tenure().is_err() {
             return false;
         }
         match replica.state {
@@ -293,7 +294,7 @@ impl Replicas {
             .iter()
             .flat_map(|definition| definition.in_sync())
             .map(|other| other.since);
-        let opening = self.leadership.opening().unwrap_or_default();
+        let opening = self.opening().unwrap_or_default();
         // One that stayed before a void would have to be copied if it were taken out.
         let voids = definition.iter().filter_map(|it| it.void_spans.last());
         let must_reach = joined
@@ -382,7 +383,7 @@ impl Replicas {
     ) -> Result<Applied, Fault> {
         let began = self.runtime.now();
         let numbered = Apply {
-            attempt: self.leadership.next_attempt(),
+            attempt: self.leadership.as_deref().map(Leadership::next_attempt),
             ..request.clone()
         };
         let applied = tokio::select! {

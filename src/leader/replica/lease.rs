@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::{Instant, Runtime};
 use pyql_catalog::ReplicaState;
@@ -46,48 +45,35 @@ const REVOKE_WAIT: Duration = Duration::from_millis(50);
 /// The leadership of this node: when it began and when it was last proven.
 pub struct Leadership {
     runtime: Runtime,
-    state: Mutex<State>,
+    /// The log entry with which the leadership began.
+    opening: Index,
+    /// The time at which that entry was applied.
+    pub(super) opened_at: Instant,
+    /// The number of deliveries that were sent.
+    attempts: AtomicU64,
     /// The time until which the last proof is recent, in nanoseconds since the start. Every
     /// statement reads it, so it needs no lock.
     proven_until: AtomicU64,
 }
 
-#[derive(Clone, Copy, Default)]
-struct State {
-    /// The log entry with which this node's leadership began, and the time when
-    /// it was applied.
-    opening: Option<(Index, Instant)>,
-    /// The number of deliveries that were sent.
-    attempts: u64,
-}
-
 impl Leadership {
-    pub fn new(runtime: Runtime) -> Arc<Leadership> {
+    /// Begins a leadership whose opening entry was just applied.
+    pub fn new(runtime: Runtime, opening: Index) -> Arc<Leadership> {
         Arc::new(Leadership {
+            opening,
+            opened_at: runtime.now(),
             runtime,
-            state: Mutex::default(),
+            attempts: AtomicU64::new(0),
             proven_until: AtomicU64::new(0),
         })
     }
 
-    /// Records that the log entry that begins this node's leadership was
-    /// applied.
-    pub fn opened(&self, index: Index) {
-        self.state.lock().opening = Some((index, self.runtime.now()));
-    }
-
-    pub fn opening(&self) -> Option<Index> {
-        self.state.lock().opening.map(|(index, _)| index)
-    }
-
     /// Returns a later attempt than any before.
-    pub(super) fn next_attempt(&self) -> Option<Attempt> {
-        let mut state = self.state.lock();
-        state.attempts += 1;
-        Some(Attempt {
-            opening: state.opening?.0,
-            number: state.attempts,
-        })
+    pub(super) fn next_attempt(&self) -> Attempt {
+        Attempt {
+            opening: self.opening,
+            number: self.attempts.fetch_add(1, Ordering::Relaxed) + 1,
+        }
     }
 
     /// Proves leadership at regular intervals. Never returns.
@@ -117,9 +103,8 @@ impl Leadership {
     }
 
     /// Fails with 57P03 unless it is certain that no other leader has acknowledged a change.
-    /// Does nothing on a node that follows.
     pub async fn confirm(&self, log: &Log) -> Result<()> {
-        if self.is_proven() || self.opening().is_none() {
+        if self.is_proven() {
             return Ok(());
         }
         Box::pin(self.prove_now(log)).await
@@ -143,11 +128,7 @@ impl Leadership {
 
     /// The entry with which the leadership began, if leases may be granted now.
     fn may_grant(&self) -> Option<Index> {
-        self.opening().filter(|_| self.is_proven())
-    }
-
-    pub(super) fn opened_at(&self) -> Option<Instant> {
-        self.state.lock().opening.map(|(_, moment)| moment)
+        self.is_proven().then_some(self.opening)
     }
 }
 
@@ -156,9 +137,18 @@ fn nanoseconds(moment: Instant) -> u64 {
 }
 
 impl Replicas {
+    /// The entry with which this node's leadership began; `None` if it follows.
+    pub(super) fn opening(&self) -> Option<Index> {
+        Some(self.leadership.as_ref()?.opening)
+    }
+
     /// Fails with 57P03 unless it is certain that no other leader has acknowledged a write.
+    /// Does nothing on a node that follows.
     pub async fn confirm_lead(&self) -> Result<()> {
-        self.leadership.confirm(&self.log).await
+        match &self.leadership {
+            Some(leadership) => leadership.confirm(&self.log).await,
+            None => Ok(()),
+        }
     }
 
     /// Makes a strong read of an evaluation that logs nothing. Evaluations need no lease, and see
@@ -183,7 +173,7 @@ impl Replicas {
     /// The lease to send with the next delivery, if the replica may have one. `log` is
     /// how far this node has applied the log.
     pub(super) fn grant(&self, member: &Member, log: Index) -> Option<Grant> {
-        let opening = self.leadership.may_grant()?;
+        let opening = self.leadership.as_ref()?.may_grant()?;
         let definition = self.definition()?;
         let on_its_node = member.endpoint.queries() == Queries::OnItsNode;
         if !on_its_node && !self.answers_queries(&definition, member) {
@@ -227,7 +217,11 @@ impl Replicas {
             return now;
         }
         let earlier = self.log.earlier_proofs_end();
-        let proven = earlier.or(self.leadership.opened_at()).unwrap_or(now);
+        let opened_at = self
+            .leadership
+            .as_ref()
+            .map(|leadership| leadership.opened_at);
+        let proven = earlier.or(opened_at).unwrap_or(now);
         match member.status().lease_granted_at {
             Some(granted) if earlier.is_none() => granted + LEASE_MAX,
             Some(granted) => (granted + LEASE_MAX).max(proven + AFTER_PROOF_MAX),

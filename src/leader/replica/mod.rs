@@ -14,6 +14,7 @@ pub mod floor;
 mod incarnation;
 mod kept;
 pub mod lease;
+mod operator;
 mod outcome;
 mod progress;
 pub(crate) mod repair;
@@ -55,7 +56,8 @@ pub struct Replicas {
     opened: Instant,
     pub log: Arc<Log>,
     pub cluster: ClusterId,
-    pub leadership: Arc<Leadership>,
+    /// `None` on a node that follows, which only reads its own replicas.
+    leadership: Option<Arc<Leadership>>,
     pub metrics: Arc<Metrics>,
     /// Replaced as a whole when a replica is added, since every read uses it.
     members: ArcSwap<BTreeMap<ReplicaId, Arc<Member>>>,
@@ -222,7 +224,7 @@ impl Replicas {
         runtime: Runtime,
         log: Arc<Log>,
         cluster: ClusterId,
-        leadership: Arc<Leadership>,
+        leadership: Option<Arc<Leadership>>,
         metrics: Arc<Metrics>,
         tasks: TaskSet,
     ) -> Arc<Replicas> {
@@ -291,7 +293,7 @@ impl Replicas {
 
     /// Whether this node leads. Otherwise it only reads, on its own replicas.
     pub fn leads(&self) -> bool {
-        self.leadership.opening().is_some()
+        self.leadership.is_some()
     }
 
     fn insert(&self, id: ReplicaId, endpoint: Arc<dyn Endpoint>, is_followed: bool) -> Arc<Member> {

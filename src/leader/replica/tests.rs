@@ -338,11 +338,7 @@ fn leases_are_for_those_the_log_has_in_sync() {
             keeps_lease: true,
             ..Ills::default()
         });
-        let opened = bench
-            .replicas
-            .leadership
-            .opened_at()
-            .expect("it was opened");
+        let opened = bench.replicas.leadership.as_ref().unwrap().opened_at;
         let void = bench.replicas.lease_void(never).await;
         let longest = lease::LEASE + lease::PROOF_AGE_MAX;
         assert_eq!(void, opened + longest.mul_f64(1.1));

@@ -121,21 +121,19 @@ impl Replicas {
 
     /// Compares all tables once, and then the stored outcomes.
     pub(super) async fn verify(self: &Arc<Self>) {
-        if self.leadership.opening().is_some() {
-            let mut round = Round::default();
-            let began = self.runtime.now();
-            self.compare_all(&mut round).await;
-            self.take_out_losers(&round);
-            let outcome = if round.incomplete {
-                Err("the last run could not compare everything".to_owned())
-            } else {
-                Ok(self.runtime.unix_micros())
-            };
-            self.comparison.end(outcome, self.runtime.now());
-            if !round.incomplete {
-                let took = self.runtime.now().since(began);
-                self.metrics.comparison.record(took);
-            }
+        let mut round = Round::default();
+        let began = self.runtime.now();
+        self.compare_all(&mut round).await;
+        self.take_out_losers(&round);
+        let outcome = if round.incomplete {
+            Err("the last run could not compare everything".to_owned())
+        } else {
+            Ok(self.runtime.unix_micros())
+        };
+        self.comparison.end(outcome, self.runtime.now());
+        if !round.incomplete {
+            let took = self.runtime.now().since(began);
+            self.metrics.comparison.record(took);
         }
     }
 

@@ -112,7 +112,7 @@ impl Replicas {
     /// Whether clients were told of an entry, which a restored database gets again. Of those
     /// before this leader's opening that is not known: for them, returns `in_doubt`.
     pub(super) fn is_acknowledged(&self, index: Index, in_doubt: bool) -> bool {
-        index <= self.stable() || in_doubt && Some(index) <= self.leadership.opening()
+        index <= self.stable() || in_doubt && Some(index) <= self.opening()
     }
 
     /// Records that a transaction keeps failing on a replica, and waits until the others have

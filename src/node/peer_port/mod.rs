@@ -22,9 +22,6 @@ use hyper_util::rt::TokioIo;
 use pyql_base::error::Error;
 use pyql_base::msgpack;
 use pyql_base::runtime::Threads;
-use pyql_dispatch::NodeParts;
-use pyql_dispatch::detour::DETOUR;
-use pyql_dispatch::members::NodeRecord;
 use pyql_frontend::Limits;
 use pyql_frontend::waiting::Place;
 use pyql_frontend_http as http;
@@ -33,6 +30,9 @@ use pyql_frontend_http::server::until_shutdown;
 use pyql_frontend_pg as pg;
 use pyql_host::PATH;
 use pyql_leader::successor::Question;
+use pyql_manager::detour::{DETOUR, Detours};
+use pyql_manager::members::NodeRecord;
+use pyql_manager::{NodeManager, NodeParts};
 use pyql_peer::multiplex::{Multiplexer, Side};
 use pyql_peer::{LEAVE, LOG, NODE, OUTCOME, Protocol, READS};
 use pyql_types::id::NodeId;
@@ -62,6 +62,7 @@ pub(crate) struct Server {
     pub pg: Arc<pg::Server>,
     /// The threads for the requests and sessions of clients.
     pub statements: Threads,
+    pub detours: Detours,
 }
 
 /// Serves the other nodes until this one stops.
@@ -209,7 +210,11 @@ impl Server {
         };
         let bytes = body.to_bytes();
         let answer = match path.as_str() {
-            DETOUR => self.http.following().pass_to_program(&bytes).await,
+            DETOUR => {
+                self.detours
+                    .pass_on(&self.http.following().group, &bytes)
+                    .await
+            }
             READS => self.http.following().answer_about_reads(&bytes),
             LOG => self.parts.log.receive(&bytes).await,
             PATH => self.parts.host.receive(&bytes).await,
@@ -223,6 +228,11 @@ impl Server {
         }
     }
 
+    /// Returns the manager of the nodes if this node leads.
+    fn nodes(&self) -> Option<Arc<NodeManager>> {
+        Some(self.http.dispatch()?.manager().ok()?.nodes.clone())
+    }
+
     /// Registers what has changed about a node, which only the node itself may
     /// tell. Returns the roster.
     async fn register(&self, bytes: &[u8], caller: NodeId, must_lead: bool) -> Option<Vec<u8>> {
@@ -233,8 +243,8 @@ impl Server {
             .as_ref()
             .filter(|it| peers.owner(&it.certificate) == Some(caller))?;
         peers.moved(caller, &own.address);
-        match self.http.dispatch() {
-            Some(dispatch) => drop(dispatch.admit_from(Some(caller), &record).await.ok()?),
+        match self.nodes() {
+            Some(nodes) => drop(nodes.admit_from(Some(caller), &record).await.ok()?),
             None if must_lead => return None,
             None => {}
         }
@@ -246,7 +256,7 @@ impl Server {
     /// Tells a former leader what has become of a transaction.
     async fn outcome(&self, bytes: &[u8]) -> Option<Vec<u8>> {
         let question: Question = msgpack::decode(bytes).ok()?;
-        let cluster = self.http.dispatch()?.cluster(question.cluster).ok()?;
+        let cluster = self.http.dispatch()?.clusters.get(question.cluster).ok()?;
         let stored = cluster
             .replicas
             .outcome_of(question.index, question.transaction);
@@ -255,7 +265,7 @@ impl Server {
 
     /// Begins the removal of a node that asks for it. Returns why not, or nothing.
     async fn dismiss(&self, caller: NodeId) -> Option<Vec<u8>> {
-        let refused = self.http.dispatch()?.dismiss(caller).await.err();
+        let refused = self.nodes()?.dismiss(caller).await.err();
         Some(refused.map(|it| it.message().into()).unwrap_or_default())
     }
 }

@@ -8,10 +8,10 @@ use std::time::Duration;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::{Namespace, Table};
 use pyql_dispatch::read::count;
-use pyql_dispatch::seed::Seed;
 use pyql_endpoint::RowStream;
 use pyql_endpoint::message::SeedPage;
 use pyql_leader::refused::cancelled;
+use pyql_manager::seed::Seed;
 use pyql_types::digest::Digest;
 
 use super::brought::{from_stored, to_copied};

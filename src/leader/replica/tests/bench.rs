@@ -252,7 +252,6 @@ impl Bench {
             .await
             .expect("a log opens");
         make_cluster(&log, count).await;
-        let leadership = Leadership::new(runtime.clone());
         let node = log.node();
         let boot = log.boot();
         let opened = log
@@ -263,7 +262,7 @@ impl Bench {
                 logs_catalog_receipts: true,
             })
             .await;
-        leadership.opened(opened.expect("it leads").index);
+        let leadership = Leadership::new(runtime.clone(), opened.expect("it leads").index);
         let tasks = TaskSet::new(&runtime);
         if proves {
             let leadership = leadership.clone();
@@ -271,7 +270,14 @@ impl Bench {
             tasks.spawn("prove", async move { leadership.prove(log).await });
         }
         let metrics = Arc::default();
-        let replicas = Replicas::new(runtime.clone(), log, CLUSTER, leadership, metrics, tasks);
+        let replicas = Replicas::new(
+            runtime.clone(),
+            log,
+            CLUSTER,
+            Some(leadership),
+            metrics,
+            tasks,
+        );
         let fakes: Vec<Arc<Fake>> = (0..count).map(|_| Fake::new(&runtime)).collect();
         let definition = replicas.definition().expect("it was made");
         for (id, fake) in definition.replicas.keys().zip(&fakes) {

@@ -1,34 +1,34 @@
 //! Repairs that an operator requests. Necessary repairs also start
 //! automatically.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::ReplicaState;
 use pyql_log::command::Command;
-use pyql_types::id::{ClusterId, ReplicaId};
+use pyql_types::id::ReplicaId;
 
-use super::Dispatch;
+use super::Replicas;
 
 /// The maximum time for comparing the replicas before one of them is replaced
 /// by a new copy.
 const COMPARE_MAX: Duration = Duration::from_secs(20);
 
-impl Dispatch {
+impl Replicas {
     /// Starts the repair of a replica. An in-sync replica is taken out of sync
     /// first, and a barred replica is admitted again. `copy` requests a new
     /// copy even if the log would suffice. Fails with 55000 if this is the last
     /// in-sync replica.
-    pub async fn repair(&self, cluster: ClusterId, replica: ReplicaId, copy: bool) -> Result<()> {
+    pub async fn request_repair(self: &Arc<Self>, replica: ReplicaId, copy: bool) -> Result<()> {
         let unknown = || Error::new(SqlState::UNDEFINED_OBJECT, "the replica does not exist");
-        let replicas = &self.cluster(cluster)?.replicas;
-        let definition = replicas.definition().ok_or_else(unknown)?;
+        let definition = self.definition().ok_or_else(unknown)?;
         let state = definition
             .replicas
             .get(&replica)
             .map(|it| it.state)
             .ok_or_else(unknown)?;
-        let member = replicas.member(replica).ok_or_else(unknown)?;
+        let member = self.member(replica).ok_or_else(unknown)?;
         let reason = "an operator asked for a repair".to_owned();
         if copy {
             member.update(|status| status.must_copy = true);
@@ -38,10 +38,10 @@ impl Dispatch {
                 if copy {
                     // This replica may have the correct rows while another one
                     // is damaged.
-                    let compared = replicas.compare_now();
+                    let compared = self.compare_now();
                     let _ = self.runtime.timeout(COMPARE_MAX, compared).await;
                 }
-                if replicas.take_out(&member, reason, false).await {
+                if self.take_out(&member, reason, false).await {
                     return Ok(());
                 }
                 member.update(|status| status.must_copy = false);
@@ -52,14 +52,14 @@ impl Dispatch {
             }
             ReplicaState::Barred => {
                 let command = Command::Replica {
-                    cluster,
+                    cluster: self.cluster,
                     replica,
                     state: ReplicaState::OutOfSync,
                     incarnation: None,
                     lost_vote_at: None,
                     reason: Some(reason),
                 };
-                self.agree(command).await
+                self.log.propose(command).await?.answer.check()
             }
             _ => Ok(()),
         }
@@ -67,17 +67,15 @@ impl Dispatch {
 
     /// Returns the number of log entries between a replica and the last write
     /// of its data cluster, or 0 if the replica is in sync.
-    pub fn lacking(&self, cluster: ClusterId, replica: ReplicaId) -> Result<u64> {
-        let replicas = &self.cluster(cluster)?.replicas;
-        let (Some(definition), Some(member)) = (replicas.definition(), replicas.member(replica))
-        else {
-            return Ok(0);
+    pub fn lacking(&self, replica: ReplicaId) -> u64 {
+        let (Some(definition), Some(member)) = (self.definition(), self.member(replica)) else {
+            return 0;
         };
         let state = definition.replicas.get(&replica).map(|it| it.state);
         let applied = member.applied().0.max(definition.created_at.0);
-        Ok(match state {
+        match state {
             Some(ReplicaState::InSync) | None => 0,
             Some(_) => definition.last_write.0.saturating_sub(applied),
-        })
+        }
     }
 }

@@ -4,6 +4,7 @@
 //! replicas are taken out and their leases end, it loses its vote, it leaves the catalog, and it
 //! no longer receives the log.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::select_ok;
@@ -13,10 +14,10 @@ use pyql_catalog::group::{FORMAT_REMOVAL, Version};
 use pyql_log::command::Command;
 use pyql_types::id::NodeId;
 
-use super::Dispatch;
+use super::nodes::{NodeManager, VOTERS_MAX};
 
-/// Further nodes are learners: more voters would only make commits slower.
-pub(super) const VOTERS_MAX: usize = 5;
+/// The interval at which the members of the log are compared with the catalog.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// The time for which one look waits for a learner to catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(2);
@@ -25,23 +26,31 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 const REMOVAL_MAX: Duration = Duration::from_secs(10);
 const REMOVAL_LOOK: Duration = Duration::from_millis(20);
 
-impl Dispatch {
+impl NodeManager {
+    /// Adds and removes voters as the catalog changes. Never returns.
+    pub(super) async fn run(self: Arc<Self>) {
+        let tend = || self.tend_voters();
+        self.group
+            .keep_trying("change voters", LOOK_EVERY, tend)
+            .await;
+    }
+
     /// Removes a node for good. Returns a note for the client if that continues in the background.
     pub async fn remove_node(&self, id: NodeId) -> Result<Option<String>> {
         self.dismiss(id).await?;
-        if id == self.node {
+        if id == self.group.node {
             return Ok(Some(format!(
                 "node {id} hands the lead over, and is then removed"
             )));
         }
-        let deadline = self.runtime.now() + REMOVAL_MAX;
-        while !self.catalog().was_removed(id) {
-            if self.runtime.now() >= deadline || self.leaving.is_cancelled() {
+        let deadline = self.group.runtime.now() + REMOVAL_MAX;
+        while !self.group.catalog().was_removed(id) {
+            if self.group.runtime.now() >= deadline || self.group.leaving.is_cancelled() {
                 return Ok(Some(format!(
                     "the removal of node {id} has begun, and continues"
                 )));
             }
-            self.runtime.sleep(REMOVAL_LOOK).await;
+            self.group.runtime.sleep(REMOVAL_LOOK).await;
         }
         Ok(None)
     }
@@ -50,8 +59,8 @@ impl Dispatch {
     /// node, and with 55000 if the group needs it.
     pub async fn dismiss(&self, id: NodeId) -> Result<()> {
         let _alone = self.admitting.lock().await;
-        let catalog = self.catalog();
-        let missing = self.log.missing();
+        let catalog = self.group.catalog();
+        let missing = self.group.log.missing();
         if catalog.is_leaving(&Place::Embedded(id)) {
             return Ok(());
         }
@@ -89,19 +98,22 @@ impl Dispatch {
                 return Err(needed(id, &reason));
             }
         }
-        self.agree(Command::DismissNode(id)).await
+        self.group.agree(Command::DismissNode(id)).await
     }
 
     /// Fails unless most of the voters that stay answer.
     fn check_majority(&self, id: NodeId, stays: impl Fn(NodeId) -> bool) -> Result<()> {
         let rest: Vec<_> = self
+            .group
             .log
             .voters()
             .into_keys()
             .filter(|it| stays(*it))
             .collect();
         match (
-            rest.iter().filter(|it| !self.log.is_quiet(**it)).count(),
+            rest.iter()
+                .filter(|it| !self.group.log.is_quiet(**it))
+                .count(),
             rest.len(),
         ) {
             (_, 0) => Err(needed(id, "it is the last voter")),
@@ -114,14 +126,14 @@ impl Dispatch {
     }
 
     /// Brings the members of the log closer to the nodes in the catalog.
-    pub(super) async fn tend_voters(&self) -> Result<()> {
+    async fn tend_voters(&self) -> Result<()> {
         self.note_additions();
-        self.log.complete_change().await?;
-        self.log.readmit_rolled_back().await?;
-        let catalog = self.catalog();
-        let members = self.log.members();
+        self.group.log.complete_change().await?;
+        self.group.log.readmit_rolled_back().await?;
+        let catalog = self.group.catalog();
+        let members = self.group.log.members();
         for id in members.iter().filter(|it| catalog.was_removed(**it)) {
-            self.log.remove_learner(*id).await?;
+            self.group.log.remove_learner(*id).await?;
         }
         for node in catalog
             .nodes
@@ -129,7 +141,7 @@ impl Dispatch {
             .filter(|it| !members.contains(&it.id))
         {
             if let Some(peer) = &node.peer {
-                self.log.add_learner(node.id, &peer.address).await?;
+                self.group.log.add_learner(node.id, &peer.address).await?;
             }
         }
         // A node that cannot be removed does not hold up the others.
@@ -150,37 +162,38 @@ impl Dispatch {
     /// Whether a new node answers at the address of an old one, which is silent.
     fn is_replaced(&self, old: NodeId, new: NodeId) -> bool {
         let has_answered = self
+            .group
             .log
             .followers()
             .get(&new)
             .is_some_and(|it| it.behind.is_some());
-        has_answered && self.log.missing().contains_key(&old)
+        has_answered && self.group.log.missing().contains_key(&old)
     }
 
     async fn continue_removal(&self, id: NodeId) -> Result<()> {
         self.check_majority(id, |it| it != id)?;
-        let catalog = self.catalog();
+        let catalog = self.group.catalog();
         let place = Place::Embedded(id);
-        if id == self.node {
+        if id == self.group.node {
             // The next leader has to read somewhere.
             if catalog
                 .clusters
                 .values()
                 .all(|it| it.in_sync().any(|it| it.place != place))
             {
-                self.leaving.cancel();
+                self.group.leaving.cancel();
             }
             return Ok(());
         }
         let mut is_out = true;
         for cluster in catalog.clusters.values() {
             for replica in cluster.replicas.values().filter(|it| it.place == place) {
-                is_out &= self.cluster(cluster.id)?.replicas.withdraw(replica.id);
+                is_out &= self.clusters.get(cluster.id)?.replicas.withdraw(replica.id);
             }
         }
         if is_out {
-            self.log.demote(id).await?;
-            self.agree(Command::RemoveNode(id)).await?;
+            self.group.log.demote(id).await?;
+            self.group.agree(Command::RemoveNode(id)).await?;
             tracing::warn!(node = %id, "a node was removed");
         }
         Ok(())
@@ -188,25 +201,30 @@ impl Dispatch {
 
     /// Gives a vote to the learner that catches up first, if one is free.
     async fn promote_one(&self) -> Result<()> {
-        let catalog = self.catalog();
-        let voters = self.log.voters();
+        let catalog = self.group.catalog();
+        let voters = self.group.log.voters();
         let mut waits = Vec::new();
         for node in catalog.nodes.values() {
             let id = node.id;
-            if !node.is_leaving && !voters.contains_key(&id) && !self.log.is_quiet(id) {
+            if !node.is_leaving && !voters.contains_key(&id) && !self.group.log.is_quiet(id) {
                 waits.push(Box::pin(async move {
-                    self.log.caught_up(id).await.map(|()| id)
+                    self.group.log.caught_up(id).await.map(|()| id)
                 }));
             }
         }
         if voters.len() >= VOTERS_MAX || waits.is_empty() {
             return Ok(());
         }
-        let Ok(first) = self.runtime.timeout(CATCH_UP_MAX, select_ok(waits)).await else {
+        let Ok(first) = self
+            .group
+            .runtime
+            .timeout(CATCH_UP_MAX, select_ok(waits))
+            .await
+        else {
             return Ok(());
         };
         let (id, _) = first?;
-        self.log.promote(id).await
+        self.group.log.promote(id).await
     }
 }
 

@@ -1,34 +1,21 @@
-//! Collects the state of the quorum and of the work in the background.
+//! Collects the state of the work in the background.
 
 use std::sync::Arc;
 
 use pyql_leader::cluster::DataCluster;
 use pyql_system::ReplicaView;
-use pyql_system::work::{JobView, QuorumView};
+use pyql_system::work::JobView;
 
-use super::Dispatch;
+use super::Manager;
 
-impl Dispatch {
-    /// The group as this node sees it, without asking anybody.
-    pub fn quorum_view(&self) -> QuorumView {
-        let voters = self.log.voters();
-        let missing = self.log.missing();
-        QuorumView {
-            leader: self.log.leader(),
-            term: self.log.term().0,
-            voters: voters.len() as u64,
-            reached: voters.keys().filter(|it| !missing.contains_key(it)).count() as u64,
-            applied: self.log.with_state(|state| state.applied.0),
-        }
-    }
-
+impl Manager {
     /// The jobs of the group and of these data clusters.
     pub fn jobs(&self, clusters: &[Arc<DataCluster>]) -> Vec<JobView> {
-        let catalog = self.catalog();
-        let now = self.runtime.now();
-        let mut jobs = vec![self.compaction.view("compact_log", "entries", now)];
-        self.note_additions();
-        jobs.extend(self.additions.iter().map(|it| JobView {
+        let catalog = self.group.catalog();
+        let now = self.group.runtime.now();
+        let mut jobs = vec![self.compactor.progress.view("compact_log", "entries", now)];
+        self.nodes.note_additions();
+        jobs.extend(self.nodes.additions.iter().map(|it| JobView {
             subject: catalog.nodes.get(it.key()).map(|it| it.name.clone()),
             state: "running",
             note: Some(format!("node {} receives the log", it.key())),
@@ -43,22 +30,6 @@ impl Dispatch {
             }));
         }
         jobs
-    }
-
-    /// Records how much of the log the joining nodes have.
-    pub(super) fn note_additions(&self) {
-        let mut joining = self.node_views();
-        joining.retain(|_, it| it.state == "joining");
-        self.additions.retain(|id, _| joining.contains_key(id));
-        let total = self.log.with_state(|it| it.applied.0);
-        let now = self.runtime.now();
-        for (id, node) in joining {
-            let done = node.behind.map_or(0, |it| total.saturating_sub(it));
-            self.additions
-                .entry(id)
-                .or_default()
-                .advance(done, total, now);
-        }
     }
 }
 

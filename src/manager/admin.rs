@@ -2,31 +2,42 @@
 //!
 //! If a change is for a client of another node, the log keeps a receipt of its `request`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use pyql_auth as auth;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::defaults::{DefaultChange, Sessions};
 use pyql_catalog::group::{FORMAT_DEFAULTS, FORMAT_PREDEFINED_ROLES, FORMAT_RIGHTS};
 use pyql_catalog::role::{Attributes, RoleChange, RoleOptions};
 use pyql_catalog::{Place, ScramVerifier, UserKind};
-use pyql_leader::replica::lease::LEASE_MAX;
+
 use pyql_log::command::Command;
 use pyql_types::datetime::format::write_date;
 use pyql_types::datetime::{MICROSECONDS_PER_DAY, UNIX_EPOCH_DAYS};
-use pyql_types::id::{ClusterId, Index, UserId};
+use pyql_types::id::{ClusterId, UserId};
 use pyql_types::receipt::Relayed;
 use pyql_types::settings::Settings;
 
-use super::Dispatch;
+use super::clusters::OpenClusters;
+use super::group::GroupHandle;
 
 /// The maximum time until a new data cluster is usable.
 const CLUSTER_READY_MAX: Duration = Duration::from_secs(10);
 
-/// The interval at which a change of rights is checked for being known to all nodes.
-const KNOWN_LOOK: Duration = Duration::from_millis(10);
+/// Changes users, data clusters and access rights.
+pub struct CatalogAdmin {
+    group: Arc<GroupHandle>,
+    clusters: Arc<OpenClusters>,
+}
 
-impl Dispatch {
+impl CatalogAdmin {
+    pub(super) fn new(clusters: &Arc<OpenClusters>) -> CatalogAdmin {
+        CatalogAdmin {
+            group: clusters.group.clone(),
+            clusters: clusters.clone(),
+        }
+    }
+
     /// Creates a user and its service account. Fails with 42710 if the name or
     /// the email address is already in use.
     pub async fn create_user(
@@ -37,10 +48,10 @@ impl Dispatch {
         verifier: Option<ScramVerifier>,
         request: Option<Relayed>,
     ) -> Result<UserId> {
-        let id = UserId(self.runtime.random_uuid());
+        let id = UserId(self.group.runtime.random_uuid());
         let command =
             self.role_creation(id, (name, email), kind, verifier, RoleOptions::default())?;
-        self.agree_for(command, request).await.map(|()| id)
+        self.group.agree_for(command, request).await.map(|()| id)
     }
 
     /// The command for the same, with attributes and memberships.
@@ -54,12 +65,13 @@ impl Dispatch {
     ) -> Result<Command> {
         check_user_name(name)?;
         if !options.is_default() {
-            self.catalog()
+            self.group
+                .catalog()
                 .expect_format(FORMAT_RIGHTS, "roles and privileges")?;
         }
         Ok(Command::CreateUser {
             id,
-            service: UserId(self.runtime.random_uuid()),
+            service: UserId(self.group.runtime.random_uuid()),
             name: name.to_owned(),
             email: email.map(str::to_owned),
             kind,
@@ -70,15 +82,16 @@ impl Dispatch {
 
     /// Creates a predefined role unless it exists. Fails if another role has its name.
     pub async fn ensure_predefined(&self, name: &str, id: UserId) -> Result<()> {
-        let exists = || self.catalog().users.contains_key(&id);
+        let exists = || self.group.catalog().users.contains_key(&id);
         if exists() {
             return Ok(());
         }
-        self.catalog()
+        self.group
+            .catalog()
             .expect_format(FORMAT_PREDEFINED_ROLES, "predefined roles")?;
         let command = Command::CreateUser {
             id,
-            service: UserId(self.runtime.random_uuid()),
+            service: UserId(self.group.runtime.random_uuid()),
             name: name.to_owned(),
             email: None,
             kind: UserKind::User,
@@ -88,15 +101,8 @@ impl Dispatch {
                 ..RoleOptions::default()
             },
         };
-        let created = self.agree(command).await;
+        let created = self.group.agree(command).await;
         if exists() { Ok(()) } else { created }
-    }
-
-    /// Returns the SCRAM verifier of a password, with a random salt.
-    pub fn verifier(&self, password: &str) -> ScramVerifier {
-        let mut salt = [0; 16];
-        self.runtime.random_bytes(&mut salt);
-        auth::password::verifier(password, &salt)
     }
 
     /// The command that changes a user's password or kind. A verifier of `Some(None)` removes
@@ -109,7 +115,8 @@ impl Dispatch {
         attributes: Attributes,
     ) -> Result<Command> {
         if !RoleOptions::default().with(attributes).is_default() {
-            self.catalog()
+            self.group
+                .catalog()
                 .expect_format(FORMAT_RIGHTS, "roles and privileges")?;
         }
         Ok(Command::AlterUser {
@@ -123,14 +130,16 @@ impl Dispatch {
 
     /// The command that grants or revokes roles, or privileges on a data cluster.
     pub fn role_change(&self, change: RoleChange) -> Result<Command> {
-        self.catalog()
+        self.group
+            .catalog()
             .expect_format(FORMAT_RIGHTS, "roles and privileges")?;
         Ok(Command::Roles(change))
     }
 
     /// The command that changes the settings with which sessions start.
     pub fn default_change(&self, of: Sessions, change: DefaultChange) -> Result<Command> {
-        self.catalog()
+        self.group
+            .catalog()
             .expect_format(FORMAT_DEFAULTS, "settings of roles and databases")?;
         Ok(Command::Defaults(of, change))
     }
@@ -145,15 +154,19 @@ impl Dispatch {
         request: Option<Relayed>,
     ) -> Result<ClusterId> {
         check_cluster_name(name)?;
-        let id = ClusterId(self.runtime.random_uuid());
-        let catalog = self.catalog();
-        let node = catalog.nodes.get(&self.node);
+        let id = ClusterId(self.group.runtime.random_uuid());
+        let catalog = self.group.catalog();
+        let node = catalog.nodes.get(&self.group.node);
         // Replicas on other nodes are added later, so that a node that does not
         // answer delays nothing.
-        let place = Place::Embedded(self.node);
+        let place = Place::Embedded(self.group.node);
         let count = node.map_or(1, |node| node.replicas.max(1));
-        let replicas = (0..count).map(|_| (self.runtime.random_uuid(), place.clone()));
-        let days = self.runtime.unix_micros().div_euclid(MICROSECONDS_PER_DAY);
+        let replicas = (0..count).map(|_| (self.group.runtime.random_uuid(), place.clone()));
+        let days = self
+            .group
+            .runtime
+            .unix_micros()
+            .div_euclid(MICROSECONDS_PER_DAY);
         let created_by = node.map(|node| node.name.clone());
         let command = Command::CreateCluster {
             id,
@@ -163,28 +176,30 @@ impl Dispatch {
             created_by: created_by.unwrap_or_default(),
             replicas: replicas.collect(),
         };
-        self.agree_for(command, request).await?;
-        if let Err(error) = self.open_clusters().await
-            && self.cluster(id).is_err()
+        self.group.agree_for(command, request).await?;
+        if let Err(error) = self.clusters.refresh().await
+            && self.clusters.get(id).is_err()
         {
             return Err(error);
         }
-        let deadline = self.runtime.now() + CLUSTER_READY_MAX;
-        while !self.is_served(id) {
-            if self.runtime.now() >= deadline {
+        let deadline = self.group.runtime.now() + CLUSTER_READY_MAX;
+        while !self.clusters.is_served(id) {
+            if self.group.runtime.now() >= deadline {
                 return Err(Error::unavailable(
                     "the data cluster exists but does not serve yet",
                 ));
             }
-            self.runtime.sleep(Duration::from_millis(2)).await;
+            self.group.runtime.sleep(Duration::from_millis(2)).await;
         }
         Ok(id)
     }
 
     pub async fn drop_cluster(&self, id: ClusterId, request: Option<Relayed>) -> Result<()> {
-        self.agree_for(Command::DropCluster { id }, request).await?;
+        self.group
+            .agree_for(Command::DropCluster { id }, request)
+            .await?;
         // An error concerns another data cluster and was already logged.
-        let _ = self.open_clusters().await;
+        let _ = self.clusters.refresh().await;
         Ok(())
     }
 
@@ -198,7 +213,8 @@ impl Dispatch {
     ) -> Result<()> {
         check_cluster_name(name)?;
         let name = name.to_owned();
-        self.agree_for(Command::RenameCluster { id, name }, request)
+        self.group
+            .agree_for(Command::RenameCluster { id, name }, request)
             .await
     }
 
@@ -210,7 +226,7 @@ impl Dispatch {
         request: Option<Relayed>,
     ) -> Result<()> {
         let command = Command::SetOwner { clusters, owner };
-        self.agree_everywhere(command, request).await
+        self.clusters.agree_everywhere(command, request).await
     }
 
     /// Sets the users that have access to a data cluster.
@@ -221,50 +237,7 @@ impl Dispatch {
         request: Option<Relayed>,
     ) -> Result<()> {
         let command = Command::SetAccess { cluster, access };
-        self.agree_everywhere(command, request).await
-    }
-
-    /// Changes the rights of users. Returns when all nodes know the change, or may no
-    /// longer answer reads.
-    pub async fn agree_everywhere(&self, command: Command, request: Option<Relayed>) -> Result<()> {
-        self.agree_for(command, request).await?;
-        self.spread_catalog().await;
-        Ok(())
-    }
-
-    /// Waits until all nodes know the catalog of this one, or may no longer answer reads.
-    pub async fn spread_catalog(&self) {
-        let applied = self.log.with_state(|state| state.applied);
-        let known = async {
-            let is_unknown = || {
-                let mut clusters = self.clusters.iter();
-                clusters.any(|cluster| cluster.replicas.may_read_without(applied))
-            };
-            while is_unknown() {
-                self.runtime.sleep(KNOWN_LOOK).await;
-            }
-        };
-        // After that, all leases have ended that were granted before the change.
-        let _ = self.runtime.timeout(LEASE_MAX, known).await;
-    }
-
-    /// Logs a receipt for a request that is about to change the catalog in several steps.
-    pub async fn note_request(&self, request: Option<Relayed>) -> Result<()> {
-        match request {
-            // The floor is never lowered, so this changes nothing.
-            Some(_) => self.agree_for(Command::Floor(Index(0)), request).await,
-            None => Ok(()),
-        }
-    }
-
-    /// Proposes a change of the catalog. If the log refuses it, returns the
-    /// reason as an error.
-    pub async fn agree(&self, command: Command) -> Result<()> {
-        self.agree_for(command, None).await
-    }
-
-    pub async fn agree_for(&self, command: Command, request: Option<Relayed>) -> Result<()> {
-        self.log.propose_for(command, request).await?.answer.check()
+        self.clusters.agree_everywhere(command, request).await
     }
 }
 

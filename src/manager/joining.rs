@@ -1,24 +1,24 @@
 //! Adds databases of other processes to data clusters, and removes them.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use dashmap::Entry;
+use dashmap::{DashMap, Entry};
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::budget::Limit;
 use pyql_catalog::group::FORMAT_JOINS;
 use pyql_catalog::joins::JoinChange;
 use pyql_catalog::{Cluster, Counters, EngineKind, Place, Program, Replica};
-use pyql_endpoint::line::{CONNECT_MAX, Detour, Line, PAIRED_ELSEWHERE, ProgramLine, is_address};
+use pyql_endpoint::line::{CONNECT_MAX, PAIRED_ELSEWHERE, is_address};
 use pyql_endpoint::message::Description;
-use pyql_endpoint::remote::{Expectation, ExpectedCopy, Remote};
 use pyql_endpoint::{Endpoint, Fault};
 use pyql_log::command::Command;
-use pyql_types::id::{ClusterId, ReplicaId, UserId};
+use pyql_types::id::{ClusterId, UserId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::clusters::OpenClusters;
+use super::endpoints::{NO_REPLICA, ask_program, to_program};
+use super::group::GroupHandle;
 use super::seed::{Seed, cannot_join};
-use super::{Dispatch, NO_REPLICA};
 
 /// A program that asks to serve a replica, or for which a user asks.
 pub struct Applicant {
@@ -50,11 +50,6 @@ impl Applicant {
 /// usually ended.
 const SECOND_MAX: Duration = Duration::from_secs(2);
 
-/// A program's copy may be so many times its owner's limit on storage, which a data cluster can
-/// exceed a little, and at least so many bytes.
-const COPY_FACTOR: u64 = 2;
-const COPY_BYTES_MIN: u64 = 16 << 20;
-
 /// The maximum number of joins of one user that run at the same time. Each holds answers in memory.
 const JOINS_PER_USER_MAX: usize = 16;
 
@@ -62,7 +57,26 @@ const JOINS_PER_USER_MAX: usize = 16;
 /// it does not tell closed ports from filtered ones. It is the time limit for connecting.
 const UNREACHABLE_AFTER: Duration = CONNECT_MAX.saturating_add(Duration::from_millis(200));
 
-impl Dispatch {
+/// Examines the databases that ask to join, and adds them as replicas.
+pub struct JoinManager {
+    group: Arc<GroupHandle>,
+    clusters: Arc<OpenClusters>,
+    /// The databases that are bringing tables, by their uuids.
+    pub(super) seeds: DashMap<uuid::Uuid, Weak<Seed>>,
+    /// The turns that each user's running joins hold.
+    join_turns: DashMap<UserId, Arc<Semaphore>>,
+}
+
+impl JoinManager {
+    pub(super) fn new(clusters: &Arc<OpenClusters>) -> JoinManager {
+        JoinManager {
+            group: clusters.group.clone(),
+            clusters: clusters.clone(),
+            seeds: DashMap::new(),
+            join_turns: DashMap::new(),
+        }
+    }
+
     /// Counts a join until the result is dropped. Fails with 57P03, after which programs ask
     /// again, if the user has too many.
     pub fn begin_join(&self, user: UserId) -> Result<OwnedSemaphorePermit> {
@@ -78,7 +92,7 @@ impl Dispatch {
     }
 
     /// Adds the database of a program to a data cluster, as a replica that is then
-    /// filled in the background. `found` is what [`Dispatch::examine`] has returned. A
+    /// filled in the background. `found` is what [`JoinManager::examine`] has returned. A
     /// program that has a replica tells its new address. Fails with 42P07 if the
     /// database has tables with the names of the data cluster's, unless they may be
     /// replaced.
@@ -94,25 +108,26 @@ impl Dispatch {
             refuse_clash(cluster, found)?;
         }
         self.tell_where_to_write(cluster, &program).await?;
-        self.agree(Command::AddReplica {
-            cluster: cluster.id,
-            endpoint: found.database,
-            place: Place::Remote(program),
-        })
-        .await?;
-        self.open_clusters().await
+        self.group
+            .agree(Command::AddReplica {
+                cluster: cluster.id,
+                endpoint: found.database,
+                place: Place::Remote(program),
+            })
+            .await?;
+        self.clusters.refresh().await
     }
 
     /// Gives a program the text with which its database refuses the writes of other programs.
     async fn tell_where_to_write(&self, cluster: &Cluster, program: &Program) -> Result<()> {
-        let catalog = self.catalog();
+        let catalog = self.group.catalog();
         let address = catalog
             .nodes
-            .get(&self.node)
+            .get(&self.group.node)
             .map_or("", |node| &node.address);
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let place = format!("database {} of pyql at {host}", cluster.name);
-        let remote = self.to_program(program.clone(), None, (cluster.id, NO_REPLICA))?;
+        let remote = to_program(&self.group, program.clone(), None, (cluster.id, NO_REPLICA))?;
         // Programs of earlier versions do not know this request.
         if let Err(fault) = remote.set_write_to(place).await {
             tracing::warn!(%fault, "a database was not told where other programs must write");
@@ -122,9 +137,10 @@ impl Dispatch {
 
     /// Changes the rules or the tokens for joins.
     pub async fn change_joins(&self, change: JoinChange) -> Result<()> {
-        self.catalog()
+        self.group
+            .catalog()
             .expect_format(FORMAT_JOINS, "rules and limited tokens for joins")?;
-        self.agree(Command::Joins(change)).await
+        self.group.agree(Command::Joins(change)).await
     }
 
     /// Asks what the database of a program is and has. Fails if it cannot join the
@@ -135,11 +151,12 @@ impl Dispatch {
             let message = "the address of the endpoint is not like host:8081";
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
-        let began = self.runtime.now();
-        let described = self.ask_program(cluster.id, program.clone()).await;
+        let began = self.group.runtime.now();
+        let described = ask_program(&self.group, cluster.id, program.clone()).await;
         if matches!(described, Err(Fault::Unreachable(_))) && !applicant.by_admin {
-            let passed = self.runtime.now().since(began);
-            self.runtime
+            let passed = self.group.runtime.now().since(began);
+            self.group
+                .runtime
                 .sleep(UNREACHABLE_AFTER.saturating_sub(passed))
                 .await;
         }
@@ -159,7 +176,7 @@ impl Dispatch {
             );
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
-        let catalog = self.catalog();
+        let catalog = self.group.catalog();
         let mut others = catalog.clusters.values().filter(|it| it.id != cluster.id);
         if let Some(other) = others.find(|it| known_replica(it, found.database).is_some()) {
             let message = format!(
@@ -183,8 +200,8 @@ impl Dispatch {
         earlier: &Program,
         found: &Description,
     ) -> Result<()> {
-        let described = self.ask_program(cluster, earlier.clone());
-        match self.runtime.timeout(SECOND_MAX, described).await {
+        let described = ask_program(&self.group, cluster, earlier.clone());
+        match self.group.runtime.timeout(SECOND_MAX, described).await {
             Ok(Ok(other)) if other.database == found.database && other.process != found.process => {
                 let message = format!(
                     "the program at {} serves this database already: stop it first",
@@ -203,27 +220,18 @@ impl Dispatch {
         }
     }
 
-    /// Asks a program what its database is and has.
-    pub async fn ask_program(
-        &self,
-        cluster: ClusterId,
-        program: Program,
-    ) -> Result<Description, Fault> {
-        let remote = self.to_program(program, None, (cluster, NO_REPLICA));
-        remote
-            .map_err(|error| Fault::Failed(error.to_string()))?
-            .describe()
-            .await
-    }
-
     /// Leaves the tables that a database has of an unknown data cluster to its owner.
     /// Fails with 42P07 unless they may be replaced.
     pub async fn release_from(&self, other: ClusterId, applicant: &Applicant) -> Result<()> {
         if !applicant.replace {
             return Err(rows_of_another());
         }
-        let remote =
-            self.to_program(applicant.program(), applicant.database, (other, NO_REPLICA))?;
+        let remote = to_program(
+            &self.group,
+            applicant.program(),
+            applicant.database,
+            (other, NO_REPLICA),
+        )?;
         remote.release(Counters::default()).await;
         match remote.describe().await {
             Ok(found) if found.cluster.is_none() => Ok(()),
@@ -246,7 +254,8 @@ impl Dispatch {
             engine: found.engine,
             ..applicant.program()
         };
-        let remote = self.to_program(
+        let remote = to_program(
+            &self.group,
             program.clone(),
             Some(found.database),
             (cluster.id, NO_REPLICA),
@@ -255,7 +264,7 @@ impl Dispatch {
             remote,
             program,
             (cluster.id, found.database),
-            &self.runtime,
+            &self.group.runtime,
         ));
         self.seeds.retain(|_, seed| seed.strong_count() > 0);
         match self.seeds.entry(found.database) {
@@ -267,62 +276,11 @@ impl Dispatch {
         }
     }
 
-    /// Whether a result of [`Dispatch::seed`] is in use for a database.
+    /// Whether a result of [`JoinManager::seed`] is in use for a database.
     pub fn is_bringing(&self, database: uuid::Uuid) -> bool {
         self.seeds
             .get(&database)
             .is_some_and(|seed| seed.strong_count() > 0)
-    }
-
-    /// The endpoint of a replica that a program serves.
-    pub(super) fn to_program(
-        &self,
-        program: Program,
-        database: Option<uuid::Uuid>,
-        id: (ClusterId, ReplicaId),
-    ) -> Result<Remote> {
-        let engine = program.engine;
-        let log = self.log.clone();
-        let all_know = Box::new(move |program: &Program, format| {
-            // Until a join is complete, the catalog may have an earlier token.
-            let has_it =
-                |it: &Replica| matches!(&it.place, Place::Remote(known) if known == program);
-            log.with_state(|state| {
-                let cluster = state.catalog.cluster(id.0);
-                state.catalog.all_nodes_know(format)
-                    && cluster.is_some_and(|it| it.replicas.values().any(has_it))
-            })
-        });
-        let secret = self.catalog().token_key.clone();
-        let log = self.log.clone();
-        let admits = Arc::new(move |address| {
-            log.with_state(|state| state.catalog.joins.admits_address(address))
-        });
-        let line = ProgramLine::new(program, database, self.limits(), secret, all_know, admits);
-        let line = line.map_err(|fault| Error::internal(fault.to_string()))?;
-        let line = Line::Program(line, Detour::new(self.peers.clone(), id));
-        Ok(self
-            .remote(line, engine, id)
-            .expecting(self.expectation(id.0)))
-    }
-
-    /// Tells an endpoint which copies of a data cluster to take from its program.
-    fn expectation(&self, cluster: ClusterId) -> Expectation {
-        let log = self.log.clone();
-        Box::new(move || {
-            let disk = log.disk_bytes().map(|[_, total]| total);
-            log.with_state(|state| {
-                let cluster = state.catalog.cluster(cluster)?;
-                let limit = state
-                    .catalog
-                    .limit(Limit::StorageBytesPerUser, cluster.owner, disk);
-                let bytes_max = limit.map(|limit| limit.saturating_mul(COPY_FACTOR));
-                Some(ExpectedCopy {
-                    schema: cluster.schema.clone(),
-                    bytes_max: bytes_max.unwrap_or(u64::MAX).max(COPY_BYTES_MIN),
-                })
-            })
-        })
     }
 
     /// Sets whether nodes keep replicas of a data cluster. Existing ones are removed
@@ -332,7 +290,9 @@ impl Dispatch {
             return Ok(());
         }
         let cluster = cluster.id;
-        self.agree(Command::SetEmbedded { cluster, embedded }).await
+        self.group
+            .agree(Command::SetEmbedded { cluster, embedded })
+            .await
     }
 
     /// Removes the replica in the database of a program from its data cluster.
@@ -346,16 +306,10 @@ impl Dispatch {
             let message = format!("node {node} keeps this replica itself");
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
-        self.remove_replica(cluster.id, replica.id).await
-    }
-
-    /// Removes a replica from its data cluster. The tables stay in its database.
-    pub(super) async fn remove_replica(
-        &self,
-        cluster: ClusterId,
-        replica: ReplicaId,
-    ) -> Result<()> {
-        self.agree(Command::RemoveReplica { cluster, replica })
+        let cluster = cluster.id;
+        let replica = replica.id;
+        self.group
+            .agree(Command::RemoveReplica { cluster, replica })
             .await
     }
 }

@@ -29,7 +29,7 @@ pub struct KeptLog {
 pub struct LogHold(#[expect(dead_code, reason = "`Keeping` refers to it")] Arc<Index>);
 
 /// The reasons to keep entries.
-pub struct Keeping {
+pub(super) struct Keeping {
     wanted: KeptLog,
     holds: Mutex<Vec<Weak<Index>>>,
     /// The time and the result of the last search.
@@ -45,7 +45,7 @@ impl Keeping {
         }
     }
 
-    pub fn hold(&self, after: Index) -> LogHold {
+    pub(super) fn hold(&self, after: Index) -> LogHold {
         let after = Arc::new(after);
         self.holds.lock().push(Arc::downgrade(&after));
         LogHold(after)

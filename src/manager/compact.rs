@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use pyql_base::error::Result;
 use pyql_catalog::ReplicaState;
+use pyql_leader::recurring::Recurring;
 use pyql_leader::replica::floor::{AWAY_BYTES_MAX, AWAY_ENTRIES_MAX, Reach};
 use pyql_log::State;
 use pyql_types::id::Index;
 
-use super::Dispatch;
+use super::clusters::OpenClusters;
+use super::group::GroupHandle;
+use super::keeping::{Keeping, LogHold};
 
 /// The interval between checks of the log's length.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -37,38 +39,55 @@ struct LogScan {
     old: Index,
 }
 
-impl Dispatch {
-    /// Starts the task that compacts the log at intervals.
-    pub(super) fn start_compaction(self: &Arc<Self>) {
-        let last_scan = Arc::new(Mutex::new(None));
-        self.repeat("compact", LOOK_EVERY, move |dispatch| {
-            let last_scan = last_scan.clone();
-            async move {
-                if let Err(error) = dispatch.compact(WORTHWHILE, &last_scan).await {
-                    tracing::warn!(%error, "the log is not compacted");
-                }
+/// Decides how much of the log is kept, and removes the rest.
+pub struct Compactor {
+    group: Arc<GroupHandle>,
+    clusters: Arc<OpenClusters>,
+    keeping: Keeping,
+    pub(super) progress: Recurring,
+}
+
+impl Compactor {
+    pub(super) fn new(clusters: &Arc<OpenClusters>) -> Compactor {
+        Compactor {
+            group: clusters.group.clone(),
+            clusters: clusters.clone(),
+            keeping: Keeping::new(clusters.group.parts.kept_log),
+            progress: Recurring::default(),
+        }
+    }
+
+    /// Keeps the log entries after an index, as far as they are still there.
+    pub fn hold_log(&self, after: Index) -> LogHold {
+        self.keeping.hold(after)
+    }
+
+    /// Compacts the log at intervals. Never returns.
+    pub(super) async fn run(self: Arc<Self>) {
+        let mut last_scan = None;
+        loop {
+            self.group.runtime.sleep(LOOK_EVERY).await;
+            if let Err(error) = self.compact(&mut last_scan).await {
+                tracing::warn!(%error, "the log is not compacted");
             }
-        });
+        }
     }
 
     /// Compacts the log if enough entries or bytes can be removed.
-    async fn compact(
-        &self,
-        worthwhile: Worthwhile,
-        last_scan: &Mutex<Option<LogScan>>,
-    ) -> Result<()> {
+    async fn compact(&self, last_scan: &mut Option<LogScan>) -> Result<()> {
+        let GroupHandle { log, runtime, .. } = &*self.group;
         let Some(floor) = self.floor(last_scan).await? else {
             return Ok(());
         };
-        let floor = self.keeping.lower(floor, &self.log, &self.runtime).await?;
-        let entries = (floor.0 + 1).saturating_sub(self.log.first_index().0);
-        let long = entries >= worthwhile.entries;
-        if long || entries > 0 && self.log.size_up_to(floor).await? >= worthwhile.bytes {
-            self.compaction.advance(0, entries, self.runtime.now());
-            let compacted = self.log.compact(floor).await;
-            let ended = compacted.as_ref().map(|_| self.runtime.unix_micros());
-            self.compaction
-                .end(ended.map_err(ToString::to_string), self.runtime.now());
+        let floor = self.keeping.lower(floor, log, runtime).await?;
+        let entries = (floor.0 + 1).saturating_sub(log.first_index().0);
+        let long = entries >= WORTHWHILE.entries;
+        if long || entries > 0 && log.size_up_to(floor).await? >= WORTHWHILE.bytes {
+            self.progress.advance(0, entries, runtime.now());
+            let compacted = log.compact(floor).await;
+            let ended = compacted.as_ref().map(|_| runtime.unix_micros());
+            self.progress
+                .end(ended.map_err(ToString::to_string), runtime.now());
             compacted?;
             tracing::debug!(%floor, "the log is compacted");
         }
@@ -76,13 +95,12 @@ impl Dispatch {
     }
 
     /// Reads the lengths of the last entries, unless none was applied since the last scan.
-    async fn scan(&self, state: &State, last_scan: &Mutex<Option<LogScan>>) -> Result<LogScan> {
+    async fn scan(&self, state: &State, last_scan: &mut Option<LogScan>) -> Result<LogScan> {
         let end = state.applied;
-        let last = *last_scan.lock();
-        if let Some(last) = last.filter(|scan| scan.reach.end == end) {
+        if let Some(last) = last_scan.filter(|scan| scan.reach.end == end) {
             return Ok(last);
         }
-        let log = &self.log;
+        let log = &self.group.log;
         let mut clusters = state.catalog.clusters.values();
         let is_bounded = clusters.any(|cluster| {
             let mut replicas = cluster.replicas.values();
@@ -99,21 +117,21 @@ impl Dispatch {
                 .bytes_after(WORTHWHILE.bytes, WORTHWHILE.entries)
                 .await?,
         };
-        *last_scan.lock() = Some(scan);
+        *last_scan = Some(scan);
         Ok(scan)
     }
 
     /// Returns the last index that no data cluster needs any more, or `None`
     /// while this is unknown for one of them.
-    async fn floor(&self, last_scan: &Mutex<Option<LogScan>>) -> Result<Option<Index>> {
-        let state = self.log.state();
+    async fn floor(&self, last_scan: &mut Option<LogScan>) -> Result<Option<Index>> {
+        let state = self.group.log.state();
         let LogScan { reach, old } = self.scan(&state, last_scan).await?;
         let mut floor = reach.end;
         for id in state.catalog.clusters.keys() {
             if Some(*id) == state.catalog.system_cluster {
                 continue;
             }
-            let needs = self.clusters.get(id);
+            let needs = self.clusters.by_id.get(id);
             let needs = needs.and_then(|cluster| {
                 cluster.replicas.advance_past(old);
                 cluster.replicas.floor(reach)

@@ -1,0 +1,266 @@
+//! The data clusters that are open on this node.
+//!
+//! All that belongs to one of them is in its [`DataCluster`]. The leader opens all of them, and a
+//! follower those that its clients read.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use dashmap::DashMap;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::{Cluster, Place, Replica, SYSTEM_NAMES, User};
+use pyql_leader::cluster::DataCluster;
+use pyql_leader::refused::{ambiguous, no_access};
+use pyql_leader::replica::Replicas;
+use pyql_leader::replica::lease::LEASE_MAX;
+use pyql_leader::{logged_locks, two_phase};
+use pyql_log::command::Command;
+use pyql_types::id::ClusterId;
+use pyql_types::receipt::Relayed;
+
+use super::endpoints::open_endpoint;
+use super::group::GroupHandle;
+
+/// The interval at which a change of rights is checked for being known to all nodes.
+const KNOWN_LOOK: Duration = Duration::from_millis(10);
+
+/// The data clusters that this node serves in one role.
+pub struct OpenClusters {
+    pub(super) group: Arc<GroupHandle>,
+    pub(super) by_id: DashMap<ClusterId, Arc<DataCluster>>,
+    /// The system cluster. It is created when a client first uses it.
+    system_cluster: OnceLock<Arc<DataCluster>>,
+    /// Held while data clusters are opened, so that each replica's file is opened only once.
+    opening: tokio::sync::Mutex<()>,
+}
+
+impl OpenClusters {
+    pub fn new(group: Arc<GroupHandle>) -> Arc<OpenClusters> {
+        Arc::new(OpenClusters {
+            group,
+            by_id: DashMap::new(),
+            system_cluster: OnceLock::new(),
+            opening: tokio::sync::Mutex::new(()),
+        })
+    }
+
+    /// Returns the data cluster if this node serves it.
+    pub fn get(&self, id: ClusterId) -> Result<Arc<DataCluster>> {
+        let served = self.by_id.get(&id).map(|cluster| cluster.clone());
+        served.ok_or_else(|| Error::unavailable("the data cluster is not served here yet"))
+    }
+
+    /// Returns all data clusters that are served.
+    pub fn all(&self) -> Vec<Arc<DataCluster>> {
+        let mut all: Vec<_> = self.by_id.iter().map(|entry| entry.clone()).collect();
+        all.sort_by_key(|it| it.id);
+        all
+    }
+
+    /// Returns the data cluster that a name means for a user. Fails with 3D000
+    /// if there is none or several, and with 42501 if an admin sees it but has
+    /// no access. `pyql` is the system cluster, and so are `postgres` and
+    /// `template1`, to which PostgreSQL's own programs connect by default.
+    pub fn named(&self, name: &str, user: &User) -> Result<Arc<DataCluster>> {
+        let catalog = self.group.catalog();
+        match catalog.clusters_named(name, user).as_slice() {
+            [] => {}
+            [found] if found.admits(user.id) => return self.get(found.id),
+            [_] => {
+                let statement = format!("GRANT SHARE ON DATABASE \"{name}\" TO \"{}\"", user.name);
+                let hint = format!("An admin can run {statement} in the database pyql.");
+                return Err(no_access(name).hint(hint));
+            }
+            _ => return Err(ambiguous(name)),
+        }
+        let system = SYSTEM_NAMES.contains(&name);
+        match catalog.system_definition().filter(|_| system) {
+            Some(definition) => Ok(self.system_cluster(definition)),
+            None => Err(Error::new(
+                SqlState::INVALID_CATALOG_NAME,
+                format!("database \"{name}\" does not exist"),
+            )),
+        }
+    }
+
+    /// Returns a data cluster for reads on a follower, if this node has a replica of it.
+    ///
+    /// The leader delivers to these replicas and grants them leases. While they have one, they
+    /// contain all acknowledged writes.
+    pub fn followed(&self, id: ClusterId) -> Option<Arc<DataCluster>> {
+        let catalog = self.group.catalog();
+        let definition = catalog.cluster(id)?;
+        let here = Place::Embedded(self.group.node);
+        let host = &self.group.parts.host;
+        let mut own = { definition.replicas.values() }
+            .filter(|replica| replica.place == here)
+            .filter_map(|replica| host.replica(replica.id).map(|it| (replica.id, it)))
+            .peekable();
+        own.peek()?;
+        let open = || self.data_cluster(definition, self.replicas(id));
+        let cluster = self.by_id.entry(id).or_insert_with(open).clone();
+        self.by_id.retain(|id, _| catalog.clusters.contains_key(id));
+        for (id, replica) in own {
+            if cluster.replicas.member(id).is_none() {
+                cluster.replicas.follow(id, replica);
+            }
+        }
+        Some(cluster)
+    }
+
+    /// Opens new data clusters and replicas, and closes dropped data clusters. If
+    /// one cannot be opened, the others are opened nevertheless.
+    pub(super) async fn refresh(&self) -> Result<()> {
+        let _alone = self.opening.lock().await;
+        let state = self.group.log.state();
+        let mut opened = Ok(());
+        // If the memory does not suffice for all, the oldest are served.
+        let mut clusters = Vec::from_iter(&state.catalog.clusters);
+        clusters.sort_by_key(|(_, definition)| definition.created_at);
+        for (id, definition) in clusters {
+            if Some(*id) == state.catalog.system_cluster {
+                continue;
+            }
+            let known = self.by_id.get(id).map(|known| known.clone());
+            let done = match known {
+                Some(known) => {
+                    known.note_engines(definition);
+                    self.add_replicas(definition, &known.replicas).await
+                }
+                None => self.open_cluster(definition).await,
+            };
+            match done {
+                Ok(()) => {}
+                Err(error) if error.state() == SqlState::OUT_OF_MEMORY => opened = Err(error),
+                Err(error) => {
+                    tracing::error!(cluster = %id, %error, "the data cluster cannot be opened");
+                    opened = Err(error);
+                }
+            }
+        }
+        self.by_id
+            .retain(|id, _| state.catalog.clusters.contains_key(id));
+        opened
+    }
+
+    fn system_cluster(&self, definition: Cluster) -> Arc<DataCluster> {
+        let make = || {
+            let definition = Arc::new(definition);
+            self.data_cluster(&definition, self.replicas(definition.id))
+        };
+        self.system_cluster.get_or_init(make).clone()
+    }
+
+    async fn open_cluster(&self, definition: &Arc<Cluster>) -> Result<()> {
+        let replicas = self.replicas(definition.id);
+        self.add_replicas(definition, &replicas).await?;
+        replicas.verify_always();
+        let cluster = self.data_cluster(definition, replicas);
+        logged_locks::restore(&cluster);
+        two_phase::restore(&cluster);
+        self.by_id.insert(definition.id, cluster);
+        Ok(())
+    }
+
+    /// Opens the endpoints of replicas that have none yet, all or none of them.
+    async fn add_replicas(&self, definition: &Cluster, replicas: &Arc<Replicas>) -> Result<()> {
+        let mut opened = Vec::new();
+        for replica in definition.replicas.values() {
+            match (replicas.member(replica.id), &replica.place) {
+                (None, _) => opened.push((
+                    replica.id,
+                    open_endpoint(&self.group, definition, replica).await?,
+                )),
+                (Some(known), Place::Remote(program)) => known.endpoint.moved_to(program),
+                (Some(_), Place::Embedded(_)) => {}
+            }
+        }
+        for (id, endpoint) in opened {
+            replicas.add(id, endpoint);
+        }
+        Ok(())
+    }
+
+    fn replicas(&self, cluster: ClusterId) -> Arc<Replicas> {
+        Replicas::new(
+            self.group.runtime.clone(),
+            self.group.log.clone(),
+            cluster,
+            self.group.leadership.clone(),
+            self.group.parts.metrics.clone(),
+            self.group.tasks.clone(),
+        )
+    }
+
+    fn data_cluster(&self, definition: &Arc<Cluster>, replicas: Arc<Replicas>) -> Arc<DataCluster> {
+        DataCluster::new(
+            replicas,
+            definition,
+            self.group.parts.ids.clone(),
+            self.group.parts.space.clone(),
+            self.group.parts.peers.clone(),
+            self.group.tasks.clone(),
+        )
+    }
+
+    /// Whether all in-sync replicas of a data cluster have answered.
+    pub fn is_served(&self, id: ClusterId) -> bool {
+        let Some(cluster) = self.by_id.get(&id) else {
+            return false;
+        };
+        let Some(definition) = cluster.replicas.definition() else {
+            return false;
+        };
+        // Replicas that are being repaired are not waited for.
+        let ready = |replica: &Replica| {
+            let member = cluster.replicas.member(replica.id);
+            member.is_some_and(|member| {
+                let status = member.status();
+                if cluster.replicas.answers_queries(&definition, &member) {
+                    status.lease_granted_at.is_some()
+                } else {
+                    status.position.is_some()
+                }
+            })
+        };
+        definition.in_sync().all(ready)
+    }
+
+    /// Whether at least one data cluster has a replica that can serve it. Also
+    /// true if there are no data clusters.
+    pub(super) fn serves_data(&self) -> bool {
+        let mut stalled = self.by_id.iter().map(|it| it.replicas.is_stalled());
+        self.by_id.is_empty() || stalled.any(|stalled| !stalled)
+    }
+
+    /// Changes the rights of users. Returns when all nodes know the change, or may no
+    /// longer answer reads.
+    pub async fn agree_everywhere(&self, command: Command, request: Option<Relayed>) -> Result<()> {
+        self.group.agree_for(command, request).await?;
+        self.spread_catalog().await;
+        Ok(())
+    }
+
+    /// Waits until all nodes know the catalog of this one, or may no longer answer reads.
+    pub async fn spread_catalog(&self) {
+        let applied = self.group.log.with_state(|state| state.applied);
+        let known = async {
+            let is_unknown = || {
+                let mut clusters = self.by_id.iter();
+                clusters.any(|cluster| cluster.replicas.may_read_without(applied))
+            };
+            while is_unknown() {
+                self.group.runtime.sleep(KNOWN_LOOK).await;
+            }
+        };
+        // After that, all leases have ended that were granted before the change.
+        let _ = self.group.runtime.timeout(LEASE_MAX, known).await;
+    }
+
+    /// Ends the requests that wait for an outcome, because the term is over.
+    pub fn abandon_requests(&self) {
+        for cluster in &self.by_id {
+            cluster.replicas.abandon();
+        }
+    }
+}

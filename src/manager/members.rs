@@ -1,0 +1,138 @@
+//! Admits nodes to the group, and records what changes about them.
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::group::{FORMAT_REMOVAL, Version};
+use pyql_catalog::{KnownNode, Node, PeerAddress};
+use pyql_log::command::Command;
+use pyql_types::id::NodeId;
+use serde::{Deserialize, Serialize};
+
+use super::nodes::NodeManager;
+
+/// What a node tells about itself when it joins, and when that changes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct NodeRecord {
+    /// Its name in the REST API: a uuid as text.
+    pub name: String,
+    /// The host and port at which REST clients reach it.
+    pub address: String,
+    /// `None` if it works alone.
+    pub peer: Option<PeerAddress>,
+    /// The number of replicas of each data cluster that it keeps in its process.
+    pub replicas: u32,
+    /// The memory in bytes that its process may use.
+    #[serde(default)]
+    pub memory: u64,
+    #[serde(default)]
+    pub version: Option<Version>,
+}
+
+/// The answer to a node that was admitted.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Admission {
+    pub id: NodeId,
+    pub group: uuid::Uuid,
+    /// The nodes of the group.
+    pub nodes: Vec<KnownNode>,
+}
+
+impl NodeRecord {
+    /// Whether the catalog has the same. A node keeps the name that the log knows
+    /// it by.
+    pub fn is_current(&self, node: &Node) -> bool {
+        self.address == node.address
+            && self.peer == node.peer
+            && self.replicas == node.replicas
+            // A leader of an earlier version does not record it.
+            && (self.memory == node.memory || node.memory == 0)
+            && self.version == node.version
+    }
+}
+
+impl NodeManager {
+    /// Registers a node, or what has changed about it.
+    pub async fn register(&self, id: NodeId, record: &NodeRecord) -> Result<()> {
+        let catalog = self.group.catalog();
+        let known = catalog.nodes.get(&id);
+        if known.is_some_and(|known| record.is_current(known)) {
+            return Ok(());
+        }
+        let name = known.map_or_else(|| record.name.clone(), |known| known.name.clone());
+        self.group
+            .agree(Command::AddNode {
+                id,
+                name,
+                address: record.address.clone(),
+                peer: record.peer.clone(),
+                replicas: record.replicas,
+                memory: record.memory,
+                version: record.version.clone(),
+            })
+            .await
+    }
+
+    /// Admits a node to the group. A node that asks again, as its certificate shows, keeps its id.
+    pub async fn admit(&self, record: &NodeRecord) -> Result<Admission> {
+        self.admit_from(None, record).await
+    }
+
+    /// Like [`NodeManager::admit`]. `sender` has proven that it has the key of its certificate, so
+    /// it may change its own record.
+    pub async fn admit_from(
+        &self,
+        sender: Option<NodeId>,
+        record: &NodeRecord,
+    ) -> Result<Admission> {
+        let refused = |message: &str| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
+        if self.group.parts.peers.is_none() {
+            let error = refused("this node works alone");
+            return Err(error.hint("A group of nodes begins with pyql node --init."));
+        }
+        let Some(peer) = &record.peer else {
+            return Err(refused("the address for other nodes is missing"));
+        };
+        if record.replicas > 1 {
+            return Err(refused(
+                "a node of a group keeps at most one replica of a data cluster",
+            ));
+        }
+        let _alone = self.admitting.lock().await;
+        let catalog = self.group.catalog();
+        let mut nodes = catalog.nodes.values();
+        let certificate = |node: &&Node| {
+            let known = node.peer.as_ref();
+            known.is_some_and(|known| known.certificate == peer.certificate)
+        };
+        if let Some(old) = catalog
+            .removed
+            .iter()
+            .find(|it| it.peer.certificate == peer.certificate)
+        {
+            return Err(refused(&format!(
+                "node {} was removed: it can join with an empty data directory",
+                old.id
+            )));
+        }
+        let has_removals = catalog.epoch.is_some()
+            || !catalog.removed.is_empty()
+            || catalog.nodes.values().any(|it| it.is_leaving);
+        let needed = catalog
+            .common_format()
+            .max(if has_removals { FORMAT_REMOVAL } else { 0 });
+        if needed > 0 && !Version::knows(record.version.as_ref(), needed) {
+            return Err(refused("this version is too old for the log of the group"));
+        }
+        // A request to join does not prove that its sender has the key.
+        let id = match nodes.find(certificate) {
+            Some(known) if record.is_current(known) || sender == Some(known.id) => known.id,
+            Some(known) => return Err(refused(&format!("node {} has this certificate", known.id))),
+            None => NodeId(catalog.last_node().0 + 1),
+        };
+        self.register(id, record).await?;
+        Ok(Admission {
+            id,
+            group: self.group.log.group(),
+            nodes: self.group.catalog().reachable(),
+        })
+    }
+}

@@ -1,0 +1,116 @@
+//! The state of the nodes, as the leader sees it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dashmap::DashMap;
+use pyql_leader::recurring::Recurring;
+use pyql_log::Follower;
+use pyql_system::NodeView;
+use pyql_types::id::NodeId;
+
+use super::clusters::OpenClusters;
+use super::group::GroupHandle;
+
+/// Further nodes are learners: more voters would only make commits slower.
+pub(super) const VOTERS_MAX: usize = 5;
+
+/// A node that answers nothing for this time is missing. A healthy one answers
+/// several times in a second, unless its disk is slow.
+const SILENT_MAX: Duration = Duration::from_secs(2);
+
+/// Admits nodes, decides which of them vote, and removes them.
+pub struct NodeManager {
+    pub(super) group: Arc<GroupHandle>,
+    pub(super) clusters: Arc<OpenClusters>,
+    /// Held while a node is admitted or dismissed, so that each decision knows the one before.
+    pub(super) admitting: tokio::sync::Mutex<()>,
+    /// How much of the log the nodes have that are joining.
+    pub(super) additions: DashMap<NodeId, Recurring>,
+}
+
+impl NodeManager {
+    pub(super) fn new(clusters: &Arc<OpenClusters>) -> NodeManager {
+        NodeManager {
+            group: clusters.group.clone(),
+            clusters: clusters.clone(),
+            admitting: tokio::sync::Mutex::new(()),
+            additions: DashMap::new(),
+        }
+    }
+
+    /// The nodes of the group.
+    pub fn views(&self) -> BTreeMap<NodeId, NodeView> {
+        let voters = self.group.log.voters();
+        let followers = self.group.log.followers();
+        let rolled_back = self.group.log.rolled_back();
+        let view = |id: NodeId| {
+            if id == self.group.node {
+                let behind = Some(0);
+                return NodeView {
+                    state: "leader",
+                    behind,
+                };
+            }
+            let follower = followers.get(&id);
+            let state = match follower {
+                _ if rolled_back.contains(&id) => "rolled_back",
+                Some(_)
+                    if !voters.contains_key(&id) && self.group.log.missing().contains_key(&id) =>
+                {
+                    "missing"
+                }
+                Some(it)
+                    if !voters.contains_key(&id)
+                        && voters.len() >= VOTERS_MAX
+                        && it.behind.is_some() =>
+                {
+                    "learner"
+                }
+                _ if !voters.contains_key(&id) => "joining",
+                Some(follower) if self.is_silent(follower) => "missing",
+                // At the beginning of a term, followers are not known yet.
+                _ => "follower",
+            };
+            let behind = follower.and_then(|it| it.behind);
+            NodeView { state, behind }
+        };
+        let catalog = self.group.catalog();
+        catalog.nodes.keys().map(|id| (*id, view(*id))).collect()
+    }
+
+    /// The nodes that do not answer, each with the time since its last answer.
+    pub(super) fn missing_nodes(&self) -> Vec<(NodeId, Duration)> {
+        let followers = self.group.log.followers().into_iter();
+        let missing = followers.filter(|(_, follower)| self.is_silent(follower));
+        missing
+            .map(|(id, follower)| (id, self.silence(&follower).unwrap_or_default()))
+            .collect()
+    }
+
+    fn is_silent(&self, follower: &Follower) -> bool {
+        self.silence(follower).is_none_or(|time| time > SILENT_MAX)
+    }
+
+    /// `None` if the node has not answered since this one was started.
+    fn silence(&self, follower: &Follower) -> Option<Duration> {
+        Some(self.group.runtime.now().since(follower.answered?))
+    }
+
+    /// Records how much of the log the joining nodes have.
+    pub(super) fn note_additions(&self) {
+        let mut joining = self.views();
+        joining.retain(|_, it| it.state == "joining");
+        self.additions.retain(|id, _| joining.contains_key(id));
+        let total = self.group.log.with_state(|it| it.applied.0);
+        let now = self.group.runtime.now();
+        for (id, node) in joining {
+            let done = node.behind.map_or(0, |it| total.saturating_sub(it));
+            self.additions
+                .entry(id)
+                .or_default()
+                .advance(done, total, now);
+        }
+    }
+}

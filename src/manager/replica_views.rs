@@ -1,0 +1,95 @@
+//! Collects the state of replicas, and of databases that are about to become one.
+
+use std::sync::atomic::Ordering;
+
+use pyql_catalog::schema::Arrival;
+use pyql_catalog::{Cluster, Place, Replica, ReplicaState};
+use pyql_leader::cluster::DataCluster;
+use pyql_leader::replica::lease::LEASE;
+use pyql_peer::keys::Expected;
+use pyql_system::ReplicaView;
+
+use super::Manager;
+
+/// The state shown for the last replica in sync if it lacks log entries that no
+/// longer exist, so that an operator has to act.
+const LOST: &str = "lost";
+
+impl Manager {
+    /// Returns the replicas of a data cluster, or none if it was dropped.
+    pub fn replicas_of(&self, cluster: &DataCluster) -> Vec<ReplicaView> {
+        let Ok(definition) = cluster.definition() else {
+            return Vec::new();
+        };
+        let seeds = self.joins.seeds.iter().filter_map(|it| it.upgrade());
+        let seeds = seeds.filter(|it| it.cluster == cluster.id);
+        let mut arriving: Vec<ReplicaView> = seeds.map(|it| it.view(&definition.name)).collect();
+        for (endpoint, arrival) in &definition.schema.arrivals {
+            let is_done = matches!(arrival, Arrival::Named(_))
+                && definition
+                    .replicas
+                    .values()
+                    .any(|it| it.endpoint == *endpoint);
+            if !is_done && arriving.iter().all(|it| it.endpoint != *endpoint) {
+                arriving.push(super::seed::interrupted(&definition.name, *endpoint));
+            }
+        }
+        let replicas = definition.replicas.values();
+        replicas
+            .map(|replica| self.replica_view(cluster, &definition, replica))
+            .chain(arriving)
+            .collect()
+    }
+
+    fn replica_view(
+        &self,
+        cluster: &DataCluster,
+        definition: &Cluster,
+        replica: &Replica,
+    ) -> ReplicaView {
+        let member = cluster.replicas.member(replica.id);
+        let status = member
+            .as_ref()
+            .map(|member| member.status())
+            .unwrap_or_default();
+        let position = status.position;
+        let reached = position.as_ref().map_or(0, |position| position.applied.0);
+        let last_known = status.last_reported.map_or(reached, |it| it.0);
+        let progress = status.progress.as_ref();
+        let pace = progress.map(|progress| progress.pace(self.group.runtime.now()));
+        let pace = pace.unwrap_or_default();
+        let granted = status.lease_granted_at;
+        let lease = granted.and_then(|at| LEASE.checked_sub(self.group.runtime.now().since(at)));
+        ReplicaView {
+            id: Some(replica.id),
+            cluster: definition.name.clone(),
+            endpoint: replica.endpoint,
+            engine: replica.engine.name(),
+            state: if status.lost {
+                LOST
+            } else {
+                replica.state.name()
+            },
+            lease_seconds: lease.map(|it| it.as_secs_f64()),
+            encrypted: match &replica.place {
+                Place::Remote(program) => Some(Expected::issuer_of(&program.token).is_some()),
+                Place::Embedded(_) => None,
+            },
+            applied: reached,
+            durable: position.as_ref().map_or(0, |position| position.durable.0),
+            behind: definition.last_write.0.saturating_sub(last_known),
+            in_flight: member.map_or(0, |member| member.in_flight.load(Ordering::Relaxed) as u64),
+            phase: status.progress.map(|progress| progress.phase.name()),
+            rows_done: pace.rows,
+            rows_total: pace.of_rows,
+            rows_per_second: pace.rows_per_second,
+            seconds_left: pace.seconds_left,
+            address: self.group.catalog().address_of(replica).to_owned(),
+            reason: match status.lost {
+                true => cluster.replicas.advice(),
+                false if replica.state == ReplicaState::InSync => cluster.replicas.stall_reason(),
+                false => replica.reason.clone(),
+            },
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! The names and files of restores that are not complete.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::admin::CatalogAdmin;
+use super::group::GroupHandle;
+
+/// The beginning of the name that a new data cluster has until its restore is complete.
+const RESTORING: &str = "_pyql_restoring_";
+
+/// That name, with a random number.
+pub fn restoring_name(random: u64) -> String {
+    format!("{RESTORING}{random:016x}")
+}
+
+pub fn is_restoring(name: &str) -> bool {
+    let number = name
+        .strip_prefix(RESTORING)
+        .and_then(|it| u64::from_str_radix(it, 16).ok());
+    number.is_some_and(|it| restoring_name(it) == name)
+}
+
+/// The directory for the rows of restores, within that for temporary files.
+pub fn restores_in(scratch: &Path) -> PathBuf {
+    scratch.join("restores")
+}
+
+/// Drops the data clusters that an earlier leader was restoring.
+pub(super) fn drop_unfinished(group: &GroupHandle, admin: &Arc<CatalogAdmin>) {
+    let catalog = group.catalog();
+    let clusters = catalog.clusters.values();
+    for cluster in clusters.filter(|cluster| is_restoring(&cluster.name)) {
+        let id = cluster.id;
+        let admin = admin.clone();
+        group.spawn("drop an unfinished restore", async move {
+            if let Err(error) = admin.drop_cluster(id, None).await {
+                tracing::warn!(cluster = %id, %error, "an unfinished restore is not dropped");
+            }
+        });
+    }
+}
