@@ -1,11 +1,12 @@
 //! Which node leads, as this node knows it.
 
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use openraft::metrics::RaftServerMetrics;
 use openraft::{BasicNode, Raft, ServerState};
-use pyql_base::runtime::TaskSet;
-use pyql_types::id::{NodeId, Term};
+use pyql_base::runtime::{Instant, TaskSet};
+use pyql_types::id::{Index, NodeId, Term};
 use tokio::sync::watch;
 
 use super::raft::Group;
@@ -54,4 +55,15 @@ pub(super) fn watch_leadership(
         }
         sender.send_modify(|known| *known = Leadership::default());
     });
+}
+
+/// The conditions under which a sequencer has started.
+pub(super) struct Tenure {
+    pub(super) opening: Index,
+    pub(super) term: Term,
+    /// How often the node had been cut off. Each time leaves proposals of unknown outcome,
+    /// which a new opening must settle.
+    pub(super) isolations: u64,
+    pub(super) has_failed: AtomicBool,
+    pub(super) earlier_proofs_end: Option<Instant>,
 }

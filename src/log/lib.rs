@@ -20,10 +20,12 @@ mod codec;
 mod contact;
 mod disk_space;
 mod election;
+mod isolation;
 mod leadership;
 mod membership;
 mod network;
 mod open;
+mod openraft_machine;
 mod pieces;
 mod presence;
 mod raft;
@@ -57,20 +59,20 @@ use self::command::{Answer, Command, PieceList};
 use self::contact::Contacts;
 use self::disk_space::CHECK_INTERVAL;
 use self::election::Hearing;
+use self::isolation::Presence;
+use self::leadership::Tenure;
 use self::network::Network;
 use self::pieces::LogPieces;
-use self::presence::Presence;
 use self::raft::{Group, Proposal};
 use self::state_machine::StateMachine;
 use self::store::Identity;
-use self::tenure::Tenure;
 use self::witness::Witness;
 
 pub use apply::{LoggedReceipt, Opening, Signals, State, preview};
 pub use budget::encoded_size;
+pub use isolation::Isolation;
 pub use leadership::Leadership;
 pub use network::{Call, PendingAnswer, Transport, no_transport};
-pub use presence::Isolation;
 pub use recovery::StoppedLog;
 pub use start::LogConfig;
 
@@ -309,8 +311,8 @@ impl Log {
         let delivered = delivered.map(|(entry, (skip, reverted))| LogEntry {
             index: Index(entry.log_id.index),
             term: Term(entry.log_id.leader_id.term),
-            command: state_machine::command(entry).cloned(),
-            time: state_machine::time(entry),
+            command: raft::command(entry).cloned(),
+            time: raft::time(entry),
             skip,
             reverted,
         });
@@ -332,8 +334,8 @@ impl Log {
         let expected = |entry: raft::Entry| LogEntry {
             index: Index(entry.log_id.index),
             term: Term(entry.log_id.leader_id.term),
-            command: state_machine::command(&entry).cloned(),
-            time: state_machine::time(&entry),
+            command: raft::command(&entry).cloned(),
+            time: raft::time(&entry),
             skip: Vec::new(),
             reverted: false,
         };

@@ -8,7 +8,7 @@ use pyql_types::piece::{Piece, Pieces};
 use pyql_types::write::Write;
 
 use super::command::{Command, PieceList};
-use super::state_machine;
+use super::raft;
 use super::store::Store;
 
 /// Reads the pieces that a last entry names.
@@ -36,7 +36,7 @@ impl Pieces for LogPieces {
             return Err(format!("there is no piece {place}"));
         };
         let entry = self.store.entry_now(index.0)?;
-        match state_machine::command(&entry).map(Arc::as_ref) {
+        match raft::command(&entry).map(Arc::as_ref) {
             Some(Command::Piece(piece)) => {
                 piece::unpack(&piece.bytes, *changes).map_err(|error| error.to_string())
             }

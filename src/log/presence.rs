@@ -4,109 +4,25 @@
 //! in time, so that a node that was paused does not blame the others. No promise depends on
 //! this: it only lets clients know early that waiting is useless.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use parking_lot::Mutex;
-use pyql_base::error::{Error, Result};
+use pyql_base::error::Error;
 use pyql_types::id::NodeId;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::Log;
 use super::election::Pulse;
+use super::isolation::Isolation;
 use super::network::Network;
 
 const ROUND: Duration = Duration::from_millis(100);
 
-/// The number of rounds without an answer after which a node is missing.
-const MISSING_ROUNDS: u32 = 7;
-
 /// The number of rounds without an answer after which an election does not wait for a node.
 const QUIET_ROUNDS: u32 = 4;
-
-/// The number of rounds for which others must hear a leader that this node misses. For a
-/// moment they also do during an election.
-const BYPASSED_ROUNDS: u32 = 2;
-
-/// Whether this node is cut off.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Isolation {
-    /// How often it was cut off since its start.
-    pub count: u64,
-    /// Why it cannot serve clients; `None` if it is not cut off.
-    reason: Option<String>,
-}
-
-impl Isolation {
-    /// Fails with 57P03 if the node is cut off.
-    pub fn check(&self) -> Result<()> {
-        let Some(reason) = &self.reason else {
-            return Ok(());
-        };
-        Err(Error::unavailable(reason.clone()).hint("Try another node."))
-    }
-}
-
-#[derive(Default)]
-pub(super) struct Presence {
-    others: Mutex<Others>,
-    isolation: watch::Sender<Isolation>,
-    removed: CancellationToken,
-}
-
-#[derive(Default)]
-struct Others {
-    /// The last answer of each node, and the number of rounds that have begun since.
-    answers: BTreeMap<u64, (Option<Pulse>, u32)>,
-    bypassed_rounds: u32,
-}
-
-impl Others {
-    fn is_missing(&self, node: u64) -> bool {
-        self.answers
-            .get(&node)
-            .is_some_and(|(_, rounds)| *rounds >= MISSING_ROUNDS)
-    }
-
-    fn says(&self, node: u64, pulse: Pulse) -> bool {
-        self.answers
-            .get(&node)
-            .is_some_and(|(said, _)| *said == Some(pulse))
-            && !self.is_missing(node)
-    }
-
-    fn anybody_says(&self, pulse: Pulse) -> bool {
-        self.answers.keys().any(|node| self.says(*node, pulse))
-    }
-
-    /// Ends a round, and returns why node `own` is cut off. While the voters change there are
-    /// two sets of them, and a majority of each is needed.
-    fn judge(&mut self, own: u64, leader: Option<u64>, voters: &[BTreeSet<u64>]) -> Option<String> {
-        let lost = leader.filter(|it| self.is_missing(*it));
-        let lost = lost
-            .filter(|_| self.anybody_says(Pulse::HearsLeader) || self.anybody_says(Pulse::Leads));
-        self.bypassed_rounds = lost.map_or(0, |_| self.bypassed_rounds.saturating_add(1));
-        if leader.is_some_and(|it| self.says(it, Pulse::Leads)) {
-            return None;
-        }
-        for set in voters.iter().filter(|it| !it.is_empty()) {
-            let reached = set.iter().filter(|it| !self.is_missing(**it)).count();
-            let all = set.len();
-            if reached <= all / 2 {
-                return Some(format!(
-                    "node {own} is not in quorum: it reaches {reached} of {all} voters, which is no majority"
-                ));
-            }
-        }
-        let lost = lost.filter(|_| self.bypassed_rounds >= BYPASSED_ROUNDS);
-        lost.map(|leader| {
-            format!("node {own} is not in quorum: it cannot reach the leader, node {leader}")
-        })
-    }
-}
 
 impl Log {
     /// Whether this node is cut off, as it changes.
@@ -232,37 +148,5 @@ impl Log {
             std::mem::replace(&mut isolation.reason, reason) != isolation.reason
         });
         nodes
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Pulse::{HearsLeader, HearsNone, Leads};
-    use super::*;
-
-    #[test]
-    fn a_node_needs_a_leader_or_a_majority_that_can_elect_one() {
-        // What the nodes 2 to 5 say to node 1. Node 2 was the leader.
-        for (said, expected) in [
-            ([Some(Leads), None, None, None], None),
-            ([Some(HearsNone), None, None, None], Some("2 of 5 voters")),
-            ([None, Some(HearsNone), Some(HearsNone), None], None),
-            (
-                [None, Some(HearsLeader), Some(HearsLeader), None],
-                Some("cannot reach the leader"),
-            ),
-        ] {
-            let answers = (2..)
-                .zip(said.map(|it| (it, it.map_or(MISSING_ROUNDS, |_| 1))))
-                .collect();
-            let mut others = Others {
-                answers,
-                bypassed_rounds: BYPASSED_ROUNDS,
-            };
-            match (others.judge(1, Some(2), &[(1..=5).collect()]), expected) {
-                (Some(reason), Some(expected)) => assert!(reason.contains(expected), "{reason}"),
-                (reason, expected) => assert_eq!(reason.as_deref(), expected),
-            }
-        }
     }
 }

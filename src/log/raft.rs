@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use openraft::{AsyncRuntime, BasicNode, OptionalSend};
+use openraft::{AsyncRuntime, BasicNode, EntryPayload, OptionalSend};
 use pyql_base::runtime::{Elapsed, Instant, Runtime, Sleep, Timeout};
 use pyql_types::id::Index;
 use pyql_types::receipt::Relayed;
@@ -274,5 +274,21 @@ impl<T> Debug for OneshotSender<T> {
 impl<T: OptionalSend> openraft::async_runtime::AsyncOneshotSendExt<T> for OneshotSender<T> {
     fn send(self, value: T) -> Result<(), T> {
         self.0.send(value)
+    }
+}
+
+/// The command in an entry; `None` for entries of Raft itself.
+pub(super) fn command(entry: &Entry) -> Option<&Arc<Command>> {
+    match &entry.payload {
+        EntryPayload::Normal(proposal) => Some(&proposal.command),
+        EntryPayload::Blank | EntryPayload::Membership(_) => None,
+    }
+}
+
+/// When an entry was proposed, if it tells.
+pub(super) fn time(entry: &Entry) -> Option<i64> {
+    match &entry.payload {
+        EntryPayload::Normal(proposal) => proposal.time,
+        EntryPayload::Blank | EntryPayload::Membership(_) => None,
     }
 }

@@ -1,5 +1,4 @@
-//! The state machine, with the interfaces for openraft and for the rest of the
-//! node.
+//! The state machine, which applies entries and publishes its state to the rest of the node.
 //!
 //! The state is in memory. The log and one snapshot, taken at the last
 //! compaction, are durable. At start the snapshot is loaded, and openraft
@@ -9,8 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
-use openraft::storage::RaftStateMachine;
-use openraft::{AnyError, EntryPayload, OptionalSend, Snapshot, StorageIOError};
+use openraft::EntryPayload;
 use parking_lot::Mutex;
 use pyql_base::runtime::Runtime;
 use pyql_types::id::{Index, Term, TransactionId};
@@ -18,8 +16,8 @@ use tokio::sync::watch;
 
 use super::apply::{Machine, Receipts, State};
 use super::codec;
-use super::command::{Answer, Command};
-use super::raft::{Entry, Group, LogId, Membership, SnapshotMeta, StorageError};
+use super::command::Answer;
+use super::raft::{Entry, LogId, Membership, SnapshotMeta, command};
 use super::store::Store;
 
 /// A handle to the replicated state. Cheap to clone.
@@ -130,19 +128,38 @@ impl StateMachine {
         self.publish();
     }
 
+    /// The last applied entry, and the membership after it.
+    pub(super) fn position(&self) -> (Option<LogId>, Membership) {
+        let contents = self.0.contents.lock();
+        (contents.applied, contents.membership.clone())
+    }
+
+    /// Applies committed entries, and publishes the state after the last one.
+    pub(super) fn apply_entries(&self, entries: impl IntoIterator<Item = Entry>) -> Vec<Answer> {
+        let answers = {
+            let mut contents = self.0.contents.lock();
+            let apply = |entry: Entry| {
+                self.assert_next(contents.applied, entry.log_id);
+                contents.apply(&entry)
+            };
+            entries.into_iter().map(apply).collect()
+        };
+        self.publish();
+        answers
+    }
+
     /// Asserts that a running Raft applies each committed entry once, in order.
     fn assert_next(&self, applied: Option<LogId>, next: LogId) {
+        // The test suite of openraft applies entries that no log has.
+        if cfg!(test) || !self.is_running() {
+            return;
+        }
         debug_assert!(
-            !self.is_running() || applied.is_none_or(|last| last.index + 1 == next.index),
+            applied.is_none_or(|last| last.index + 1 == next.index),
             "entry {next} is applied after {applied:?}"
         );
         debug_assert!(
-            !self.is_running()
-                || self
-                    .0
-                    .store
-                    .committed()
-                    .is_some_and(|last| next.index <= last.index),
+            (self.0.store.committed()).is_some_and(|last| next.index <= last.index),
             "entry {next} is applied before it is committed"
         );
     }
@@ -187,74 +204,5 @@ impl Contents {
             self.machine.receipts.note_catalog_change(index, request);
         }
         answer
-    }
-}
-
-/// The command in an entry; `None` for entries of Raft itself.
-pub(super) fn command(entry: &Entry) -> Option<&Arc<Command>> {
-    match &entry.payload {
-        EntryPayload::Normal(proposal) => Some(&proposal.command),
-        EntryPayload::Blank | EntryPayload::Membership(_) => None,
-    }
-}
-
-/// When an entry was proposed, if it tells.
-pub(super) fn time(entry: &Entry) -> Option<i64> {
-    match &entry.payload {
-        EntryPayload::Normal(proposal) => proposal.time,
-        EntryPayload::Blank | EntryPayload::Membership(_) => None,
-    }
-}
-
-fn failed(message: String) -> StorageError {
-    StorageIOError::read_state_machine(AnyError::error(message)).into()
-}
-
-impl RaftStateMachine<Group> for StateMachine {
-    type SnapshotBuilder = super::snapshot::Builder;
-
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), StorageError> {
-        let contents = self.0.contents.lock();
-        Ok((contents.applied, contents.membership.clone()))
-    }
-
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Answer>, StorageError>
-    where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
-    {
-        let answers = {
-            let mut contents = self.0.contents.lock();
-            let apply = |entry: Entry| {
-                self.assert_next(contents.applied, entry.log_id);
-                contents.apply(&entry)
-            };
-            entries.into_iter().map(apply).collect()
-        };
-        self.publish();
-        Ok(answers)
-    }
-
-    async fn get_snapshot_builder(&mut self) -> super::snapshot::Builder {
-        super::snapshot::Builder::new(self.clone())
-    }
-
-    async fn begin_receiving_snapshot(
-        &mut self,
-    ) -> Result<Box<std::io::Cursor<Vec<u8>>>, StorageError> {
-        Ok(Box::default())
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        data: Box<std::io::Cursor<Vec<u8>>>,
-    ) -> Result<(), StorageError> {
-        let installed = super::snapshot::install(self, meta, data.into_inner()).await;
-        installed.map_err(failed)
-    }
-
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Group>>, StorageError> {
-        super::snapshot::current(self).await.map_err(failed)
     }
 }

@@ -9,23 +9,13 @@ use pyql_base::runtime::Instant;
 use pyql_types::id::{Index, Term};
 
 use super::Log;
+use super::leadership::Tenure;
 
 /// The time limit for a proof of leadership.
 const PROOF_LIMIT: Duration = Duration::from_secs(1);
 
 /// The time limit for another node to be elected when this one hands over.
 const HAND_OVER_MAX: Duration = Duration::from_secs(5);
-
-/// The conditions under which a sequencer has started.
-pub(super) struct Tenure {
-    opening: Index,
-    term: Term,
-    /// How often the node had been cut off. Each time leaves proposals of unknown outcome,
-    /// which a new opening must settle.
-    isolations: u64,
-    has_failed: AtomicBool,
-    earlier_proofs_end: Option<Instant>,
-}
 
 impl Log {
     /// The same log for the sequencer that started with the entry `opening`. What

@@ -10,14 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use pyql_base::error::{Error, Result};
+use pyql_base::error::Result;
 use pyql_base::runtime::{Instant, Runtime};
-use pyql_catalog::ReplicaState;
-use pyql_endpoint::{Attempt, Grant, Queries};
+use pyql_endpoint::Attempt;
 use pyql_log::Log;
-use pyql_types::id::{Index, ReplicaId};
-
-use super::{Member, Replicas};
+use pyql_types::id::Index;
 
 /// The duration of a lease, from the time at which the replica asked for it.
 pub const LEASE: Duration = Duration::from_millis(500);
@@ -29,7 +26,7 @@ pub const LEASE_MAX: Duration = LEASE.saturating_add(LEASE.checked_div(10).unwra
 pub const PROOF_AGE_MAX: Duration = Duration::from_millis(150);
 
 /// The time after a proof of leadership at which all leases that rest on it have ended.
-const AFTER_PROOF_MAX: Duration = LEASE_MAX
+pub(super) const AFTER_PROOF_MAX: Duration = LEASE_MAX
     .saturating_add(PROOF_AGE_MAX)
     .saturating_add(PROOF_AGE_MAX.checked_div(10).unwrap());
 
@@ -39,14 +36,11 @@ const PROOF_EVERY: Duration = Duration::from_millis(60);
 /// The time limit for a proof on which the answer to a client depends.
 const CONFIRM_MAX: Duration = Duration::from_secs(5);
 
-/// The time that a replica has to confirm that it has given up its lease.
-const REVOKE_WAIT: Duration = Duration::from_millis(50);
-
 /// The leadership of this node: when it began and when it was last proven.
 pub struct Leadership {
     runtime: Runtime,
     /// The log entry with which the leadership began.
-    opening: Index,
+    pub(super) opening: Index,
     /// The time at which that entry was applied.
     pub(super) opened_at: Instant,
     /// The number of deliveries that were sent.
@@ -127,132 +121,11 @@ impl Leadership {
     }
 
     /// The entry with which the leadership began, if leases may be granted now.
-    fn may_grant(&self) -> Option<Index> {
+    pub(super) fn may_grant(&self) -> Option<Index> {
         self.is_proven().then_some(self.opening)
     }
 }
 
 fn nanoseconds(moment: Instant) -> u64 {
     u64::try_from(moment.elapsed_since_start().as_nanos()).unwrap_or(u64::MAX)
-}
-
-impl Replicas {
-    /// The entry with which this node's leadership began; `None` if it follows.
-    pub(super) fn opening(&self) -> Option<Index> {
-        Some(self.leadership.as_ref()?.opening)
-    }
-
-    /// Fails with 57P03 unless it is certain that no other leader has acknowledged a write.
-    /// Does nothing on a node that follows.
-    pub async fn confirm_lead(&self) -> Result<()> {
-        match &self.leadership {
-            Some(leadership) => leadership.confirm(&self.log).await,
-            None => Ok(()),
-        }
-    }
-
-    /// Makes a strong read of an evaluation that logs nothing. Evaluations need no lease, and see
-    /// entries that other replicas still lack. This waits no longer than a write would.
-    pub async fn confirm_evaluation(&self) -> Result<()> {
-        if !self.leads() {
-            return Ok(());
-        }
-        let written = self.definition().map_or(Index(0), |it| it.last_write);
-        let mut stable = self.stable_watch();
-        let mut stalled = self.stalled_watch();
-        tokio::select! {
-        biased;
-        _ = stable.wait_for(|stable| *stable >= written) => {}
-        // There is no other replica in sync.
-        _ = stalled.wait_for(|stalled| *stalled) => {}
-        () = self.stopped().cancelled() => return Err(Error::unavailable("this node no longer leads")),
-        }
-        self.confirm_lead().await
-    }
-
-    /// The lease to send with the next delivery, if the replica may have one. `log` is
-    /// how far this node has applied the log.
-    pub(super) fn grant(&self, member: &Member, log: Index) -> Option<Grant> {
-        let opening = self.leadership.as_ref()?.may_grant()?;
-        let definition = self.definition()?;
-        let on_its_node = member.endpoint.queries() == Queries::OnItsNode;
-        if !on_its_node && !self.answers_queries(&definition, member) {
-            // It would not use the lease, and its removal would have to wait for
-            // the end.
-            return None;
-        }
-        let replica = definition.replicas.get(&member.id)?;
-        let damaged = member.damaged.load(Ordering::Relaxed);
-        if damaged && definition.in_sync().count() > 1 {
-            return None;
-        }
-        member.update(|status| {
-            let position = status.position.as_ref()?;
-            let entitled = replica.state == ReplicaState::InSync
-                && replica.incarnation == Some(position.incarnation)
-                && position.applied >= opening.max(replica.since)
-                && status.leaving.is_none();
-            let asked = status.lease_request.filter(|_| entitled)?;
-            status.lease_granted_at = Some(self.runtime.now());
-            Some(Grant {
-                asked,
-                for_time: LEASE,
-                opening,
-                log,
-                incarnation: Some(position.incarnation),
-            })
-        })
-    }
-
-    /// The time from which a replica that was taken out of sync can no longer
-    /// answer strong reads: now if it confirms that, otherwise the latest
-    /// possible end of its last lease.
-    pub(super) async fn lease_void(&self, member: &Member) -> Instant {
-        let revoked = self
-            .runtime
-            .timeout(REVOKE_WAIT, member.endpoint.revoke())
-            .await;
-        let now = self.runtime.now();
-        if matches!(revoked, Ok(Ok(()))) {
-            return now;
-        }
-        let earlier = self.log.earlier_proofs_end();
-        let opened_at = self
-            .leadership
-            .as_ref()
-            .map(|leadership| leadership.opened_at);
-        let proven = earlier.or(opened_at).unwrap_or(now);
-        match member.status().lease_granted_at {
-            Some(granted) if earlier.is_none() => granted + LEASE_MAX,
-            Some(granted) => (granted + LEASE_MAX).max(proven + AFTER_PROOF_MAX),
-            None => proven + AFTER_PROOF_MAX,
-        }
-    }
-
-    /// Begins to take out a replica of a node that leaves. Returns whether it is out and has no
-    /// lease. Until then it must stay in the catalog, so that any leader's writes wait for it.
-    pub fn withdraw(self: &Arc<Self>, id: ReplicaId) -> bool {
-        if self
-            .replica(id)
-            .is_some_and(|it| it.state == ReplicaState::InSync)
-        {
-            self.start_taking_out(id, "its node is being removed", false);
-            return false;
-        }
-        let is_out = self
-            .member(id)
-            .is_none_or(|it| it.status().leaving.is_none());
-        is_out && !self.may_have_earlier_lease(self.runtime.now())
-    }
-
-    /// Whether a replica may still have a lease of an earlier leader.
-    pub(super) fn may_have_earlier_lease(&self, now: Instant) -> bool {
-        #[cfg(any(test, feature = "testing"))]
-        if pyql_base::runtime::Rule::EarlierLease.is_off() {
-            return false;
-        }
-        self.log
-            .earlier_proofs_end()
-            .is_some_and(|end| now < end + AFTER_PROOF_MAX)
-    }
 }

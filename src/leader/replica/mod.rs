@@ -11,6 +11,7 @@ mod ahead_of_log;
 mod compare;
 pub(crate) mod deliver;
 pub mod floor;
+mod grant;
 mod incarnation;
 mod kept;
 pub mod lease;

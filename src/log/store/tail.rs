@@ -102,7 +102,7 @@ impl Tail {
 /// How often the bytes of an entry are in memory. Pieces are in memory twice:
 /// encoded and decoded.
 fn copies(entry: &Entry) -> usize {
-    match crate::state_machine::command(entry).map(Arc::as_ref) {
+    match crate::raft::command(entry).map(Arc::as_ref) {
         Some(Command::Piece(_)) => 2,
         _ => 1,
     }
