@@ -16,6 +16,14 @@ use super::{Catalog, Cluster, NameBinding, SYSTEM_NAMES, User, UserKind};
 /// For each owner, the number of names that stay bound after their data clusters are gone.
 const RETIRED_NAMES_MAX: usize = 100;
 
+/// What becomes of a data cluster's plain name for the users who were given access to it.
+pub struct NameOffer<'a> {
+    /// The users for whom the name is to be bound to the data cluster.
+    pub bound: Vec<UserId>,
+    /// The users to whom the name keeps meaning something else.
+    pub refused: Vec<&'a User>,
+}
+
 impl Catalog {
     /// Returns the data clusters that a name can mean for a user: the user's own, else the one to
     /// whose owner the name is bound, or the one that `owner/name` names. Users other than admins
@@ -107,6 +115,31 @@ impl Catalog {
     pub fn connects_by(&self, name: &str, user: &User) -> bool {
         let mut named = self.clusters_named(name, user).into_iter();
         named.any(|cluster| cluster.admits(user.id))
+    }
+
+    /// Decides who gets the plain name of a data cluster among `grantees` and their members. Only an
+    /// admin's grant changes what a name means, and only for those who cannot connect by it now.
+    pub fn offer_name(
+        &self,
+        cluster: &Cluster,
+        grantees: &[UserId],
+        by_admin: bool,
+    ) -> NameOffer<'_> {
+        let lacks_name = |user: &&User| {
+            let mut roles = memberships(&self.users, user.id, true).into_iter();
+            let is_named = |other: &&Arc<Cluster>| other.id == cluster.id;
+            cluster.admits(user.id)
+                && roles.any(|role| grantees.contains(&role))
+                && !self
+                    .clusters_named(&cluster.name, user)
+                    .iter()
+                    .any(is_named)
+        };
+        let users = self.users.values().map(|user| &**user).filter(lacks_name);
+        let (bound, refused): (Vec<&User>, Vec<&User>) =
+            users.partition(|user| by_admin && !self.connects_by(&cluster.name, user));
+        let bound = bound.iter().map(|user| user.id).collect();
+        NameOffer { bound, refused }
     }
 
     /// Lets the name of a data cluster mean it for these users, whatever it has meant so far.

@@ -4,7 +4,6 @@
 use axum::response::Response;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::Catalog;
-use pyql_catalog::group::FORMAT_BUDGETS;
 use pyql_log::command::Command;
 use pyql_planner::pyql;
 use pyql_planner::pyql::{Change, Json, Scope};
@@ -55,10 +54,8 @@ async fn offer_name(http: &Http, cluster: ClusterId) -> Result<()> {
     let Some(shared) = catalog.cluster(cluster) else {
         return Ok(());
     };
-    let sharers = shared.access.iter().filter_map(|id| catalog.users.get(id));
-    let without = sharers.filter(|user| !catalog.connects_by(&shared.name, user));
-    let users: Vec<UserId> = without.map(|user| user.id).collect();
-    if users.is_empty() || !catalog.all_nodes_know(FORMAT_BUDGETS) {
+    let users = catalog.offer_name(shared, &shared.access, true).bound;
+    if users.is_empty() {
         return Ok(());
     }
     let command = Command::BindName { cluster, users };
