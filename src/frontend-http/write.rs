@@ -51,17 +51,21 @@ pub(super) async fn start(
     let user = caller.user.clone();
     let mut session = Session::open(http.dispatch.clone(), user, cluster, &startup)?;
     if let Some(attempt) = caller.attempt {
-        session.begin_relayed(attempt.key, 0, attempt.lost.is_some());
+        session
+            .request()
+            .begin_relayed(attempt.key, 0, attempt.lost.is_some());
         if attempt.lost.is_some() {
             Box::pin(session.recall(attempt.since)).await?;
         }
     }
     let id = request_id::current();
-    session.log_statement(&statement.sql, id.as_deref());
+    session
+        .activity()
+        .log_statement(&statement.sql, id.as_deref());
     let running = async {
         let plan = plan(http, &mut session, &statement)
             .map_err(|error| session.explain_by_failover(&error).unwrap_or(error))?;
-        session.begin_trace(&plan, id.as_deref());
+        session.activity().begin_trace(&plan, id.as_deref());
         let reply = match session.read_now(&plan, &statement.parameters) {
             Some(reply) => reply,
             None => session.execute(&plan, statement.parameters).await?,
@@ -75,7 +79,7 @@ pub(super) async fn start(
             reply,
         }),
         Err(error) => {
-            session.log_failure(&error, id.as_deref());
+            session.activity().log_failure(&error, id.as_deref());
             Err(error)
         }
     }
@@ -84,11 +88,15 @@ pub(super) async fn start(
 /// Returns the cached plan of a statement if it is still valid, and otherwise
 /// plans it.
 fn plan(http: &Http, session: &mut Session, statement: &Translation) -> Result<Arc<Plan>> {
-    let Some(key) = PlanCache::key(session.definition()?.id, session.user().id, statement) else {
+    let Some(key) = PlanCache::key(
+        session.database().definition()?.id,
+        session.user().id,
+        statement,
+    ) else {
         return session.plan(&statement.sql, &statement.types);
     };
     if let Some(plan) = http.plans.get(&key)
-        && session.is_current(&plan)
+        && session.env().is_current(&plan)
     {
         return Ok(plan);
     }

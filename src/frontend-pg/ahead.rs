@@ -27,7 +27,7 @@ impl Connection {
             Statement::Transaction(TransactionStatement::Begin(_)) => {}
             _ if plan.is_stable_query() => {}
             _ => {
-                if self.session.has_answered_transaction() {
+                if self.session.failover().has_answered_transaction() {
                     self.send_settled().await?;
                 }
                 self.wire.deliver().await?;
@@ -43,7 +43,7 @@ impl Connection {
             }
             _ => return Ok(()),
         };
-        if !self.session.needs_answer_ahead() {
+        if !self.session.failover().needs_answer_ahead() {
             return Ok(());
         }
         let unread = match self.is_last_of_query {
@@ -61,7 +61,7 @@ impl Connection {
     /// lacks one.
     async fn send_settled(&mut self) -> Result<(), Stop> {
         let nothing_more = Ahead {
-            after: self.session.applied(),
+            after: self.session.database().applied(),
             responses: Vec::new(),
             end: Vec::new(),
         };
@@ -81,7 +81,7 @@ impl Connection {
             self.wire.flush().await?;
         }
         let mut ahead = Ahead {
-            after: self.session.applied(),
+            after: self.session.database().applied(),
             responses: self.wire.out.clone(),
             end: Vec::new(),
         };
@@ -91,10 +91,10 @@ impl Connection {
             progress.answered += unread as u64;
             progress.modes = None;
             let news = News {
-                state: Some(self.session.state()),
-                stable: self.session.stable(),
+                state: Some(self.session.failover().state()),
+                stable: self.session.database().stable(),
                 progress: Some(progress),
-                heard: self.session.heard(),
+                heard: self.session.failover().heard(),
             };
             news.put(&mut ahead.end);
             ahead.end.extend_from_slice(b"Z\0\0\0\x05I");

@@ -134,9 +134,10 @@ impl Connection {
         };
         let attachment = server.attachments.attach(session, holder).await;
         self.session
+            .request()
             .begin_relayed(session, resent.start, !resent.is_empty());
         if self.wire.delivery.is_some() {
-            self.session.send_answers_ahead();
+            self.session.request().send_answers_ahead();
         }
         self.resumable = Some(Resumable {
             attachment,
@@ -156,9 +157,12 @@ impl Connection {
             }
             canceller.cancel();
         };
-        self.session
-            .register_activity(self.registration.process, (client, self.reader), interrupt);
-        self.session.show_idle();
+        self.session.activity().register(
+            self.registration.process,
+            (client, self.reader),
+            interrupt,
+        );
+        self.session.activity().show_idle();
     }
 
     /// Whether another session has terminated this one.
@@ -168,7 +172,7 @@ impl Connection {
 
     /// Lets a resumed session answer one committed request, and then ends it.
     pub(super) fn end_after_answer(&mut self) {
-        self.session.only_answer();
+        self.session.request().only_answer();
         self.leaving.cancel();
     }
 
@@ -232,7 +236,9 @@ impl Connection {
             self.closing[1] = server.closing.clone();
         }
         let watched = client.clone();
-        self.session.watch_client(move || watched.is_gone());
+        self.session
+            .control()
+            .watch_client(move || watched.is_gone());
         self.wire.watch(client);
         let may_send_more = match self.messages().await {
             Ok(()) => true,
@@ -244,13 +250,13 @@ impl Connection {
                 tracing::debug!(%error, "connection ended");
                 let must_leave = error.state() == SqlState::ADMIN_SHUTDOWN;
                 if must_leave && self.is_resumable() {
-                    self.session.keep_locks();
+                    self.session.failover().keep_locks();
                     return None;
                 }
                 let may_stay = self.reader.is_none()
                     && !server.shutdown.is_cancelled()
                     && !self.is_terminated();
-                if must_leave && may_stay && self.is_ready && !self.session.is_bound() {
+                if must_leave && may_stay && self.is_ready && !self.session.failover().is_bound() {
                     return Some(self);
                 }
                 let encoding = self.encoding();
@@ -304,15 +310,15 @@ impl Connection {
 
     /// Returns the next message after everything before it was processed.
     async fn awaited_frame(&mut self) -> Result<Frame, Stop> {
-        self.session.set_idle(true);
-        let frame = match self.session.idle_limit() {
+        self.session.control().set_idle(true);
+        let frame = match self.session.env().idle_limit() {
             None => self.next_frame().await?,
             Some(limit) => match tokio::time::timeout(limit, self.next_frame()).await {
                 Ok(frame) => frame?,
-                Err(_) => return Err(Stop::Fatal(self.session.idle_error())),
+                Err(_) => return Err(Stop::Fatal(self.session.env().idle_error())),
             },
         };
-        self.session.set_idle(false);
+        self.session.control().set_idle(false);
         Ok(frame)
     }
 
@@ -383,7 +389,7 @@ impl Connection {
             b'F' => return self.function_call().await,
             b'P' => self.parse(&frame.body),
             b'B' => self.bind(&frame.body),
-            b'D' => match self.session.confirm_catalog().await {
+            b'D' => match self.session.env().confirm_catalog().await {
                 Ok(()) => self.describe(&frame.body),
                 Err(error) => Err(error.into()),
             },
@@ -400,7 +406,13 @@ impl Connection {
             Err(Stop::Statement(mut error)) => {
                 if matches!(frame.tag, b'P' | b'B') {
                     // The error may come from an outdated schema.
-                    error = self.session.confirm_catalog().await.err().unwrap_or(error);
+                    error = self
+                        .session
+                        .env()
+                        .confirm_catalog()
+                        .await
+                        .err()
+                        .unwrap_or(error);
                 }
                 self.skipping = true;
                 self.fail(&error);
@@ -414,7 +426,7 @@ impl Connection {
     /// status.
     pub(super) async fn sync(&mut self) -> Result<(), Stop> {
         self.skipping = false;
-        if self.session.in_implicit_block() && self.session.needs_answer_ahead() {
+        if self.session.block().is_implicit() && self.session.failover().needs_answer_ahead() {
             Box::pin(self.send_ahead(|_| {}, Some(0))).await?;
         }
         if let Err(error) = self.end_implicit().await {
@@ -429,7 +441,7 @@ impl Connection {
     /// Ends the implicit transaction if one is open.
     pub(super) async fn end_implicit(&mut self) -> Result<(), Error> {
         self.implicit = false;
-        if !self.session.in_implicit_block() {
+        if !self.session.block().is_implicit() {
             return Ok(());
         }
         let canceller = self.session.canceller();
@@ -452,10 +464,10 @@ impl Connection {
         let encoding = self.encoding();
         self.put_notices();
         self.session.fail();
-        self.session.forget_cancel();
+        self.session.control().forget_cancel();
         self.put_notices();
         self.dispatch.metrics().sql_error(error.kind().label());
-        let request_id = self.session.log_failure(error, None);
+        let request_id = self.session.activity().log_failure(error, None);
         // The client is about to hear why.
         if !(error.state() == SqlState::QUERY_CANCELED && self.is_terminated()) {
             put_encoded_error(
@@ -522,7 +534,7 @@ impl Connection {
         let progress = self.progress_with(changed);
         if let Some(own) = &mut self.resumable {
             own.is_bound = progress.is_bound;
-            self.session.begin_relayed(
+            self.session.request().begin_relayed(
                 own.attachment.session,
                 progress.answered,
                 own.resent.contains(&progress.answered),
@@ -544,8 +556,8 @@ impl Connection {
         let answered = |own: &Resumable| own.resent.start + (self.wire.taken() - own.before) as u64;
         Progress {
             answered: self.resumable.as_ref().map_or(0, answered),
-            modes: self.session.modes(),
-            is_bound: self.session.is_bound(),
+            modes: self.session.block().modes(),
+            is_bound: self.session.failover().is_bound(),
             statements: changed.collect(),
         }
     }
@@ -562,8 +574,8 @@ impl Connection {
     /// Appends what the client's node does not know yet.
     fn put_news(&mut self, progress: Option<Progress>) {
         let state = self.session.take_state();
-        let stable = self.session.stable();
-        let heard = self.session.heard();
+        let stable = self.session.database().stable();
+        let heard = self.session.failover().heard();
         if std::mem::replace(&mut self.told_heard, heard) != heard
             || progress.is_some()
             || state.is_some()
@@ -582,7 +594,7 @@ impl Connection {
 
     /// Appends ReadyForQuery and sends all pending messages.
     pub(super) async fn ready(&mut self) -> Result<(), Stop> {
-        if self.resumable.is_some() && self.session.has_unlogged_locks() {
+        if self.resumable.is_some() && self.session.failover().has_unlogged_locks() {
             Box::pin(self.session.log_locks()).await;
             self.abandon_if_deposed();
         }
@@ -591,7 +603,7 @@ impl Connection {
             return Err(shut_down());
         }
         self.is_ready = true;
-        self.session.show_idle();
+        self.session.activity().show_idle();
         self.put_notifications()?;
         self.put_reports();
         let status = self.status();

@@ -70,7 +70,7 @@ impl Connection {
         let plan = prepared.plan.clone();
         refuse_if_failed(&self.session, &plan)?;
         let known = self.portals.get(message.portal).is_some()
-            || self.session.cursor(message.portal).is_some();
+            || self.session.cursors().plan_of(message.portal).is_some();
         if !message.portal.is_empty() && known {
             return Err(Stop::Statement(duplicate_name(message.portal)));
         }
@@ -87,7 +87,7 @@ impl Connection {
         )?;
         let portal = Portal {
             sql: prepared.sql.clone(),
-            kept: self.session.keep(row_bytes(&parameters))?,
+            kept: self.session.control().keep(row_bytes(&parameters))?,
             plan,
             described,
             formats,
@@ -109,9 +109,9 @@ impl Connection {
                 message.statement
             )));
         }
-        let names = self.session.naming(&mut types.iter())?;
-        let io = self.session.io_for(types);
-        self.session.read_values(types, || {
+        let names = self.session.env().naming(&mut types.iter())?;
+        let io = self.session.env().io_for(types);
+        self.session.env().read_values(types, || {
             message
                 .parameters
                 .clone()
@@ -140,9 +140,9 @@ impl Connection {
         let described = portal.described.clone();
         let formats = portal.formats.clone();
         if matches!(portal.state, State::Bound(_)) {
-            self.session.log_statement(&portal.sql, None);
+            self.session.activity().log_statement(&portal.sql, None);
         }
-        self.session.show_statement(&portal.sql, &plan);
+        self.session.activity().show_statement(&portal.sql, &plan);
         refuse_if_failed(&self.session, &plan)?;
         match std::mem::replace(&mut portal.state, State::Spent) {
             State::Bound(parameters) => {
@@ -158,12 +158,12 @@ impl Connection {
             }
             State::Rows { source, tag } => {
                 self.session.check_access()?;
-                self.session.note_other_statement();
+                self.session.request().note_other_statement();
                 self.portal_rows(name, &described, &formats, source, tag, limit)
                     .await
             }
             State::Finished { tag } => {
-                self.session.note_other_statement();
+                self.session.request().note_other_statement();
                 self.put_tag(&tag, 0);
                 self.finish(name, State::Finished { tag });
                 Ok(())
@@ -194,7 +194,7 @@ impl Connection {
         plan: &Arc<Plan>,
         parameters: Vec<Value>,
     ) -> Result<Reply, Stop> {
-        self.is_plain_read = self.only_reads && self.session.reads_anywhere(plan);
+        self.is_plain_read = self.only_reads && self.session.failover().reads_anywhere(plan);
         if self.only_reads && !self.is_plain_read {
             return Err(Error::unavailable("the leader runs this statement").into());
         }
@@ -263,7 +263,7 @@ impl Connection {
             if let Some(portal) = self.portals.get_mut(name) {
                 portal.kept.resize(source.ready_bytes())?;
             }
-            self.session.end_trace(|| sent.rows);
+            self.session.activity().end_trace(|| sent.rows);
             put_empty(&mut self.wire.out, b's');
             self.finish(name, State::Rows { source, tag });
         } else {

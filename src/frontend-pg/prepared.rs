@@ -110,9 +110,9 @@ impl Connection {
     }
 
     /// Plans a statement without parameters from the client: see
-    /// [`Session::plan_literals`].
+    /// [`pyql_session::SessionPlanner::plan_literals`].
     pub(super) fn plan_literals(&mut self, sql: &str) -> Result<(Arc<Plan>, Vec<Value>)> {
-        let planned = self.session.plan_literals(sql);
+        let planned = self.session.planner().plan_literals(sql);
         planned.map_err(|error| self.planning_error(error))
     }
 
@@ -124,12 +124,12 @@ impl Connection {
         };
         let bytes = PLAN_BYTES + sql.len() * PLAN_BYTES_PER_BYTE + row_bytes(&literals);
         Ok(Prepared {
-            _kept: self.session.keep(bytes)?,
+            _kept: self.session.control().keep(bytes)?,
             sql: sql.into(),
             types,
             plan,
             literals,
-            provisional: self.session.changes_schema(),
+            provisional: self.session.block().changes_schema(),
             told_columns: None,
         })
     }
@@ -167,7 +167,9 @@ impl Connection {
         if !message.name.is_empty() {
             let sql = &prepared.sql;
             let plan = &prepared.plan;
-            self.session.list_statement(message.name, sql, plan);
+            self.session
+                .planner()
+                .list_statement(message.name, sql, plan);
         }
         self.statements.insert(message.name, Arc::new(prepared));
         put_empty(&mut self.wire.out, b'1');
@@ -186,10 +188,10 @@ impl Connection {
     ) -> Result<()> {
         let plan = Arc::new(Plan::empty());
         if !name.is_empty() {
-            self.session.list_statement(name, &sql, &plan);
+            self.session.planner().list_statement(name, &sql, &plan);
         }
         let prepared = Prepared {
-            _kept: self.session.keep(sql.len())?,
+            _kept: self.session.control().keep(sql.len())?,
             sql,
             types,
             plan,
@@ -204,7 +206,7 @@ impl Connection {
     /// Returns a prepared statement. Plans it again if the schema has changed.
     pub(super) fn current(&mut self, name: &str) -> Result<Arc<Prepared>> {
         let prepared = self.prepared(name)?.clone();
-        if self.session.is_current(&prepared.plan) && !prepared.provisional {
+        if self.session.env().is_current(&prepared.plan) && !prepared.provisional {
             return Ok(prepared);
         }
         let renewed = self.prepare(&prepared.sql, prepared.types.clone())?;
@@ -242,20 +244,16 @@ impl Connection {
                 // as text.
                 put_result(&mut self.wire.out, &plan, &Formats::TEXT, encoding)?;
             }
-            Target::Portal(name) => match (self.portals.get(name), self.session.cursor(name)) {
-                (Some(portal), _) => {
-                    put_result(
-                        &mut self.wire.out,
-                        &portal.described,
-                        &portal.formats,
-                        encoding,
-                    )?;
+            Target::Portal(name) => {
+                let out = &mut self.wire.out;
+                match (self.portals.get(name), self.session.cursors().plan_of(name)) {
+                    (Some(portal), _) => {
+                        put_result(out, &portal.described, &portal.formats, encoding)?
+                    }
+                    (None, Some(cursor)) => put_result(out, cursor, &Formats::TEXT, encoding)?,
+                    (None, None) => return Err(no_portal(name).into()),
                 }
-                (None, Some(cursor)) => {
-                    put_result(&mut self.wire.out, cursor, &Formats::TEXT, encoding)?
-                }
-                (None, None) => return Err(no_portal(name).into()),
-            },
+            }
         }
         Ok(())
     }
@@ -265,7 +263,7 @@ impl Connection {
         match Target::decode(&with_utf8(body, 1, self.encoding())?, "CLOSE")? {
             Target::Statement(name) => {
                 self.statements.remove(name);
-                self.session.unlist_statement(Some(name));
+                self.session.planner().unlist_statement(Some(name));
             }
             Target::Portal(name) => drop(self.portals.remove(name)),
         }
@@ -278,7 +276,7 @@ impl Connection {
     pub(super) fn deallocate(&mut self, plan: &Plan) -> bool {
         match &plan.statement {
             Statement::Session(SessionStatement::Deallocate(Some(name))) => {
-                self.session.unlist_statement(Some(name));
+                self.session.planner().unlist_statement(Some(name));
                 self.statements.remove(name).is_some()
             }
             _ => false,
@@ -293,7 +291,7 @@ impl Connection {
         ) = plan.statement
         {
             self.statements.clear_named();
-            self.session.unlist_statement(None);
+            self.session.planner().unlist_statement(None);
         }
     }
 }
@@ -314,7 +312,7 @@ fn parameter_type(oid: u32, session: &Session) -> Result<Option<Type>> {
     match oid {
         0 | 705 => Ok(None),
         oid => Type::from_oid(oid)
-            .or_else(|| Some(session.schema().ok()?.type_with(oid)?.base()))
+            .or_else(|| Some(session.env().schema().ok()?.type_with(oid)?.base()))
             .map(Some)
             .ok_or_else(|| Error::unsupported(format_args!("the type with OID {oid}"))),
     }

@@ -99,7 +99,7 @@ pub(super) async fn serve(
         return;
     }
     if resumption.is_cancelled {
-        connection.session.cancel_resent();
+        connection.session.request().cancel_resent();
     }
     connection.run(server, client).await;
 }

@@ -90,6 +90,7 @@ impl Connection {
     ) -> Result<Sent, Stop> {
         let names = self
             .session
+            .env()
             .naming(&mut plan.columns.iter().map(|column| &column.ty))?;
         let user = self.session.user();
         let mut encoder = Encoder {
@@ -141,7 +142,7 @@ impl Connection {
 
     /// Appends the statement's notices and a CommandComplete message.
     pub(super) fn put_tag(&mut self, tag: &Tag, rows: u64) {
-        self.session.count_statement(|| tag.rows(rows));
+        self.session.activity().count_statement(|| tag.rows(rows));
         self.put_notices();
         put_tag(&mut self.wire.out, tag, rows);
     }

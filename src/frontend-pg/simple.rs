@@ -65,7 +65,7 @@ impl Connection {
             let end = self.statement(sql).await?;
             return self.end_query(&end).await;
         }
-        let statements = self.session.split(sql)?;
+        let statements = self.session.planner().split(sql)?;
         let count = statements.len();
         if count == 0 {
             put_empty(&mut self.wire.out, b'I');
@@ -97,7 +97,7 @@ impl Connection {
 
     /// Commits the implicit transaction, and then ends the result of the last statement.
     async fn end_query(&mut self, end: &End) -> Result<(), Stop> {
-        if self.session.in_implicit_block() && self.session.needs_answer_ahead() {
+        if self.session.block().is_implicit() && self.session.failover().needs_answer_ahead() {
             Box::pin(self.send_ahead(|out| end.put(out), Some(0))).await?;
         }
         self.end_implicit().await?;
@@ -113,14 +113,14 @@ impl Connection {
     }
 
     async fn statement(&mut self, sql: &str) -> Result<End, Stop> {
-        self.session.log_statement(sql, None);
+        self.session.activity().log_statement(sql, None);
         let planned = self.plan_literals(sql);
         if planned.is_err() {
             // The error may come from an outdated schema.
-            self.session.confirm_catalog().await?;
+            self.session.env().confirm_catalog().await?;
         }
         let (plan, literals) = planned?;
-        self.session.show_statement(sql, &plan);
+        self.session.activity().show_statement(sql, &plan);
         refuse_if_failed(&self.session, &plan)?;
         if plan.parameters.len() != literals.len() {
             // In a simple query, parameters cannot have values.
@@ -128,7 +128,7 @@ impl Connection {
             return Err(Error::new(SqlState::UNDEFINED_PARAMETER, message).into());
         }
         let described = self.described(&plan)?;
-        let formats = if self.session.fetches_binary(&plan) {
+        let formats = if self.session.cursors().fetches_binary(&plan) {
             Formats::All(Format::Binary)
         } else {
             Formats::TEXT

@@ -52,8 +52,11 @@ pub async fn prepare(dispatch: &Arc<Dispatch>) -> Result<()> {
     // This is one transaction: if the sandbox is killed here, it has no sample
     // data and creates them at the next start. If a user has dropped the
     // tables, they are not created again.
-    if session.definition()?.schema.version == SchemaVersion(0) {
-        for statement in session.split(&format!("BEGIN; {TABLES} {ROWS} COMMIT"))? {
+    if session.database().definition()?.schema.version == SchemaVersion(0) {
+        for statement in session
+            .planner()
+            .split(&format!("BEGIN; {TABLES} {ROWS} COMMIT"))?
+        {
             let plan = session.plan(&statement, &[])?;
             if let Reply::CopyIn(_) = session.execute(&plan, Vec::new()).await? {
                 return Err(Error::internal("the sample data holds no COPY"));

@@ -9,7 +9,6 @@
 //! than a join token. So they are only obeyed if they define new objects.
 
 mod brought;
-pub(super) mod hiding;
 mod rows;
 
 use std::collections::BTreeMap;
@@ -20,19 +19,33 @@ use pyql_catalog::arrival::{Names, hidden_name};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Arrival, Namespace, Schema};
 use pyql_endpoint::message::SeedTables;
-use pyql_leader::refused::Refused;
 use pyql_manager::seed::Seed;
-use pyql_planner::Plan;
+use pyql_planner::bind;
 use pyql_planner::statement::{SchemaStatement, Statement};
 use pyql_types::digest::Digest;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Session;
-use super::running::REPLANS_MAX;
+use crate::coordinator::Session;
+use crate::environment::Environment;
+use crate::planning::new_plan;
 
-impl Session {
+/// Imports tables through a session that may use hidden tables, as a client would.
+pub(crate) struct TableImporter {
+    session: Session,
+}
+
+impl TableImporter {
+    pub(crate) fn new(mut session: Session) -> TableImporter {
+        session.begin_import();
+        TableImporter { session }
+    }
+
+    pub(crate) fn session(&self) -> &Session {
+        &self.session
+    }
+
     /// Creates the tables and copies their rows. Fails with 0A000 if the data cluster cannot
-    /// have some of them. After a failure, [`Session::end_arrival`] removes what is left.
+    /// have some of them. After a failure, [`TableImporter::end_arrival`] removes what is left.
     pub(super) async fn take_over(&mut self, tables: &SeedTables, seed: &Seed) -> Result<()> {
         if !tables.refusals.is_empty() {
             let message = "the tables have what a data cluster cannot have";
@@ -41,17 +54,29 @@ impl Session {
         }
         self.create_types(&tables.types).await?;
         self.create_hidden(tables, seed.database).await?;
-        let names = self.final_names(&self.schema()?, tables, seed.database)?;
+        let names = final_names(
+            self.session.env(),
+            &self.session.env().schema()?,
+            tables,
+            seed.database,
+        )?;
         let completed = self.complete(tables, seed, &names).await;
         completed.map_err(|error| with_final_names(error, &names))
     }
 
     /// Ends the join of a database, and drops the tables that are still hidden.
     pub(super) async fn end_arrival(&mut self, database: uuid::Uuid) -> Result<()> {
-        if !self.schema()?.arrivals.contains_key(&database) {
+        if !self
+            .session
+            .env()
+            .schema()?
+            .arrivals
+            .contains_key(&database)
+        {
             return Ok(());
         }
-        self.change_schema(|_, schema| Ok(statement(schema.end_arrival(database))))
+        self.session
+            .change_schema(|_, schema| Ok(statement(schema.end_arrival(database))))
             .await
     }
 
@@ -60,73 +85,41 @@ impl Session {
         if statements.is_empty() {
             return Ok(());
         }
-        self.change_schema(|session, schema| {
-            let is_new = |change: &SchemaChange| match change {
-                SchemaChange::PutTypes(types) => {
-                    types.iter().all(|it| !schema.types.contains_key(&it.id()))
-                }
-                SchemaChange::Extension { name, .. } => !schema.extensions.contains_key(name),
-                change => matches!(change, SchemaChange::Comment { .. }),
-            };
-            Ok(session.define(schema, statements, is_new)?.1)
-        })
-        .await
+        self.session
+            .change_schema(|env, schema| {
+                let is_new = |change: &SchemaChange| match change {
+                    SchemaChange::PutTypes(types) => {
+                        types.iter().all(|it| !schema.types.contains_key(&it.id()))
+                    }
+                    SchemaChange::Extension { name, .. } => !schema.extensions.contains_key(name),
+                    change => matches!(change, SchemaChange::Comment { .. }),
+                };
+                Ok(define(env, schema, statements, is_new)?.1)
+            })
+            .await
     }
 
     /// Creates the hidden tables, unless an earlier attempt has defined them alike.
     async fn create_hidden(&mut self, tables: &SeedTables, database: uuid::Uuid) -> Result<()> {
         let wanted = xxh3_64(tables.before.join("\0").as_bytes());
-        if let Some(Arrival::Hidden { definition, .. }) = self.schema()?.arrivals.get(&database)
+        if let Some(Arrival::Hidden { definition, .. }) =
+            self.session.env().schema()?.arrivals.get(&database)
             && *definition == wanted
         {
             return Ok(());
         }
         self.end_arrival(database).await?;
-        self.change_schema(|session, schema| {
-            let (defined, _) = session.define(
-                schema,
-                &tables.before,
-                of_relations(|oid| oid >= schema.next_object),
-            )?;
-            Ok(statement(schema.create_hidden(&defined, database, wanted)))
-        })
-        .await
-    }
-
-    /// The names that the hidden relations get. Fails with 42P07 if a client has taken one.
-    fn final_names(
-        &self,
-        schema: &Arc<Schema>,
-        tables: &SeedTables,
-        database: uuid::Uuid,
-    ) -> Result<Names> {
-        let Some(Arrival::Hidden { relations, .. }) = schema.arrivals.get(&database) else {
-            return Err(Error::new(
-                SqlState::UNDEFINED_OBJECT,
-                "the endpoint was removed",
-            ));
-        };
-        if let Some(name) = tables
-            .names
-            .iter()
-            .find(|it| schema.table_named(Namespace::Public, it).is_some())
-        {
-            let message = format!(
-                "the data cluster has got a table {name} meanwhile; with the option replace the database's is kept aside"
-            );
-            return Err(Error::new(SqlState::DUPLICATE_TABLE, message));
-        }
-        // The same statements create their relations in the same order.
-        let (defined, _) = self.define(
-            schema,
-            &tables.before,
-            of_relations(|oid| oid >= schema.next_object),
-        )?;
-        Ok(relations
-            .iter()
-            .copied()
-            .zip(defined.created_since(schema).into_values())
-            .collect())
+        self.session
+            .change_schema(|env, schema| {
+                let (defined, _) = define(
+                    env,
+                    schema,
+                    &tables.before,
+                    of_relations(|oid| oid >= schema.next_object),
+                )?;
+                Ok(statement(schema.create_hidden(&defined, database, wanted)))
+            })
+            .await
     }
 
     /// Fills the hidden tables and gives them their names.
@@ -148,79 +141,96 @@ impl Session {
             .await?;
         }
         self.run_text("COMMIT AND CHAIN").await?;
-        self.change_schema(|session, schema| {
-            session.reveal(schema, tables, seed.database, &digests)
-        })
-        .await?;
+        self.session
+            .change_schema(|env, schema| reveal(env, schema, tables, seed.database, &digests))
+            .await?;
         seed.seal().await?;
         self.run_text("COMMIT").await
     }
+}
 
-    /// The statement that gives the hidden tables their names, foreign keys and comments.
-    fn reveal(
-        &self,
-        schema: &Arc<Schema>,
-        tables: &SeedTables,
-        database: uuid::Uuid,
-        digests: &BTreeMap<String, Digest>,
-    ) -> Result<SchemaStatement> {
-        let names = self.final_names(schema, tables, database)?;
-        let mut changes = schema.reveal(&names);
-        let state = Some(Arrival::Named(digests.clone()));
-        changes.push(SchemaChange::Arrival { database, state });
-        let named = Arc::new(schema.apply(&changes)?);
-        let is_own = |oid| schema.is_arriving(oid) && !named.is_arriving(oid);
-        let (_, rest) = self.define(&named, &tables.after, of_relations(is_own))?;
-        changes.extend(rest.changes);
-        Ok(SchemaStatement { changes, ..rest })
+/// Returns the names that the hidden relations get. Fails with 42P07 if a client has taken one.
+fn final_names(
+    env: &Environment,
+    schema: &Arc<Schema>,
+    tables: &SeedTables,
+    database: uuid::Uuid,
+) -> Result<Names> {
+    let Some(Arrival::Hidden { relations, .. }) = schema.arrivals.get(&database) else {
+        return Err(Error::new(
+            SqlState::UNDEFINED_OBJECT,
+            "the endpoint was removed",
+        ));
+    };
+    if let Some(name) = tables
+        .names
+        .iter()
+        .find(|it| schema.table_named(Namespace::Public, it).is_some())
+    {
+        let message = format!(
+            "the data cluster has got a table {name} meanwhile; with the option replace the database's is kept aside"
+        );
+        return Err(Error::new(SqlState::DUPLICATE_TABLE, message));
     }
+    // The same statements create their relations in the same order.
+    let (defined, _) = define(
+        env,
+        schema,
+        &tables.before,
+        of_relations(|oid| oid >= schema.next_object),
+    )?;
+    Ok(relations
+        .iter()
+        .copied()
+        .zip(defined.created_since(schema).into_values())
+        .collect())
+}
 
-    /// Plans statements whose changes must all be allowed.
-    /// Returns the schema after them, and one statement with their changes and checks.
-    fn define(
-        &self,
-        schema: &Arc<Schema>,
-        statements: &[String],
-        is_allowed: impl Fn(&SchemaChange) -> bool,
-    ) -> Result<(Arc<Schema>, SchemaStatement)> {
-        let mut schema = schema.clone();
-        let mut all = SchemaStatement::default();
-        for sql in statements {
-            let (plan, _) =
-                self.within_limits(sql, || self.new_plan(sql, &[], &schema, &Ok(())))?;
-            match &plan.statement {
-                Statement::Schema(one)
-                    if one.fill.is_none() && one.changes.iter().all(&is_allowed) =>
-                {
-                    schema = Arc::new(schema.apply(&one.changes)?);
-                    all.changes.extend_from_slice(&one.changes);
-                    all.checks.extend_from_slice(&one.checks);
-                }
-                _ => return Err(not_allowed(&format!("run: {sql}"))),
+/// Returns the statement that gives the hidden tables their names, foreign keys and comments.
+fn reveal(
+    env: &Environment,
+    schema: &Arc<Schema>,
+    tables: &SeedTables,
+    database: uuid::Uuid,
+    digests: &BTreeMap<String, Digest>,
+) -> Result<SchemaStatement> {
+    let names = final_names(env, schema, tables, database)?;
+    let mut changes = schema.reveal(&names);
+    let state = Some(Arrival::Named(digests.clone()));
+    changes.push(SchemaChange::Arrival { database, state });
+    let named = Arc::new(schema.apply(&changes)?);
+    let is_own = |oid| schema.is_arriving(oid) && !named.is_arriving(oid);
+    let (_, rest) = define(env, &named, &tables.after, of_relations(is_own))?;
+    changes.extend(rest.changes);
+    Ok(SchemaStatement { changes, ..rest })
+}
+
+/// Plans statements whose changes must all be allowed.
+/// Returns the schema after them, and one statement with their changes and checks.
+fn define(
+    env: &Environment,
+    schema: &Arc<Schema>,
+    statements: &[String],
+    is_allowed: impl Fn(&SchemaChange) -> bool,
+) -> Result<(Arc<Schema>, SchemaStatement)> {
+    let mut schema = schema.clone();
+    let mut all = SchemaStatement::default();
+    for sql in statements {
+        let (plan, _) = env.within_limits(sql, || {
+            new_plan(env, sql, &schema, &Ok(()), |parsed, binding| {
+                bind::plan(parsed, binding, &[])
+            })
+        })?;
+        match &plan.statement {
+            Statement::Schema(one) if one.fill.is_none() && one.changes.iter().all(&is_allowed) => {
+                schema = Arc::new(schema.apply(&one.changes)?);
+                all.changes.extend_from_slice(&one.changes);
+                all.checks.extend_from_slice(&one.checks);
             }
+            _ => return Err(not_allowed(&format!("run: {sql}"))),
         }
-        Ok((schema, all))
     }
-
-    /// Runs the statement that `make` returns for the current schema.
-    pub(super) async fn change_schema(
-        &mut self,
-        make: impl Fn(&Session, &Arc<Schema>) -> Result<SchemaStatement>,
-    ) -> Result<()> {
-        for _ in 0..REPLANS_MAX {
-            let schema = self.schema()?;
-            let plan = Arc::new(Plan {
-                statement: Statement::Schema(make(self, &schema)?),
-                schema_version: schema.planning_version(),
-                ..Plan::empty()
-            });
-            match self.run_once(&plan, Arc::default()).await {
-                Err(Refused::Replan) => {}
-                ran => return ran.map(drop).map_err(Refused::into_error),
-            }
-        }
-        Err(Error::unavailable("the schema changes too fast"))
-    }
+    Ok((schema, all))
 }
 
 /// Allows changes of the relations whose oids satisfy `is_own`.

@@ -20,7 +20,8 @@ use pyql_types::digest::Digest;
 use pyql_types::id::ClusterId;
 use tokio_util::sync::CancellationToken;
 
-use super::Session;
+use crate::arrival::TableImporter;
+use crate::coordinator::Session;
 
 /// A database that joins a data cluster.
 pub struct Joining {
@@ -42,23 +43,19 @@ pub async fn join(
     cluster: &Cluster,
     mut joining: Joining,
 ) -> Result<Vec<String>> {
+    let joins = &dispatch.manager()?.joins;
     if !joining.applicant.by_admin && !dispatch.catalog().joins.admits_user(user.id) {
         let message = "permission denied to join databases: see pyql.join_rules";
         return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
     }
-    let _turn = dispatch.manager()?.joins.begin_join(user.id)?;
+    let _turn = joins.begin_join(user.id)?;
     let open = || open(dispatch, user, cluster);
     let arrivals = &cluster.schema.arrivals;
     let resumes = joining
         .applicant
         .database
         .is_some_and(|it| arrivals.contains_key(&it));
-    let mut found = match dispatch
-        .manager()?
-        .joins
-        .examine(cluster, &joining.applicant)
-        .await
-    {
+    let mut found = match joins.examine(cluster, &joining.applicant).await {
         // It has answered before, so its program should ask again.
         Err(error) if resumes && error.state() == SqlState::CONNECTION_FAILURE => {
             return Err(Error::unavailable(error.message()));
@@ -75,16 +72,8 @@ pub async fn join(
     }
     let is_known = known_replica(cluster, found.database).is_some();
     if let Some(other) = found.cluster.filter(|it| *it != cluster.id && !is_known) {
-        dispatch
-            .manager()?
-            .joins
-            .release_from(other, &joining.applicant)
-            .await?;
-        found = dispatch
-            .manager()?
-            .joins
-            .examine(cluster, &joining.applicant)
-            .await?;
+        joins.release_from(other, &joining.applicant).await?;
+        found = joins.examine(cluster, &joining.applicant).await?;
     }
     if is_known || found.cluster.is_some() {
         // A program repeats its request at each start. Only named tables that are not
@@ -103,17 +92,10 @@ pub async fn join(
         if !arrivals.contains_key(&found.database) {
             check_room(dispatch, cluster, &found, brought)?;
         }
-        let seed = dispatch
-            .manager()?
-            .joins
-            .seed(cluster, &joining.applicant, &found)?;
+        let seed = joins.seed(cluster, &joining.applicant, &found)?;
         notes.extend(bring_or_discard(open, &seed, &joining).await?);
         // Copying them may have taken hours.
-        found = dispatch
-            .manager()?
-            .joins
-            .examine(cluster, &joining.applicant)
-            .await?;
+        found = joins.examine(cluster, &joining.applicant).await?;
     }
     notes.extend(finish(dispatch, user, cluster.id, &joining, found).await?);
     Ok(notes)
@@ -151,6 +133,7 @@ async fn finish(
     joining: &Joining,
     mut found: Description,
 ) -> Result<Vec<String>> {
+    let joins = &dispatch.manager()?.joins;
     let cluster = &dispatch
         .catalog()
         .cluster(cluster)
@@ -164,7 +147,7 @@ async fn finish(
             .tables
             .extract_if(.., |name| brought.contains_key(name))
             .collect();
-        let seed = dispatch.manager()?.joins.seed(cluster, applicant, &found)?;
+        let seed = joins.seed(cluster, applicant, &found)?;
         let moved = move_old_tables(cluster, &seed, (left, brought), applicant.replace);
         notes = joining
             .cancel
@@ -172,21 +155,13 @@ async fn finish(
             .await
             .ok_or_else(cancelled)??;
     }
-    dispatch
-        .manager()?
-        .joins
-        .add_program(cluster, applicant, &found)
-        .await?;
+    joins.add_program(cluster, applicant, &found).await?;
     if let Some(embedded) = joining.embedded {
-        dispatch
-            .manager()?
-            .joins
-            .set_embedded(cluster, embedded)
-            .await?;
+        joins.set_embedded(cluster, embedded).await?;
     }
     // A replica's program may only tell its address while a client brings its tables.
     if arrival.is_some()
-        && !dispatch.manager()?.joins.is_bringing(found.database)
+        && !joins.is_bringing(found.database)
         && let Err(error) = async {
             open(dispatch, user, cluster)?
                 .end_arrival(found.database)
@@ -214,8 +189,9 @@ pub async fn remove(
     cluster: &Cluster,
     database: uuid::Uuid,
 ) -> Result<Option<&'static str>> {
+    let joins = &dispatch.manager()?.joins;
     if let Some(arrival) = cluster.schema.arrivals.get(&database) {
-        if dispatch.manager()?.joins.is_bringing(database) {
+        if joins.is_bringing(database) {
             let message =
                 "the database is bringing tables: cancel the join or stop its program first";
             return Err(Error::new(SqlState::OBJECT_IN_USE, message));
@@ -230,31 +206,26 @@ pub async fn remove(
             ));
         }
     }
-    dispatch
-        .manager()?
-        .joins
+    joins
         .remove_endpoint(cluster, database)
         .await
         .map(|()| None)
 }
 
 /// Opens a session that may use hidden tables.
-fn open(dispatch: &Arc<Dispatch>, user: &Arc<User>, cluster: &Cluster) -> Result<Session> {
+fn open(dispatch: &Arc<Dispatch>, user: &Arc<User>, cluster: &Cluster) -> Result<TableImporter> {
     let startup = [
         ("application_name".to_owned(), "join".to_owned()),
         ("statement_timeout".to_owned(), "0".to_owned()),
         ("search_path".to_owned(), "public".to_owned()),
     ];
     let name = dispatch.catalog().name_for(cluster, user);
-    let mut session = Session::open(dispatch.clone(), user.clone(), &name, &startup)?;
-    session.hiding.sees_all = true;
-    session.settings_changed();
-    Ok(session)
+    Session::open(dispatch.clone(), user.clone(), &name, &startup).map(TableImporter::new)
 }
 
-/// Like [`bring`]. Drops what has arrived after a failure, unless another attempt can resume.
+/// Copies the tables, and drops them again after a failure unless another attempt can resume.
 async fn bring_or_discard(
-    open: impl Fn() -> Result<Session>,
+    open: impl Fn() -> Result<TableImporter>,
     seed: &Seed,
     joining: &Joining,
 ) -> Result<Vec<String>> {
@@ -271,8 +242,8 @@ async fn bring_or_discard(
 
 /// Copies the tables that the data cluster lacks, and moves the old ones out of the way.
 /// Returns what the data cluster ignores of them.
-async fn bring(mut session: Session, seed: &Seed, joining: &Joining) -> Result<Vec<String>> {
-    let cluster = session.definition()?;
+async fn bring(mut importer: TableImporter, seed: &Seed, joining: &Joining) -> Result<Vec<String>> {
+    let cluster = importer.session().database().definition()?;
     let open = |names| seed.open(names, cluster.schema.clone());
     let mut tables = open(joining.tables.clone().unwrap_or_default()).await?;
     let mut new = tables.names.clone();
@@ -285,9 +256,9 @@ async fn bring(mut session: Session, seed: &Seed, joining: &Joining) -> Result<V
     if new != tables.names {
         tables = open(new).await?;
     }
-    let canceller = session.canceller();
+    let canceller = importer.session().canceller();
     let taken = {
-        let mut taking = pin!(session.take_over(&tables, seed));
+        let mut taking = pin!(importer.take_over(&tables, seed));
         tokio::select! {
             biased;
             taken = &mut taking => taken,
@@ -298,7 +269,8 @@ async fn bring(mut session: Session, seed: &Seed, joining: &Joining) -> Result<V
             }
         }
     };
-    session.close().await;
+    // Rolls back what a failure has left open.
+    drop(importer);
     if let (Err(error), Ok(())) = (seed.close(taken.is_ok()).await, &taken) {
         // Other programs can write to the old tables again. The next attempt checks that.
         return Err(Error::unavailable(error.message()));

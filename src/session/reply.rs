@@ -21,7 +21,7 @@ pub enum Reply {
     Done {
         tag: Tag,
     },
-    /// The client now sends rows: see [`super::Session::copy_rows`].
+    /// The client now sends rows: see [`crate::Session::copy_rows`].
     CopyIn(Arc<Copy>),
     CopyOut {
         copy: Arc<Copy>,
@@ -30,6 +30,7 @@ pub enum Reply {
     Empty,
 }
 
+/// The text of a CommandComplete message.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Tag {
     Complete(String),
@@ -38,7 +39,7 @@ pub enum Tag {
 }
 
 impl Tag {
-    /// The number of rows that it tells, after so many were sent.
+    /// Returns the number of rows in the tag, given the number of rows that were sent.
     pub fn rows(&self, sent: u64) -> u64 {
         match self {
             Tag::Complete(tag) => {

@@ -2,7 +2,7 @@
 //! and pg_sleep() must not block a thread of an engine.
 //!
 //! Inside other expressions, or in a query with FROM, set_config() is one of the
-//! [`super::effects`], and pg_sleep() is refused unless it is all that FROM has.
+//! [`crate::effects`], and pg_sleep() is refused unless it is all that FROM has.
 
 use std::time::Duration;
 
@@ -15,8 +15,9 @@ use pyql_expression::visit;
 use pyql_leader::refused::cancelled;
 use pyql_types::Value;
 
-use super::Session;
-use super::reply::{Reply, Tag};
+use crate::environment::Environment;
+use crate::reply::{Reply, Tag};
+use crate::settings::statements::{set, show};
 
 /// The maximum duration of pg_sleep().
 const SLEEP_MAX: Duration = Duration::from_secs(365 * 86_400);
@@ -30,8 +31,7 @@ enum Own {
     Sleep,
 }
 
-/// Returns the expressions of a SELECT without FROM if it calls one of these
-/// functions.
+/// Returns the expressions of a SELECT without FROM if it calls a function that the session runs.
 fn own_targets(query: &Query) -> Option<&[Expression]> {
     let Body::Select(select) = &query.body else {
         return None;
@@ -44,7 +44,7 @@ fn own_targets(query: &Query) -> Option<&[Expression]> {
     (own && bare && whole && known).then_some(targets)
 }
 
-/// Returns the same for a SELECT from nothing but a call that sleeps, which then comes first.
+/// Returns the expressions of a SELECT from nothing but a call that sleeps, preceded by that call.
 fn after_sleep(query: &Query) -> Option<Vec<Expression>> {
     let Body::Select(select) = &query.body else {
         return None;
@@ -71,8 +71,7 @@ fn after_sleep(query: &Query) -> Option<Vec<Expression>> {
     own_targets(&whole).map(<[_]>::to_vec)
 }
 
-/// Returns the function and its arguments if the expression calls one of these
-/// functions.
+/// Returns the function and its arguments if the expression calls one that the session runs.
 fn own_call(target: &Expression) -> Option<(Own, &[Expression])> {
     let ExpressionKind::Call {
         function,
@@ -89,78 +88,76 @@ fn own_call(target: &Expression) -> Option<(Own, &[Expression])> {
     Some((own, arguments))
 }
 
-impl Session {
-    /// Runs a SELECT that calls such functions, possibly with other
-    /// expressions. The expressions are evaluated from left to right, and each
-    /// sees the effects of the previous ones. Returns `None` for any other
-    /// query.
-    pub(super) async fn run_own(
-        &mut self,
-        query: &Query,
-        parameters: &[Value],
-    ) -> Result<Option<Reply>> {
-        let sleeping = after_sleep(query);
-        let Some(targets) = sleeping.as_deref().or_else(|| own_targets(query)) else {
-            return Ok(None);
+/// Runs a SELECT that calls set_config() or pg_sleep(), possibly with other
+/// expressions. The expressions are evaluated from left to right, and each
+/// sees the effects of the previous ones. Returns `None` for any other
+/// query.
+pub(crate) async fn run(
+    env: &mut Environment,
+    query: &Query,
+    parameters: &[Value],
+) -> Result<Option<Reply>> {
+    let sleeping = after_sleep(query);
+    let Some(targets) = sleeping.as_deref().or_else(|| own_targets(query)) else {
+        return Ok(None);
+    };
+    let schema = env.schema()?;
+    let mut row = Vec::with_capacity(targets.len());
+    let mut total = Total::default();
+    for target in targets {
+        let context = env.context(&schema);
+        let Some((own, arguments)) = own_call(target) else {
+            row.push(total.evaluate(target, parameters, &context)?);
+            continue;
         };
-        let schema = self.schema()?;
-        let mut row = Vec::with_capacity(targets.len());
-        let mut total = Total::default();
-        for target in targets {
-            let context = self.context(&schema);
-            let Some((own, arguments)) = own_call(target) else {
-                row.push(total.evaluate(target, parameters, &context)?);
-                continue;
-            };
-            let values = arguments
-                .iter()
-                .map(|argument| evaluate(argument, parameters, &context))
-                .collect::<Result<Vec<Value>>>()?;
-            row.push(match own {
-                Own::SetConfig => self.set_config(&values)?,
-                Own::Sleep => self.sleep(&values).await?,
-            });
-        }
-        row.drain(..usize::from(sleeping.is_some()));
-        Ok(Some(Reply::Rows {
-            rows: RowStream::Ready(vec![row]),
-            tag: Tag::Counted("SELECT"),
-        }))
+        let values = arguments
+            .iter()
+            .map(|argument| evaluate(argument, parameters, &context))
+            .collect::<Result<Vec<Value>>>()?;
+        row.push(match own {
+            Own::SetConfig => set_config(env, &values)?,
+            Own::Sleep => sleep(env, &values).await?,
+        });
     }
+    row.drain(..usize::from(sleeping.is_some()));
+    Ok(Some(Reply::Rows {
+        rows: RowStream::Ready(vec![row]),
+        tag: Tag::Counted("SELECT"),
+    }))
+}
 
-    /// Runs pg_sleep(), pg_sleep_for() or pg_sleep_until().
-    async fn sleep(&self, arguments: &[Value]) -> Result<Value> {
-        let now = self.now();
-        let seconds = match arguments.first() {
-            Some(Value::Float(seconds)) => *seconds,
-            Some(Value::Interval(span)) => {
-                let days = i64::from(span.months) * MONTH_DAYS + i64::from(span.days);
-                days as f64 * 86_400.0 + span.microseconds as f64 / 1e6
-            }
-            Some(Value::Timestamptz(end)) => (*end as f64 - now as f64) / 1e6,
-            _ => return Ok(Value::Null),
-        };
-        let span = Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(SLEEP_MAX);
-        let token = self.token();
-        tokio::select! {
-            biased;
-            () = token.cancelled() => Err(cancelled()),
-            () = self.dispatch.runtime().sleep(span.min(SLEEP_MAX)) => Ok(Value::text("")),
+/// Runs pg_sleep(), pg_sleep_for() or pg_sleep_until().
+async fn sleep(env: &Environment, arguments: &[Value]) -> Result<Value> {
+    let now = env.now();
+    let seconds = match arguments.first() {
+        Some(Value::Float(seconds)) => *seconds,
+        Some(Value::Interval(span)) => {
+            let days = i64::from(span.months) * MONTH_DAYS + i64::from(span.days);
+            days as f64 * 86_400.0 + span.microseconds as f64 / 1e6
         }
+        Some(Value::Timestamptz(end)) => (*end as f64 - now as f64) / 1e6,
+        _ => return Ok(Value::Null),
+    };
+    let span = Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(SLEEP_MAX);
+    let token = env.control.token();
+    tokio::select! {
+        biased;
+        () = token.cancelled() => Err(cancelled()),
+        () = env.dispatch.runtime().sleep(span.min(SLEEP_MAX)) => Ok(Value::text("")),
     }
+}
 
-    /// Runs set_config(name, value, is_local) and returns the new value.
-    fn set_config(&mut self, arguments: &[Value]) -> Result<Value> {
-        let text = |place: usize| match arguments.get(place) {
-            Some(Value::Text(text)) => Some(&**text),
-            _ => None,
-        };
-        let Some(name) = text(0) else {
-            let message = "SET requires parameter name";
-            return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
-        };
-        let local = matches!(arguments.get(2), Some(Value::Bool(true)));
-        self.set(name, text(1), local)?;
-        Ok(Value::text(self.show(name)?))
-    }
+/// Runs set_config(name, value, is_local) and returns the new value.
+fn set_config(env: &mut Environment, arguments: &[Value]) -> Result<Value> {
+    let text = |place: usize| match arguments.get(place) {
+        Some(Value::Text(text)) => Some(&**text),
+        _ => None,
+    };
+    let Some(name) = text(0) else {
+        let message = "SET requires parameter name";
+        return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
+    };
+    let local = matches!(arguments.get(2), Some(Value::Bool(true)));
+    set(env, name, text(1), local)?;
+    Ok(Value::text(show(env, name)?))
 }

@@ -307,7 +307,7 @@ impl World {
             .create_cluster(NAME, owner, None)
             .await?;
         let session = &mut session(&dispatch);
-        self.session.get_or_init(|| session.state());
+        self.session.get_or_init(|| session.failover().state());
         sql(
             session,
             "CREATE TABLE lists (id int PRIMARY KEY, items text NOT NULL)",

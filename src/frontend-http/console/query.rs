@@ -127,7 +127,9 @@ fn open(dispatch: &Arc<Dispatch>, caller: &Caller, request: &Request) -> Result<
         }
     };
     let canceller = session.canceller();
-    session.register_activity(process, (caller.client, None), move |_| canceller.cancel());
+    session
+        .activity()
+        .register(process, (caller.client, None), move |_| canceller.cancel());
     Ok(session)
 }
 
@@ -142,7 +144,7 @@ async fn run(mut session: Session, request: Request, id: Option<String>) -> Resu
         Ok(()) if session.status() == TransactionStatus::Idle => results,
         Ok(()) => results.rolled_back(),
         Err(error) => {
-            session.log_failure(&error, id.as_deref());
+            session.activity().log_failure(&error, id.as_deref());
             results.failed(error)
         }
     };
@@ -154,7 +156,7 @@ async fn run_sql(session: &mut Session, request: &Request, results: &mut Results
     let text = &request.text;
     let mut from = 0;
     refuse_zero(text)?;
-    let statements = session.split(text)?;
+    let statements = session.planner().split(text)?;
     if statements.len() > STATEMENTS_MAX {
         let message = format!("the console runs at most {STATEMENTS_MAX} statements at once");
         return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
@@ -165,7 +167,7 @@ async fn run_sql(session: &mut Session, request: &Request, results: &mut Results
         if statements.len() > 1 {
             session.begin_implicit();
         }
-        session.log_statement(sql, None);
+        session.activity().log_statement(sql, None);
         let ran = async {
             let plan = plan(session, sql, &[], request.explain)?;
             let values = parameters(session, &plan.parameters, &request.parameters)?;
@@ -184,7 +186,7 @@ async fn run_pyql(
     results: &mut Results,
 ) -> Result<()> {
     let statement = translate(session, &request.text, target)?;
-    session.log_statement(&statement.sql, None);
+    session.activity().log_statement(&statement.sql, None);
     let plan = plan(session, &statement.sql, &statement.types, request.explain)
         .map_err(Error::without_position)?;
     execute(
@@ -204,7 +206,7 @@ fn translate(session: &Session, text: &str, target: &Target) -> Result<Translati
     let wrong = |message| Error::new(SqlState::SYNTAX_ERROR, message);
     let body =
         Json::parse(text.as_bytes()).map_err(|error| wrong(format!("invalid JSON: {error}")))?;
-    let schema = session.schema()?;
+    let schema = session.env().schema()?;
     let table = pyql::table(&schema, &target.table)?;
     with_io(
         |io| match (target.action.as_str(), Change::named(&target.action)) {
@@ -239,8 +241,8 @@ fn parameters(session: &Session, types: &[Type], given: &[Option<String>]) -> Re
         return Err(Error::new(SqlState::UNDEFINED_PARAMETER, message));
     }
     given.iter().flatten().try_for_each(|it| refuse_zero(it))?;
-    let names = session.naming(&mut types.iter())?;
-    let io = session.io_for(types);
+    let names = session.env().naming(&mut types.iter())?;
+    let io = session.env().io_for(types);
     let read = |(given, ty): (&Option<String>, &Type)| match (given, &names) {
         (None, _) => Ok(Value::Null),
         (Some(name), Some(names)) if cast::is_reg(ty) => {
@@ -248,7 +250,9 @@ fn parameters(session: &Session, types: &[Type], given: &[Option<String>]) -> Re
         }
         (Some(given), _) => text::input(given, ty, io),
     };
-    session.read_values(types, || given.iter().zip(types).map(read).collect())
+    session
+        .env()
+        .read_values(types, || given.iter().zip(types).map(read).collect())
 }
 
 /// JSON can carry a zero byte, which no text of PostgreSQL has.
@@ -266,10 +270,10 @@ async fn execute(
     (sql, plan, values): (&str, &Arc<Plan>, Vec<Value>),
     results: &mut Results,
 ) -> Result<()> {
-    session.show_statement(sql, plan);
+    session.activity().show_statement(sql, plan);
     let described = session.described(plan)?;
     let reply = Box::pin(session.execute(plan, values)).await?;
     let rows = results.add(session, &described.columns, reply).await?;
-    session.count_statement(|| rows);
+    session.activity().count_statement(|| rows);
     Ok(())
 }

@@ -94,7 +94,7 @@ impl Results {
         columns: &[OutputColumn],
         stream: RowStream,
     ) -> Result<(Vec<Json>, bool)> {
-        let names = session.naming(&mut columns.iter().map(|it| &it.ty))?;
+        let names = session.env().naming(&mut columns.iter().map(|it| &it.ty))?;
         let (mut batch, mut more): (Vec<Row>, _) = match stream {
             RowStream::Ready(rows) => (rows, None),
             RowStream::Flowing(more) => (Vec::new(), Some(more)),
@@ -106,7 +106,7 @@ impl Results {
                 if rows.len() == self.rows_max || self.bytes >= RESULT_BYTES_MAX {
                     return Ok((rows, true));
                 }
-                let io = session.io_for(&[]);
+                let io = session.env().io_for(&[]);
                 let texts: Vec<_> = apart_if_large(&session.user().name, row_bytes(&row), || {
                     let values = row.iter().zip(columns);
                     values

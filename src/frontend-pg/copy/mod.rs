@@ -46,7 +46,7 @@ impl Connection {
         let response = CopyInResponse::new(format, formats.len() as i16, formats);
         self.wire.put(&response)?;
         self.wire.flush().await?;
-        if let Some(rows) = self.session.take_copied() {
+        if let Some(rows) = self.session.request().take_copied() {
             while !matches!(self.next_frame().await?.tag, b'c' | b'f') {}
             return Ok(rows);
         }
@@ -74,9 +74,9 @@ impl Connection {
     }
 
     async fn receive(&mut self, input: &mut Input) -> Result<End, Stop> {
-        let mut stopped = std::pin::pin!(self.session.copy_stopped());
+        let mut stopped = std::pin::pin!(self.session.control().copy_stopped());
         // A row may arrive in many messages.
-        let mut unfinished = self.session.keep(0)?;
+        let mut unfinished = self.session.control().keep(0)?;
         loop {
             let frame = tokio::select! {
                 biased;
@@ -125,10 +125,12 @@ impl Connection {
             let settings = Arc::clone(self.session.settings());
             let io = Io {
                 settings: &settings,
-                transaction_time: self.session.transaction_time(),
+                transaction_time: self.session.env().transaction_time(),
             };
             let rows = if input.may_take_long() {
-                self.session.read_copied(|| input.rows(BATCH_ROWS, io))?
+                self.session
+                    .control()
+                    .read_copied(|| input.rows(BATCH_ROWS, io))?
             } else {
                 apart_if_large(&user.name, input.waiting(), || input.rows(BATCH_ROWS, io))??
             };
@@ -158,7 +160,7 @@ impl Connection {
         let settings = Arc::clone(self.session.settings());
         let io = Io {
             settings: &settings,
-            transaction_time: self.session.transaction_time(),
+            transaction_time: self.session.env().transaction_time(),
         };
         let mut output = Output::new(copy, &query.columns, io);
         if output.has_header_line() {

@@ -167,13 +167,13 @@ impl Relay {
             connection.registration.secret.clone(),
         );
         let mut conversation = Conversation::after(
-            connection.session.state(),
+            connection.session.failover().state(),
             connection.status(),
             key,
             connection.progress(),
         );
-        conversation.heard = connection.session.heard();
-        let client = connection.session.client();
+        conversation.heard = connection.session.failover().heard();
+        let client = connection.session.activity().client();
         let mut relay = Relay::new(
             server,
             connection.wire,

@@ -62,7 +62,7 @@ impl Reads {
     ) -> Result<bool, Stop> {
         let answered = self.try_answer(conversation, wire).await;
         if let (Ok(false), Some(connection)) = (&answered, &mut self.connection) {
-            connection.session.hide_statement();
+            connection.session.activity().hide_statement();
         }
         answered
     }
@@ -95,7 +95,7 @@ impl Reads {
             return Ok(false);
         };
         if let Some(stable) = conversation.stable.take() {
-            connection.session.learn_stable(stable);
+            connection.session.database().learn_stable(stable);
         }
         std::mem::swap(&mut connection.wire, wire);
         connection.is_plain_read = false;
@@ -128,12 +128,12 @@ impl Reads {
             return false;
         };
         let dispatch = self.server.serving.following();
-        let Some(mut session) = Session::following(dispatch, state) else {
+        let Some(session) = Session::following(dispatch, state) else {
             return false;
         };
         let client = self.client.clone();
-        session.watch_client(move || client.is_gone());
-        session.set_idle(true);
+        session.control().watch_client(move || client.is_gone());
+        session.control().set_idle(true);
         let cancels = &self.server.read_cancels;
         let Some(registration) = cancels.register_as(*process, secret, session.canceller()) else {
             return false;
@@ -217,20 +217,20 @@ impl Connection {
         let request = self.wire.received()[..length].to_vec();
         let sent = self.wire.sent();
         let taken = self.wire.taken();
-        self.session.set_idle(false);
+        self.session.control().set_idle(false);
         let answered = self.read_request().await;
-        self.session.set_idle(true);
+        self.session.control().set_idle(true);
         let error = match answered {
             Ok(()) => {
                 // Before the answer, after which the client may look at the metrics.
-                self.session.count_follower_read();
+                self.session.failover().count_follower_read();
                 return self.sync().await.map(|()| true);
             }
             Err(Stop::Statement(error)) => error,
             Err(stop) => return Err(stop),
         };
         self.portals.clear();
-        self.session.forget_cancel();
+        self.session.control().forget_cancel();
         let is_cancelled = error.state() == SqlState::QUERY_CANCELED;
         let taken = self.wire.taken() - taken;
         if is_cancelled || self.wire.sent() != sent {

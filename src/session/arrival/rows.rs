@@ -14,23 +14,23 @@ use pyql_leader::refused::cancelled;
 use pyql_manager::seed::Seed;
 use pyql_types::digest::Digest;
 
+use super::TableImporter;
 use super::brought::{from_stored, to_copied};
-use crate::Session;
-use crate::cancel::check_cancel;
 use crate::reply::Reply;
 
-/// While clients write, each page is followed by a pause as long as its commit, up to this.
+/// The longest pause after a page. While clients write, each page is followed by one that is as long
+/// as its commit.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-impl Session {
+impl TableImporter {
     /// Makes the table with this name equal to the one at a place in the seed, and
     /// returns their hash. Fails with XX001 if they differ afterwards.
     pub(super) async fn fill(&mut self, table: &str, seed: &Seed, place: usize) -> Result<Digest> {
-        let schema = self.schema()?;
+        let schema = self.session.env().schema()?;
         let hidden = schema.table_named(Namespace::Public, table);
         let hidden = hidden.ok_or_else(|| super::not_allowed(&format!("write to {table}")))?;
         let earlier = self.digest(hidden).await?;
-        let cancel = self.token();
+        let cancel = self.session.control().token();
         let first_page = async |skip| {
             cancel
                 .run_until_cancelled(seed.first_page(place, skip))
@@ -65,28 +65,36 @@ impl Session {
         seed: &Seed,
         mut page: SeedPage,
     ) -> Result<Digest> {
-        let runtime = self.dispatch.runtime().clone();
-        let mut written = self.definition()?.last_write;
+        let runtime = self.session.env().dispatch.runtime().clone();
+        let mut written = self.session.database().definition()?.last_write;
         while !page.is_last {
             self.run_text("BEGIN").await?;
             self.run_text(&format!("COPY {} FROM STDIN", table.name))
                 .await?;
             loop {
-                check_cancel(&self.token())?;
+                self.session.control().check_cancel()?;
                 let rows = to_copied(table, page.rows)?;
                 // The database reads the next rows in the meantime.
-                let (next, copied) = futures::join!(seed.next_page(), self.copy_rows(rows));
+                let (next, copied) = futures::join!(seed.next_page(), self.session.copy_rows(rows));
                 page = copied.and(next)?;
                 // One transaction is twice as fast, but other writes would wait for it.
-                if page.is_last || self.schema()?.visible_tables().next().is_some() {
+                if page.is_last
+                    || self
+                        .session
+                        .env()
+                        .schema()?
+                        .visible_tables()
+                        .next()
+                        .is_some()
+                {
                     break;
                 }
             }
-            self.copy_end(None).await?;
+            self.session.copy_end(None).await?;
             let began = runtime.now();
-            let others_write = self.definition()?.last_write != written;
+            let others_write = self.session.database().definition()?.last_write != written;
             self.run_text("COMMIT").await?;
-            written = self.definition()?.last_write;
+            written = self.session.database().definition()?.last_write;
             if others_write {
                 runtime
                     .sleep(runtime.now().since(began).min(PAUSE_MAX))
@@ -98,8 +106,8 @@ impl Session {
 
     /// Runs a statement to its end.
     pub(super) async fn run_text(&mut self, sql: &str) -> Result<()> {
-        let plan = self.plan(sql, &[])?;
-        if let Reply::Rows { rows, .. } = self.execute(&plan, Vec::new()).await? {
+        let plan = self.session.plan(sql, &[])?;
+        if let Reply::Rows { rows, .. } = self.session.execute(&plan, Vec::new()).await? {
             count(rows).await?;
         }
         Ok(())
@@ -107,9 +115,11 @@ impl Session {
 
     /// Hashes the rows of a table as its database does.
     async fn digest(&mut self, table: &Table) -> Result<Digest> {
-        let plan = self.plan(&format!("SELECT * FROM {}", table.name), &[])?;
+        let plan = self
+            .session
+            .plan(&format!("SELECT * FROM {}", table.name), &[])?;
         let mut digest = Digest::default();
-        if let Reply::Rows { rows, .. } = self.execute(&plan, Vec::new()).await? {
+        if let Reply::Rows { rows, .. } = self.session.execute(&plan, Vec::new()).await? {
             match rows {
                 RowStream::Ready(rows) => digest.add(&from_stored(table, rows)),
                 RowStream::Flowing(mut batches) => {

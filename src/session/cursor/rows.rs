@@ -14,7 +14,7 @@ use pyql_types::{Row, Value};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::cancel::check_cancel;
+use crate::control::check_cancel;
 
 /// The maximum size of the rows that the cursors of a session keep: enough for
 /// results that people scroll through, and small enough for many sessions at
@@ -28,13 +28,13 @@ pub(super) const RECENT_BYTES_MAX: usize = 1024 * 1024;
 /// The size of the rows that all cursors of a session keep, and the limits of
 /// the session.
 #[derive(Clone, Default)]
-pub(crate) struct Budget {
+pub(super) struct Budget {
     bytes: Arc<AtomicUsize>,
     limits: Arc<Limits>,
 }
 
 impl Budget {
-    pub(crate) fn new(limits: &Arc<Limits>) -> Budget {
+    pub(super) fn new(limits: &Arc<Limits>) -> Budget {
         Budget {
             bytes: Arc::default(),
             limits: limits.clone(),
@@ -44,14 +44,15 @@ impl Budget {
 
 /// Which of the fetched rows a cursor keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Keep {
+pub(super) enum Keep {
     Nothing,
     /// All rows until they exceed [`RECENT_BYTES_MAX`], and then none.
     Recent,
     All,
 }
 
-pub(crate) struct CursorRows {
+/// The rows of a cursor that are in memory, and the stream of the others.
+pub(super) struct CursorRows {
     /// The rows from number `dropped + 1` on.
     kept: VecDeque<Row>,
     dropped: u64,
@@ -71,7 +72,7 @@ pub(crate) struct CursorRows {
 type Passed = (u64, Vec<Row>);
 
 impl CursorRows {
-    pub(crate) fn new(rows: RowStream, width: usize, keep: Keep, budget: Budget) -> CursorRows {
+    pub(super) fn new(rows: RowStream, width: usize, keep: Keep, budget: Budget) -> CursorRows {
         CursorRows {
             kept: VecDeque::new(),
             dropped: 0,
@@ -87,7 +88,7 @@ impl CursorRows {
     }
 
     /// The hidden columns of the current row, if the cursor is on a row.
-    pub(crate) fn hidden(&self) -> Option<&[Value]> {
+    pub(super) fn hidden(&self) -> Option<&[Value]> {
         match self.position.checked_sub(self.dropped + 1) {
             Some(place) => self.kept.get(place as usize)?.get(self.width..),
             None => (self.position > 0).then_some(&self.last_hidden),
@@ -96,7 +97,7 @@ impl CursorRows {
 
     /// Moves by `count` rows, backward if it is negative. 0 returns the current
     /// row again.
-    pub(crate) async fn step(
+    pub(super) async fn step(
         &mut self,
         count: i64,
         take: bool,
@@ -111,7 +112,7 @@ impl CursorRows {
 
     /// Moves to the row with this number. Negative numbers count from the end,
     /// and 0 is the position before the first row.
-    pub(crate) async fn absolute(
+    pub(super) async fn absolute(
         &mut self,
         place: i64,
         take: bool,
@@ -137,7 +138,7 @@ impl CursorRows {
     }
 
     /// Moves by `by` rows and returns only the last of them.
-    pub(crate) async fn relative(
+    pub(super) async fn relative(
         &mut self,
         by: i64,
         take: bool,
@@ -159,7 +160,7 @@ impl CursorRows {
 
     /// Returns all remaining rows. If there are many and none have to be kept,
     /// returns the first ones and the stream of the others.
-    pub(crate) async fn take_all(
+    pub(super) async fn take_all(
         &mut self,
         token: &CancellationToken,
     ) -> Result<(Vec<Row>, Option<mpsc::Receiver<Result<Vec<Row>>>>)> {
@@ -186,7 +187,7 @@ impl CursorRows {
     }
 
     /// Reads all remaining rows into memory without changing the position.
-    pub(crate) async fn take_in(&mut self, token: &CancellationToken) -> Result<()> {
+    pub(super) async fn take_in(&mut self, token: &CancellationToken) -> Result<()> {
         if self.keep == Keep::Recent {
             self.keep = Keep::All;
         }

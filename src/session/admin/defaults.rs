@@ -1,0 +1,126 @@
+//! ALTER DATABASE and ALTER ROLE with SET or RESET.
+
+use pyql_base::error::{Error, Result};
+use pyql_catalog::defaults::{DefaultChange, Sessions};
+use pyql_parser::admin::NewDefault;
+
+use super::Administration;
+use crate::settings::definitions::find;
+use crate::settings::variables::{
+    AUTHORIZATION, LOG_STATEMENT, ROLE, SLOW_STATEMENT, SessionVariables,
+};
+
+/// The settings that belong to one transaction, or depend on the rights of the user.
+const WITHOUT_DEFAULT: [&str; 8] = [
+    ROLE,
+    AUTHORIZATION,
+    SLOW_STATEMENT,
+    "pyql.request_id",
+    "temp_file_limit",
+    "transaction_deferrable",
+    "transaction_isolation",
+    "transaction_read_only",
+];
+
+/// Checks a default that does not come from a statement, and returns the change that sets it.
+pub fn checked_default(name: &str, value: &str) -> Result<DefaultChange> {
+    let name = usual_name(name);
+    refuse_without_default(&name)?;
+    SessionVariables::default().set(&name, Some(value))?;
+    Ok(DefaultChange::Set(name, value.to_owned()))
+}
+
+fn usual_name(name: &str) -> String {
+    find(name).map_or(name.to_ascii_lowercase(), |it| it.name.to_owned())
+}
+
+fn refuse_without_default(name: &str) -> Result<()> {
+    if WITHOUT_DEFAULT.contains(&name) {
+        Err(Error::unsupported(format!(
+            "a default for the setting {name}"
+        )))
+    } else {
+        Ok(())
+    }
+}
+
+impl Administration<'_> {
+    /// Returns the sessions of a database, a role, or both. Fails with 42501 unless the user may
+    /// change their defaults.
+    pub(super) fn sessions_named(
+        &self,
+        database: Option<&str>,
+        role: Option<&str>,
+    ) -> Result<Sessions> {
+        let catalog = self.env.dispatch.catalog();
+        let role = role.filter(|it| *it != "all");
+        let user = role.map(|it| self.role(it)).transpose()?;
+        match (user, database) {
+            (Some(user), _) => self.need_admin_unless(user)?,
+            (None, None) => self.need_admin()?,
+            (None, Some(_)) => {}
+        }
+        let cluster = database.map(|name| match user {
+            Some(_) => Ok(self
+                .env
+                .dispatch
+                .clusters
+                .named(name, self.env.identity.user())?
+                .id),
+            None => self.existing(&catalog, name).map(|it| it.id),
+        });
+        let cluster = cluster.transpose()?;
+        if cluster.is_some_and(|it| catalog.cluster(it).is_none()) {
+            return Err(Error::unsupported(
+                "a setting for the system's own database",
+            ));
+        }
+        Ok(Sessions { cluster, user })
+    }
+
+    /// Changes the default of a setting for some sessions. Without a name, it resets all settings.
+    pub(super) async fn change_default(
+        &mut self,
+        of: Sessions,
+        name: Option<&str>,
+        value: &NewDefault,
+    ) -> Result<()> {
+        let change = match (name.map(usual_name), value) {
+            (None, _) => DefaultChange::ResetAll,
+            (Some(name), NewDefault::Reset) => DefaultChange::Reset(name),
+            (Some(name), value) => {
+                refuse_without_default(&name)?;
+                let catalog = self.env.dispatch.catalog();
+                self.env.identity.check_setting(&catalog, &name, None)?;
+                let value = match value {
+                    NewDefault::Values(values) => SessionVariables::joined(&name, values)?,
+                    _ => self.env.settings.variables().get(&name)?,
+                };
+                self.env
+                    .settings
+                    .variables()
+                    .clone()
+                    .set(&name, Some(&value))?;
+                DefaultChange::Set(name, value)
+            }
+        };
+        let concerns_log = match &change {
+            DefaultChange::Set(name, _) | DefaultChange::Reset(name) => name == LOG_STATEMENT,
+            DefaultChange::ResetAll => {
+                let catalog = self.env.catalog();
+                let mut defaults = catalog.defaults_of(of).iter();
+                defaults.any(|(name, _)| name == LOG_STATEMENT)
+            }
+        };
+        if concerns_log {
+            self.need_admin()?;
+        }
+        let command = self
+            .env
+            .dispatch
+            .manager()?
+            .admin
+            .default_change(of, change)?;
+        self.change_roles(command).await
+    }
+}

@@ -1,0 +1,141 @@
+//! Statements about users, roles, data clusters and replicas.
+//!
+//! They change the catalog, which belongs to no data cluster. Stored code may run them only if each
+//! of its authors could.
+
+pub(crate) mod defaults;
+mod names;
+pub(crate) mod ownership;
+mod procedures;
+mod users;
+
+use pyql_auth::rights::is_admin;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::User;
+use pyql_log::command::Command;
+use pyql_parser::admin::AdminStatement;
+use pyql_types::id::UserId;
+use pyql_types::receipt::Relayed;
+
+use crate::environment::Environment;
+use crate::settings::variables::AUTHORIZATION;
+
+/// The context of one administrative statement.
+pub(crate) struct Administration<'a> {
+    env: &'a mut Environment,
+    /// The request whose receipt goes into the log with the change.
+    relayed: Option<Relayed>,
+}
+
+impl<'a> Administration<'a> {
+    pub(crate) fn new(env: &'a mut Environment, relayed: Option<Relayed>) -> Self {
+        Administration { env, relayed }
+    }
+
+    /// Changes the catalog. [`Administration::object_changes`] must have been applied before.
+    pub(crate) async fn run(mut self, statement: &AdminStatement) -> Result<()> {
+        use AdminStatement as A;
+        match statement {
+            A::CreateDatabase { name, owner } => self.create_database(name, owner.as_deref()).await,
+            A::DropDatabase { name, if_exists } => self.drop_database(name, *if_exists).await,
+            A::CreateUser { name, options } => self.create_user(name, options).await,
+            A::AlterUser { name, options } => self.alter_user(name, options).await,
+            A::DropUsers { names, if_exists } => self.drop_users(names, *if_exists).await,
+            A::Grant {
+                database,
+                privileges,
+                users,
+                revoke,
+            } => self.grant(database, *privileges, users, *revoke).await,
+            A::GrantRoles {
+                roles,
+                members,
+                is_option,
+                revoke,
+            } => self.grant_roles(roles, members, *is_option, *revoke).await,
+            A::Defaults {
+                database,
+                role,
+                name,
+                value,
+            } => {
+                let of = self.sessions_named(database.as_deref(), role.as_deref())?;
+                self.change_default(of, name.as_deref(), value).await
+            }
+            A::RenameUser { name, to } => self.rename_user(name, to).await,
+            A::RenameDatabase { name, to } => self.rename_database(name, to).await,
+            A::SetDatabaseOwner { name, owner } => self.set_database_owner(name, owner).await,
+            A::ReassignOwned { users, owner } => self.reassign_owned(users, owner).await,
+            A::DropOwned { users, .. } => self.drop_owned(users).await,
+        }
+    }
+
+    /// Logs a command about roles, or keeps it until the open transaction commits.
+    async fn change_roles(&mut self, command: Command) -> Result<()> {
+        let env = &mut *self.env;
+        if !env.block.is_open() {
+            return env
+                .dispatch
+                .clusters
+                .agree_everywhere(command, self.relayed)
+                .await;
+        }
+        if env.is_read_only() {
+            let message = "cannot change roles in a read-only transaction";
+            return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
+        }
+        let user = env.identity.user();
+        env.block
+            .roles
+            .add(&env.dispatch, &env.effects, user, command)?;
+        env.check_access()
+    }
+
+    /// Fails with 42501 unless each author of the running code `may` do what it asks for.
+    fn check_authors(&self, may: impl Fn(&User) -> bool) -> Result<()> {
+        let catalog = self.env.dispatch.catalog();
+        catalog.check_authors(self.env.identity.authors(), may)
+    }
+
+    /// Fails with 42501 unless the current role and all authors are admins.
+    fn need_admin(&self) -> Result<()> {
+        if !self.env.identity.acts_as_admin() {
+            let message = "permission denied: only an admin may";
+            return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
+        }
+        self.check_authors(is_admin)
+    }
+
+    /// Fails with 42501 unless the current role and each author is either `user` or an admin.
+    fn need_admin_unless(&self, user: UserId) -> Result<()> {
+        let current = self.env.identity.actor().user.as_ref();
+        if current.is_some_and(|current| current.id == user) {
+            self.check_authors(|author| author.id == user || is_admin(author))
+        } else {
+            self.need_admin()
+        }
+    }
+
+    /// Returns the user that a role specification names, which can be CURRENT_USER.
+    fn role(&self, name: &str) -> Result<UserId> {
+        match name {
+            "current_user" | "current_role" => Ok(self.env.identity.current_user()?.id),
+            "session_user" => self.user_id(&self.env.settings.variables().get(AUTHORIZATION)?),
+            name => self.user_id(name),
+        }
+    }
+
+    fn roles(&self, names: &[String]) -> Result<Vec<UserId>> {
+        names.iter().map(|name| self.role(name)).collect()
+    }
+
+    fn user_id(&self, name: &str) -> Result<UserId> {
+        let catalog = self.env.catalog();
+        catalog.user_named(name).map(|user| user.id).ok_or_else(|| {
+            Error::new(
+                SqlState::UNDEFINED_OBJECT,
+                format!("role \"{name}\" does not exist"),
+            )
+        })
+    }
+}

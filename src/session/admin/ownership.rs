@@ -1,0 +1,352 @@
+//! Statements that change who owns and who shares databases, and their names.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::privilege::Privileges;
+use pyql_catalog::role::{Granted, RoleChange};
+use pyql_catalog::schema::Schema;
+use pyql_catalog::{Catalog, Cluster};
+use pyql_leader::refused::ambiguous;
+use pyql_log::command::Command;
+use pyql_manager::admin::check_user_name;
+use pyql_parser::admin::AdminStatement;
+use pyql_parser::parse::Parsed;
+use pyql_parser::syntax;
+use pyql_parser::syntax::RightsStatement;
+use pyql_planner::bind;
+use pyql_planner::bind::Binding;
+use pyql_planner::statement::{SchemaStatement, Statement};
+use pyql_types::id::ClusterId;
+
+use super::Administration;
+use crate::environment::Environment;
+
+/// The role that stands for all users.
+const PUBLIC: &str = "public";
+
+impl Administration<'_> {
+    /// Returns the data cluster that a name means. Fails with 42501 if the
+    /// session's user may not drop and share it.
+    fn administered<'a>(
+        &self,
+        catalog: &'a Catalog,
+        name: &str,
+    ) -> Result<Option<&'a Arc<Cluster>>> {
+        match catalog
+            .clusters_named(name, self.env.identity.user())
+            .as_slice()
+        {
+            [] => Ok(None),
+            [only] if only.is_administered_by(self.env.identity.current_user()?) => {
+                self.check_authors(|author| only.is_administered_by(author))?;
+                Ok(Some(*only))
+            }
+            [_] => Err(not_owner(name)),
+            _ => Err(ambiguous(name)),
+        }
+    }
+
+    /// Returns a data cluster that the session's user administers. Fails with 3D000 if there is none.
+    pub(super) fn existing<'a>(
+        &self,
+        catalog: &'a Catalog,
+        name: &str,
+    ) -> Result<&'a Arc<Cluster>> {
+        self.administered(catalog, name)?.ok_or_else(|| {
+            let message = format!("database \"{name}\" does not exist");
+            Error::new(SqlState::INVALID_CATALOG_NAME, message)
+        })
+    }
+
+    /// Runs GRANT or REVOKE … ON DATABASE, and makes the name work for new grantees.
+    pub(super) async fn grant(
+        &mut self,
+        database: &str,
+        privileges: Option<Privileges>,
+        users: &[String],
+        is_revoke: bool,
+    ) -> Result<()> {
+        let cluster = self.existing(&self.env.catalog(), database)?.id;
+        self.change_access(database, privileges, users, is_revoke)
+            .await?;
+        if is_revoke {
+            return Ok(());
+        }
+        let grantees: Vec<_> = users
+            .iter()
+            .filter_map(|name| self.role(name).ok())
+            .collect();
+        self.offer_name(cluster, &grantees).await
+    }
+
+    /// Changes the privileges on a data cluster. With `None`, it shares the data cluster or ends that.
+    async fn change_access(
+        &mut self,
+        database: &str,
+        privileges: Option<Privileges>,
+        users: &[String],
+        is_revoke: bool,
+    ) -> Result<()> {
+        let catalog = self.env.catalog();
+        let cluster = self.existing(&catalog, database)?;
+        let has_connect = privileges.is_none_or(|it| it.contains(Privileges::CONNECT));
+        if is_revoke
+            && !has_connect
+            && privileges.is_some_and(|it| it.contains(Privileges::TEMPORARY))
+        {
+            return Err(Error::unsupported("REVOKE TEMPORARY without CONNECT"));
+        }
+        // Whoever can connect may create temporary objects.
+        let privileges = privileges.map(|it| it - Privileges::TEMPORARY);
+        let (public, named): (Vec<_>, Vec<_>) = users.iter().cloned().partition(|it| it == PUBLIC);
+        if !public.is_empty() && !is_revoke && privileges != Some(Privileges::NONE) {
+            return Err(Error::unsupported("GRANT on a database to PUBLIC"));
+        }
+        let mut users = self.roles(&named)?;
+        users.retain(|it| *it != cluster.owner);
+        let is_granted = users.iter().any(|it| cluster.granted.contains_key(it));
+        if let Some(privileges) =
+            privileges.filter(|_| is_granted || !is_revoke && !users.is_empty())
+        {
+            let change = RoleChange {
+                granted: Granted::OnCluster(cluster.id, privileges),
+                grantees: users,
+                is_revoke,
+            };
+            return self
+                .change_roles(self.env.dispatch.manager()?.admin.role_change(change)?)
+                .await;
+        }
+        let mut access = cluster.access.clone();
+        for user in users.into_iter().filter(|_| has_connect) {
+            access.retain(|other| *other != user);
+            access.extend((!is_revoke).then_some(user));
+        }
+        if self.env.block.is_open() {
+            return if access == cluster.access {
+                Ok(())
+            } else {
+                Err(Error::new(
+                    SqlState::ACTIVE_SQL_TRANSACTION,
+                    "the sharing of a database cannot change inside a transaction block",
+                ))
+            };
+        }
+        self.env
+            .dispatch
+            .manager()?
+            .admin
+            .set_access(cluster.id, access, self.relayed)
+            .await
+    }
+
+    /// Returns the part of REASSIGN OWNED or DROP OWNED that concerns the objects in the session's
+    /// data cluster, if there is any. Fails unless the whole statement may run.
+    pub(crate) fn object_changes(&self, statement: &AdminStatement) -> Result<Option<Parsed>> {
+        let statement = match statement {
+            AdminStatement::ReassignOwned { users, owner } => {
+                self.need_admin()?;
+                self.role(owner)?;
+                self.roles(users)?;
+                RightsStatement::Reassign(users.to_vec(), owner.clone())
+            }
+            AdminStatement::DropOwned { users, cascade } => {
+                self.need_admin()?;
+                let ids = self.roles(users)?;
+                let catalog = self.env.dispatch.catalog();
+                let current = catalog.cluster(self.env.database.cluster().id);
+                if current.is_some_and(|cluster| ids.contains(&cluster.owner)) {
+                    return Err(
+                        Error::unsupported("DROP OWNED by the owner of the database")
+                            .hint("Drop the tables, or run it in the database pyql."),
+                    );
+                }
+                RightsStatement::DropOwned(users.to_vec(), *cascade)
+            }
+            _ => return Ok(None),
+        };
+        let names_roles = self.env.schema()?.named_roles().next().is_some();
+        Ok(names_roles.then(|| Parsed {
+            text: String::new(),
+            statement: syntax::Statement::Rights(Box::new(statement)),
+        }))
+    }
+
+    pub(super) async fn rename_user(&mut self, name: &str, to: &str) -> Result<()> {
+        self.need_admin()?;
+        let user = self.user_id(name)?;
+        if user == self.env.identity.user().id {
+            return Err(Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "session user cannot be renamed",
+            ));
+        }
+        check_user_name(to)?;
+        let id = user;
+        let name = to.to_owned();
+        self.change_roles(Command::RenameUser { id, name }).await
+    }
+
+    pub(super) async fn create_database(&mut self, name: &str, owner: Option<&str>) -> Result<()> {
+        let owner = self.role(owner.unwrap_or("current_user"))?;
+        self.need_admin_unless(owner)?;
+        self.env
+            .identity
+            .current_user()?
+            .check_creates_databases()?;
+        let id = self
+            .env
+            .dispatch
+            .manager()?
+            .admin
+            .create_cluster(name, owner, self.relayed)
+            .await?;
+        self.reuse_name(id).await
+    }
+
+    pub(super) async fn drop_database(&mut self, name: &str, if_exists: bool) -> Result<()> {
+        let catalog = self.env.dispatch.catalog();
+        let Some(found) = self.administered(&catalog, name)? else {
+            if if_exists {
+                self.env
+                    .notice(format!("database \"{name}\" does not exist, skipping"));
+                return Ok(());
+            }
+            let message = format!("database \"{name}\" does not exist");
+            return Err(Error::new(SqlState::INVALID_CATALOG_NAME, message));
+        };
+        if found.id == self.env.database.cluster().id {
+            let message = "cannot drop the currently open database";
+            return Err(Error::new(SqlState::OBJECT_IN_USE, message));
+        }
+        self.env
+            .dispatch
+            .manager()?
+            .admin
+            .drop_cluster(found.id, self.relayed)
+            .await
+    }
+
+    /// Renames a data cluster to which nobody is connected, as in PostgreSQL.
+    pub(super) async fn rename_database(&mut self, name: &str, to: &str) -> Result<()> {
+        let catalog = self.env.dispatch.catalog();
+        let id = self.existing(&catalog, name)?.id;
+        if id == self.env.database.cluster().id {
+            return Err(Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "current database cannot be renamed",
+            ));
+        }
+        self.env
+            .identity
+            .current_user()?
+            .check_creates_databases()?;
+        let sessions = self.env.dispatch.presences().views();
+        if sessions.iter().any(|other| other.database == id.oid()) {
+            let message = format!("database \"{name}\" is being accessed by other users");
+            return Err(Error::new(SqlState::OBJECT_IN_USE, message));
+        }
+        self.env
+            .dispatch
+            .manager()?
+            .admin
+            .rename_cluster(id, to, self.relayed)
+            .await
+    }
+
+    pub(super) async fn set_database_owner(&mut self, name: &str, owner: &str) -> Result<()> {
+        let catalog = self.env.dispatch.catalog();
+        let cluster = self.existing(&catalog, name)?;
+        let owner = self.role(owner)?;
+        if owner != cluster.owner {
+            self.need_admin()?;
+            self.env
+                .dispatch
+                .manager()?
+                .admin
+                .set_owner(vec![cluster.id], owner, self.relayed)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Gives all data clusters of these users to another user, for REASSIGN OWNED.
+    pub(super) async fn reassign_owned(&mut self, users: &[String], to: &str) -> Result<()> {
+        self.need_admin()?;
+        let owner = self.role(to)?;
+        let from = self.roles(users)?;
+        let catalog = self.env.dispatch.catalog();
+        let owned = catalog.clusters.values();
+        let owned = owned.filter(|cluster| cluster.owner != owner && from.contains(&cluster.owner));
+        let owned: Vec<ClusterId> = owned.map(|cluster| cluster.id).collect();
+        if !owned.is_empty() {
+            self.env
+                .dispatch
+                .manager()?
+                .admin
+                .set_owner(owned, owner, self.relayed)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Takes the access to all data clusters away from these users, for DROP OWNED.
+    /// As in PostgreSQL, their own data clusters remain.
+    pub(super) async fn drop_owned(&mut self, names: &[String]) -> Result<()> {
+        self.need_admin()?;
+        let users = self.roles(names)?;
+        let catalog = self.env.dispatch.catalog();
+        self.env.dispatch.group.note_request(self.relayed).await?;
+        for cluster in catalog.clusters.values() {
+            if users.iter().any(|it| cluster.granted.contains_key(it)) {
+                let change = RoleChange {
+                    granted: Granted::OnCluster(cluster.id, Privileges::OF_DATABASE),
+                    grantees: users.clone(),
+                    is_revoke: true,
+                };
+                let command = self.env.dispatch.manager()?.admin.role_change(change)?;
+                self.env
+                    .dispatch
+                    .clusters
+                    .agree_everywhere(command, None)
+                    .await?;
+            }
+            let mut access = cluster.access.clone();
+            access.retain(|user| !users.contains(user));
+            if access.len() < cluster.access.len() {
+                self.env
+                    .dispatch
+                    .manager()?
+                    .admin
+                    .set_access(cluster.id, access, None)
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Plans a statement of [`Administration::object_changes`] against a schema.
+pub(crate) fn plan_object_changes(
+    env: &Environment,
+    schema: &Arc<Schema>,
+    parsed: &Parsed,
+) -> Result<SchemaStatement> {
+    let context = env.context(schema);
+    let binding = Binding {
+        schema: &context.schema,
+        system: &context.system,
+        context: &context,
+    };
+    Ok(match bind::plan(parsed, &binding, &[])?.statement {
+        Statement::Schema(statement) => statement,
+        _ => SchemaStatement::default(),
+    })
+}
+
+/// The error when the user neither owns the data cluster nor is an admin.
+pub(super) fn not_owner(database: &str) -> Error {
+    let message = format!("must be owner of database {database}");
+    Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+}

@@ -1,0 +1,259 @@
+//! CALL of the procedures of the schema `pyql`, which change where the session's data
+//! cluster has replicas.
+
+use std::sync::Arc;
+
+use pyql_auth::rights;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::budget::Limit;
+use pyql_catalog::joins::{JoinChange, Network};
+use pyql_catalog::{Catalog, Cluster, SYSTEM_CLUSTER, User};
+use pyql_expression::evaluate::evaluate;
+use pyql_expression::procedure::Procedure;
+use pyql_manager::joining::Applicant;
+use pyql_planner::statement::ProcedureCall;
+use pyql_types::Value;
+use pyql_types::id::NodeId;
+
+use super::Administration;
+use super::ownership::not_owner;
+use crate::joining::{Joining, join, remove};
+
+impl Administration<'_> {
+    /// Runs CALL of a built-in procedure.
+    pub(crate) async fn call(mut self, call: &ProcedureCall, parameters: &[Value]) -> Result<()> {
+        let name = call.procedure.name();
+        if self.env.block.is_open() {
+            let message = format!("CALL pyql.{name} cannot run inside a transaction block");
+            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        match call.procedure {
+            Procedure::SetLimit => self.set_limit(&self.arguments(call, parameters)?).await,
+            Procedure::RemoveNode => self.remove_node(&self.arguments(call, parameters)?).await,
+            Procedure::SetJoinUsers | Procedure::SetJoinNetworks | Procedure::RevokeJoinToken => {
+                self.change_joins(call.procedure, &self.arguments(call, parameters)?)
+                    .await
+            }
+            _ => self.change_replicas(call, parameters).await,
+        }
+    }
+
+    async fn change_replicas(&mut self, call: &ProcedureCall, parameters: &[Value]) -> Result<()> {
+        let cluster = self.own_cluster()?;
+        let values = self.arguments(call, parameters)?;
+        self.env.dispatch.group.note_request(self.relayed).await?;
+        match (call.procedure, values.as_slice()) {
+            (Procedure::Join, [address, token, tables, replace, embedded]) => {
+                let joining = Joining {
+                    applicant: Applicant {
+                        address: text(address)?,
+                        token: text(token)?,
+                        database: None,
+                        by_admin: self.need_admin().is_ok(),
+                        replace: *replace == Value::Bool(true),
+                    },
+                    tables: names(tables)?,
+                    embedded: boolean(embedded),
+                    cancel: self.env.control.token(),
+                };
+                for note in join(
+                    &self.env.dispatch,
+                    self.env.identity.user(),
+                    &cluster,
+                    joining,
+                )
+                .await?
+                {
+                    self.env.notice(note);
+                }
+            }
+            (Procedure::Remove, [Value::Uuid(endpoint)]) => {
+                let endpoint = uuid::Uuid::from_bytes(*endpoint);
+                if let Some(note) = remove(
+                    &self.env.dispatch,
+                    self.env.identity.user(),
+                    &cluster,
+                    endpoint,
+                )
+                .await?
+                {
+                    self.env.notice(note.to_owned());
+                }
+            }
+            (Procedure::SetEmbedded, [Value::Bool(embedded)]) => {
+                self.env
+                    .dispatch
+                    .manager()?
+                    .joins
+                    .set_embedded(&cluster, *embedded)
+                    .await?;
+            }
+            _ => return Err(null_argument()),
+        }
+        Ok(())
+    }
+
+    async fn change_joins(&mut self, procedure: Procedure, values: &[Value]) -> Result<()> {
+        let user = self.env.identity.current_user()?;
+        let change = join_change(&self.env.dispatch.catalog(), user, procedure, values)?;
+        self.check_authors(|author| author.id == user.id || rights::is_admin(author))?;
+        self.env.dispatch.group.note_request(self.relayed).await?;
+        self.env
+            .dispatch
+            .manager()?
+            .joins
+            .change_joins(change)
+            .await?;
+        Ok(())
+    }
+
+    async fn set_limit(&mut self, values: &[Value]) -> Result<()> {
+        self.need_admin()?;
+        let invalid = |message: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
+        let [Value::Text(name), value, owner] = values else {
+            return Err(null_argument());
+        };
+        let limit = Limit::ALL.into_iter().find(|limit| limit.name() == &**name);
+        let limit = limit.ok_or_else(|| invalid(format!("there is no limit \"{name}\"")))?;
+        let value = match value {
+            Value::Int(..0) => return Err(invalid("a limit cannot be negative".to_owned())),
+            Value::Int(value) => Some(value.unsigned_abs()),
+            _ => None,
+        };
+        let owner = match owner {
+            Value::Text(owner) if limit.is_per_user() => Some(self.user_id(owner)?),
+            Value::Text(_) => {
+                return Err(invalid(format!(
+                    "the limit {name} is for all users together"
+                )));
+            }
+            _ => None,
+        };
+        self.env.dispatch.group.note_request(self.relayed).await?;
+        self.env
+            .dispatch
+            .manager()?
+            .budgets
+            .set_limit(limit, owner, value)
+            .await?;
+        Ok(())
+    }
+
+    async fn remove_node(&mut self, values: &[Value]) -> Result<()> {
+        if !rights::is_admin(self.env.identity.current_user()?) {
+            return Err(Error::new(
+                SqlState::INSUFFICIENT_PRIVILEGE,
+                "only an admin can remove a node",
+            ));
+        }
+        self.check_authors(rights::is_admin)?;
+        let [Value::Int(id)] = values else {
+            return Err(null_argument());
+        };
+        let unknown = |_| {
+            Error::new(
+                SqlState::UNDEFINED_OBJECT,
+                format!("node {id} does not exist"),
+            )
+        };
+        let id = NodeId(u64::try_from(*id).map_err(unknown)?);
+        self.env.dispatch.group.note_request(self.relayed).await?;
+        if let Some(note) = self.env.dispatch.manager()?.nodes.remove_node(id).await? {
+            self.env.notice(note);
+        }
+        Ok(())
+    }
+
+    fn arguments(&self, call: &ProcedureCall, parameters: &[Value]) -> Result<Vec<Value>> {
+        let schema = self.env.schema()?;
+        let context = self.env.context(&schema);
+        let arguments = call.arguments.iter();
+        let values = arguments.map(|argument| evaluate(argument, parameters, &context));
+        values.collect()
+    }
+
+    /// Returns the session's data cluster. Fails if the user may not change its
+    /// replicas: every write waits for them.
+    fn own_cluster(&self) -> Result<Arc<Cluster>> {
+        let cluster = self.env.database.definition()?;
+        if cluster.name == SYSTEM_CLUSTER {
+            let message = "the database pyql has no replicas";
+            let error = Error::new(SqlState::WRONG_OBJECT_TYPE, message);
+            return Err(error.hint("Connect to the database whose replicas are to change."));
+        }
+        self.check_authors(|author| cluster.is_administered_by(author))?;
+        if cluster.is_administered_by(self.env.identity.current_user()?) {
+            Ok(cluster)
+        } else {
+            Err(not_owner(&cluster.name))
+        }
+    }
+}
+
+/// Returns the change that a procedure makes to the rules or tokens for joins, if the user may make it.
+fn join_change(
+    catalog: &Catalog,
+    user: &User,
+    procedure: Procedure,
+    values: &[Value],
+) -> Result<JoinChange> {
+    let undefined =
+        |what: String| Error::new(SqlState::UNDEFINED_OBJECT, format!("{what} does not exist"));
+    match (procedure, values) {
+        (Procedure::RevokeJoinToken, [Value::Uuid(id)]) => {
+            let id = uuid::Uuid::from_bytes(*id);
+            match catalog.joins.tokens.get(&id) {
+                Some(token) if token.user == user.id || rights::is_admin(user) => {
+                    Ok(JoinChange::RevokeToken(id))
+                }
+                _ => Err(undefined(format!("join token {id}"))),
+            }
+        }
+        (Procedure::SetJoinUsers | Procedure::SetJoinNetworks, _) if !rights::is_admin(user) => {
+            let message = "only an admin can change the rules for joins";
+            Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message))
+        }
+        (Procedure::SetJoinUsers, [users]) => {
+            let id = |name: &String| match catalog.user_named(name) {
+                Some(user) => Ok(user.id),
+                None => Err(undefined(format!("role \"{name}\""))),
+            };
+            let ids = names(users)?.map(|all| all.iter().map(id).collect::<Result<_>>());
+            ids.transpose().map(JoinChange::SetUsers)
+        }
+        (Procedure::SetJoinNetworks, [networks]) => {
+            let parse = |text: &String| Network::parse(text);
+            let parsed = names(networks)?.map(|all| all.iter().map(parse).collect::<Result<_>>());
+            parsed.transpose().map(JoinChange::SetNetworks)
+        }
+        _ => Err(null_argument()),
+    }
+}
+
+fn text(value: &Value) -> Result<String> {
+    match value {
+        Value::Text(text) => Ok(text.to_string()),
+        _ => Err(null_argument()),
+    }
+}
+
+fn boolean(value: &Value) -> Option<bool> {
+    match value {
+        Value::Bool(value) => Some(*value),
+        _ => None,
+    }
+}
+
+/// Returns the texts of an array, or `None` for NULL.
+fn names(value: &Value) -> Result<Option<Vec<String>>> {
+    let Value::Array(array) = value else {
+        return Ok(None);
+    };
+    let names: Result<Vec<String>> = array.values.iter().map(text).collect();
+    names.map(Some)
+}
+
+fn null_argument() -> Error {
+    let message = "the arguments of this procedure must not be null";
+    Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message)
+}

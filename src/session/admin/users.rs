@@ -1,0 +1,249 @@
+//! Statements that create, change and drop users and roles.
+
+use pyql_auth::password;
+use pyql_auth::password::{MAX_ITERATIONS, PasswordForm};
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::actor::Actor;
+use pyql_catalog::privilege::Role;
+use pyql_catalog::role::{Attributes, Granted, PREDEFINED, RoleChange, RoleOptions};
+use pyql_catalog::schema::Schema;
+use pyql_catalog::{ScramVerifier, UserKind};
+use pyql_dispatch::Dispatch;
+use pyql_log::command::Command;
+use pyql_parser::admin::{NewPassword, UserOptions};
+use pyql_types::id::UserId;
+
+use super::Administration;
+
+impl Administration<'_> {
+    pub(super) async fn create_user(&mut self, name: &str, given: &UserOptions) -> Result<()> {
+        self.need_admin()?;
+        let verifier = match &given.password {
+            Some(password) => self.verifier(password).await?,
+            None => None,
+        };
+        let mut options = RoleOptions::default().with(given.attributes);
+        self.ensure_predefined(&given.member_of).await?;
+        let roles = self.roles(&given.member_of)?;
+        options
+            .member_of
+            .extend(roles.into_iter().map(|it| (it, false)));
+        let kind = kind(given.admin == Some(true));
+        let id = UserId(self.env.dispatch.runtime().random_uuid());
+        let command = self.env.dispatch.manager()?.admin.role_creation(
+            id,
+            (name, None),
+            kind,
+            verifier,
+            options,
+        )?;
+        self.change_roles(command).await
+    }
+
+    /// Runs ALTER ROLE. Users other than admins can only change their own password.
+    pub(super) async fn alter_user(&mut self, name: &str, given: &UserOptions) -> Result<()> {
+        let id = self
+            .role(name)
+            .or_else(|error| self.need_admin().and(Err(error)))?;
+        self.need_admin_unless(id)?;
+        if given.admin.is_some() || given.attributes != Attributes::default() {
+            self.need_admin()?;
+        }
+        let verifier = match &given.password {
+            Some(password) => Some(self.verifier(password).await?),
+            None => None,
+        };
+        let kind = given.admin.map(kind);
+        let command =
+            self.env
+                .dispatch
+                .manager()?
+                .admin
+                .user_change(id, verifier, kind, given.attributes)?;
+        self.change_roles(command).await
+    }
+
+    /// Drops one user after the other.
+    pub(super) async fn drop_users(&mut self, names: &[String], if_exists: bool) -> Result<()> {
+        self.need_admin()?;
+        let mut ids = Vec::new();
+        for name in names {
+            match self.user_id(name) {
+                Ok(id)
+                    if id == self.env.identity.user().id
+                        || id == self.env.identity.current_user()?.id =>
+                {
+                    let message = "current user cannot be dropped";
+                    return Err(Error::new(SqlState::OBJECT_IN_USE, message));
+                }
+                Ok(id) if ids.contains(&id) => {}
+                Ok(id) => ids.push(id),
+                Err(_) if if_exists => {
+                    self.env
+                        .notice(format!("role \"{name}\" does not exist, skipping"));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        for (at, &id) in ids.iter().enumerate() {
+            if self.env.block.is_open() {
+                self.drop_user_at_commit(id).await?;
+                continue;
+            }
+            // The request counts as done with its last step.
+            let request = self.relayed.filter(|_| at + 1 == ids.len());
+            self.env
+                .dispatch
+                .clusters
+                .agree_everywhere(Command::DropUser { id }, request)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Drops a user when the transaction commits. That happens before the transaction's other changes
+    /// are logged, so neither the schema before them nor the one after them may name it.
+    async fn drop_user_at_commit(&mut self, id: UserId) -> Result<()> {
+        let names_it = |schema: &Schema| schema.named_roles().any(|it| it == Role::User(id));
+        if names_it(&*self.env.schema()?) {
+            let catalog = self.env.catalog();
+            let name = catalog.users.get(&id).map_or("", |it| &it.name);
+            let message =
+                format!("role \"{name}\" cannot be dropped because some objects depend on it");
+            return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
+        }
+        if names_it(&self.env.database.definition()?.schema) {
+            let message = "DROP ROLE cannot run in the transaction that removes the role's objects or privileges";
+            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message).hint("Commit first."));
+        }
+        self.change_roles(Command::DropUser { id }).await
+    }
+
+    pub(super) async fn grant_roles(
+        &mut self,
+        roles: &[String],
+        members: &[String],
+        is_option: bool,
+        is_revoke: bool,
+    ) -> Result<()> {
+        self.ensure_predefined(roles).await?;
+        let roles = self.roles(roles)?;
+        let grantees = self.roles(members)?;
+        let catalog = self.env.catalog();
+        let found =
+            |ids: &[UserId]| Vec::from_iter(ids.iter().filter_map(|it| catalog.users.get(it)));
+        for role in found(&roles) {
+            if !self.env.identity.actor().administers(role) {
+                let message = format!("must have admin option on role \"{}\"", role.name);
+                return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
+            }
+            self.check_authors(|author| {
+                Actor::new(
+                    &self.env.identity.actor().roles,
+                    Role::User(author.id),
+                    true,
+                )
+                .administers(role)
+            })?;
+            for member in found(&grantees) {
+                let text = |verb| {
+                    format!(
+                        "role \"{}\" is {verb} a member of role \"{}\"",
+                        member.name, role.name
+                    )
+                };
+                match (member.options.member_of.get(&role.id), is_revoke) {
+                    (None, true) => self.env.warning(SqlState::WARNING, &text("not")),
+                    (Some(option), false) if *option || !is_option => {
+                        self.env.notice(text("already"))
+                    }
+                    _ => {}
+                }
+            }
+        }
+        let change = RoleChange {
+            granted: Granted::Roles(roles, is_option),
+            grantees,
+            is_revoke,
+        };
+        self.change_roles(self.env.dispatch.manager()?.admin.role_change(change)?)
+            .await
+    }
+
+    /// Creates the predefined roles among `names`, which only an admin can be the first to grant.
+    async fn ensure_predefined(&mut self, names: &[String]) -> Result<()> {
+        for name in names.iter().filter(|it| it.starts_with("pg_")) {
+            match PREDEFINED.into_iter().find(|it| it.0 == name) {
+                _ if self.need_admin().is_err() => {}
+                Some((name, id)) => {
+                    self.env
+                        .dispatch
+                        .manager()?
+                        .admin
+                        .ensure_predefined(name, id)
+                        .await?
+                }
+                None if self.user_id(name).is_ok() => {}
+                None => return Err(Error::unsupported(format!("the predefined role {name}"))),
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates the SCRAM verifier of a password. Returns `None` if the user is
+    /// not to have a password.
+    async fn verifier(&mut self, password: &NewPassword) -> Result<Option<ScramVerifier>> {
+        let NewPassword::Text(text) = password else {
+            return Ok(None);
+        };
+        let verifier = match password::password_form(text) {
+            PasswordForm::Plain if !text.is_empty() => {
+                return Ok(Some(password::random_verifier(
+                    text,
+                    self.env.dispatch.runtime(),
+                )));
+            }
+            PasswordForm::Plain => None,
+            PasswordForm::Verifier(verifier) => unless_empty(&self.env.dispatch, verifier).await?,
+            PasswordForm::Md5 => {
+                return Err(Error::unsupported("a password encrypted with MD5").hint(
+                    "Give the password itself, or a verifier for SCRAM-SHA-256 as psql's \\password makes it.",
+                ));
+            }
+        };
+        if verifier.is_none() {
+            let message = "empty string is not a valid password, clearing password";
+            self.env.notice(message.to_owned());
+        }
+        Ok(verifier)
+    }
+}
+
+/// Checks a verifier that a client has created. Returns `None` if its password
+/// is empty.
+async fn unless_empty(
+    dispatch: &Dispatch,
+    verifier: ScramVerifier,
+) -> Result<Option<ScramVerifier>> {
+    if !(1..=MAX_ITERATIONS).contains(&verifier.iterations) {
+        let message =
+            format!("the iterations of a SCRAM verifier must be between 1 and {MAX_ITERATIONS}");
+        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+    }
+    let check = move || {
+        if password::check("", &verifier) {
+            None
+        } else {
+            Some(verifier)
+        }
+    };
+    Ok(dispatch.runtime().blocking(check).await)
+}
+
+fn kind(admin: bool) -> UserKind {
+    if admin {
+        UserKind::Admin
+    } else {
+        UserKind::User
+    }
+}

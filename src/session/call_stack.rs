@@ -1,0 +1,176 @@
+//! The routines and DO blocks that are running in a session.
+
+use std::sync::Arc;
+
+use pyql_base::error::Result;
+use pyql_base::limits::Limits;
+use pyql_catalog::authors::Authors;
+use pyql_expression::context::Calling;
+use pyql_expression::invocation::too_deep;
+use pyql_parser::call_stack::Frame;
+use pyql_planner::interpreter::Programs;
+use pyql_types::id::ObjectId;
+
+use crate::effects::LockStep;
+
+/// The maximum number of routines that need the session and run inside each other.
+const DEPTH_MAX: u32 = 64;
+
+/// The state of the routine interpreter between the statements of routines.
+#[derive(Default)]
+pub(crate) struct CallStack {
+    programs: Arc<Programs>,
+    nesting: Nesting,
+    /// The innermost routine or DO block that is running.
+    frame: Option<Arc<Frame>>,
+    /// What routines have done to advisory locks in the client's statement.
+    lock_steps: Vec<LockStep>,
+    /// Whether a script has committed changes in the client's last statement.
+    has_committed_part: bool,
+}
+
+/// What changes for the duration of a call. Give it to [`CallStack::leave`] afterwards.
+#[derive(Clone, Copy, Default)]
+#[must_use]
+pub(crate) struct Nesting {
+    depth: u32,
+    /// How many of the running routines were called by triggers.
+    trigger_depth: u32,
+    /// Whether the running script may end the transaction.
+    may_commit: bool,
+    /// When the client's statement began, while it may call routines.
+    statement_time: Option<i64>,
+}
+
+impl CallStack {
+    /// Returns the cache of parsed routines.
+    pub(crate) fn programs(&self) -> &Programs {
+        &self.programs
+    }
+
+    /// Returns what expressions must know to call routines. `now` reads the clock.
+    pub(crate) fn calling(
+        &self,
+        authors: Authors,
+        is_replica: bool,
+        now: impl FnOnce() -> i64,
+    ) -> Calling {
+        Calling {
+            routines: Some(self.programs.clone()),
+            replay: None,
+            is_replica,
+            trigger_depth: self.nesting.trigger_depth,
+            step_time: self.nesting.statement_time.map(|_| now()),
+            authors,
+            frame: self.frame.clone(),
+        }
+    }
+
+    pub(crate) fn statement_time(&self) -> Option<i64> {
+        self.nesting.statement_time
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.nesting.depth == 0
+    }
+
+    pub(crate) fn may_commit(&self) -> bool {
+        self.nesting.may_commit
+    }
+
+    /// Fails with 54001 if no further routine can be called.
+    pub(crate) fn check_depth(&self) -> Result<()> {
+        if self.nesting.depth < DEPTH_MAX {
+            Ok(())
+        } else {
+            Err(too_deep())
+        }
+    }
+
+    /// Begins a statement that calls functions, all of which get its `statement_timestamp()`.
+    pub(crate) fn enter_statement(&mut self, time: i64) -> Nesting {
+        let outer = self.nesting;
+        self.nesting.statement_time = Some(time);
+        outer
+    }
+
+    /// Begins a statement that consists of others. With `owns_block`, they may commit.
+    pub(crate) fn enter_compound(&mut self, owns_block: bool) -> Nesting {
+        let outer = self.nesting;
+        self.nesting.may_commit |= owns_block;
+        outer
+    }
+
+    /// Keeps the rest of the innermost compound statement from committing.
+    pub(crate) fn forbid_commit(&mut self) {
+        self.nesting.may_commit = false;
+    }
+
+    /// Begins a function in the middle of a statement.
+    pub(crate) fn enter_function(&mut self, is_trigger: bool) -> Nesting {
+        let outer = self.nesting;
+        self.nesting.depth += 1;
+        self.nesting.trigger_depth += u32::from(is_trigger);
+        self.nesting.may_commit = false;
+        outer
+    }
+
+    /// Begins DO or CALL. One that owns its transaction has begun with it.
+    pub(crate) fn enter_script(&mut self, transaction_time: Option<i64>, now: i64) -> Nesting {
+        let outer = self.nesting;
+        let began = transaction_time.filter(|_| outer.may_commit);
+        self.nesting.depth += 1;
+        self.nesting.statement_time = outer.statement_time.or(began).or(Some(now));
+        outer
+    }
+
+    pub(crate) fn leave(&mut self, outer: Nesting) {
+        self.nesting = outer;
+    }
+
+    /// Adds a routine, or a DO block, to the context of errors. Returns the caller's frame for
+    /// [`CallStack::pop_frame`].
+    #[must_use]
+    pub(crate) fn push_frame(&mut self, routine: Option<ObjectId>) -> Option<Arc<Frame>> {
+        self.frame.replace(Frame::new(routine, self.frame.clone()))
+    }
+
+    pub(crate) fn pop_frame(&mut self, caller: Option<Arc<Frame>>) {
+        self.frame = caller;
+    }
+
+    /// Records a step of a function, since the statement that has called it may start again.
+    pub(crate) fn note_lock_step(&mut self, step: LockStep, limits: &Limits) -> Result<()> {
+        if self.is_empty() || self.nesting.may_commit {
+            return Ok(());
+        }
+        self.lock_steps.push(step);
+        limits.check_gathered(size_of_val(&*self.lock_steps))
+    }
+
+    /// Returns the position for [`CallStack::take_lock_steps`].
+    pub(crate) fn lock_mark(&self) -> usize {
+        self.lock_steps.len()
+    }
+
+    pub(crate) fn take_lock_steps(&mut self, mark: usize) -> Vec<LockStep> {
+        self.lock_steps.split_off(mark.min(self.lock_steps.len()))
+    }
+
+    pub(crate) fn note_commit(&mut self) {
+        self.has_committed_part = true;
+    }
+
+    /// Whether a script has committed changes in the client's last statement.
+    pub(crate) fn has_committed_part(&self) -> bool {
+        self.has_committed_part
+    }
+
+    pub(crate) fn begin_client_statement(&mut self) {
+        self.has_committed_part = false;
+    }
+
+    pub(crate) fn end_client_statement(&mut self) {
+        self.lock_steps = Vec::new();
+    }
+}

@@ -1,0 +1,112 @@
+//! COPY FROM STDIN.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_dispatch::evaluate::Evaluator;
+use pyql_dispatch::evaluate::copy::Copying;
+use pyql_leader::claim::Mode;
+use pyql_leader::deferral::Pending;
+use pyql_planner::statement::{Copy, CopyDirection};
+use pyql_types::Row;
+
+use super::Session;
+use crate::identity::AuthorScope;
+use crate::reply::Reply;
+
+impl Session {
+    pub(super) fn begin_copy(&mut self, copy: &Copy) -> Result<Reply> {
+        let CopyDirection::In {
+            table,
+            columns,
+            defaults,
+        } = &copy.direction
+        else {
+            return Err(Error::internal("COPY TO is a query"));
+        };
+        let env = &mut self.env;
+        env.control.begin_copy();
+        env.begin_implicit();
+        env.enter_transaction();
+        if env.is_read_only() && !table.id.is_temporary() {
+            let message = "cannot execute COPY FROM in a read-only transaction";
+            return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
+        }
+        self.request.begin_copy();
+        let schema = env.schema()?;
+        let roles = &env.identity.actor().roles;
+        let mut authors = env.identity.authors().clone();
+        let partitions = schema.partition_tree(table.id).into_iter();
+        for written in partitions.chain([table.id]) {
+            authors.extend(schema.authors_of(written.0, roles).iter());
+        }
+        self.copying = Some(Copying {
+            authors,
+            table: table.clone(),
+            columns: columns.clone(),
+            defaults: defaults.clone(),
+            empty: Default::default(),
+            filter: copy.filter.clone(),
+            rows: 0,
+            pending: Pending::default(),
+            fired: Default::default(),
+        });
+        Ok(Reply::CopyIn(Arc::new(copy.clone())))
+    }
+
+    /// Inserts rows of a COPY FROM STDIN. Each has the values of the COPY's columns in order.
+    pub async fn copy_rows(&mut self, rows: Vec<Row>) -> Result<()> {
+        let mut copying = self.copying.take().ok_or_else(no_copy)?;
+        let control = &self.env.control;
+        control.limits().set_deadline(control.copy_deadline());
+        let inserted = async {
+            self.env.check_access()?;
+            let mut session = AuthorScope::enter(&mut *self, &copying.authors);
+            if copying.table.includes_partitions() {
+                // Waits for a transaction that changes the partitions, so that rows are routed by
+                // the new ones.
+                let id = copying.table.id;
+                let claim = async |evaluator: &mut Evaluator<'_>| {
+                    Ok(evaluator.claim_table(id, Mode::Intent).await?)
+                };
+                session.with_evaluator(claim).await?;
+            }
+            let insert =
+                async |evaluator: &mut Evaluator<'_>| evaluator.copy_rows(&mut copying, rows).await;
+            session.with_evaluator(insert).await
+        };
+        let inserted = inserted.await;
+        self.env.control.limits().set_deadline(None);
+        self.copying = Some(copying);
+        inserted.inspect_err(|_| self.env.fail())
+    }
+
+    /// Ends a COPY FROM STDIN and returns the number of rows. `failed` is the
+    /// reason in the client's CopyFail message. Outside a transaction block,
+    /// [`Session::sync`] commits the rows.
+    pub async fn copy_end(&mut self, failed: Option<String>) -> Result<u64> {
+        let mut copying = self.copying.take().ok_or_else(no_copy)?;
+        let ended = async {
+            if let Some(reason) = failed {
+                let message = format!("COPY from stdin failed: {reason}");
+                return Err(Error::new(SqlState::QUERY_CANCELED, message));
+            }
+            if self.env.block.is_failed() {
+                let message = "the COPY has failed";
+                return Err(Error::new(SqlState::IN_FAILED_SQL_TRANSACTION, message));
+            }
+            self.env.check_access()?;
+            let mut session = AuthorScope::enter(&mut *self, &copying.authors);
+            let end = async |evaluator: &mut Evaluator<'_>| evaluator.copy_end(&mut copying).await;
+            session.with_evaluator(end).await
+        };
+        ended.await.inspect_err(|_| self.env.fail())?;
+        let has_temporary = self.env.database.has_temporary();
+        self.request.record_copy(copying.rows, has_temporary);
+        Ok(copying.rows)
+    }
+}
+
+fn no_copy() -> Error {
+    Error::new(SqlState::PROTOCOL_VIOLATION, "no COPY is in progress")
+}

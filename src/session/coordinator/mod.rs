@@ -1,0 +1,262 @@
+//! The [`Session`]: it owns the parts, lends them out, and runs what needs all of them.
+//!
+//! Statements can run other statements, through routines, triggers, EXECUTE or a commit. The files
+//! of this folder are that recursion, and only they see the fields of a session.
+
+mod copy;
+mod execute;
+mod moving;
+mod read_now;
+mod routines;
+mod running;
+mod script;
+mod transactions;
+mod utility;
+mod with_effects;
+
+use std::sync::Arc;
+
+use pyql_base::error::Result;
+use pyql_catalog::User;
+use pyql_dispatch::Dispatch;
+use pyql_dispatch::evaluate::copy::Copying;
+use pyql_leader::channels::Inbox;
+use pyql_planner::Plan;
+use pyql_types::Type;
+use pyql_types::settings::Settings;
+use pyql_types::signal::Notification;
+
+use crate::activity::{ActivityReporter, SessionActivity};
+use crate::control::{Canceller, SessionControl};
+use crate::cursor::Cursors;
+use crate::database::SessionDatabase;
+use crate::effects::listener::ChannelListener;
+use crate::environment::Environment;
+use crate::failover::Failover;
+use crate::failover::request::ClientRequest;
+use crate::identity::SessionIdentity;
+use crate::planning::SessionPlanner;
+use crate::planning::plans::Plans;
+use crate::planning::prepared::PreparedStatements;
+use crate::reply::{Notice, TransactionStatus};
+use crate::settings::variables::{LOG_STATEMENT, REPLICATION_ROLE, ROLE, SessionVariables};
+use crate::transaction::block::TransactionBlock;
+use crate::transaction::control::TransactionControl;
+
+/// A client's session. It runs one statement at a time. Dropping it rolls its transaction back and
+/// releases its locks.
+pub struct Session {
+    env: Environment,
+    request: ClientRequest,
+    plans: Plans,
+    prepared: PreparedStatements,
+    cursors: Cursors,
+    listener: ChannelListener,
+    /// The COPY FROM STDIN whose rows are being received.
+    copying: Option<Copying>,
+    /// Dropped last, so that the session is listed as long as it has locks.
+    activity: SessionActivity,
+}
+
+impl Session {
+    /// Opens a session on the data cluster that the user sees under this name.
+    /// Fails with 3D000 if there is none. `startup` has the settings from the
+    /// startup message.
+    pub fn open(
+        dispatch: Arc<Dispatch>,
+        user: Arc<User>,
+        database: &str,
+        startup: &[(String, String)],
+    ) -> Result<Session> {
+        Session::open_with(dispatch, user, database, startup, false)
+    }
+
+    /// Opens a session like [`Session::open`]. With `has_defaults`, it also gets the settings of
+    /// ALTER DATABASE and ALTER ROLE.
+    pub fn open_with(
+        dispatch: Arc<Dispatch>,
+        user: Arc<User>,
+        database: &str,
+        startup: &[(String, String)],
+        has_defaults: bool,
+    ) -> Result<Session> {
+        let cluster = dispatch.clusters.named(database, &user)?;
+        let found = cluster.definition()?;
+        let mut variables = SessionVariables::default();
+        variables.start_limits(dispatch.limits());
+        variables.know_user(&user);
+        let catalog = dispatch.catalog();
+        // No user escapes the log by choosing another interface.
+        let defaults = catalog.defaults_for(cluster.id, user.id);
+        variables
+            .start_defaults(defaults.filter(|(name, _)| has_defaults || name == LOG_STATEMENT));
+        for (name, value) in startup {
+            variables.start(name, value)?;
+        }
+        let name = Arc::from(catalog.name_for(&found, &user));
+        let env = Environment::new(dispatch, cluster, user, name, variables);
+        let role = env.settings.variables().role();
+        env.identity.check_setting(&catalog, ROLE, Some(role))?;
+        let replication_role = env.settings.parsed().is_replica.then_some("replica");
+        env.identity
+            .check_setting(&catalog, REPLICATION_ROLE, replication_role)?;
+        Ok(Session::over(env))
+    }
+
+    fn over(env: Environment) -> Session {
+        Session {
+            cursors: Cursors::new(env.control.limits()),
+            env,
+            request: ClientRequest::default(),
+            plans: Plans::default(),
+            prepared: PreparedStatements::default(),
+            listener: ChannelListener::default(),
+            copying: None,
+            activity: SessionActivity::default(),
+        }
+    }
+
+    /// Lets the session see and change the tables that are still being imported.
+    pub(crate) fn begin_import(&mut self) {
+        self.env.database.begin_import();
+        self.env.identity.begin_import();
+    }
+
+    /// Ends the session and rolls back an open transaction.
+    pub async fn close(mut self) {
+        self.env.block = TransactionBlock::default();
+    }
+
+    pub fn env(&self) -> &Environment {
+        &self.env
+    }
+
+    pub fn database(&self) -> &SessionDatabase {
+        &self.env.database
+    }
+
+    pub fn block(&self) -> &TransactionBlock {
+        &self.env.block
+    }
+
+    pub fn control(&self) -> &SessionControl {
+        &self.env.control
+    }
+
+    pub fn cursors(&self) -> &Cursors {
+        &self.cursors
+    }
+
+    pub fn request(&mut self) -> &mut ClientRequest {
+        &mut self.request
+    }
+
+    pub fn planner(&mut self) -> SessionPlanner<'_> {
+        SessionPlanner {
+            plans: &mut self.plans,
+            prepared: &mut self.prepared,
+            env: &mut self.env,
+            request: &self.request,
+        }
+    }
+
+    pub fn activity(&mut self) -> ActivityReporter<'_> {
+        ActivityReporter {
+            activity: &mut self.activity,
+            env: &mut self.env,
+            prepared: &self.prepared,
+            request: &self.request,
+        }
+    }
+
+    pub fn failover(&self) -> Failover<'_> {
+        Failover {
+            env: &self.env,
+            request: &self.request,
+            prepared: &self.prepared,
+            cursors: &self.cursors,
+            listener: &self.listener,
+        }
+    }
+
+    fn transactions(&mut self) -> TransactionControl<'_> {
+        TransactionControl {
+            env: &mut self.env,
+            request: &mut self.request,
+            cursors: &mut self.cursors,
+            listener: &mut self.listener,
+            activity: &mut self.activity,
+        }
+    }
+
+    /// Returns the user who has logged in.
+    pub fn user(&self) -> &Arc<User> {
+        self.env.identity.user()
+    }
+
+    /// Returns the current settings for reading and printing values.
+    pub fn settings(&self) -> &Arc<Settings> {
+        self.env.settings.formats()
+    }
+
+    pub fn status(&self) -> TransactionStatus {
+        self.env.block.status()
+    }
+
+    /// Returns a handle with which another task can cancel the running statement.
+    pub fn canceller(&self) -> Canceller {
+        self.env.control.canceller()
+    }
+
+    /// Plans a statement. `types` has the parameter types that the client specified.
+    pub fn plan(&mut self, sql: &str, types: &[Option<Type>]) -> Result<Arc<Plan>> {
+        self.planner().plan(sql, types)
+    }
+
+    /// Sets a value that the front end provides, such as `max_connections`, for SHOW.
+    pub fn set_server_value(&mut self, name: &str, value: &str) {
+        self.env.settings.fix(name, value);
+    }
+
+    /// Fails if the session's user was dropped or has lost access to the data cluster. Statements
+    /// check this themselves; call it before an open portal returns more rows.
+    pub fn check_access(&mut self) -> Result<()> {
+        self.env.check_access()
+    }
+
+    /// Returns the messages since the last call, in order.
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        self.env.notices.take()
+    }
+
+    /// Returns the reported settings that have changed since the last call. The
+    /// first call returns all of them.
+    pub fn take_reports(&mut self) -> Vec<(String, String)> {
+        self.env.settings.take_reports()
+    }
+
+    /// Returns where notifications arrive, if the session listens and is between two transactions.
+    pub fn inbox(&self) -> Option<Arc<Inbox>> {
+        let inbox = self.listener.inbox();
+        inbox.filter(|_| !self.env.block.is_open()).cloned()
+    }
+
+    /// Returns the notifications to send now. After an error the session must end.
+    pub fn take_notifications(&mut self) -> Result<Vec<Arc<Notification>>> {
+        if self.env.block.is_open() {
+            return Ok(Vec::new());
+        }
+        let notifications = self.listener.take(&self.env.effects)?;
+        if !notifications.is_empty() {
+            self.env.check_access()?;
+        }
+        Ok(notifications)
+    }
+}
+
+/// Lets the scopes of [`crate::identity`] borrow a whole session.
+impl AsMut<SessionIdentity> for Session {
+    fn as_mut(&mut self) -> &mut SessionIdentity {
+        &mut self.env.identity
+    }
+}

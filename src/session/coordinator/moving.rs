@@ -1,0 +1,119 @@
+//! Sessions that answer reads for clients whose session is on the node that leads, and
+//! sessions that continue one of an earlier leader.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::SYSTEM_CLUSTER;
+use pyql_dispatch::Dispatch;
+use pyql_leader::refused::{dropped, no_access};
+use pyql_parser::command::TransactionModes;
+use pyql_planner::Plan;
+use pyql_types::id::Index;
+use pyql_types::signal::Turn;
+
+use super::Session;
+use crate::failover::SessionState;
+use crate::failover::request::Recalled;
+use crate::reply::TransactionStatus;
+use crate::transaction::block::TransactionBlock;
+
+impl Session {
+    /// Continues a session of an earlier leader. A transaction that was open fails with 40001.
+    pub async fn resume(
+        dispatch: &Arc<Dispatch>,
+        number: u64,
+        heard: Option<Turn>,
+        state: &SessionState,
+        (status, modes): (TransactionStatus, Option<TransactionModes>),
+    ) -> Result<Session> {
+        let catalog = dispatch.catalog();
+        let user = catalog.users.get(&state.user).cloned();
+        let user = user.ok_or_else(|| no_access(&state.database))?;
+        let cluster = if catalog.system_cluster == Some(state.cluster) {
+            dispatch.clusters.named(SYSTEM_CLUSTER, &user)?
+        } else {
+            dispatch
+                .clusters
+                .get(state.cluster)
+                .map_err(|_| dropped())?
+        };
+        let mut session = Session::over(state.environment(dispatch, cluster, user));
+        let env = &mut session.env;
+        env.effects.resume_locks(number, &state.locks)?;
+        let listener = &mut session.listener;
+        listener
+            .resume(&env.effects, &state.channels, heard)
+            .await?;
+        env.database
+            .see(env.database.cluster().replicas.unclaimed());
+        if status != TransactionStatus::Idle {
+            let is_failed = status == TransactionStatus::Failed;
+            env.block = TransactionBlock::lost(is_failed, modes.unwrap_or_default());
+        }
+        Ok(session)
+    }
+
+    /// Opens a session that answers reads for one at the leader. Returns `None` if
+    /// this node has no replica of the data cluster, or the session needs the leader.
+    pub fn following(dispatch: &Arc<Dispatch>, state: &SessionState) -> Option<Session> {
+        if state.needs_leader() {
+            return None;
+        }
+        let cluster = dispatch.clusters.followed(state.cluster)?.clone();
+        let user = dispatch.catalog().users.get(&state.user)?.clone();
+        Some(Session::over(state.environment(dispatch, cluster, user)))
+    }
+
+    /// Follows a change of the session at the leader. Returns `false` if a new session is needed.
+    pub fn adopt(&mut self, state: &SessionState) -> bool {
+        state.apply_to(&mut self.env)
+    }
+
+    /// Returns the state of the session if it has changed since the last call.
+    pub fn take_state(&mut self) -> Option<SessionState> {
+        // Each flag must be reset, so `||` would be wrong.
+        let has_changed = self.env.settings.take_changed()
+            | self.env.database.take_temporary_changed()
+            | self.listener.take_changed()
+            | self.request.take_logged_locks();
+        has_changed.then(|| self.failover().state())
+    }
+
+    /// Logs the advisory locks of a relayed session. If that fails, it cannot move to another leader.
+    pub async fn log_locks(&mut self) {
+        self.request.log_locks(&self.env.effects).await;
+    }
+
+    /// Notes the next statement of a request. Opens an implicit block if it would otherwise commit
+    /// without a receipt that answers the request.
+    pub fn note_statement(&mut self, plan: &Plan) {
+        if self.request.note_statement(plan) {
+            self.env.begin_implicit();
+        }
+    }
+
+    /// Prepares for a relayed request that was first sent after the log entry `since`. That attempt
+    /// must no longer be able to enter the log. Fails with 08007 if the request cannot be answered.
+    pub async fn recall(&mut self, since: Index) -> Result<Recalled> {
+        let recalled = self.request.recall(&self.env, since).await?;
+        if recalled == Recalled::Committed {
+            // The transaction was not lost after all.
+            self.env.block.replace_revoked(None);
+        }
+        Ok(recalled)
+    }
+
+    /// Returns the error for the client if the real cause of `error` is the change of the leader.
+    pub fn explain_by_failover(&mut self, error: &Error) -> Option<Error> {
+        if self.request.is_recalled() {
+            return Some(self.request.abandon_recalled());
+        }
+        // Savepoints and portals were lost with their transaction.
+        let is_missing = matches!(
+            error.state(),
+            SqlState::INVALID_SAVEPOINT_SPECIFICATION | SqlState::INVALID_CURSOR_NAME
+        );
+        self.env.block.revoked().filter(|_| is_missing).cloned()
+    }
+}

@@ -1,0 +1,71 @@
+//! Small reads that are answered synchronously.
+
+use pyql_dispatch::read;
+use pyql_dispatch::read::PlainRead;
+use pyql_endpoint::{Level, RowStream};
+use pyql_planner::Plan;
+use pyql_types::Value;
+
+use super::Session;
+use crate::reply::{Reply, Tag};
+use crate::settings::parsed::Consistency;
+
+impl Session {
+    /// Runs a small query on the calling thread if it can be answered without
+    /// waiting. Returns `None` if it cannot, for any reason: then use
+    /// [`Session::execute`], which also returns the errors.
+    pub fn read_now(&mut self, plan: &Plan, parameters: &[Value]) -> Option<Reply> {
+        let query = plan.plain_query().filter(|_| plan.partitions.is_empty())?;
+        let env = &mut self.env;
+        if env.settings.parsed().replica.is_some() {
+            // The replica may be in another process.
+            return None;
+        }
+        env.check_access().ok()?;
+        if !plan.is_for(env.identity.actor()) {
+            return None;
+        }
+        let level = match env.settings.parsed().consistency {
+            Consistency::Strong => Level::Strong,
+            Consistency::Session => Level::Session(env.database.seen()),
+            Consistency::Any => Level::Any,
+            // This level has to ask a majority of the voters.
+            Consistency::Quorum => return None,
+        };
+        let cluster = env.database.cluster();
+        if self.request.follows_failover()
+            || !env.block.reads_newest()
+            || cluster.is_system()
+            || env.control.is_cancelled()
+        {
+            return None;
+        }
+        let began = self.activity.begin_statement(env);
+        let rows = cluster.log.with_state(|state| {
+            let definition = state.catalog.cluster(cluster.id)?;
+            let temporary = env.database.temporary();
+            let own = temporary
+                .is_used()
+                .then(|| temporary.over(definition.schema.clone()));
+            let schema = own.as_ref().unwrap_or(&definition.schema);
+            if plan.schema_version != schema.planning_version() || plan.uses_temporary() {
+                return None;
+            }
+            let context = || env.context(schema);
+            let read = PlainRead {
+                query,
+                parameters,
+                level,
+                context: &context,
+            };
+            read::read_now(&cluster.replicas, definition, &read)
+        })?;
+        self.activity.end_statement(env, plan, began, None);
+        env.block.note_query();
+        env.database.see_stable();
+        Some(Reply::Rows {
+            rows: RowStream::Ready(rows),
+            tag: Tag::Counted("SELECT"),
+        })
+    }
+}

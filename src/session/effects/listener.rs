@@ -1,0 +1,122 @@
+//! Receives the notifications of a session, also across a change of the leader.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_leader::channels::Inbox;
+use pyql_types::signal::{Notification, Turn};
+
+use super::{Action, SessionEffects, lost_with_leader};
+
+/// The maximum number of channels on which a session listens.
+const CHANNELS_MAX: usize = 10_000;
+
+/// The receiving side of LISTEN. The names of the channels are in [`SessionEffects`], where
+/// `pg_listening_channels` reads them.
+#[derive(Default)]
+pub(crate) struct ChannelListener {
+    /// `None` unless the session listens on a channel.
+    inbox: Option<Arc<Inbox>>,
+    /// The position up to which the session has taken its notifications.
+    heard: Option<Turn>,
+    /// Whether the channels have changed since [`ChannelListener::take_changed`].
+    has_changed: bool,
+}
+
+impl ChannelListener {
+    pub(crate) fn inbox(&self) -> Option<&Arc<Inbox>> {
+        self.inbox.as_ref()
+    }
+
+    /// Returns the position after which another leader can go on with the notifications.
+    pub(crate) fn heard(&self, effects: &SessionEffects) -> Option<Turn> {
+        self.heard.filter(|_| effects.logs_signals())
+    }
+
+    /// Whether the channels have changed since the last call.
+    pub(crate) fn take_changed(&mut self) -> bool {
+        std::mem::take(&mut self.has_changed)
+    }
+
+    pub(crate) fn listen(&mut self, effects: &SessionEffects, channel: String) {
+        let channels = &mut effects.state.lock().channels;
+        if !channels.contains(&channel) {
+            self.has_changed = true;
+            let inbox = self.inbox.get_or_insert_default();
+            effects
+                .cluster
+                .channels
+                .listen(&channel, effects.owner, inbox);
+            channels.push(channel);
+        }
+    }
+
+    /// Stops listening on a channel, or on all.
+    pub(crate) fn unlisten(&mut self, effects: &SessionEffects, channel: Option<&str>) {
+        let channels = &mut effects.state.lock().channels;
+        for ended in channels.extract_if(.., |own| channel.is_none_or(|channel| own == channel)) {
+            effects.cluster.channels.unlisten(&ended, effects.owner);
+            self.has_changed = true;
+        }
+        if channels.is_empty() {
+            self.inbox = None;
+            self.heard = None;
+        }
+    }
+
+    /// Returns the notifications that have arrived.
+    pub(crate) fn take(&mut self, effects: &SessionEffects) -> Result<Vec<Arc<Notification>>> {
+        let Some(inbox) = &self.inbox else {
+            return Ok(Vec::new());
+        };
+        let (mut notifications, ticket) = effects.cluster.channels.take(inbox)?;
+        self.heard = Some(effects.turn(ticket));
+        if !notifications.is_empty() {
+            let channels = &effects.state.lock().channels;
+            notifications.retain(|notification| channels.contains(&notification.channel));
+        }
+        Ok(notifications)
+    }
+
+    /// Listens on the channels of a resumed session, beginning after the position `heard`.
+    pub(crate) async fn resume(
+        &mut self,
+        effects: &SessionEffects,
+        channels: &[String],
+        heard: Option<Turn>,
+    ) -> Result<()> {
+        if channels.is_empty() {
+            return Ok(());
+        }
+        let cluster = &effects.cluster;
+        // A listener expects to find the rows of the transaction that notifies it.
+        let opening = effects.turn(0).0;
+        let mut watch = cluster.replicas.stable_watch();
+        drop(watch.wait_for(|stable| *stable >= opening).await);
+        let missed = |ticket| {
+            cluster.log.with_signals(cluster.id, |signals| {
+                signals.between(heard?, effects.turn(ticket))
+            })
+        };
+        let inbox = cluster
+            .channels
+            .listen_again(channels, effects.owner, missed);
+        self.inbox = Some(inbox.ok_or_else(|| lost_with_leader("notifications"))?);
+        self.heard = heard;
+        effects.state.lock().channels = channels.to_vec();
+        Ok(())
+    }
+}
+
+impl SessionEffects {
+    /// Returns the number of LISTEN actions. Fails if they would be too many channels.
+    pub(crate) fn check_listens(&self, actions: &[Action]) -> Result<usize> {
+        let is_listen = |action: &&Action| matches!(action, Action::Listen(_));
+        let listens = actions.iter().filter(is_listen).count();
+        if self.state.lock().channels.len() + listens > CHANNELS_MAX {
+            let message = format!("a session listens on at most {CHANNELS_MAX} channels");
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        Ok(listens)
+    }
+}

@@ -1,0 +1,119 @@
+//! What the functions of a session can find out about others, and do to them.
+
+use std::sync::Arc;
+
+use pyql_auth::rights::is_admin;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::User;
+use pyql_catalog::authors::Authors;
+use pyql_dispatch::Dispatch;
+use pyql_dispatch::presence::Presence;
+use pyql_expression::monitor::{Counters, Monitor, Stored};
+use pyql_leader::claim::Owner;
+use pyql_leader::cluster::DataCluster;
+use pyql_types::datetime::UNIX_EPOCH;
+
+/// The node as one session sees it.
+#[derive(Clone)]
+pub(crate) struct Observer {
+    pub(crate) dispatch: Arc<Dispatch>,
+    pub(crate) cluster: Arc<DataCluster>,
+    pub(crate) user: Arc<User>,
+}
+
+impl Observer {
+    /// Returns the session with a process id. Fails with 42501 if the user may not interrupt it.
+    pub(super) fn interruptible(
+        &self,
+        process: i32,
+        authors: &Authors,
+    ) -> Result<Option<Arc<Presence>>> {
+        let Some(other) = self.dispatch.presences().get(process) else {
+            return Ok(None);
+        };
+        let may = |user: &User| is_admin(user) || *other.user == user.name;
+        self.dispatch.catalog().check_authors(authors, may)?;
+        if may(&*self.current_user()?) {
+            Ok(Some(other))
+        } else {
+            Err(denied(
+                "must be an admin to interrupt the session of another user",
+            ))
+        }
+    }
+
+    /// Returns the session's user as the catalog has it now.
+    fn current_user(&self) -> Result<Arc<User>> {
+        let user = self.dispatch.catalog().users.get(&self.user.id).cloned();
+        user.ok_or_else(|| denied("the user was dropped"))
+    }
+
+    fn database(&self, oid: u32) -> Option<Arc<DataCluster>> {
+        let mut all = self.dispatch.clusters.all().into_iter();
+        all.find(|it| it.id.oid() == oid)
+    }
+}
+
+impl Monitor for Observer {
+    fn blockers(&self, process: i32) -> Vec<i32> {
+        let presences = self.dispatch.presences();
+        let waits = |waiter: Arc<Presence>| {
+            let owner = Owner(waiter.owner);
+            let owners = self.database(waiter.database)?.claims.blockers_of(owner);
+            let process = |it: Owner| presences.process_of(waiter.database, it.0).unwrap_or(0);
+            Some(owners.into_iter().map(process).collect())
+        };
+        presences.get(process).and_then(waits).unwrap_or_default()
+    }
+
+    fn started_at(&self) -> i64 {
+        self.dispatch.presences().since
+    }
+
+    fn size(&self, stored: Stored, authors: &Authors) -> Result<Option<u64>> {
+        let cluster = match stored {
+            Stored::Table(id) if id.is_temporary() => return Ok(None),
+            Stored::Database(oid) => match self.database(oid) {
+                Some(cluster) => cluster,
+                // The database of the system stores nothing.
+                None => {
+                    let system = self.dispatch.catalog().system_cluster;
+                    return Ok(system.filter(|it| it.oid() == oid).map(|_| 0));
+                }
+            },
+            _ if self.cluster.is_system() => return Ok(Some(0)),
+            _ => self.cluster.clone(),
+        };
+        if !cluster.definition()?.is_visible_to(&*self.current_user()?) {
+            return Err(denied("permission denied for the database"));
+        }
+        if cluster.id != self.cluster.id {
+            let definition = cluster.definition()?;
+            let catalog = self.dispatch.catalog();
+            catalog.check_authors(authors, |author| definition.is_visible_to(author))?;
+        }
+        let size = cluster.statistics.size(&cluster.replicas, stored)?;
+        Ok(size.map(|it| it.bytes))
+    }
+
+    fn reset(&self, counters: Counters, authors: &Authors) -> Result<()> {
+        let statistics = &self.cluster.statistics;
+        let definition = self.cluster.definition()?;
+        let catalog = self.dispatch.catalog();
+        catalog.check_authors(authors, |author| definition.is_administered_by(author))?;
+        if !definition.is_administered_by(&*self.current_user()?) {
+            return Err(denied(
+                "must be the owner of the database to reset its statistics",
+            ));
+        }
+        match counters {
+            Counters::Database => statistics.reset(self.cluster.runtime.unix_micros() + UNIX_EPOCH),
+            Counters::Statements => statistics.statements.reset(),
+        }
+        Ok(())
+    }
+}
+
+fn denied(message: &str) -> Error {
+    Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+}

@@ -1,0 +1,395 @@
+//! The parts of a session that a statement sees, and what follows from several of them together.
+//!
+//! Nothing here runs a statement.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::actor::Roles;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::{Catalog, User};
+use pyql_dispatch::Dispatch;
+use pyql_endpoint::Level;
+use pyql_expression::context::{Context, FOLDING_UNITS, RandomState};
+use pyql_expression::evaluate::cast::prints_names;
+use pyql_leader::cluster::DataCluster;
+use pyql_leader::refused::no_access;
+use pyql_leader::sequence::OwnSequences;
+use pyql_leader::transaction::{OpenTransaction, WaitLimits};
+use pyql_planner::Plan;
+use pyql_types::Type;
+use pyql_types::datetime::UNIX_EPOCH;
+use pyql_types::settings::Io;
+
+use crate::call_stack::CallStack;
+use crate::control::SessionControl;
+use crate::database::SessionDatabase;
+use crate::effects::OwnEffects;
+use crate::effects::monitor::Observer;
+use crate::identity::SessionIdentity;
+use crate::notices::Notices;
+use crate::reply::{Notice, TransactionStatus};
+use crate::settings::SessionSettings;
+use crate::settings::modes::WithModes;
+use crate::settings::parsed::Consistency;
+use crate::settings::variables::SessionVariables;
+use crate::transaction::block::TransactionBlock;
+
+/// Where, as whom and in which transaction a session's statements run.
+pub struct Environment {
+    // These need only the node.
+    pub(crate) dispatch: Arc<Dispatch>,
+    pub(crate) identity: SessionIdentity,
+    pub(crate) settings: SessionSettings,
+    pub(crate) control: SessionControl,
+    pub(crate) calls: CallStack,
+    pub(crate) notices: Notices,
+    // These belong to one data cluster. The block is dropped before the effects, so that whoever
+    // gets an advisory lock finds the transaction rolled back.
+    pub(crate) database: SessionDatabase,
+    pub(crate) block: TransactionBlock,
+    pub(crate) effects: OwnEffects,
+}
+
+impl Environment {
+    pub(crate) fn new(
+        dispatch: Arc<Dispatch>,
+        cluster: Arc<DataCluster>,
+        user: Arc<User>,
+        database: Arc<str>,
+        variables: SessionVariables,
+    ) -> Environment {
+        let runtime = dispatch.runtime().clone();
+        let control = SessionControl::new(runtime, dispatch.limits().clone(), &user.name);
+        let roles = Roles::of(&dispatch.catalog(), cluster.id, user.id);
+        let observer = Observer {
+            dispatch: dispatch.clone(),
+            cluster: cluster.clone(),
+            user: user.clone(),
+        };
+        Environment {
+            dispatch,
+            identity: SessionIdentity::new(user, &roles, &variables),
+            settings: SessionSettings::new(variables, control.limits().clone()),
+            calls: CallStack::default(),
+            notices: Notices::default(),
+            database: SessionDatabase::new(cluster, database, control.limits()),
+            block: TransactionBlock::default(),
+            effects: OwnEffects::new(observer, None),
+            control,
+        }
+    }
+
+    /// Returns the schema that statements are currently planned against.
+    pub fn schema(&self) -> Result<Arc<Schema>> {
+        self.database.schema(self.block.schema())
+    }
+
+    /// Returns the catalog with the role changes of the open transaction.
+    pub(crate) fn catalog(&self) -> Arc<Catalog> {
+        let draft = self.block.roles.catalog().cloned();
+        draft.unwrap_or_else(|| self.dispatch.catalog())
+    }
+
+    /// Whether a plan is still valid: neither the schema nor the search path
+    /// nor the role has changed since it was made.
+    pub fn is_current(&self, plan: &Plan) -> bool {
+        let version = self.database.schema_version(self.block.schema());
+        version.is_ok_and(|version| version == plan.schema_version)
+            && self.settings.formats().search_path == plan.search_path
+            && plan.is_for(self.identity.actor())
+    }
+
+    /// Creates the context for expressions of a statement that begins now.
+    pub(crate) fn context(&self, schema: &Arc<Schema>) -> Arc<Context> {
+        self.context_with(schema, self.block.sequences())
+    }
+
+    /// Creates a context in which `own` has the sequences that the transaction has changed.
+    pub(crate) fn context_with(
+        &self,
+        schema: &Arc<Schema>,
+        own: Option<Arc<OwnSequences>>,
+    ) -> Arc<Context> {
+        let statement_time = self.calls.statement_time().unwrap_or_else(|| self.now());
+        let sequences = self.database.sequences(schema, own, self.is_read_only());
+        let authors = self.identity.authors().clone();
+        let is_replica = self.settings.parsed().is_replica;
+        Arc::new(Context {
+            settings: self.settings.formats().clone(),
+            transaction_time: self.block.time().unwrap_or(statement_time),
+            statement_time,
+            actor: self.identity.actor().clone(),
+            database: self.database.name().clone(),
+            database_oid: self.database.cluster().id.oid(),
+            schema: self.database.visible(schema),
+            system: self.dispatch.system().schema().clone(),
+            catalog: self.catalog(),
+            random: Mutex::new(RandomState(self.dispatch.runtime().random_u64())),
+            sequences: Some(Arc::new(sequences)),
+            variables: self.with_modes().shared(),
+            effects: Some(self.effects.shared()),
+            calling: self.calls.calling(authors, is_replica, || self.now()),
+            limits: self.control.limits().clone(),
+            folding_units: AtomicUsize::new(FOLDING_UNITS),
+            clock_read: AtomicBool::new(false),
+        })
+    }
+
+    /// Returns a context for printing values of types such as regclass, which
+    /// are stored as numbers and printed as names. Returns `None` if there are
+    /// no such types.
+    pub fn naming(
+        &self,
+        mut types: &mut (dyn Iterator<Item = &Type> + '_),
+    ) -> Result<Option<Arc<Context>>> {
+        if !Iterator::any(&mut types, prints_names) {
+            return Ok(None);
+        }
+        Ok(Some(self.context(&self.schema()?)))
+    }
+
+    /// Returns the settings together with the modes of the transaction.
+    pub(crate) fn with_modes(&self) -> WithModes {
+        let variables = self.settings.variables();
+        let default = || variables.flag("default_transaction_deferrable");
+        WithModes {
+            variables: self.settings.shared(),
+            isolation: self.block.isolation(self.settings.parsed()),
+            is_read_only: self.is_read_only(),
+            is_deferrable: self.block.deferrable().unwrap_or_else(default),
+        }
+    }
+
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.block.is_read_only(self.settings.parsed())
+    }
+
+    /// Returns the current time in microseconds since 2000-01-01 UTC.
+    pub(crate) fn now(&self) -> i64 {
+        self.dispatch.runtime().unix_micros() + UNIX_EPOCH
+    }
+
+    /// Returns the value of `now()` in this transaction, in microseconds since
+    /// 2000-01-01 UTC.
+    pub fn transaction_time(&self) -> i64 {
+        self.block.time().unwrap_or_else(|| self.now())
+    }
+
+    /// Returns what the input of values of these types needs. The clock is not read for the
+    /// most common types, for which `'now'` means nothing.
+    pub fn io_for(&self, types: &[Type]) -> Io<'_> {
+        let is_timeless = |ty: &Type| {
+            matches!(
+                ty,
+                Type::Int2 | Type::Int4 | Type::Int8 | Type::Text | Type::Varchar(_) | Type::Uuid
+            )
+        };
+        Io {
+            settings: self.settings.formats(),
+            transaction_time: if types.iter().all(is_timeless) {
+                0
+            } else {
+                self.transaction_time()
+            },
+        }
+    }
+
+    /// Runs work on the text of a statement, before its execution, within the
+    /// session's limits. It has the time of `statement_timeout` for itself,
+    /// unless the statement already runs.
+    pub(crate) fn within_limits<T: Send>(
+        &self,
+        sql: &str,
+        work: impl Fn() -> Result<T> + Sync,
+    ) -> Result<T> {
+        let timeout = self.settings.parsed().statement_timeout;
+        self.control
+            .with_timeout(timeout, |limits| limits.run_on(sql.len(), work))
+    }
+
+    /// Runs work that reads values of these types, within the session's limits if that is costly.
+    pub fn read_values<T: Send>(
+        &self,
+        types: &[Type],
+        work: impl Fn() -> Result<T> + Sync,
+    ) -> Result<T> {
+        if !types.iter().any(Type::is_costly_to_read) {
+            return work();
+        }
+        let timeout = self.settings.parsed().statement_timeout;
+        self.control
+            .with_timeout(timeout, |limits| limits.run(work))
+    }
+
+    pub(crate) fn wait_limits(&self) -> WaitLimits {
+        WaitLimits {
+            cancel: self.control.token(),
+            lock_timeout: self.settings.parsed().lock_timeout,
+            session: self.effects.owner(),
+        }
+    }
+
+    /// Returns how long the client may currently be idle. After that, the
+    /// session ends with [`Environment::idle_error`].
+    pub fn idle_limit(&self) -> Option<Duration> {
+        match self.block.status() {
+            TransactionStatus::Idle => self.settings.parsed().idle_session_timeout,
+            _ => self.settings.parsed().idle_in_transaction_timeout,
+        }
+    }
+
+    /// Returns the error for a client that was idle for too long.
+    pub fn idle_error(&self) -> Error {
+        let (state, what) = match self.block.status() {
+            TransactionStatus::Idle => (SqlState::IDLE_SESSION_TIMEOUT, "idle-session"),
+            _ => (
+                SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
+                "idle-in-transaction",
+            ),
+        };
+        let message = format!("terminating connection due to {what} timeout");
+        Error::new(state, message)
+    }
+
+    /// Fails with 57P03 if the catalog of this node may be out of date, unless the session accepts
+    /// stale reads.
+    pub async fn confirm_catalog(&self) -> Result<()> {
+        match self.settings.parsed().consistency {
+            Consistency::Any | Consistency::Session => Ok(()),
+            Consistency::Strong | Consistency::Quorum => self.dispatch.group.confirm_lead().await,
+        }
+    }
+
+    /// Returns how recent the state must be that a read sees now.
+    pub(crate) async fn level(&self) -> Result<Level> {
+        Ok(match self.settings.parsed().consistency {
+            Consistency::Any => Level::Any,
+            Consistency::Session => Level::Session(self.database.seen()),
+            Consistency::Quorum => {
+                // All in-sync replicas have applied what was acknowledged before this check.
+                Box::pin(self.dispatch.group.prove_leadership()).await?;
+                Level::Quorum(self.database.cluster().replicas.unclaimed())
+            }
+            Consistency::Strong => Level::Strong,
+        })
+    }
+
+    /// Fails if the session's user was dropped or has lost access to the data cluster. Otherwise
+    /// brings its privileges up to date.
+    pub(crate) fn check_access(&mut self) -> Result<()> {
+        if let Some(error) = self.block.revoked() {
+            return Err(error.clone());
+        }
+        let own = self.identity.user();
+        let roles = &mut self.block.roles;
+        roles.refresh(&self.dispatch, &self.effects, own)?;
+        let id = self.database.cluster().id;
+        let changed = self.database.cluster().log.with_state(|state| {
+            let catalog = roles.catalog().unwrap_or(&state.catalog);
+            let Some(user) = catalog.users.get(&own.id) else {
+                let message = format!("role \"{}\" does not exist", own.name);
+                return Err(Error::new(
+                    SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+                    message,
+                ));
+            };
+            // If the data cluster was dropped, accessing its tables returns a more specific error.
+            let cluster = catalog.cluster(id).map(|cluster| &**cluster);
+            if let Some(cluster) = cluster.filter(|cluster| !cluster.admits(own.id)) {
+                return Err(no_access(&cluster.name));
+            }
+            let is_current =
+                self.identity.actor().roles.is_current(catalog, cluster) && Arc::ptr_eq(user, own);
+            Ok((!is_current).then(|| (user.clone(), Roles::of(catalog, id, user.id))))
+        })?;
+        if let Some((user, roles)) = changed {
+            if !Arc::ptr_eq(&user, own) {
+                self.identity.follow_user(user.clone());
+                self.settings
+                    .change(&mut self.identity, |variables| variables.know_user(&user));
+            }
+            self.identity.follow_roles(&roles);
+        }
+        Ok(())
+    }
+
+    /// Removes the values of rows from the error of a constraint, unless the role could read them.
+    pub(crate) fn redact(&self, error: Error) -> Error {
+        let report = error.report();
+        if report.detail.is_none() || !matches!(&error.state().class(), b"23" | b"44") {
+            return error;
+        }
+        let Ok(schema) = self.schema() else {
+            return error.without_detail();
+        };
+        let is_meant =
+            |table: &&Arc<Table>| report.table.as_ref().is_none_or(|name| table.name == *name);
+        let mut tables = schema.tables.values().filter(is_meant).flat_map(|table| {
+            let keys = table.foreign_keys.iter();
+            let violated = keys.filter(|key| report.constraint.as_ref() == Some(&key.name));
+            violated.map(|key| key.parent).chain([table.id])
+        });
+        if tables.all(|table| self.identity.actor().sees_all_of(&schema, table)) {
+            error.clone()
+        } else {
+            error.clone().without_detail()
+        }
+    }
+
+    /// Begins an implicit transaction block unless a block is open. Returns whether it has.
+    pub(crate) fn begin_implicit(&mut self) -> bool {
+        let begins = !self.block.is_open();
+        if begins {
+            let now = self.now();
+            self.block.begin_implicit(now, self.settings.parsed());
+        }
+        begins
+    }
+
+    /// Opens the block's transaction for a statement that counts as a query.
+    pub(crate) fn enter_transaction(&mut self) {
+        self.block.note_query();
+        self.open_transaction();
+    }
+
+    /// Opens the transaction of the block, if a block is open and has none yet.
+    pub(crate) fn open_transaction(&mut self) {
+        if !self.block.is_open() || self.block.transaction().is_some() {
+            return;
+        }
+        let parsed = self.settings.parsed();
+        let cluster = self.database.cluster().clone();
+        let isolation = self.block.isolation(parsed);
+        let mut transaction = OpenTransaction::new(cluster, isolation, self.is_read_only());
+        transaction.user = Some(self.identity.user().id);
+        transaction.include(self.database.temporary());
+        transaction.replica = parsed.replica;
+        self.block.start(transaction);
+    }
+
+    /// Lets the open transaction, if there is one, log the sequence values that were used.
+    pub(crate) fn log_sequences_at_commit(&mut self) {
+        if let Some(transaction) = self.block.transaction_mut() {
+            transaction.used_sequence |= self.database.take_used_sequence();
+        }
+    }
+
+    /// Marks the block as failed, and releases what it has locked since its last savepoint.
+    pub(crate) fn fail(&mut self) {
+        let effects = self.block.fail();
+        self.effects.roll_back(effects);
+    }
+
+    pub(crate) fn notice(&mut self, message: String) {
+        self.notices.notice(self.settings.variables(), message);
+    }
+
+    pub(crate) fn warning(&mut self, state: SqlState, message: &str) {
+        let warning = Notice::new("WARNING", state, message.to_owned());
+        self.notices.add(self.settings.variables(), warning);
+    }
+}

@@ -1,0 +1,213 @@
+//! What a session needs to run on another node than the leader, or to outlive its leader.
+
+pub(crate) mod request;
+mod statements;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use pyql_base::error::{Error, Result};
+use pyql_catalog::User;
+use pyql_dispatch::Dispatch;
+use pyql_expression::effects::Effects;
+use pyql_leader::cluster::DataCluster;
+use pyql_leader::replica::Effect;
+use pyql_planner::Plan;
+use pyql_types::id::{ClusterId, Index, UserId};
+use pyql_types::signal::{HeldLock, Turn};
+use serde::{Deserialize, Serialize};
+
+use crate::cursor::Cursors;
+use crate::effects::Action;
+use crate::effects::listener::ChannelListener;
+use crate::environment::Environment;
+use crate::planning::prepared::PreparedStatements;
+use crate::settings::parsed::Consistency;
+use crate::settings::variables::SessionVariables;
+use request::ClientRequest;
+
+/// All that travels of a session: what another node must know to answer its reads, or to continue
+/// it as the next leader.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct SessionState {
+    pub(crate) user: UserId,
+    pub cluster: ClusterId,
+    /// The name under which the user sees the data cluster.
+    pub(crate) database: Arc<str>,
+    settings: Vec<(String, String)>,
+    initial_settings: Vec<(String, String)>,
+    /// Whether it has temporary objects, which may hide any table. Only the leader knows them.
+    has_temporary: bool,
+    /// Whether it listens. Earlier notifications must then come before an answer.
+    listens: bool,
+    pub(crate) channels: Vec<String>,
+    pub(crate) locks: Vec<HeldLock>,
+}
+
+impl SessionState {
+    /// Returns the name of the client's encoding, if it was set.
+    pub fn encoding(&self) -> Option<&str> {
+        let mut all = self.settings.iter().chain(&self.initial_settings);
+        Some(&all.find(|(name, _)| name == "client_encoding")?.1)
+    }
+
+    /// Whether the session needs a leader even while its client is idle.
+    pub fn has_signals(&self) -> bool {
+        self.listens || !self.locks.is_empty()
+    }
+
+    /// Removes the advisory locks and channels, for a session that is about to end.
+    pub fn drop_signals(&mut self) {
+        (self.listens, self.channels, self.locks) = Default::default();
+    }
+
+    /// Whether only the leader can answer the session's reads.
+    pub(crate) fn needs_leader(&self) -> bool {
+        self.has_temporary || self.listens
+    }
+
+    /// Returns the environment in which the session goes on at this node.
+    pub(crate) fn environment(
+        &self,
+        dispatch: &Arc<Dispatch>,
+        cluster: Arc<DataCluster>,
+        user: Arc<User>,
+    ) -> Environment {
+        let name = self.database.clone();
+        let mut env = Environment::new(dispatch.clone(), cluster, user, name, self.variables());
+        // The client knows the settings already.
+        env.settings.take_reports();
+        env
+    }
+
+    /// Updates the environment of a session that follows this one. Returns `false` if it no longer
+    /// can.
+    pub(crate) fn apply_to(&self, env: &mut Environment) -> bool {
+        let can_follow = !self.needs_leader()
+            && self.user == env.identity.user().id
+            && self.cluster == env.database.cluster().id;
+        if can_follow {
+            env.database.rename(self.database.clone());
+            env.settings
+                .change(&mut env.identity, |variables| *variables = self.variables());
+            env.settings.take_reports();
+        }
+        can_follow
+    }
+
+    fn variables(&self) -> SessionVariables {
+        SessionVariables::of(&self.settings, &self.initial_settings)
+    }
+}
+
+/// Tells whether and how a session could go on at another node.
+pub struct Failover<'a> {
+    pub(crate) env: &'a Environment,
+    pub(crate) request: &'a ClientRequest,
+    pub(crate) prepared: &'a PreparedStatements,
+    pub(crate) cursors: &'a Cursors,
+    pub(crate) listener: &'a ChannelListener,
+}
+
+impl Failover<'_> {
+    /// Returns the state that the session has if its transaction is rolled back.
+    pub fn state(&self) -> SessionState {
+        let env = self.env;
+        let variables = env.settings.after_rollback();
+        SessionState {
+            user: env.identity.user().id,
+            cluster: env.database.cluster().id,
+            database: env.database.name().clone(),
+            settings: variables.values(),
+            initial_settings: variables.initial_values(),
+            // A session that was not restored may have had some.
+            has_temporary: env.database.has_temporary() || self.request.only_answers(),
+            listens: self.listener.inbox().is_some(),
+            locks: env.effects.held_locks(),
+            channels: env.effects.channels(),
+        }
+    }
+
+    /// Whether the session has something, now or after its commit, that no other leader can restore.
+    pub fn is_bound(&self) -> bool {
+        let env = self.env;
+        let changes_channels = |action: &Action| !matches!(action, Action::Notify(_));
+        self.request.only_answers()
+            || env.database.has_temporary()
+            || self.listener.inbox().is_some() && self.heard().is_none()
+            || self.prepared.has_any()
+            || self.cursors.has_holdable()
+            || env.settings.depend_on_commit()
+            || self.has_unlogged_locks()
+            || env.block.is_open() && env.effects.has_commit_action(changes_channels)
+    }
+
+    /// Returns the position up to which the session has taken its notifications, if it listens.
+    pub fn heard(&self) -> Option<Turn> {
+        self.listener.heard(&self.env.effects)
+    }
+
+    /// Whether the session's advisory locks differ from those in the log.
+    pub fn has_unlogged_locks(&self) -> bool {
+        self.env.effects.has_unlogged_locks()
+    }
+
+    /// Leaves the logged locks as they are when the session is dropped, if the term is ending.
+    pub fn keep_locks(&self) {
+        self.env.effects.keep_locks();
+    }
+
+    /// Whether the answer to the request must be at the client's node before the block is
+    /// committed, because another leader could not give it from the receipt.
+    pub fn needs_answer_ahead(&self) -> bool {
+        self.request.needs_answer_ahead(self.env)
+    }
+
+    /// Whether a transaction has ended in the current request, and no other has changed anything yet.
+    pub fn has_answered_transaction(&self) -> bool {
+        self.request.has_ended_transaction() && !self.request.has_changes(self.env)
+    }
+
+    /// Whether another node than the leader can run a plan: a read that changes
+    /// nothing, outside of a transaction.
+    pub fn reads_anywhere(&self, plan: &Plan) -> bool {
+        let parsed = self.env.settings.parsed();
+        // The leader ends sessions that seem to be idle for too long.
+        let may_be_idle = parsed.idle_session_timeout.is_none();
+        // It also knows what the session has written.
+        let is_known = matches!(parsed.consistency, Consistency::Strong | Consistency::Any);
+        // Only the leader reaches all replicas.
+        let is_any = parsed.replica.is_none();
+        let is_plain = may_be_idle && is_known && is_any && plan.is_stable_query();
+        is_plain && self.env.database.cluster().replicas.is_informed()
+    }
+
+    /// Counts a read that this node has answered while another one leads.
+    pub fn count_follower_read(&self) {
+        let metrics = self.env.dispatch.metrics();
+        metrics.follower_reads.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// Whether a transaction of the relayed session with this number has taken effect after an entry.
+/// None of its transactions must still be able to enter the log. Fails if that is not known.
+pub async fn has_committed_after(
+    dispatch: &Dispatch,
+    (number, state): (u64, &SessionState),
+    after: Index,
+) -> Result<bool> {
+    let cluster = dispatch.clusters.get(state.cluster)?;
+    let found = cluster.log.session_receipt(number, after)?;
+    let Some(logged) = found.filter(|last| last.index > after) else {
+        return Ok(false);
+    };
+    if logged.is_of_catalog() {
+        return Err(Error::lost_answer());
+    }
+    let effect = cluster.replicas.effect_of(logged.index, logged.transaction);
+    match effect.await? {
+        Effect::Wrote(_) => Ok(true),
+        Effect::Nothing => Ok(false),
+        Effect::Forgotten => Err(Error::lost_answer()),
+    }
+}

@@ -1,0 +1,54 @@
+//! Keeps clients away from the tables that are still arriving.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::Schema;
+use pyql_planner::statement::Statement;
+
+/// What a session sees of a schema.
+#[derive(Default)]
+pub(crate) struct Hiding {
+    /// Whether the session runs a join, and so may use the tables that are still hidden.
+    sees_all: bool,
+    /// The last schema that had hidden tables, and a copy without them.
+    last: Mutex<Option<(Arc<Schema>, Arc<Schema>)>>,
+}
+
+impl Hiding {
+    /// Stops hiding tables from the session.
+    pub(crate) fn reveal(&mut self) {
+        self.sees_all = true;
+    }
+
+    /// Returns the schema without the tables that the session must not see.
+    pub(crate) fn visible(&self, schema: &Arc<Schema>) -> Arc<Schema> {
+        if schema.arrivals.is_empty() || self.sees_all {
+            return schema.clone();
+        }
+        let mut last = self.last.lock();
+        last.take_if(|(whole, _)| !Arc::ptr_eq(whole, schema));
+        let hide = || (schema.clone(), Arc::new(schema.without_arrivals()));
+        last.get_or_insert_with(hide).1.clone()
+    }
+}
+
+/// Fails with 55006 if a statement changes a type while there are hidden tables. They may use
+/// it, and the statement was planned without them.
+pub(crate) fn protect_types(schema: &Schema, statement: &Statement) -> Result<()> {
+    let Statement::Schema(statement) = statement else {
+        return Ok(());
+    };
+    let changes_type = statement.changes.iter().any(|change| match change {
+        SchemaChange::PutTypes(types) => types.iter().any(|it| schema.types.contains_key(&it.id())),
+        change => matches!(change, SchemaChange::DropType(_)),
+    });
+    if changes_type && schema.tables.keys().any(|id| schema.is_arriving(id.0)) {
+        let message = "cannot change a type while a database brings tables";
+        let hint = "Wait for the join. If it was interrupted, pyql.remove ends it.";
+        return Err(Error::new(SqlState::OBJECT_IN_USE, message).hint(hint));
+    }
+    Ok(())
+}

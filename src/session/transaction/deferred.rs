@@ -1,0 +1,101 @@
+//! The calls of constraint triggers that wait for COMMIT or SET CONSTRAINTS.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_dispatch::evaluate::DeferredMark;
+use pyql_expression::invocation::Invocation;
+use pyql_leader::deferral::Deferral;
+use pyql_planner::statement::Statement;
+use pyql_types::row_bytes;
+
+/// The trigger calls that a transaction has deferred, in the order of their rows.
+#[derive(Default)]
+pub(crate) struct DeferredCalls {
+    calls: Vec<Call>,
+    /// The positions of the calls that were made, in the order in which they were made.
+    made: Vec<usize>,
+}
+
+struct Call {
+    invocation: Arc<Invocation>,
+    is_made: bool,
+    /// The approximate size of this call and those before it.
+    total_bytes: usize,
+}
+
+impl DeferredCalls {
+    /// Adds a call. Returns the approximate size of all calls.
+    pub(crate) fn add(&mut self, invocation: Invocation) -> usize {
+        let rows = invocation.firing.iter().flat_map(|it| [&it.old, &it.new]);
+        let bytes: usize = rows.map(|it| row_bytes(std::slice::from_ref(it))).sum();
+        let before = self.calls.last().map_or(0, |it| it.total_bytes);
+        let total_bytes = before + size_of::<Invocation>() + bytes;
+        self.calls.push(Call {
+            invocation: Arc::new(invocation),
+            is_made: false,
+            total_bytes,
+        });
+        total_bytes
+    }
+
+    pub(crate) fn is_pending(&self) -> bool {
+        self.made.len() < self.calls.len()
+    }
+
+    /// Fails if a statement would change the columns of a table with pending calls, or remove its rows.
+    pub(crate) fn expect_none_for(&self, statement: &Statement) -> Result<()> {
+        let (verb, tables) = match statement {
+            Statement::Truncate { tables, .. } => ("TRUNCATE", tables.clone()),
+            Statement::Schema(it) => (
+                it.tag,
+                it.changes
+                    .iter()
+                    .filter_map(|it| it.table_of_rows())
+                    .collect(),
+            ),
+            _ => return Ok(()),
+        };
+        let pending = self.calls.iter().filter(|it| !it.is_made);
+        let mut firings = pending.flat_map(|it| &it.invocation.firing);
+        firings
+            .find(|it| tables.contains(&it.table.id))
+            .map_or(Ok(()), |it| {
+                let message = format!(
+                    "cannot {verb} \"{}\" because it has pending trigger events",
+                    it.table.name
+                );
+                Err(Error::new(SqlState::OBJECT_IN_USE, message))
+            })
+    }
+
+    /// Takes the first call at or after `from` that `deferral` does not defer, with its position.
+    /// Without a `deferral`, every call is due.
+    pub(crate) fn take(
+        &mut self,
+        from: usize,
+        deferral: Option<&Deferral>,
+    ) -> Option<(usize, Arc<Invocation>)> {
+        let is_due = |call: &Call| {
+            let firing = call.invocation.firing.as_ref().zip(deferral);
+            !call.is_made
+                && firing.is_none_or(|(it, deferral)| !deferral.is_trigger_deferred(&it.trigger))
+        };
+        let at = from + self.calls.get(from..)?.iter().position(is_due)?;
+        self.calls[at].is_made = true;
+        self.made.push(at);
+        Some((at, self.calls[at].invocation.clone()))
+    }
+
+    pub(crate) fn mark(&self) -> DeferredMark {
+        (self.calls.len(), self.made.len())
+    }
+
+    /// Forgets the calls that were added since a mark. Calls that were made since are due again.
+    pub(crate) fn rewind(&mut self, (added, made): DeferredMark) {
+        for at in self.made.drain(made.min(self.made.len())..) {
+            self.calls[at].is_made = false;
+        }
+        self.calls.truncate(added);
+    }
+}

@@ -1,0 +1,8 @@
+//! Transaction blocks, and what their beginning and end do to the other parts of a session.
+
+pub(crate) mod block;
+pub(crate) mod constraint;
+pub(crate) mod control;
+mod deferred;
+mod role_changes;
+mod two_phase;

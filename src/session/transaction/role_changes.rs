@@ -1,0 +1,158 @@
+//! Changes of roles inside transactions.
+//!
+//! Roles belong to the catalog, which is not part of any data cluster's transaction. The session
+//! keeps the commands, sees the catalog as it would be after them, and logs them just before the
+//! transaction. If that then fails, the roles that it has created are dropped again.
+//!
+//! Not handled: taking back other changes after that failure, or any after the loss of the leader.
+//! The client is told.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::actor::memberships;
+use pyql_catalog::role::Granted;
+use pyql_catalog::{Catalog, User};
+use pyql_dispatch::Dispatch;
+use pyql_log::command::Command;
+use pyql_log::preview;
+use pyql_types::id::UserId;
+
+use crate::effects::SessionEffects;
+
+/// The maximum number of changes of roles in a transaction.
+const CHANGES_MAX: usize = 1000;
+
+/// The catalog as a transaction sees it that has changed roles. The commands themselves are among
+/// the session's effects, where savepoints apply to them.
+#[derive(Default)]
+pub(crate) struct RoleDraft(Option<CatalogPreview>);
+
+struct CatalogPreview {
+    /// The logged catalog to which the commands were applied.
+    base: Arc<Catalog>,
+    /// The last of these commands.
+    last: Arc<Command>,
+    catalog: Arc<Catalog>,
+}
+
+impl RoleDraft {
+    /// Returns the changed catalog, or `None` if the transaction has not changed roles.
+    pub(crate) fn catalog(&self) -> Option<&Arc<Catalog>> {
+        self.0.as_ref().map(|draft| &draft.catalog)
+    }
+
+    /// Keeps a command of the session's `user` until the transaction commits.
+    pub(crate) fn add(
+        &mut self,
+        dispatch: &Dispatch,
+        effects: &SessionEffects,
+        user: &User,
+        command: Command,
+    ) -> Result<()> {
+        if effects.role_changes().len() >= CHANGES_MAX {
+            let message = format!("a transaction can change roles at most {CHANGES_MAX} times");
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        self.refresh(dispatch, effects, user)?;
+        let draft = self.0.as_ref();
+        let base = draft.map_or_else(|| dispatch.catalog(), |draft| draft.base.clone());
+        let before = self.catalog().unwrap_or(&base).clone();
+        let catalog = preview(before, [&command])?;
+        let last = Arc::new(command);
+        effects.add_role_change(last.clone());
+        self.0 = Some(CatalogPreview {
+            base,
+            last,
+            catalog,
+        });
+        Ok(())
+    }
+
+    /// Follows the changes of other sessions, and rollbacks to savepoints.
+    pub(crate) fn refresh(
+        &mut self,
+        dispatch: &Dispatch,
+        effects: &SessionEffects,
+        user: &User,
+    ) -> Result<()> {
+        let Some(draft) = &self.0 else {
+            return Ok(());
+        };
+        let commands = effects.role_changes();
+        let base = dispatch.catalog();
+        let Some(last) = commands.last().cloned() else {
+            self.0 = None;
+            return Ok(());
+        };
+        if Arc::ptr_eq(&last, &draft.last) && Arc::ptr_eq(&base, &draft.base) {
+            return Ok(());
+        }
+        // Otherwise users could give themselves back what was taken from them meanwhile.
+        if !keeps_rights(user, &draft.base, &base) {
+            let message =
+                "could not serialize access due to a concurrent change of the session's role";
+            return Err(Error::new(SqlState::SERIALIZATION_FAILURE, message));
+        }
+        let mut catalog = preview(base.clone(), commands.iter().map(|command| &**command))?;
+        if catalog.users == draft.catalog.users {
+            // Plans stay valid as long as this pointer is the same.
+            Arc::make_mut(&mut catalog).users = draft.catalog.users.clone();
+        }
+        self.0 = Some(CatalogPreview {
+            base,
+            last,
+            catalog,
+        });
+        Ok(())
+    }
+}
+
+/// Drops the roles that a transaction has created before it failed. Returns whether nothing
+/// remains of the `logged` commands.
+pub(super) async fn undo(dispatch: &Dispatch, logged: &[Arc<Command>]) -> bool {
+    let created = logged.iter().filter_map(|command| match &**command {
+        Command::CreateUser { id, .. } => Some(*id),
+        _ => None,
+    });
+    let created: Vec<_> = created.collect();
+    let mut is_undone = logged
+        .iter()
+        .all(|command| concerns_only(command, &created));
+    for id in created {
+        if dispatch.catalog().users.contains_key(&id) {
+            let dropped = dispatch
+                .clusters
+                .agree_everywhere(Command::DropUser { id }, None);
+            is_undone &= dropped.await.is_ok();
+        }
+    }
+    is_undone
+}
+
+/// Whether a user has the same roles in a later catalog, and administers the same data clusters.
+fn keeps_rights(user: &User, before: &Catalog, now: &Catalog) -> bool {
+    let is_same = |id: UserId| before.users.get(&id) == now.users.get(&id);
+    let mut owned = before.clusters.values().filter(|it| it.owner == user.id);
+    memberships(&before.users, user.id, false)
+        .into_iter()
+        .all(is_same)
+        && owned.all(|it| now.cluster(it.id).is_none_or(|it| it.owner == user.id))
+}
+
+/// Whether nothing remains of a command once these users are dropped.
+fn concerns_only(command: &Command, users: &[UserId]) -> bool {
+    let are_among = |ids: &[UserId]| ids.iter().all(|it| users.contains(it));
+    match command {
+        Command::CreateUser { id, .. }
+        | Command::AlterUser { id, .. }
+        | Command::RenameUser { id, .. }
+        | Command::DropUser { id } => users.contains(id),
+        Command::Defaults(of, _) => of.user.is_some_and(|it| users.contains(&it)),
+        Command::Roles(change) => {
+            are_among(&change.grantees)
+                || matches!(&change.granted, Granted::Roles(roles, _) if are_among(roles))
+        }
+        _ => false,
+    }
+}
