@@ -3,6 +3,7 @@
 
 mod hostile;
 mod moments;
+mod old;
 mod places;
 
 use std::path::PathBuf;
