@@ -3,34 +3,29 @@
 //! The aggregate `pyql_hash` collects the rows of one side, and returns the number of their table.
 //! The table-valued function `_pyql_hashed` takes that number and a key, and returns the rows.
 
-use std::borrow::Cow;
-use std::ffi::{CStr, c_int};
+use std::ffi::c_int;
 use std::rc::Rc;
 
 use pyql_base::limits;
 use pyql_base::limits::scope;
 use rusqlite::functions::{self, Aggregate};
 use rusqlite::types::{ToSqlOutput, ValueRef};
-use rusqlite::vtab::{Context, Filters, IndexInfo, VTab, VTabConnection, VTabCursor};
+use rusqlite::vtab::{Context, Filters, IndexInfo, VTabCursor};
 use rusqlite::{Connection, ffi};
 
 use super::dialect::Source;
-use super::dialect::from::{NARROW_COLUMNS, WIDE_COLUMNS};
 use super::dialect::scans::KEYS_MAX;
 use super::execution::{self, HashMemory};
 use super::functions::{STEADY, VARIADIC, missing, number};
 use super::join_table::{JoinTable, RowNumber};
-use super::table_function;
+use super::table_function::{self, TableFunction};
 
 /// The work that a value counts as, in addition to its bytes.
 const VALUE_UNITS: usize = 8;
 
 pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
     connection.create_aggregate_function("pyql_hash", VARIADIC, STEADY, Collect)?;
-    table_function::register::<Hashed<NARROW_COLUMNS>, Hashed<WIDE_COLUMNS>>(
-        connection,
-        "_pyql_hashed",
-    )
+    table_function::register::<Matches, Matches>(connection, "_pyql_hashed")
 }
 
 struct Collect;
@@ -82,38 +77,13 @@ impl Aggregate<State, Option<i64>> for Collect {
     }
 }
 
-#[repr(C)]
-struct Hashed<const WIDTH: usize> {
-    base: ffi::sqlite3_vtab,
-}
-
-// SAFETY: the struct is repr(C) and begins with SQLite's struct, as the trait requires.
-unsafe impl<'vtab, const WIDTH: usize> VTab<'vtab> for Hashed<WIDTH> {
-    type Aux = ();
-    type Cursor = Matches;
-
-    fn connect(
-        _: &mut VTabConnection,
-        _: Option<&()>,
-        _: &[u8],
-        _: &[u8],
-        _: &[u8],
-        _: &[&[u8]],
-    ) -> rusqlite::Result<(Cow<'static, CStr>, Self)> {
-        let arguments = (0..=KEYS_MAX).map(|place| format!("a{place}"));
-        let base = ffi::sqlite3_vtab::default();
-        Ok((
-            table_function::declaration(WIDTH, arguments)?,
-            Hashed { base },
-        ))
+impl<const WIDTH: usize> TableFunction<WIDTH> for Matches {
+    fn hidden_columns() -> impl Iterator<Item = String> {
+        (0..=KEYS_MAX).map(|place| format!("a{place}"))
     }
 
-    fn best_index(&self, info: &mut IndexInfo) -> rusqlite::Result<bool> {
+    fn best_index(info: &mut IndexInfo) -> rusqlite::Result<bool> {
         Ok(table_function::use_arguments(info, WIDTH, 1))
-    }
-
-    fn open(&'vtab mut self) -> rusqlite::Result<Matches> {
-        Ok(Matches::default())
     }
 }
 

@@ -3,9 +3,7 @@
 //!
 //! Its first argument is the index of a [`Source`] of the running query.
 
-use std::borrow::Cow;
-use std::ffi::{CStr, c_int};
-use std::marker::PhantomData;
+use std::ffi::c_int;
 use std::sync::Arc;
 
 use pyql_base::error::Result;
@@ -14,14 +12,15 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::rows::all_rows;
 use pyql_expression::function::{ArgumentTypes, Call, FunctionBody, Returns, Series};
 use pyql_types::{Type, Value};
-use rusqlite::vtab::{Context, Filters, IndexInfo, VTab, VTabConnection, VTabCursor};
+use rusqlite::vtab::{Context, Filters, IndexInfo, VTabCursor};
 use rusqlite::{Connection, ffi};
 
-use super::dialect::from::{MAX_SOURCE_ARGUMENTS, NARROW_COLUMNS, WIDE_COLUMNS};
+use super::dialect::from::MAX_SOURCE_ARGUMENTS;
 use super::dialect::{ARGUMENTS, Source};
 use super::execution::{self, Execution};
 use super::functions::{Stored, missing};
 use super::parallel_scan::Ranges;
+use super::table_function::TableFunction;
 use super::{table_function, values};
 
 /// The estimated number of rows for SQLite's planner.
@@ -29,58 +28,26 @@ const ESTIMATED_ROWS: i64 = 100;
 
 /// Registers the function for both numbers of columns.
 pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
-    table_function::register::<RowsTable<NARROW_COLUMNS>, RowsTable<WIDE_COLUMNS>>(
-        connection,
-        "_pyql_rows",
-    )
+    table_function::register::<RowsCursor, RowsCursor>(connection, "_pyql_rows")
 }
 
-#[repr(C)]
-struct RowsTable<const WIDTH: usize> {
-    base: ffi::sqlite3_vtab,
-}
-
-// SAFETY: the struct is repr(C) and begins with SQLite's struct, as the trait
-// requires.
-unsafe impl<'vtab, const WIDTH: usize> VTab<'vtab> for RowsTable<WIDTH> {
-    type Aux = ();
-    type Cursor = RowsCursor<'vtab, WIDTH>;
-
-    fn connect(
-        _: &mut VTabConnection,
-        _: Option<&()>,
-        _: &[u8],
-        _: &[u8],
-        _: &[u8],
-        _: &[&[u8]],
-    ) -> rusqlite::Result<(Cow<'static, CStr>, Self)> {
+impl<const WIDTH: usize> TableFunction<WIDTH> for RowsCursor {
+    fn hidden_columns() -> impl Iterator<Item = String> {
         // The index of the source, followed by its arguments.
-        let arguments = (0..=MAX_SOURCE_ARGUMENTS).map(|place| format!("a{place}"));
-        let declaration = table_function::declaration(WIDTH, arguments)?;
-        let base = ffi::sqlite3_vtab::default();
-        Ok((declaration, RowsTable { base }))
+        (0..=MAX_SOURCE_ARGUMENTS).map(|place| format!("a{place}"))
     }
 
-    fn best_index(&self, info: &mut IndexInfo) -> rusqlite::Result<bool> {
+    fn best_index(info: &mut IndexInfo) -> rusqlite::Result<bool> {
         Ok(table_function::use_arguments(info, WIDTH, ESTIMATED_ROWS))
     }
-
-    fn open(&'vtab mut self) -> rusqlite::Result<RowsCursor<'vtab, WIDTH>> {
-        Ok(RowsCursor {
-            base: ffi::sqlite3_vtab_cursor::default(),
-            rows: Rows::Listed(Vec::new()),
-            place: 0,
-            table: PhantomData,
-        })
-    }
 }
 
 #[repr(C)]
-struct RowsCursor<'vtab, const WIDTH: usize> {
+#[derive(Default)]
+struct RowsCursor {
     base: ffi::sqlite3_vtab_cursor,
     rows: Rows,
     place: usize,
-    table: PhantomData<&'vtab RowsTable<WIDTH>>,
 }
 
 enum Rows {
@@ -99,9 +66,15 @@ enum Rows {
     },
 }
 
+impl Default for Rows {
+    fn default() -> Rows {
+        Rows::Listed(Vec::new())
+    }
+}
+
 // SAFETY: the struct is repr(C) and begins with SQLite's struct, as the trait
 // requires.
-unsafe impl<const WIDTH: usize> VTabCursor for RowsCursor<'_, WIDTH> {
+unsafe impl VTabCursor for RowsCursor {
     fn filter(&mut self, _: c_int, _: Option<&str>, call: &Filters<'_>) -> rusqlite::Result<()> {
         self.place = 0;
         self.rows = execution::with(|execution| {

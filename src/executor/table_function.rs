@@ -4,45 +4,78 @@
 
 use std::borrow::Cow;
 use std::ffi::{CStr, CString, c_int};
+use std::marker::PhantomData;
 
-use rusqlite::Connection;
 use rusqlite::types::ValueRef;
-use rusqlite::vtab::{IndexConstraintOp, IndexInfo, Module, VTab};
+use rusqlite::vtab::{IndexConstraintOp, IndexInfo, Module, VTab, VTabConnection, VTabCursor};
+use rusqlite::{Connection, ffi};
 
 use super::dialect::Source;
+use super::dialect::from::{NARROW_COLUMNS, WIDE_COLUMNS};
 use super::execution::Execution;
+
+/// The cursor of a table-valued function with `WIDTH` columns.
+pub(super) trait TableFunction<const WIDTH: usize>: VTabCursor + Default + 'static {
+    /// The names of the hidden columns, which follow the others.
+    fn hidden_columns() -> impl Iterator<Item = String>;
+
+    /// See [`VTab::best_index`].
+    fn best_index(info: &mut IndexInfo) -> rusqlite::Result<bool>;
+}
 
 /// Registers a function as `name`, and with more columns as `name_wide`. A table would hide it,
 /// so the name begins with `_pyql_`, which no table of a user does.
-pub(crate) fn register<Narrow: VTab<'static> + 'static, Wide: VTab<'static> + 'static>(
-    connection: &Connection,
-    name: &str,
-) -> rusqlite::Result<()> {
-    connection.create_module(
-        name,
-        const { &Module::<Narrow>::eponymous_only_module() },
-        None,
-    )?;
-    connection.create_module(
-        format!("{name}_wide").as_str(),
-        const { &Module::<Wide>::eponymous_only_module() },
-        None,
-    )
+pub(super) fn register<Narrow, Wide>(connection: &Connection, name: &str) -> rusqlite::Result<()>
+where
+    Narrow: TableFunction<NARROW_COLUMNS>,
+    Wide: TableFunction<WIDE_COLUMNS>,
+{
+    let narrow = const { &Module::<VirtualTable<Narrow, NARROW_COLUMNS>>::eponymous_only_module() };
+    let wide = const { &Module::<VirtualTable<Wide, WIDE_COLUMNS>>::eponymous_only_module() };
+    connection.create_module(name, narrow, None)?;
+    connection.create_module(format!("{name}_wide").as_str(), wide, None)
 }
 
-/// The declaration of a table with `width` columns and with hidden columns for
-/// the arguments.
-pub(super) fn declaration(
-    width: usize,
-    arguments: impl Iterator<Item = String>,
-) -> rusqlite::Result<Cow<'static, CStr>> {
-    let columns = (0..width).map(|place| format!("c{place}"));
-    let hidden = arguments.map(|name| format!("{name} HIDDEN"));
-    let columns: Vec<String> = columns.chain(hidden).collect();
-    let declaration = CString::new(format!("CREATE TABLE x({})", columns.join(",")));
-    declaration
-        .map(Cow::Owned)
-        .map_err(rusqlite::Error::NulError)
+/// The table as which SQLite knows a function. All state is in its cursors.
+#[repr(C)]
+struct VirtualTable<F, const WIDTH: usize> {
+    base: ffi::sqlite3_vtab,
+    cursor: PhantomData<F>,
+}
+
+// SAFETY: the struct is repr(C) and begins with SQLite's struct, as the trait requires.
+unsafe impl<'vtab, F: TableFunction<WIDTH>, const WIDTH: usize> VTab<'vtab>
+    for VirtualTable<F, WIDTH>
+{
+    type Aux = ();
+    type Cursor = F;
+
+    fn connect(
+        _: &mut VTabConnection,
+        _: Option<&()>,
+        _: &[u8],
+        _: &[u8],
+        _: &[u8],
+        _: &[&[u8]],
+    ) -> rusqlite::Result<(Cow<'static, CStr>, Self)> {
+        let columns = (0..WIDTH).map(|place| format!("c{place}"));
+        let hidden = F::hidden_columns().map(|name| format!("{name} HIDDEN"));
+        let columns: Vec<String> = columns.chain(hidden).collect();
+        let declaration = CString::new(format!("CREATE TABLE x({})", columns.join(",")))?;
+        let table = VirtualTable {
+            base: ffi::sqlite3_vtab::default(),
+            cursor: PhantomData,
+        };
+        Ok((Cow::Owned(declaration), table))
+    }
+
+    fn best_index(&self, info: &mut IndexInfo) -> rusqlite::Result<bool> {
+        F::best_index(info)
+    }
+
+    fn open(&'vtab mut self) -> rusqlite::Result<F> {
+        Ok(F::default())
+    }
 }
 
 /// Asks SQLite for all arguments, which follow `width` columns, and tells it the estimated number

@@ -4,21 +4,19 @@
 //! without knowing the table, so the first column of the primary key is offered once more
 //! under a fixed name, `first_key`. SQLite checks all conditions again.
 
-use std::borrow::Cow;
-use std::ffi::{CStr, c_int};
+use std::ffi::c_int;
 
 use pyql_types::overlay::{FoundRows, Search};
 use pyql_types::value::{Row, Value};
 use pyql_types::{Type, encode};
 use rusqlite::types::ValueRef;
-use rusqlite::vtab::{
-    Context, Filters, IndexConstraintOp as Op, IndexInfo, VTab, VTabConnection, VTabCursor,
-};
+use rusqlite::vtab::{Context, Filters, IndexConstraintOp as Op, IndexInfo, VTabCursor};
 use rusqlite::{Connection, ffi};
 
 use super::dialect::Source;
 use super::dialect::from::{NARROW_COLUMNS, WIDE_COLUMNS};
 use super::functions::{Stored, missing};
+use super::table_function::TableFunction;
 use super::{execution, table_function, values};
 
 /// The estimated numbers of rows for SQLite's planner: of a table, of a range, and of those
@@ -29,39 +27,20 @@ const ESTIMATED_EQUAL: i64 = 10;
 
 /// Registers the function for both numbers of columns.
 pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
-    table_function::register::<Table<NARROW_COLUMNS>, Table<WIDE_COLUMNS>>(
+    table_function::register::<Cursor<NARROW_COLUMNS>, Cursor<WIDE_COLUMNS>>(
         connection,
         "_pyql_temporary",
     )
 }
 
-/// Has `WIDTH` columns, followed by the argument and `first_key`.
-#[repr(C)]
-struct Table<const WIDTH: usize> {
-    base: ffi::sqlite3_vtab,
-}
-
-// SAFETY: the struct is repr(C) and begins with SQLite's struct, as the trait requires.
-unsafe impl<'vtab, const WIDTH: usize> VTab<'vtab> for Table<WIDTH> {
-    type Aux = ();
-    type Cursor = Cursor<WIDTH>;
-
-    fn connect(
-        _: &mut VTabConnection,
-        _: Option<&()>,
-        _: &[u8],
-        _: &[u8],
-        _: &[u8],
-        _: &[&[u8]],
-    ) -> rusqlite::Result<(Cow<'static, CStr>, Self)> {
-        let hidden = ["source", "first_key"].into_iter().map(str::to_owned);
-        let base = ffi::sqlite3_vtab::default();
-        Ok((table_function::declaration(WIDTH, hidden)?, Table { base }))
+impl<const WIDTH: usize> TableFunction<WIDTH> for Cursor<WIDTH> {
+    fn hidden_columns() -> impl Iterator<Item = String> {
+        ["source", "first_key"].into_iter().map(str::to_owned)
     }
 
     /// The plan's text has `column operator collation` for each further argument. Its number
     /// is 1 for ascending and -1 for descending keys.
-    fn best_index(&self, info: &mut IndexInfo) -> rusqlite::Result<bool> {
+    fn best_index(info: &mut IndexInfo) -> rusqlite::Result<bool> {
         let mut source = None;
         let mut places = Vec::new();
         let mut conditions = Vec::new();
@@ -121,10 +100,6 @@ unsafe impl<'vtab, const WIDTH: usize> VTab<'vtab> for Table<WIDTH> {
         // A plan with more conditions never reads more rows.
         info.set_estimated_cost(rows as f64 * (1.0 + 4.0 / (1 + conditions.len()) as f64));
         Ok(true)
-    }
-
-    fn open(&'vtab mut self) -> rusqlite::Result<Cursor<WIDTH>> {
-        Ok(Cursor::default())
     }
 }
 

@@ -7,9 +7,7 @@
 //! read. SQLite checks the conditions again, so returning too many rows is
 //! harmless.
 
-use std::borrow::Cow;
-use std::ffi::{CStr, c_int};
-use std::marker::PhantomData;
+use std::ffi::c_int;
 use std::sync::Arc;
 
 use pyql_base::error::Result;
@@ -18,15 +16,14 @@ use pyql_types::compare::compare_lists;
 use pyql_types::id::TableId;
 use pyql_types::overlay::{OverlayTable, Spilled};
 use pyql_types::{Row, Value, encode};
-use rusqlite::vtab::{
-    Context, Filters, IndexConstraintOp, IndexInfo, VTab, VTabConnection, VTabCursor,
-};
+use rusqlite::vtab::{Context, Filters, IndexConstraintOp, IndexInfo, VTabCursor};
 use rusqlite::{Connection, ffi};
 
 use super::dialect::Source;
 use super::dialect::from::{NARROW_COLUMNS, WIDE_COLUMNS};
 use super::execution::{self, Execution};
 use super::functions::{Stored, missing};
+use super::table_function::TableFunction;
 use super::{table_function, values};
 
 /// The estimated numbers of rows for SQLite's planner: of all rows, and of
@@ -36,38 +33,18 @@ const ESTIMATED_FOUND: i64 = 2;
 
 /// Registers the function for both numbers of columns.
 pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
-    table_function::register::<Written<NARROW_COLUMNS>, Written<WIDE_COLUMNS>>(
+    table_function::register::<WrittenCursor<NARROW_COLUMNS>, WrittenCursor<WIDE_COLUMNS>>(
         connection,
         "_pyql_written",
     )
 }
 
-#[repr(C)]
-struct Written<const WIDTH: usize> {
-    base: ffi::sqlite3_vtab,
-}
-
-// SAFETY: the struct is repr(C) and begins with SQLite's struct, as the trait
-// requires.
-unsafe impl<'vtab, const WIDTH: usize> VTab<'vtab> for Written<WIDTH> {
-    type Aux = ();
-    type Cursor = WrittenCursor<'vtab, WIDTH>;
-
-    fn connect(
-        _: &mut VTabConnection,
-        _: Option<&()>,
-        _: &[u8],
-        _: &[u8],
-        _: &[u8],
-        _: &[&[u8]],
-    ) -> rusqlite::Result<(Cow<'static, CStr>, Self)> {
-        let argument = std::iter::once("source".to_owned());
-        let declaration = table_function::declaration(WIDTH, argument)?;
-        let base = ffi::sqlite3_vtab::default();
-        Ok((declaration, Written { base }))
+impl<const WIDTH: usize> TableFunction<WIDTH> for WrittenCursor<WIDTH> {
+    fn hidden_columns() -> impl Iterator<Item = String> {
+        std::iter::once("source".to_owned())
     }
 
-    fn best_index(&self, info: &mut IndexInfo) -> rusqlite::Result<bool> {
+    fn best_index(info: &mut IndexInfo) -> rusqlite::Result<bool> {
         let mut source = None;
         let mut equal = Vec::new();
         for (place, constraint) in info.constraints().enumerate() {
@@ -105,23 +82,11 @@ unsafe impl<'vtab, const WIDTH: usize> VTab<'vtab> for Written<WIDTH> {
         info.set_estimated_cost(rows as f64);
         Ok(true)
     }
-
-    fn open(&'vtab mut self) -> rusqlite::Result<WrittenCursor<'vtab, WIDTH>> {
-        Ok(WrittenCursor {
-            base: ffi::sqlite3_vtab_cursor::default(),
-            rows: Vec::new(),
-            place: 0,
-            passed: 0,
-            more: None,
-            source: 0,
-            is_memory_table: false,
-            table: PhantomData,
-        })
-    }
 }
 
 #[repr(C)]
-struct WrittenCursor<'vtab, const WIDTH: usize> {
+#[derive(Default)]
+struct WrittenCursor<const WIDTH: usize> {
     base: ffi::sqlite3_vtab_cursor,
     rows: Vec<Row>,
     place: usize,
@@ -133,7 +98,6 @@ struct WrittenCursor<'vtab, const WIDTH: usize> {
     /// Whether the rows are passed in the overlay. Two of them may be
     /// identical.
     is_memory_table: bool,
-    table: PhantomData<&'vtab Written<WIDTH>>,
 }
 
 /// The source of further rows.
@@ -145,7 +109,7 @@ struct More {
 
 // SAFETY: the struct is repr(C) and begins with SQLite's struct, as the trait
 // requires.
-unsafe impl<const WIDTH: usize> VTabCursor for WrittenCursor<'_, WIDTH> {
+unsafe impl<const WIDTH: usize> VTabCursor for WrittenCursor<WIDTH> {
     fn filter(
         &mut self,
         _: c_int,
