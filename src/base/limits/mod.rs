@@ -20,7 +20,6 @@ pub mod network;
 pub mod scope;
 mod sort;
 
-use std::cell::Cell;
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -32,7 +31,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::runtime::{Instant, apart};
 
 pub use kept::Kept;
-pub use scope::{append, check_allocation, check_value, push, spend};
+pub use scope::{Stop, append, check_allocation, check_value, push, spend};
 pub use sort::sorted;
 
 /// The memory that every statement may use, which includes SQLite's page cache.
@@ -171,18 +170,6 @@ pub struct Limits {
 /// of the limits. It takes about a tenth of a second.
 const KEY_CHECKS_MAX: usize = 64;
 
-/// Returns whether the work must stop.
-pub type Stop = Box<dyn Fn() -> bool + Send>;
-
-/// The limits of work that may take long, and a condition that stops it.
-pub struct Allowance {
-    limits: Arc<Limits>,
-    /// Checked in addition to the session's own cancel requests.
-    stop: Option<Stop>,
-    /// The number of checks so far.
-    checks: Cell<usize>,
-}
-
 impl Default for Limits {
     /// No limits: for computations of replicas that apply the log, and for
     /// tests.
@@ -265,60 +252,6 @@ impl Limits {
     /// The memory that one statement may use, in bytes.
     pub fn statement_bytes(&self) -> usize {
         self.statement_bytes.load(Ordering::Relaxed)
-    }
-
-    /// Applies these limits to the work of the current thread until the result
-    /// is dropped. `stop` can end the work in addition to the session's cancel
-    /// requests.
-    pub fn enter(self: &Arc<Limits>, stop: Option<Stop>) -> scope::Entered {
-        scope::enter(Allowance {
-            limits: self.clone(),
-            stop,
-            checks: Cell::new(0),
-        })
-    }
-
-    /// Runs work for a statement: on this thread if it is short, otherwise
-    /// again from the start on a thread of its own, while other tasks of this
-    /// thread continue.
-    pub fn run<T: Send>(self: &Arc<Limits>, work: impl Fn() -> Result<T> + Sync) -> Result<T> {
-        self.run_on(0, work)
-    }
-
-    /// Like [`Limits::run`], for work on so many bytes. Much work does not begin
-    /// on this thread.
-    pub fn run_on<T: Send>(
-        self: &Arc<Limits>,
-        bytes: usize,
-        work: impl Fn() -> Result<T> + Sync,
-    ) -> Result<T> {
-        if self.node.is_none() || scope::is_entered() {
-            return work();
-        }
-        if bytes < LARGE_BYTES {
-            let entered = scope::enter_brief(scope::BRIEF_UNITS);
-            let done = work();
-            if entered.ended().is_none() {
-                return done;
-            }
-        }
-        self.run_long(&work)
-    }
-
-    /// Runs work that cannot be started again on a thread of its own.
-    pub fn run_long<T: Send>(
-        self: &Arc<Limits>,
-        work: impl FnOnce() -> Result<T> + Send,
-    ) -> Result<T> {
-        let long = || {
-            let entered = self.enter(None);
-            let done = work();
-            match entered.ended() {
-                Some(error) => Err(error),
-                None => done,
-            }
-        };
-        apart(&self.user, long).map_err(not_started)?
     }
 
     /// Fails if a statement may not collect rows of so many bytes in memory.
@@ -434,37 +367,6 @@ impl TemporaryFile {
 impl Drop for TemporaryFile {
     fn drop(&mut self) {
         self.limits.shrink_temporary(self.bytes);
-    }
-}
-
-impl Allowance {
-    /// Fails if the work must stop or may not hold `held` bytes, of which
-    /// `more` are not allocated yet.
-    fn check(&self, held: usize, more: usize) -> Result<()> {
-        let stopped = self.stop.as_ref().is_some_and(|stop| stop());
-        if stopped || (self.limits.is_cancelled)() {
-            return Err(Error::new(
-                SqlState::QUERY_CANCELED,
-                "canceling statement due to user request",
-            ));
-        }
-        self.checks.set(self.checks.get() + 1);
-        if self.checks.get() > self.limits.checks_max {
-            let message = "an expression of a unique index takes too long";
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
-        }
-        let deadline = *self.limits.deadline.lock();
-        if deadline.is_some_and(|deadline| Instant::current() >= deadline) {
-            return Err(Error::new(
-                SqlState::QUERY_CANCELED,
-                "canceling statement due to statement timeout",
-            ));
-        }
-        self.check_memory(held, more)
-    }
-
-    fn check_memory(&self, held: usize, more: usize) -> Result<()> {
-        self.limits.check_memory(held, more)
     }
 }
 

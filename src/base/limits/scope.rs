@@ -10,8 +10,9 @@ use std::cell::{Cell, RefCell};
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use super::{Allowance, Limits, memory};
+use super::{LARGE_BYTES, Limits, memory, not_started};
 use crate::error::{Error, Result, SqlState};
+use crate::runtime::{Instant, apart};
 
 /// The number of units between two checks of cancel requests, time and memory.
 /// A unit is a byte or a step that a function processes, which takes some
@@ -59,6 +60,106 @@ enum Kind {
     Long(Allowance),
 }
 
+/// Returns whether the work must stop.
+pub type Stop = Box<dyn Fn() -> bool + Send>;
+
+/// The limits of work that may take long, and a condition that stops it.
+struct Allowance {
+    limits: Arc<Limits>,
+    /// Checked in addition to the session's own cancel requests.
+    stop: Option<Stop>,
+    /// The number of checks so far.
+    checks: Cell<usize>,
+}
+
+impl Allowance {
+    /// Fails if the work must stop or may not hold `held` bytes, of which
+    /// `more` are not allocated yet.
+    fn check(&self, held: usize, more: usize) -> Result<()> {
+        let stopped = self.stop.as_ref().is_some_and(|stop| stop());
+        if stopped || (self.limits.is_cancelled)() {
+            return Err(Error::new(
+                SqlState::QUERY_CANCELED,
+                "canceling statement due to user request",
+            ));
+        }
+        self.checks.set(self.checks.get() + 1);
+        if self.checks.get() > self.limits.checks_max {
+            let message = "an expression of a unique index takes too long";
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let deadline = *self.limits.deadline.lock();
+        if deadline.is_some_and(|deadline| Instant::current() >= deadline) {
+            return Err(Error::new(
+                SqlState::QUERY_CANCELED,
+                "canceling statement due to statement timeout",
+            ));
+        }
+        self.check_memory(held, more)
+    }
+
+    fn check_memory(&self, held: usize, more: usize) -> Result<()> {
+        self.limits.check_memory(held, more)
+    }
+}
+
+impl Limits {
+    /// Applies these limits to the work of the current thread until the result
+    /// is dropped. `stop` can end the work in addition to the session's cancel
+    /// requests.
+    pub fn enter(self: &Arc<Limits>, stop: Option<Stop>) -> Entered {
+        let allowance = Allowance {
+            limits: self.clone(),
+            stop,
+            checks: Cell::new(0),
+        };
+        enter_scope(Kind::Long(allowance), UNITS_PER_LOOK)
+    }
+
+    /// Runs work for a statement: on this thread if it is short, otherwise
+    /// again from the start on a thread of its own, while other tasks of this
+    /// thread continue.
+    pub fn run<T: Send>(self: &Arc<Limits>, work: impl Fn() -> Result<T> + Sync) -> Result<T> {
+        self.run_on(0, work)
+    }
+
+    /// Like [`Limits::run`], for work on so many bytes. Much work does not begin
+    /// on this thread.
+    pub fn run_on<T: Send>(
+        self: &Arc<Limits>,
+        bytes: usize,
+        work: impl Fn() -> Result<T> + Sync,
+    ) -> Result<T> {
+        if self.node.is_none() || is_entered() {
+            return work();
+        }
+        if bytes < LARGE_BYTES {
+            let entered = enter_brief(BRIEF_UNITS);
+            let done = work();
+            if entered.ended().is_none() {
+                return done;
+            }
+        }
+        self.run_long(&work)
+    }
+
+    /// Runs work that cannot be started again on a thread of its own.
+    pub fn run_long<T: Send>(
+        self: &Arc<Limits>,
+        work: impl FnOnce() -> Result<T> + Send,
+    ) -> Result<T> {
+        let long = || {
+            let entered = self.enter(None);
+            let done = work();
+            match entered.ended() {
+                Some(error) => Err(error),
+                None => done,
+            }
+        };
+        apart(&self.user, long).map_err(not_started)?
+    }
+}
+
 /// Keeps a scope as the current scope of its thread until dropped.
 pub struct Entered {
     outer: Option<Scope>,
@@ -76,11 +177,6 @@ pub fn is_entered() -> bool {
 /// wait for.
 pub fn enter_brief(units: usize) -> Entered {
     enter_scope(Kind::Brief, units)
-}
-
-/// Begins work that may take long, within the limits of `allowance`.
-pub fn enter(allowance: Allowance) -> Entered {
-    enter_scope(Kind::Long(allowance), UNITS_PER_LOOK)
 }
 
 fn enter_scope(kind: Kind, units: usize) -> Entered {

@@ -15,6 +15,7 @@
 mod access;
 mod apart;
 mod disk;
+mod instant;
 mod pause;
 #[cfg(any(test, feature = "testing"))]
 mod rule;
@@ -28,7 +29,6 @@ mod threads;
 mod time;
 mod worker;
 
-use std::cell::RefCell;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -38,15 +38,16 @@ use rand::RngCore;
 pub use access::Unprotected;
 pub use apart::{apart, lower_priority};
 pub use disk::{DirectoryLock, Disk, FileLock};
+pub use instant::Instant;
 pub use pause::idle_pause;
 #[cfg(any(test, feature = "testing"))]
 pub use rule::Rule;
 pub use shared_worker::SharedWorker;
 pub use shares::{Share, Shares};
-use simulated::Simulation;
+use simulated::{CURRENT, Simulation};
 pub use task::{Task, TaskSet};
 pub use threads::Threads;
-pub use time::{Elapsed, Instant, Interval, Sleep, Timeout};
+pub use time::{Elapsed, Sleep, Timeout};
 pub use worker::{Next, Worker};
 
 /// The maximum number of threads for short blocking calls. Each call of [`apart()`]
@@ -76,12 +77,6 @@ pub struct Runtime(Source);
 enum Source {
     Real,
     Simulated(Arc<Simulation>),
-}
-
-thread_local! {
-    /// The simulation that runs on this thread, for callers that cannot receive
-    /// a `Runtime`.
-    static CURRENT: RefCell<Option<Arc<Simulation>>> = const { RefCell::new(None) };
 }
 
 impl Runtime {
@@ -130,7 +125,7 @@ impl Runtime {
     /// The monotonic clock.
     pub fn now(&self) -> Instant {
         match &self.0 {
-            Source::Real => time::real_now(),
+            Source::Real => instant::real_now(),
             Source::Simulated(simulation) => simulation.now(),
         }
     }
@@ -278,6 +273,41 @@ impl std::fmt::Debug for Runtime {
             Source::Real => "Runtime::Real",
             Source::Simulated(_) => "Runtime::Simulated",
         })
+    }
+}
+
+impl Instant {
+    /// The current time of this thread's runtime; see [`Runtime::current`].
+    pub fn current() -> Instant {
+        Runtime::current().now()
+    }
+}
+
+/// A periodic timer.
+pub struct Interval {
+    runtime: Runtime,
+    period: Duration,
+    next: Instant,
+}
+
+impl Interval {
+    fn new(runtime: Runtime, period: Duration) -> Interval {
+        let next = runtime.now() + period;
+        Interval {
+            runtime,
+            period,
+            next,
+        }
+    }
+
+    /// Waits for the next tick. Safe to cancel.
+    pub async fn tick(&mut self) {
+        self.runtime.sleep_until(self.next).await;
+        let now = self.runtime.now();
+        self.next += self.period;
+        if self.next < now {
+            self.next = now + self.period;
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Simulation with virtual time, which jumps to the next timer when no task can
 //! run.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
@@ -11,8 +12,7 @@ use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use super::CURRENT;
-use super::time::Instant;
+use super::instant::Instant;
 
 /// The wall clock at the start of every simulation: 2026-01-01 UTC.
 const UNIX_MICROS_AT_START: i64 = 1_767_225_600_000_000;
@@ -20,6 +20,12 @@ const UNIX_MICROS_AT_START: i64 = 1_767_225_600_000_000;
 /// The deadline of a timer, and a number that orders timers with the same
 /// deadline by creation.
 pub(super) type TimerKey = (Instant, u64);
+
+thread_local! {
+    /// The simulation that runs on this thread, for callers that cannot receive
+    /// a `Runtime`.
+    pub(super) static CURRENT: RefCell<Option<Arc<Simulation>>> = const { RefCell::new(None) };
+}
 
 pub(super) struct Simulation {
     world: Mutex<World>,
