@@ -38,7 +38,6 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
             ("planner/bind.rs", "planner/bind/compound.rs"),
             ("system/lib.rs", "system/filled.rs"),
             ("system/lib.rs", "system/relation.rs"),
-            ("types/datetime/parse.rs", "types/datetime/parse/decode.rs"),
         ],
     ),
     (
@@ -119,8 +118,6 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
             ("expression/query.rs", "expression/expression.rs"),
             ("planner/statement.rs", "planner/memory_table.rs"),
             ("planner/statement.rs", "planner/lib.rs"),
-            ("types/text.rs", "types/array.rs"),
-            ("types/text.rs", "types/cast.rs"),
         ],
     ),
     (
@@ -133,7 +130,6 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
             ("frontend-pg/fetch.rs", "frontend-pg/portal.rs"),
             ("frontend-pg/prepared.rs", "frontend-pg/portal.rs"),
             ("frontend-pg/startup.rs", "frontend-pg/authenticate.rs"),
-            ("types/datetime/format.rs", "types/datetime/zone.rs"),
         ],
     ),
 ];

@@ -3,8 +3,7 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
 
-use super::settings::Io;
-use super::{Array, MAXIMUM_BYTES, Type, Value, row_bytes, text};
+use super::{Array, MAXIMUM_BYTES, Type, Value, row_bytes};
 
 /// The maximum number of dimensions of an array.
 pub const MAXIMUM_DIMENSIONS: usize = 6;
@@ -14,13 +13,16 @@ pub const MAXIMUM_ELEMENTS: usize = 134_217_727;
 /// The work that reading one element counts as.
 const ELEMENT_UNITS: usize = 32;
 
-/// Reads `{…}`, optionally preceded by `[lower:upper]=`.
-pub fn parse(literal: &str, element: &Type, io: Io<'_>) -> Result<Array> {
+/// Reads `{…}`, optionally preceded by `[lower:upper]=`. `input` reads one element.
+pub(crate) fn parse(
+    literal: &str,
+    element: &Type,
+    input: &dyn Fn(&str) -> Result<Value>,
+) -> Result<Array> {
     let mut parser = Parser {
         literal,
         rest: literal.trim_start_matches(is_blank),
-        element,
-        io,
+        input,
         lengths: Vec::new(),
         values: Vec::new(),
     };
@@ -82,8 +84,8 @@ pub fn check_size(count: usize, bytes: usize) -> Result<()> {
     Ok(())
 }
 
-/// Appends an array's text form.
-pub fn write(array: &Array, element: &Type, io: Io<'_>, out: &mut String) {
+/// Appends an array's text form. `output` appends one element.
+pub(crate) fn write(array: &Array, output: &impl Fn(&Value, &mut String), out: &mut String) {
     if array.dimensions.iter().any(|(_, lower)| *lower != 1) {
         for (length, lower) in &array.dimensions {
             let upper = i64::from(*lower) + i64::from(*length) - 1;
@@ -91,7 +93,7 @@ pub fn write(array: &Array, element: &Type, io: Io<'_>, out: &mut String) {
         }
         out.push('=');
     }
-    write_dimension((array, element), 0, &mut array.values.iter(), io, out);
+    write_dimension(array, 0, &mut array.values.iter(), output, out);
 }
 
 /// Returns the element with these subscripts; `None` (SQL's NULL) if one is out
@@ -158,10 +160,10 @@ fn collect(array: &Array, taken: &[(usize, usize)], offset: usize, values: &mut 
 }
 
 fn write_dimension<'a>(
-    (array, element): (&Array, &Type),
+    array: &Array,
     depth: usize,
     values: &mut impl Iterator<Item = &'a Value>,
-    io: Io<'_>,
+    output: &impl Fn(&Value, &mut String),
     out: &mut String,
 ) {
     out.push('{');
@@ -171,14 +173,14 @@ fn write_dimension<'a>(
             out.push(',');
         }
         if depth + 1 < array.dimensions.len() {
-            write_dimension((array, element), depth + 1, values, io, out);
+            write_dimension(array, depth + 1, values, output, out);
             continue;
         }
         match values.next() {
             None | Some(Value::Null) => out.push_str("NULL"),
             Some(value) => {
                 let start = out.len();
-                text::output(value, element, io, out);
+                output(value, out);
                 quote_from(start, out);
             }
         }
@@ -209,8 +211,7 @@ fn quote_from(start: usize, out: &mut String) {
 struct Parser<'a> {
     literal: &'a str,
     rest: &'a str,
-    element: &'a Type,
-    io: Io<'a>,
+    input: &'a dyn Fn(&str) -> Result<Value>,
     /// The length of each dimension, fixed by the first sub-array that ends.
     lengths: Vec<Option<i32>>,
     values: Vec<Value>,
@@ -311,14 +312,10 @@ impl Parser<'_> {
         }
     }
 
-    fn input(&self, content: &str) -> Result<Value> {
-        text::input(content, self.element.keeping_blanks(), self.io)
-    }
-
     fn value(&mut self) -> Result<Value> {
         if self.rest.starts_with('"') {
             let content = self.quoted()?;
-            return self.input(&content);
+            return (self.input)(&content);
         }
         let mut content = String::new();
         // Blanks at the end are dropped unless they are escaped.
@@ -358,7 +355,7 @@ impl Parser<'_> {
         if !escaped && content.eq_ignore_ascii_case("null") {
             return Ok(Value::Null);
         }
-        self.input(&content)
+        (self.input)(&content)
     }
 
     fn quoted(&mut self) -> Result<String> {
@@ -437,7 +434,20 @@ fn is_blank(c: char) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::Settings;
+    use crate::settings::{Io, Settings};
+    use crate::text;
+
+    fn parse(literal: &str, element: &Type, io: Io<'_>) -> Result<Array> {
+        super::parse(literal, element, &|text| text::input(text, element, io))
+    }
+
+    fn write(array: &Array, element: &Type, io: Io<'_>, out: &mut String) {
+        super::write(
+            array,
+            &|value, out| text::output(value, element, io, out),
+            out,
+        );
+    }
 
     fn with<T>(body: impl Fn(Io<'_>) -> T) -> T {
         let settings = Settings::default();

@@ -1,7 +1,7 @@
 //! PostgreSQL's binary formats.
 //!
 //! Texts are UTF-8. `receive` validates its input and never panics. It does not
-//! apply type modifiers (see [`super::cast::fit`]); parameters have none.
+//! apply type modifiers (see [`super::modifier::fit`]); parameters have none.
 
 use num_bigint::{BigInt, Sign};
 use num_traits::ToPrimitive;
@@ -115,7 +115,7 @@ fn receive_from(input: &mut &[u8], ty: &Type) -> Result<Value> {
 
 fn receive_defined(input: &mut &[u8], defined: &Defined) -> Result<Value> {
     if let Shape::Domain(over) = &defined.shape {
-        return super::cast::fit(receive_from(input, over)?, over, false);
+        return super::modifier::fit(receive_from(input, over)?, over, false);
     }
     if defined.shape == Shape::Hstore {
         let count = u32::from_be_bytes(take(input)?);
@@ -147,7 +147,7 @@ fn receive_defined(input: &mut &[u8], defined: &Defined) -> Result<Value> {
                 declared.oid()
             )));
         }
-        super::cast::fit(receive_sized(input, &ty)?, &ty, false)
+        super::modifier::fit(receive_sized(input, &ty)?, &ty, false)
     });
     Ok(Value::Record(values.collect::<Result<_>>()?))
 }

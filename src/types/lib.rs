@@ -22,6 +22,7 @@ pub mod interval;
 mod invalid_input;
 pub mod json;
 pub mod label;
+pub mod modifier;
 pub mod name;
 pub mod nested;
 pub mod numeric;

@@ -9,10 +9,11 @@ use std::str::FromStr;
 
 use pyql_base::error::{Error, Result, SqlState};
 
+use super::modifier::{fit, fit_text};
 use super::reading::invalid_syntax;
 use super::settings::Io;
 use super::ty::{Defined, Shape};
-use super::{Array, Interval, Numeric, Type, Value, array, cast, datetime, float, json, packed};
+use super::{Array, Interval, Numeric, Type, Value, array, datetime, float, json, packed};
 
 /// The maximum length of a `name` in bytes; longer ones are truncated.
 pub(super) const MAXIMUM_NAME_BYTES: usize = 63;
@@ -27,12 +28,10 @@ pub fn input(text: &str, ty: &Type, io: Io<'_>) -> Result<Value> {
         Type::Int8 => integer(text, "bigint", i64::MIN, i64::MAX),
         Type::Float4 => float::parse_f32(text).map(|value| Value::Float(f64::from(value))),
         Type::Float8 => float::parse_f64(text).map(Value::Float),
-        Type::Numeric(modifier) => {
+        Type::Numeric(None) => Numeric::parse(text).map(Value::Numeric),
+        Type::Numeric(Some((precision, scale))) => {
             let number = Numeric::parse(text)?;
-            match modifier {
-                Some((precision, scale)) => number.fit(*precision, *scale).map(Value::Numeric),
-                None => Ok(Value::Numeric(number)),
-            }
+            number.fit(*precision, *scale).map(Value::Numeric)
         }
         Type::Text | Type::Unknown => checked(text).map(Value::text),
         Type::Varchar(_) | Type::Char(_) | Type::Name | Type::InternalChar => {
@@ -40,21 +39,19 @@ pub fn input(text: &str, ty: &Type, io: Io<'_>) -> Result<Value> {
         }
         Type::Bytea => input_bytea(text),
         Type::Date => datetime::parse::date(text, io).map(Value::Date),
-        Type::Timetz(_) => cast::fit(Value::Timetz(datetime::parse::timetz(text, io)?), ty, false),
-        Type::Time(_) => cast::fit(Value::Time(datetime::parse::time(text, io)?), ty, false),
-        Type::Timestamp(_) => cast::fit(
-            Value::Timestamp(datetime::parse::timestamp(text, io)?),
-            ty,
-            false,
-        ),
-        Type::Timestamptz(_) => cast::fit(
-            Value::Timestamptz(datetime::parse::timestamptz(text, io)?),
-            ty,
-            false,
-        ),
+        Type::Timetz(_) => fit(Value::Timetz(datetime::parse::timetz(text, io)?), ty, false),
+        Type::Time(_) => fit(Value::Time(datetime::parse::time(text, io)?), ty, false),
+        Type::Timestamp(_) => {
+            let moment = datetime::parse::timestamp(text, io)?;
+            fit(Value::Timestamp(moment), ty, false)
+        }
+        Type::Timestamptz(_) => {
+            let moment = datetime::parse::timestamptz(text, io)?;
+            fit(Value::Timestamptz(moment), ty, false)
+        }
         Type::Interval(_) => {
             let interval = Interval::parse(text, io.settings.interval_style)?;
-            cast::fit(Value::Interval(interval), ty, false)
+            fit(Value::Interval(interval), ty, false)
         }
         Type::Uuid => input_uuid(text),
         Type::Json => {
@@ -76,7 +73,10 @@ pub fn input(text: &str, ty: &Type, io: Io<'_>) -> Result<Value> {
             _ => Err(Error::unsupported(format_args!("a name as {ty} here"))),
         },
         Type::Array(element) => {
-            super::nested::checked(Value::Array(array::parse(text, element, io)?.into()), ty)
+            let array = array::parse(text, element, &|text| {
+                input(text, element.keeping_blanks(), io)
+            })?;
+            super::nested::checked(Value::Array(array.into()), ty)
         }
         Type::Int2Vector => input_vector(text, &Type::Int2, io),
         Type::OidVector => input_vector(text, &Type::Oid, io),
@@ -87,7 +87,7 @@ pub fn input(text: &str, ty: &Type, io: Io<'_>) -> Result<Value> {
         Type::Defined(defined) => input_defined(text, defined, io),
         Type::Packed(kind, _) => {
             let value = packed::format::input(checked(text)?, *kind, &|it, ty| input(it, ty, io))?;
-            cast::fit(value, ty, false)
+            fit(value, ty, false)
         }
     }
 }
@@ -147,7 +147,10 @@ pub fn output(value: &Value, ty: &Type, io: Io<'_>, out: &mut String) {
                 output(value, &list.element, io, out);
             }
         }
-        Value::Array(array) => array::write(array, array.element_in(ty), io, out),
+        Value::Array(array) => {
+            let element = array.element_in(ty);
+            array::write(array, &|value, out| output(value, element, io, out), out);
+        }
         Value::Enum(value) => out.push_str(super::label::text(value)),
         Value::Citext(text) => out.push_str(text),
         Value::Record(values) => write_record(values, ty, io, out),
@@ -259,7 +262,7 @@ fn input_limited(text: &str, ty: &Type) -> Result<Value> {
             byte @ ..0x80 => char::from(byte).to_string(),
             byte => format!("\\{byte:03o}"),
         })),
-        _ => cast::fit_text(text, ty, false),
+        _ => fit_text(text, ty, false),
     }
 }
 

@@ -4,7 +4,8 @@ use pyql_base::error::{Error, Result};
 use pyql_types::datetime::arithmetic::{date_plus_time, time_plus_interval};
 use pyql_types::datetime::timetz::Timetz;
 use pyql_types::datetime::zone::Zone;
-use pyql_types::{Interval, Type, Value, cast};
+use pyql_types::modifier;
+use pyql_types::{Interval, Type, Value};
 
 use super::Call;
 use super::arguments::{date, int, interval, text};
@@ -56,7 +57,7 @@ fn current(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let zone = Zone::of(&call.context.settings.time_zone)?;
     let now = in_zone(call, call.context.transaction_time, &zone)?;
     let digits = arguments.first().map(int).transpose()?;
-    cast::fit(
+    modifier::fit(
         now,
         &Type::Timetz(digits.map(|it| it.clamp(0, 6) as u8)),
         true,

@@ -113,7 +113,7 @@ fn record(json: &Json, ty: &Type, io: Io<'_>) -> Result<Value> {
             .position(|(name, _)| name == key)
             .ok_or_else(|| mismatch(json, ty))?;
         let ty = &fields[place].1;
-        values[place] = pyql_types::cast::fit(of_type(member, ty, io)?, ty, false)?;
+        values[place] = pyql_types::modifier::fit(of_type(member, ty, io)?, ty, false)?;
     }
     Ok(Value::Record(values.into()))
 }

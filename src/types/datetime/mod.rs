@@ -6,6 +6,7 @@
 
 mod abbreviation;
 pub mod arithmetic;
+pub(crate) mod digits;
 pub mod field;
 pub mod format;
 pub mod make;

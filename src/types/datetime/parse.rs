@@ -6,6 +6,7 @@
 
 mod decode;
 mod parts;
+mod target;
 mod token;
 mod word;
 
@@ -21,32 +22,7 @@ use crate::datetime::timetz::Timetz;
 use crate::settings::Io;
 
 use decode::{Decoded, NamedTime};
-
-/// The type that is read, which error messages name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Target {
-    Date,
-    Time,
-    Timetz,
-    Timestamp,
-    Timestamptz,
-}
-
-impl Target {
-    fn is_time(self) -> bool {
-        matches!(self, Target::Time | Target::Timetz)
-    }
-
-    fn name(self) -> &'static str {
-        match self {
-            Target::Date => "date",
-            Target::Time => "time",
-            Target::Timetz => "time with time zone",
-            Target::Timestamp => "timestamp",
-            Target::Timestamptz => "timestamp with time zone",
-        }
-    }
-}
+use target::{Target, bad_format};
 
 /// Reads a date: days since 2000-01-01.
 pub fn date(text: &str, io: Io<'_>) -> Result<i32> {
@@ -236,23 +212,6 @@ fn digits(bytes: &[u8]) -> Option<u32> {
         byte.is_ascii_digit()
             .then(|| number * 10 + u32::from(byte - b'0'))
     })
-}
-
-fn bad_format(target: Target, text: &str) -> Error {
-    Error::new(
-        SqlState::INVALID_DATETIME_FORMAT,
-        format!(
-            "invalid input syntax for type {}: \"{text}\"",
-            target.name()
-        ),
-    )
-}
-
-fn field_overflow(text: &str) -> Error {
-    Error::new(
-        SqlState::DATETIME_FIELD_OVERFLOW,
-        format!("date/time field value out of range: \"{text}\""),
-    )
 }
 
 fn out_of_range(text: &str) -> Error {

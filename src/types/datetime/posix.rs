@@ -6,6 +6,8 @@
 
 use jiff::tz::TimeZone;
 
+use super::digits::write_offset;
+
 /// The maximum length of a zone in bytes, as in PostgreSQL.
 const LENGTH_MAX: usize = 255;
 
@@ -89,10 +91,10 @@ fn strict_form(label: &str, west: i32) -> String {
     if (3..=30).contains(&label.len()) && label.bytes().all(is_allowed) {
         form.push_str(label);
     } else {
-        super::format::write_offset(-west, &mut form);
+        write_offset(-west, &mut form);
         form.retain(|c| c != ':');
     }
     form.push('>');
-    super::format::write_offset(west, &mut form);
+    write_offset(west, &mut form);
     form
 }

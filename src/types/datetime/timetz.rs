@@ -3,6 +3,7 @@
 use pyql_base::error::{Error, Result, SqlState};
 use serde::{Deserialize, Serialize};
 
+use super::digits::write_offset;
 use super::zone::Zone;
 use super::{MICROSECONDS_PER_DAY, MICROSECONDS_PER_SECOND, format};
 
@@ -75,6 +76,6 @@ impl Timetz {
 
     pub fn write(self, out: &mut String) {
         format::write_time(self.time(), out);
-        format::write_offset(self.offset(), out);
+        write_offset(self.offset(), out);
     }
 }

@@ -13,6 +13,7 @@ use jiff::{Timestamp, ToSpan};
 use pyql_base::error::{Error, Result, SqlState};
 
 use super::abbreviation::Abbreviation;
+use super::digits::write_offset;
 use super::posix::PosixZone;
 use super::{
     Civil, DAYS_PER_CYCLE, MICROSECONDS_PER_DAY, MICROSECONDS_PER_SECOND, UNIX_EPOCH,
@@ -93,7 +94,7 @@ impl Zone {
             Zone::Fixed(0) => "UTC".to_owned(),
             Zone::Fixed(seconds) => {
                 let mut out = String::new();
-                super::format::write_offset(*seconds, &mut out);
+                write_offset(*seconds, &mut out);
                 out
             }
             Zone::Labelled(_, label) => label.to_string(),
@@ -335,8 +336,8 @@ pub fn without_abbreviation(setting: &str) -> &str {
 pub fn fixed_name(seconds: i32) -> String {
     let mut east = String::new();
     let mut west = String::new();
-    super::format::write_offset(seconds, &mut east);
-    super::format::write_offset(-seconds, &mut west);
+    write_offset(seconds, &mut east);
+    write_offset(-seconds, &mut west);
     format!("<{east}>{west}")
 }
 

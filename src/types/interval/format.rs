@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::{Interval, MONTHS_PER_YEAR};
-use crate::datetime::format::{write_fraction, write_two};
+use crate::datetime::digits::{write_fraction, write_two};
 use crate::datetime::{MICROSECONDS_PER_HOUR, MICROSECONDS_PER_MINUTE, MICROSECONDS_PER_SECOND};
 use crate::settings::IntervalStyle;
 

@@ -8,7 +8,8 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
 use pyql_types::datetime::zone::Zone;
 use pyql_types::datetime::{Civil, JULIAN_EPOCH_DAYS};
-use pyql_types::{Type, Value, cast, datetime};
+use pyql_types::modifier;
+use pyql_types::{Type, Value, datetime};
 
 use super::date_fields::{DAYS, Field, Kind, MONTHS, ROMAN_MONTHS, Template};
 use super::date_write::iso_year_start;
@@ -39,7 +40,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
                 None => Zone::of(&call.context.settings.time_zone)?,
             };
             let instant = Value::Timestamptz(zone.to_instant(local)?);
-            cast::fit(instant, &Type::Timestamptz(read.precision), false)
+            modifier::fit(instant, &Type::Timestamptz(read.precision), false)
         },
     )
     .stable(),

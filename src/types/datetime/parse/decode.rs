@@ -3,9 +3,9 @@
 use pyql_base::error::{Error, Result, SqlState};
 
 use super::parts::{self, DateParts, Invalid, set_once};
+use super::target::{Target, bad_format, field_overflow};
 use super::token::{Token, tokens};
 use super::word::Word;
-use super::{Target, bad_format, field_overflow};
 use crate::datetime::abbreviation::Abbreviation;
 use crate::datetime::zone::{InvalidOffset, Zone};
 use crate::datetime::{
