@@ -9,6 +9,7 @@
 
 mod aggregate;
 mod alter;
+mod build;
 pub mod casts;
 mod comment;
 mod create;

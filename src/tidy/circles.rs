@@ -114,7 +114,6 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
                 "expression/function/string.rs",
                 "expression/evaluate/cast.rs",
             ),
-            ("parser/parse/expression.rs", "parser/parse/special.rs"),
             ("expression/query.rs", "expression/expression.rs"),
             ("planner/statement.rs", "planner/memory_table.rs"),
             ("planner/statement.rs", "planner/lib.rs"),

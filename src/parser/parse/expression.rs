@@ -4,8 +4,9 @@
 use pyql_base::error::Result;
 
 use super::Parser;
+use super::build::{call, expr};
 use super::lexer::Token;
-use crate::syntax::{Expr, LikeOperator, Node, Place, Quantified, Step};
+use crate::syntax::{Expr, LikeOperator, Node, Quantified, Step};
 
 /// Operator precedences, lowest first (PostgreSQL's documentation, 4.1.6).
 mod strength {
@@ -30,10 +31,6 @@ mod strength {
 enum Kind {
     Full,
     Restricted,
-}
-
-pub(super) fn expr(place: Place, node: Node) -> Expr {
-    Expr { place, node }
 }
 
 fn boxed(expression: Expr) -> Box<Expr> {
@@ -185,7 +182,7 @@ impl Parser<'_> {
             strength::AT => {
                 self.at += 3;
                 let zone = self.climb(strength::AT + 1, kind)?;
-                Ok(super::special::call(place, "timezone", vec![zone, left]))
+                Ok(call(place, "timezone", vec![zone, left]))
             }
             strength::COLLATE => {
                 self.advance();
@@ -358,7 +355,7 @@ impl Parser<'_> {
             }
             _ => return self.unexpected(),
         }
-        Ok(super::special::call(place, "overlaps", arguments))
+        Ok(call(place, "overlaps", arguments))
     }
 
     fn membership(&mut self, operand: Box<Expr>, negated: bool) -> Result<Node> {

@@ -2,7 +2,7 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 
-use super::expression::expr;
+use super::build::expr;
 use super::lexer::Token;
 use super::{Parser, keywords};
 use crate::keywords::{LockStrength, LockWait, SetOperator};

@@ -3,7 +3,7 @@
 use pyql_base::error::Result;
 
 use super::Parser;
-use super::expression::expr;
+use super::build::expr;
 use crate::syntax::{Cycle, Expr, Node, Search};
 
 impl Parser<'_> {

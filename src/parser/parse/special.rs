@@ -4,41 +4,13 @@
 use pyql_base::error::{Error, Result, SqlState};
 
 use super::Parser;
-use super::expression::expr;
+use super::build::{call, expr, plain_call};
 use super::keywords::Class;
 use super::lexer::Token;
 use crate::keywords::{Exclusion, FrameUnits};
 use crate::syntax::{
     Call, Expr, Name, Node, Over, Path, Place, TypeName, WindowBound, WindowFrame, WindowSpec,
 };
-
-/// Returns a call of a function in `pg_catalog`.
-pub(super) fn call(place: Place, name: &str, arguments: Vec<Expr>) -> Expr {
-    let name = Name {
-        text: name.to_owned(),
-        place,
-    };
-    expr(
-        place,
-        Node::Call(Box::new(plain_call(vec![name], arguments, true))),
-    )
-}
-
-fn plain_call(name: Path, arguments: Vec<Expr>, has_keywords: bool) -> Call {
-    Call {
-        name,
-        arguments,
-        names: Vec::new(),
-        star: false,
-        distinct: false,
-        variadic: false,
-        has_keywords,
-        order_by: Vec::new(),
-        within: Vec::new(),
-        filter: None,
-        over: None,
-    }
-}
 
 impl Parser<'_> {
     pub(super) fn primary(&mut self) -> Result<Expr> {
