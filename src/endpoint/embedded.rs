@@ -10,6 +10,7 @@
 //! Not handled: two processes that have one file open for writing. The lock on
 //! the data directory prevents it.
 
+mod config;
 pub mod found;
 mod idle;
 mod job;
@@ -42,7 +43,7 @@ use pyql_sqlite::hash::{Waiting, outcomes};
 use pyql_sqlite::{StorageError, copy, difference, hash, transfer};
 use pyql_types::Row;
 use pyql_types::difference::{Difference, Written};
-use pyql_types::id::{ClusterId, Incarnation, Index, SchemaVersion, Term, UserId};
+use pyql_types::id::{Incarnation, Index, SchemaVersion, Term, UserId};
 use pyql_vfs::wal_index;
 use tokio::sync::oneshot;
 
@@ -54,10 +55,11 @@ use super::{
     Queries, Read, ReadError, ReadNow, RowStream, Rows, SnapshotId, Stamp, Subject, TableHash,
 };
 
+pub use config::EmbeddedConfig;
 use idle::Idle;
 use job::{Job, Pin, Reply};
 use source::File;
-use writer_thread::{Shared, WriterThread};
+use writer_thread::{Shared, WriterThread, failed, unreadable};
 
 /// The interval at which commits are synced to disk and the size of the
 /// write-ahead log is checked.
@@ -86,20 +88,6 @@ const COPY_LEAVES: u64 = 48 << 20;
 
 /// The maximum time to wait for a snapshot at an index of the log.
 const PIN_WAIT: Duration = Duration::from_secs(1);
-
-/// Identifies a replica and its file.
-#[derive(Clone, Debug)]
-pub struct EmbeddedConfig {
-    pub path: PathBuf,
-    pub cluster: ClusterId,
-    /// The applied index of a new file: that of the entry that created the data
-    /// cluster.
-    pub born: Index,
-    /// Set if the file is a database of a user, see
-    /// [`user_file`](pyql_sqlite::user_file). The files of copies are then
-    /// named after this one, otherwise after that of the replica.
-    pub user_copies: Option<PathBuf>,
-}
 
 /// An endpoint for a replica in this process.
 pub struct Embedded {
@@ -293,10 +281,6 @@ impl From<ReadFailure> for ReadError {
     }
 }
 
-fn failed(error: StorageError) -> Fault {
-    Fault::Failed(error.to_string())
-}
-
 impl Embedded {
     /// Fails if a copy would leave too little free space on the disk.
     fn check_disk_space(&self) -> Result<(), Fault> {
@@ -309,14 +293,6 @@ impl Embedded {
         } else {
             Ok(())
         }
-    }
-}
-
-/// Reports a file that cannot be read as changed by others.
-fn unreadable(error: StorageError) -> Fault {
-    match error {
-        StorageError::Unreadable(_) => Fault::Tampered(error.to_string()),
-        _ => failed(error),
     }
 }
 

@@ -22,7 +22,7 @@ use pyql_types::{Row, Value};
 use rusqlite::{Connection, Rows, Statement, ToSql};
 
 use super::apply::SideLookup;
-use super::{StorageError, file, position, stored_row, stored_schema};
+use super::{StorageError, damage, file, position, stored_row, stored_schema};
 
 /// A piece ends when the canonical encodings of its rows have this many bytes.
 const PIECE_BYTES: usize = 4 << 20;
@@ -305,31 +305,6 @@ impl Lookup<'_> {
 
 fn lacks_a_row(table: &Table) -> StorageError {
     StorageError::Unreadable(format!("an index of table \"{}\" lacks a row", table.name))
-}
-
-/// Converts an error of reading: the file is damaged, unless the operation
-/// itself failed.
-pub(super) fn damage(error: rusqlite::Error) -> StorageError {
-    use rusqlite::ErrorCode::{
-        CannotOpen, DatabaseBusy, DatabaseLocked, OperationInterrupted, OutOfMemory,
-        SystemIoFailure,
-    };
-    let failed = matches!(
-        error.sqlite_error_code(),
-        Some(
-            CannotOpen
-                | DatabaseBusy
-                | DatabaseLocked
-                | OperationInterrupted
-                | OutOfMemory
-                | SystemIoFailure
-        )
-    );
-    if failed {
-        StorageError::from(error)
-    } else {
-        StorageError::Unreadable(super::describe(&error))
-    }
 }
 
 /// The values of a row's primary key.

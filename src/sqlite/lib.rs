@@ -93,6 +93,31 @@ impl From<rusqlite::Error> for StorageError {
     }
 }
 
+/// Converts an error of reading: the file is damaged, unless the operation
+/// itself failed.
+fn damage(error: rusqlite::Error) -> StorageError {
+    use rusqlite::ErrorCode::{
+        CannotOpen, DatabaseBusy, DatabaseLocked, OperationInterrupted, OutOfMemory,
+        SystemIoFailure,
+    };
+    let failed = matches!(
+        error.sqlite_error_code(),
+        Some(
+            CannotOpen
+                | DatabaseBusy
+                | DatabaseLocked
+                | OperationInterrupted
+                | OutOfMemory
+                | SystemIoFailure
+        )
+    );
+    if failed {
+        StorageError::from(error)
+    } else {
+        StorageError::Unreadable(describe(&error))
+    }
+}
+
 /// SQLite's message and extended error code, for operators and logs.
 pub fn describe(error: &rusqlite::Error) -> String {
     match error {

@@ -17,9 +17,6 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
     (
         "the file that owns a folder calls its parts, which use the types that it defines",
         &[
-            ("endpoint/embedded.rs", "endpoint/embedded/writer_thread.rs"),
-            ("sqlite/apply/mod.rs", "sqlite/apply/foreign.rs"),
-            ("sqlite/apply/mod.rs", "sqlite/apply/deferred.rs"),
             ("frontend-http/lib.rs", "frontend-http/backups.rs"),
             ("frontend-http/lib.rs", "frontend-http/checkup.rs"),
             ("frontend-http/lib.rs", "frontend-http/clusters.rs"),
@@ -122,7 +119,6 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
     (
         "not told apart yet",
         &[
-            ("sqlite/hash.rs", "sqlite/apply/side.rs"),
             ("frontend-http/rows.rs", "frontend-http/system.rs"),
             ("frontend-pg/connection.rs", "frontend-pg/portal.rs"),
             ("frontend-pg/connection.rs", "frontend-pg/prepared.rs"),

@@ -20,8 +20,8 @@ use pyql_sqlite::{StorageError, copy, user_file};
 use pyql_types::id::{Index, Term};
 use pyql_types::write::Outcome;
 
+use super::config::EmbeddedConfig;
 use super::job::{Job, Pin, Reply};
-use super::{EmbeddedConfig, failed, unreadable};
 use crate::gate::Gate;
 use crate::portion::{Suspect, portion};
 use crate::{Applied, Apply, Copied, CopySource, Fault, Position};
@@ -517,5 +517,17 @@ impl WriterThread {
         self.gate.begin_incarnation(standing.applied);
         self.gate.applied_to(standing.applied);
         Ok(writer)
+    }
+}
+
+pub(super) fn failed(error: StorageError) -> Fault {
+    Fault::Failed(error.to_string())
+}
+
+/// Reports a file that cannot be read as changed by others.
+pub(super) fn unreadable(error: StorageError) -> Fault {
+    match error {
+        StorageError::Unreadable(_) => Fault::Tampered(error.to_string()),
+        _ => failed(error),
     }
 }

@@ -13,9 +13,9 @@ use pyql_types::{Row, Value};
 use rusqlite::params_from_iter;
 
 use super::database::Database;
+use super::stop::{Done, Stop};
 use super::table::{StoredTable, Unique, UniquePart};
 use super::violation::duplicate_of;
-use super::{Done, Stop};
 
 /// The number of keys that are stored individually. After that, whole tables
 /// are checked.

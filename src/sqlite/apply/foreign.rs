@@ -13,9 +13,9 @@ use pyql_types::{Row, Value};
 use rusqlite::params_from_iter;
 
 use super::database::Database;
+use super::stop::{Done, Stop};
 use super::table::{StoredTable, conditions};
 use super::violation::{places, with_io};
-use super::{Done, Stop};
 
 /// A row that the transaction has written, in a table with foreign keys or
 /// references to it.

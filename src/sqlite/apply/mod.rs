@@ -20,6 +20,7 @@ mod partial;
 mod rows;
 mod searches;
 mod side;
+mod stop;
 mod table;
 mod violation;
 
@@ -30,7 +31,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use pyql_base::error::{Error, SqlState};
+use pyql_base::error::SqlState;
 use pyql_catalog::change::{SchemaChange, SchemaStep};
 use pyql_catalog::schema::Schema;
 use pyql_types::encode::encode_row;
@@ -51,6 +52,7 @@ pub use partial::{EntryChanges, Partial, TableChanges};
 pub use searches::Search;
 pub use side::SideEntries;
 pub(super) use side::{SideLookup, fill as fill_side_table};
+use stop::{Done, Stop};
 use table::StoredTable;
 pub(super) use table::Tables;
 
@@ -134,49 +136,6 @@ fn note_table(write: &Write, index: Index, changed: &mut BTreeMap<TableId, Index
             changed.extend(tables.iter().map(|table| (*table, index)));
         }
         Write::EndOfStatement => {}
-    }
-}
-
-/// The reason why a write failed.
-#[derive(Debug)]
-pub(super) enum Stop {
-    /// An error of the client's transaction.
-    Refused(Box<Failure>),
-    /// A failure of this replica.
-    Storage(String),
-}
-
-pub(super) type Done<T> = Result<T, Stop>;
-
-impl From<rusqlite::Error> for Stop {
-    fn from(error: rusqlite::Error) -> Stop {
-        Stop::Storage(super::describe(&error))
-    }
-}
-
-impl From<StorageError> for Stop {
-    fn from(error: StorageError) -> Stop {
-        Stop::Storage(error.to_string())
-    }
-}
-
-/// Classifies an error of an evaluation: errors of class 22 and 23 are the
-/// client's, all others are failures of the replica.
-impl From<Error> for Stop {
-    fn from(error: Error) -> Stop {
-        let report = error.report();
-        if !matches!(&report.state.class(), b"22" | b"23") {
-            return Stop::Storage(error.to_string());
-        }
-        Stop::Refused(Box::new(Failure {
-            schema: None,
-            state: report.state.0,
-            message: report.message.clone(),
-            detail: report.detail.clone(),
-            table: report.table.clone(),
-            column: report.column.clone(),
-            constraint: report.constraint.clone(),
-        }))
     }
 }
 

@@ -16,9 +16,10 @@ use rusqlite::{CachedStatement, params_from_iter};
 use super::database::is_constraint;
 use super::foreign::Touched;
 use super::side::{self, Entered};
+use super::stop::{Done, Stop};
 use super::table::StoredTable;
 use super::violation::{check_conditions, check_match, check_not_null, failure, find_duplicate};
-use super::{Done, Running, Stop, needs};
+use super::{Running, needs};
 use crate::stored_row;
 
 /// A point write cannot make a row larger than this. Other writes log the whole row, so the size

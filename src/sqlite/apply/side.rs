@@ -16,10 +16,9 @@ use pyql_types::name::quote;
 use rusqlite::params;
 
 use super::database::{Database, is_constraint};
+use super::stop::{Done, Stop};
 use super::table::{self, StoredTable, Unique, UniquePart};
-use super::{Done, Stop};
-use crate::hash::damage;
-use crate::{StorageError, stored_row};
+use crate::{StorageError, damage, stored_row};
 
 impl Unique {
     /// The values that must be unique. `None` for a row that is not in the

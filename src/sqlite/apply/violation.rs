@@ -14,8 +14,9 @@ use pyql_types::write::Failure;
 use rusqlite::params_from_iter;
 
 use super::database::Database;
+use super::side;
+use super::stop::{Done, Stop};
 use super::table::{StoredTable, Unique, UniquePart, conditions};
-use super::{Done, Stop, side};
 
 pub(super) fn failure(state: SqlState, message: String) -> Failure {
     Error::new(state, message).into()

@@ -10,8 +10,9 @@ use pyql_types::id::Index;
 use pyql_types::write::Outcome;
 use rusqlite::params;
 
-use super::{Pinned, Sum, damage};
+use super::{Pinned, Sum};
 use crate::StorageError;
+use crate::damage;
 use crate::position::OUTCOME_WINDOW;
 
 /// The maximum number of entries that are hashed at once, because each may have

@@ -1,0 +1,19 @@
+//! What is needed to open a replica in this process.
+
+use std::path::PathBuf;
+
+use pyql_types::id::{ClusterId, Index};
+
+/// Identifies a replica and its file.
+#[derive(Clone, Debug)]
+pub struct EmbeddedConfig {
+    pub path: PathBuf,
+    pub cluster: ClusterId,
+    /// The applied index of a new file: that of the entry that created the data
+    /// cluster.
+    pub born: Index,
+    /// Set if the file is a database of a user, see
+    /// [`user_file`](pyql_sqlite::user_file). The files of copies are then
+    /// named after this one, otherwise after that of the replica.
+    pub user_copies: Option<PathBuf>,
+}
