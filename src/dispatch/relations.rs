@@ -84,6 +84,7 @@ impl Dispatch {
             cluster: definition,
             schema: call.schema.clone(),
             system: self.system.schema().clone(),
+            system_tables: self.system.tables().clone(),
             user: user.clone(),
             context: call.context.clone(),
             live: Box::new(live),

@@ -19,8 +19,7 @@ use pyql_planner::statement::{CopyDirection, InsertSource, Statement};
 use pyql_types::id::TableId;
 use pyql_types::{Row, Value};
 
-use super::relation::{self, Relation};
-use super::{CatalogView, System};
+use super::{CatalogView, System, registry};
 
 /// The maximum number of values from system relations in one statement.
 const MAX_VALUES: usize = 200_000;
@@ -127,8 +126,7 @@ impl Inlining<'_> {
         if let Some(rows) = self.read.get(&table.id) {
             return Ok(rows.clone());
         }
-        let named = |relation: &&Relation| relation.table.id == table.id;
-        let Some(relation) = relation::all().iter().find(named) else {
+        let Some(relation) = registry::find(table.id) else {
             return Err(Error::internal("unknown system relation"));
         };
         let rows = Arc::new(relation.rows(self.view));

@@ -10,6 +10,7 @@
 //! It never reads the rows of a replica.
 
 mod access;
+mod description;
 mod filled;
 mod information_schema;
 mod inline;
@@ -21,6 +22,8 @@ mod pyql;
 mod pyql_joins;
 mod pyql_limits;
 mod pyql_work;
+mod read;
+mod registry;
 mod relation;
 pub mod statistics;
 mod value;
@@ -29,37 +32,23 @@ pub mod work;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits;
 use pyql_catalog::budget::Limit;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{Catalog, Cluster, User, UserKind};
-use pyql_executor::dialect::Overlaid;
-use pyql_executor::execution::Execution;
-use pyql_executor::query::Failure;
-use pyql_executor::{dialect, query, values};
 use pyql_expression::context::Context;
 use pyql_expression::effects::AdvisoryLock;
 use pyql_expression::expression::Expression;
 use pyql_expression::function::{names, shown};
-use pyql_expression::query::Query;
 use pyql_expression::visit;
 use pyql_planner::bind;
 use pyql_planner::bind::Binding;
 use pyql_types::difference::Difference;
 use pyql_types::id::{ClusterId, ColumnId, NodeId, ReplicaId, TableId, UserId};
 use pyql_types::two_phase::PreparedTransaction;
-use pyql_types::{Row, Type, Value};
+use pyql_types::{Type, Value};
 
-use filled::{Filled, Kept};
-use relation::Relation;
+pub use read::System;
 pub use work::SessionView;
-
-/// SQLite instructions between two checks of the statement's limits.
-const STEPS_PER_TICK: i32 = 1_000;
-
-/// The work that so many instructions count as.
-const UNITS_PER_TICK: usize = 8_000;
 
 /// A setting of the session as `pg_settings` shows it.
 #[derive(Clone, Debug, Default)]
@@ -116,6 +105,13 @@ pub struct SessionObjects {
     pub cursors: Vec<CursorView>,
 }
 
+/// The definition of a system relation.
+pub struct SystemTable {
+    table: Arc<Table>,
+    /// `pg_class.relkind`.
+    kind: char,
+}
+
 /// The data from which the system relations are computed for one query.
 pub struct CatalogView {
     pub catalog: Arc<Catalog>,
@@ -124,6 +120,8 @@ pub struct CatalogView {
     pub cluster: Arc<Cluster>,
     pub schema: Arc<Schema>,
     pub system: Arc<Schema>,
+    /// The system relations, which the catalogs list beside the tables of users.
+    pub system_tables: Arc<[SystemTable]>,
     pub user: Arc<User>,
     pub context: Arc<Context>,
     pub live: Box<dyn Live>,
@@ -290,150 +288,4 @@ pub struct LockView {
     pub process: i32,
     pub lock: AdvisoryLock,
     pub is_granted: bool,
-}
-
-/// The system's relations.
-pub struct System {
-    schema: Arc<Schema>,
-    filled: Filled,
-}
-
-impl Default for System {
-    fn default() -> System {
-        System::new()
-    }
-}
-
-impl System {
-    pub fn new() -> System {
-        let mut schema = Schema::default();
-        for relation in relation::all() {
-            schema
-                .tables
-                .insert(relation.table.id, Arc::new(relation.table.clone()));
-        }
-        System {
-            schema: Arc::new(schema),
-            filled: Filled::default(),
-        }
-    }
-
-    /// The relations as a schema, for the planner.
-    pub fn schema(&self) -> &Arc<Schema> {
-        &self.schema
-    }
-
-    /// Runs a query over system relations.
-    pub fn read(
-        &self,
-        view: &CatalogView,
-        query: &Query,
-        parameters: &Arc<[Value]>,
-        context: &Arc<Context>,
-    ) -> Result<Vec<Row>> {
-        let mut kept = match self.filled.take(view) {
-            Some(kept) => kept,
-            None => {
-                let connection = rusqlite::Connection::open_in_memory().map_err(failed)?;
-                query::prepare_connection(&connection).map_err(failed)?;
-                Kept::new(connection, view)
-            }
-        };
-        let mut volatile = Vec::new();
-        let mut is_complete = Ok(());
-        for id in dialect::tables(query) {
-            let named = |relation: &&Relation| relation.table.id == id;
-            let Some(relation) = relation::all().iter().find(named) else {
-                continue;
-            };
-            if kept.relations.contains(&id) {
-                continue;
-            }
-            let rows = relation.rows(view);
-            // Once the work must end, texts no longer parse, and the rows from them are missing.
-            is_complete = limits::scope::check();
-            if is_complete.is_err() {
-                break;
-            }
-            fill(&kept.connection, relation, rows).map_err(failed)?;
-            if filled::is_cacheable(relation) {
-                kept.relations.insert(id);
-            } else {
-                volatile.push(relation);
-            }
-        }
-        let rows = is_complete.and_then(|()| run(&mut kept.connection, query, parameters, context));
-        for relation in volatile {
-            let name = dialect::stored_name(&relation.table);
-            let dropped = kept.connection.execute_batch(&format!("DROP TABLE {name}"));
-            dropped.map_err(failed)?;
-        }
-        self.filled.put(kept);
-        rows
-    }
-}
-
-/// Runs a query over relations that have been filled.
-fn run(
-    connection: &mut rusqlite::Connection,
-    query: &Query,
-    parameters: &Arc<[Value]>,
-    context: &Arc<Context>,
-) -> Result<Vec<Row>> {
-    let rendered = Arc::new(dialect::render(query, &Overlaid::new())?);
-    let execution = Arc::new(Execution {
-        rendered,
-        parameters: parameters.clone(),
-        context: context.clone(),
-        overlay: None,
-    });
-    // What the query may take is looked at only while it runs, so that filled
-    // relations are kept when it may not go on.
-    let stop = || limits::spend(UNITS_PER_TICK).is_err();
-    let handled = connection.progress_handler(STEPS_PER_TICK, Some(stop));
-    handled.map_err(failed)?;
-    let rows = query::collect(connection, &execution);
-    let handled = connection.progress_handler(0, None::<fn() -> bool>);
-    handled.map_err(failed)?;
-    rows.map_err(|failure| match failure {
-        Failure::Statement(error) => error,
-        Failure::Interrupted => Error::new(SqlState::QUERY_CANCELED, "the query was interrupted"),
-        Failure::Database(cause) => failed(cause),
-    })
-}
-
-fn failed(cause: impl std::fmt::Display) -> Error {
-    Error::of_engine(
-        SqlState::INTERNAL_ERROR,
-        "the system relations cannot be read",
-        cause,
-    )
-}
-
-fn fill(
-    connection: &rusqlite::Connection,
-    relation: &Relation,
-    rows: Vec<Row>,
-) -> rusqlite::Result<()> {
-    let table = &relation.table;
-    let name = dialect::stored_name(table);
-    let columns = table.columns.iter().map(|column| {
-        let collation = values::collation(&column.ty).map(|name| format!(" COLLATE {name}"));
-        format!(
-            "{}{}",
-            dialect::quoted(&column.name),
-            collation.unwrap_or_default()
-        )
-    });
-    let columns: Vec<String> = columns.collect();
-    // Insert all rows in one transaction; otherwise each insert would be one.
-    connection.execute_batch(&format!("CREATE TABLE {name} ({})", columns.join(", ")))?;
-    let transaction = connection.unchecked_transaction()?;
-    let places = vec!["?"; table.columns.len()].join(", ");
-    let mut insert = connection.prepare(&format!("INSERT INTO {name} VALUES ({places})"))?;
-    for row in rows {
-        insert.execute(rusqlite::params_from_iter(row.iter().map(values::encode)))?;
-    }
-    drop(insert);
-    transaction.commit()
 }

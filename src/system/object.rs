@@ -10,7 +10,7 @@ pub(crate) use pyql_expression::function::names::{DATABASE_OWNER_ROLE, SYSTEM_RO
 use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId};
 
-use super::{CatalogView, relation};
+use super::CatalogView;
 
 /// A table or system relation as the catalogs show it.
 #[derive(Clone, Copy)]
@@ -41,7 +41,7 @@ impl Shown<'_> {
 
 /// The tables of the data cluster, followed by the system relations.
 pub(crate) fn relations(view: &CatalogView) -> impl Iterator<Item = Shown<'_>> {
-    let system = relation::all().iter().map(|relation| Shown {
+    let system = view.system_tables.iter().map(|relation| Shown {
         table: &relation.table,
         kind: relation.kind,
         owner: SYSTEM_ROLE,

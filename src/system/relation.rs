@@ -1,17 +1,11 @@
 //! The description of a system relation: its columns and the source of its
 //! rows.
-//!
-//! `columns/*.txt` lists the columns of PostgreSQL 15's catalogs in their order
-//! and with their oids. Types that are not supported are replaced by similar
-//! ones: `aclitem` and `pg_node_tree` by text, `xid` by int8.
-
-use std::sync::LazyLock;
 
 use pyql_catalog::schema::{Column, Namespace, PrimaryKey, Table};
 use pyql_types::id::{ColumnId, TableId};
 use pyql_types::{Row, Type, Value};
 
-use super::{CatalogView, information_schema, partitioned, pg_catalog, pyql};
+use super::{CatalogView, partitioned};
 
 /// A system relation.
 pub(crate) struct Relation {
@@ -40,18 +34,6 @@ impl Rows {
     pub(crate) fn new(columns: &'static [&'static str], rows: Vec<Row>) -> Rows {
         Rows { columns, rows }
     }
-}
-
-static ALL: LazyLock<Vec<Relation>> = LazyLock::new(|| {
-    let mut relations = pyql::relations();
-    relations.extend(pg_catalog::relations());
-    relations.extend(information_schema::relations());
-    relations
-});
-
-/// All system relations.
-pub(crate) fn all() -> &'static [Relation] {
-    &ALL
 }
 
 impl Relation {
@@ -109,7 +91,12 @@ fn default_value(column: &Column) -> Value {
     }
 }
 
-fn table(oid: u32, namespace: Namespace, name: &str, columns: Vec<(&str, Type, bool)>) -> Table {
+pub(crate) fn table(
+    oid: u32,
+    namespace: Namespace,
+    name: &str,
+    columns: Vec<(&str, Type, bool)>,
+) -> Table {
     let next_column = columns.len() as u16 + 1;
     let column = |(place, (name, ty, not_null)): (usize, (&str, Type, bool))| Column {
         not_null,
@@ -126,64 +113,4 @@ fn table(oid: u32, namespace: Namespace, name: &str, columns: Vec<(&str, Type, b
         foreign_keys: Vec::new(),
         checks: Vec::new(),
     }
-}
-
-/// Parses descriptions of relations: a line `name oid kind`, then indented
-/// lines of `column type`, where `!` after the type means NOT NULL.
-pub(crate) fn described(
-    text: &str,
-    namespace: Namespace,
-    source: impl Fn(&str) -> Source,
-) -> Vec<Relation> {
-    let mut headings: Vec<Heading<'_>> = Vec::new();
-    for line in text.lines() {
-        if let Some(columns) = line.strip_prefix("  ") {
-            let heading = headings.last_mut().expect("columns follow a name");
-            let columns = columns.split(',').map(str::trim);
-            heading
-                .columns
-                .extend(columns.filter(|text| !text.is_empty()).map(column));
-            continue;
-        }
-        let words: Vec<&str> = line.split(' ').collect();
-        let [name, oid, kind] = words.as_slice() else {
-            unreachable!("the descriptions are constant: {line}")
-        };
-        headings.push(Heading {
-            name,
-            oid: oid.parse().expect("an oid is a number"),
-            kind: if *kind == "v" { 'v' } else { 'r' },
-            columns: Vec::new(),
-        });
-    }
-    let relation = |heading: Heading<'_>| Relation {
-        source: source(heading.name),
-        kind: heading.kind,
-        table: table(heading.oid, namespace, heading.name, heading.columns),
-    };
-    headings.into_iter().map(relation).collect()
-}
-
-/// A relation whose columns are still being read.
-struct Heading<'a> {
-    name: &'a str,
-    oid: u32,
-    kind: char,
-    columns: Vec<(&'a str, Type, bool)>,
-}
-
-fn column(text: &str) -> (&str, Type, bool) {
-    let (name, ty) = text.split_once(' ').expect("a column has a type");
-    let not_null = ty.ends_with('!');
-    let ty = ty.trim_end_matches('!');
-    let named = |name: &str| {
-        let mut types = super::pg_type::plain();
-        types.find(|ty| ty.catalog_name() == name)
-    };
-    let found = match ty.strip_suffix("[]") {
-        Some(element) => named(element).map(|element| Type::Array(Box::new(element))),
-        None => named(ty),
-    };
-    let found = found.unwrap_or_else(|| unreachable!("the descriptions are constant: {text}"));
-    (name, found, not_null)
 }

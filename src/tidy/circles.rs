@@ -33,8 +33,6 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
             ("planner/bind.rs", "planner/bind/call.rs"),
             ("planner/bind.rs", "planner/bind/composite.rs"),
             ("planner/bind.rs", "planner/bind/compound.rs"),
-            ("system/lib.rs", "system/filled.rs"),
-            ("system/lib.rs", "system/relation.rs"),
         ],
     ),
     (
@@ -76,30 +74,6 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
                 "expression/function/template/mod.rs",
                 "expression/function/template/number_read.rs",
             ),
-            (
-                "system/information_schema/mod.rs",
-                "system/information_schema/column.rs",
-            ),
-            (
-                "system/information_schema/mod.rs",
-                "system/information_schema/constraint.rs",
-            ),
-            (
-                "system/information_schema/mod.rs",
-                "system/information_schema/user_type.rs",
-            ),
-            (
-                "system/information_schema/mod.rs",
-                "system/information_schema/table.rs",
-            ),
-            (
-                "system/information_schema/mod.rs",
-                "system/information_schema/routine.rs",
-            ),
-            ("system/relation.rs", "system/information_schema/mod.rs"),
-            ("system/relation.rs", "system/pg_catalog/mod.rs"),
-            ("system/relation.rs", "system/pg_type.rs"),
-            ("system/relation.rs", "system/pyql.rs"),
         ],
     ),
     (

@@ -6,7 +6,6 @@ use pyql_expression::function::names;
 use pyql_types::ty::Shape;
 use pyql_types::{Row, Type, Value};
 
-use super::catalog;
 use crate::relation::Rows;
 use crate::value::yes_or_no;
 use crate::{CatalogView, object};
@@ -63,7 +62,7 @@ pub(super) fn columns(view: &CatalogView) -> Rows {
                 _ => column.declared(),
             };
             let mut row = vec![
-                catalog(view),
+                view.catalog_name(),
                 Value::text(shown.table.namespace.name()),
                 Value::text(shown.table.name.as_str()),
                 Value::text(column.name.as_str()),
@@ -101,7 +100,7 @@ pub(super) fn columns(view: &CatalogView) -> Rows {
             if let Some(collation) = collation.filter(|it| *it != Collation::Default) {
                 row.resize(COLUMNS.len() - 3, Value::Null);
                 row.extend([
-                    catalog(view),
+                    view.catalog_name(),
                     Value::text("pg_catalog"),
                     Value::text(collation.name()),
                 ]);
@@ -202,7 +201,7 @@ pub(super) fn type_path(view: &CatalogView, ty: &Type) -> Row {
         .user_type(ty.element())
         .map_or("pg_catalog", |it| it.namespace.name());
     vec![
-        catalog(view),
+        view.catalog_name(),
         Value::text(schema),
         Value::text(ty.catalog_name()),
     ]

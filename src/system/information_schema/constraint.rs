@@ -4,7 +4,6 @@ use pyql_catalog::schema::{Action, Column, IndexKey, Table};
 use pyql_types::id::ColumnId;
 use pyql_types::{Row, Value};
 
-use super::catalog;
 use crate::object::Shown;
 use crate::relation::Rows;
 use crate::value::yes_or_no;
@@ -13,7 +12,7 @@ use crate::{CatalogView, object};
 /// The catalog, schema and name of a table or of one of its constraints.
 fn named(view: &CatalogView, table: &Table, name: &str) -> Row {
     vec![
-        catalog(view),
+        view.catalog_name(),
         Value::text(table.namespace.name()),
         Value::text(name),
     ]

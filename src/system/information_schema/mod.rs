@@ -12,10 +12,9 @@ mod user_type;
 mod view;
 
 use pyql_catalog::schema::Namespace;
-use pyql_types::Value;
 
-use super::CatalogView;
-use super::relation::{Relation, Rows, Source, described};
+use super::description::described;
+use super::relation::{Relation, Source};
 
 /// The source of each relation's rows. Relations that are in
 /// `columns/information_schema.txt` but not in this list are empty, because
@@ -67,16 +66,7 @@ const SOURCES: &[(&str, Source)] = &[
 
 pub(crate) fn relations() -> Vec<Relation> {
     let text = include_str!("../columns/information_schema.txt");
-    described(text, Namespace::InformationSchema, |name| {
-        let mut sources = SOURCES.iter();
-        let found = sources.find(|(source, _)| *source == name);
-        found.map_or((|_| Rows::NONE) as Source, |(_, source)| *source)
-    })
-}
-
-/// The name of the data cluster, which the standard calls the catalog.
-fn catalog(view: &CatalogView) -> Value {
-    view.catalog_name()
+    described(text, Namespace::InformationSchema, SOURCES)
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@ use pyql_catalog::trigger::{Event, Trigger};
 use pyql_expression::function::routine_text;
 use pyql_types::{Row, Value};
 
-use super::catalog;
 use super::column::{type_facts, type_path};
 use crate::CatalogView;
 use crate::relation::Rows;
@@ -48,7 +47,7 @@ pub(super) fn routines(view: &CatalogView) -> Rows {
                 it.language.name().to_uppercase(),
             ),
         };
-        row.push(catalog(view));
+        row.push(view.catalog_name());
         let body = if language == "SQL" { "SQL" } else { "EXTERNAL" };
         row.extend([
             Value::text(it.namespace.name()),
@@ -121,7 +120,7 @@ pub(super) fn parameters(view: &CatalogView) -> Rows {
 /// The unique path of a routine, followed by the description and the path of a type.
 fn typed(view: &CatalogView, routine: &Routine, oid: u32) -> Row {
     let mut row = vec![
-        catalog(view),
+        view.catalog_name(),
         Value::text(routine.namespace.name()),
         Value::text(format!("{}_{}", routine.name, routine.id.0)),
     ];
@@ -135,7 +134,7 @@ fn typed(view: &CatalogView, routine: &Routine, oid: u32) -> Row {
         ),
         None => row.extend([
             pseudo.clone(),
-            catalog(view),
+            view.catalog_name(),
             Value::text("pg_catalog"),
             pseudo,
         ]),
@@ -205,7 +204,7 @@ pub(super) fn update_columns(view: &CatalogView) -> Rows {
 fn placed(view: &CatalogView, table: &Table, trigger: &Trigger) -> Row {
     let path = |name: &str| {
         [
-            catalog(view),
+            view.catalog_name(),
             Value::text(table.namespace.name()),
             Value::text(name),
         ]

@@ -3,19 +3,18 @@
 use pyql_catalog::schema::Namespace;
 use pyql_types::{Type, Value};
 
-use super::catalog;
 use crate::relation::Rows;
 use crate::value::yes_or_no;
 use crate::{CatalogView, object};
 
 pub(crate) fn catalog_name(view: &CatalogView) -> Rows {
-    Rows::new(&["catalog_name"], vec![vec![catalog(view)]])
+    Rows::new(&["catalog_name"], vec![vec![view.catalog_name()]])
 }
 
 pub(crate) fn schemata(view: &CatalogView) -> Rows {
     let row = |(namespace, owner): (Namespace, u32)| {
         vec![
-            catalog(view),
+            view.catalog_name(),
             Value::text(namespace.name()),
             Value::text(view.role_name(owner)),
         ]
@@ -37,7 +36,7 @@ pub(super) fn tables(view: &CatalogView) -> Rows {
     ];
     let row = |shown: object::Shown<'_>| {
         vec![
-            catalog(view),
+            view.catalog_name(),
             Value::text(shown.table.namespace.name()),
             Value::text(shown.table.name.as_str()),
             Value::text(if shown.table.id.is_temporary() {
@@ -88,7 +87,7 @@ pub(super) fn sequences(view: &CatalogView) -> Rows {
         };
         let text = |number: i64| Value::text(number.to_string());
         vec![
-            catalog(view),
+            view.catalog_name(),
             Value::text(sequence.namespace.name()),
             Value::text(sequence.name.as_str()),
             Value::text(sequence.ty.to_string()),
@@ -119,7 +118,7 @@ pub(crate) fn character_sets(view: &CatalogView) -> Rows {
         Value::text("UTF8"),
         Value::text("UCS"),
         Value::text("UTF8"),
-        catalog(view),
+        view.catalog_name(),
         Value::text("pg_catalog"),
         Value::text("C"),
     ];
@@ -135,7 +134,7 @@ pub(crate) fn collations(view: &CatalogView) -> Rows {
     ];
     let row = |name: &str| {
         vec![
-            catalog(view),
+            view.catalog_name(),
             Value::text("pg_catalog"),
             Value::text(name),
             Value::text("NO PAD"),

@@ -28,8 +28,9 @@ mod view;
 
 use pyql_catalog::schema::Namespace;
 
+use super::description::described;
 use super::pg_type;
-use super::relation::{Relation, Rows, Source, described};
+use super::relation::{Relation, Source};
 
 /// The source of each relation's rows. Relations that are in
 /// `columns/pg_catalog.txt` but not in this list are empty, because they
@@ -118,11 +119,7 @@ const SOURCES: &[(&str, Source)] = &[
 
 pub(crate) fn relations() -> Vec<Relation> {
     let text = include_str!("../columns/pg_catalog.txt");
-    described(text, Namespace::PgCatalog, |name| {
-        let mut sources = SOURCES.iter();
-        let found = sources.find(|(source, _)| *source == name);
-        found.map_or((|_| Rows::NONE) as Source, |(_, source)| *source)
-    })
+    described(text, Namespace::PgCatalog, SOURCES)
 }
 
 #[cfg(test)]

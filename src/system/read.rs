@@ -1,0 +1,179 @@
+//! Runs queries over system relations, which it first fills with their rows.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits;
+use pyql_catalog::schema::Schema;
+use pyql_executor::dialect::Overlaid;
+use pyql_executor::execution::Execution;
+use pyql_executor::query::Failure;
+use pyql_executor::{dialect, query, values};
+use pyql_expression::context::Context;
+use pyql_expression::query::Query;
+use pyql_types::{Row, Value};
+
+use super::filled::{self, Filled, Kept};
+use super::relation::Relation;
+use super::{CatalogView, SystemTable, registry};
+
+/// SQLite instructions between two checks of the statement's limits.
+const STEPS_PER_TICK: i32 = 1_000;
+
+/// The work that so many instructions count as.
+const UNITS_PER_TICK: usize = 8_000;
+
+/// The system's relations.
+pub struct System {
+    schema: Arc<Schema>,
+    tables: Arc<[SystemTable]>,
+    filled: Filled,
+}
+
+impl Default for System {
+    fn default() -> System {
+        System::new()
+    }
+}
+
+impl System {
+    pub fn new() -> System {
+        let table = |relation: &Relation| SystemTable {
+            table: Arc::new(relation.table.clone()),
+            kind: relation.kind,
+        };
+        let tables: Arc<[SystemTable]> = registry::all().iter().map(table).collect();
+        let mut schema = Schema::default();
+        for SystemTable { table, .. } in tables.iter() {
+            schema.tables.insert(table.id, table.clone());
+        }
+        System {
+            schema: Arc::new(schema),
+            tables,
+            filled: Filled::default(),
+        }
+    }
+
+    /// The relations as a schema, for the planner.
+    pub fn schema(&self) -> &Arc<Schema> {
+        &self.schema
+    }
+
+    /// The definitions of the relations, for a [`CatalogView`].
+    pub fn tables(&self) -> &Arc<[SystemTable]> {
+        &self.tables
+    }
+
+    /// Runs a query over system relations.
+    pub fn read(
+        &self,
+        view: &CatalogView,
+        query: &Query,
+        parameters: &Arc<[Value]>,
+        context: &Arc<Context>,
+    ) -> Result<Vec<Row>> {
+        let mut kept = match self.filled.take(view) {
+            Some(kept) => kept,
+            None => {
+                let connection = rusqlite::Connection::open_in_memory().map_err(failed)?;
+                query::prepare_connection(&connection).map_err(failed)?;
+                Kept::new(connection, view)
+            }
+        };
+        let mut volatile = Vec::new();
+        let mut is_complete = Ok(());
+        for id in dialect::tables(query) {
+            let Some(relation) = registry::find(id) else {
+                continue;
+            };
+            if kept.relations.contains(&id) {
+                continue;
+            }
+            let rows = relation.rows(view);
+            // Once the work must end, texts no longer parse, and the rows from them are missing.
+            is_complete = limits::scope::check();
+            if is_complete.is_err() {
+                break;
+            }
+            fill(&kept.connection, relation, rows).map_err(failed)?;
+            if filled::is_cacheable(relation) {
+                kept.relations.insert(id);
+            } else {
+                volatile.push(relation);
+            }
+        }
+        let rows = is_complete.and_then(|()| run(&mut kept.connection, query, parameters, context));
+        for relation in volatile {
+            let name = dialect::stored_name(&relation.table);
+            let dropped = kept.connection.execute_batch(&format!("DROP TABLE {name}"));
+            dropped.map_err(failed)?;
+        }
+        self.filled.put(kept);
+        rows
+    }
+}
+
+/// Runs a query over relations that have been filled.
+fn run(
+    connection: &mut rusqlite::Connection,
+    query: &Query,
+    parameters: &Arc<[Value]>,
+    context: &Arc<Context>,
+) -> Result<Vec<Row>> {
+    let rendered = Arc::new(dialect::render(query, &Overlaid::new())?);
+    let execution = Arc::new(Execution {
+        rendered,
+        parameters: parameters.clone(),
+        context: context.clone(),
+        overlay: None,
+    });
+    // What the query may take is looked at only while it runs, so that filled
+    // relations are kept when it may not go on.
+    let stop = || limits::spend(UNITS_PER_TICK).is_err();
+    let handled = connection.progress_handler(STEPS_PER_TICK, Some(stop));
+    handled.map_err(failed)?;
+    let rows = query::collect(connection, &execution);
+    let handled = connection.progress_handler(0, None::<fn() -> bool>);
+    handled.map_err(failed)?;
+    rows.map_err(|failure| match failure {
+        Failure::Statement(error) => error,
+        Failure::Interrupted => Error::new(SqlState::QUERY_CANCELED, "the query was interrupted"),
+        Failure::Database(cause) => failed(cause),
+    })
+}
+
+fn failed(cause: impl std::fmt::Display) -> Error {
+    Error::of_engine(
+        SqlState::INTERNAL_ERROR,
+        "the system relations cannot be read",
+        cause,
+    )
+}
+
+fn fill(
+    connection: &rusqlite::Connection,
+    relation: &Relation,
+    rows: Vec<Row>,
+) -> rusqlite::Result<()> {
+    let table = &relation.table;
+    let name = dialect::stored_name(table);
+    let columns = table.columns.iter().map(|column| {
+        let collation = values::collation(&column.ty).map(|name| format!(" COLLATE {name}"));
+        format!(
+            "{}{}",
+            dialect::quoted(&column.name),
+            collation.unwrap_or_default()
+        )
+    });
+    let columns: Vec<String> = columns.collect();
+    // Insert all rows in one transaction; otherwise each insert would be one.
+    connection.execute_batch(&format!("CREATE TABLE {name} ({})", columns.join(", ")))?;
+    let transaction = connection.unchecked_transaction()?;
+    let places = vec!["?"; table.columns.len()].join(", ");
+    let mut insert = connection.prepare(&format!("INSERT INTO {name} VALUES ({places})"))?;
+    for row in rows {
+        insert.execute(rusqlite::params_from_iter(row.iter().map(values::encode)))?;
+    }
+    drop(insert);
+    transaction.commit()
+}
