@@ -25,8 +25,9 @@ use tokio_util::sync::CancellationToken;
 use super::error::Failure;
 use super::quorum::quorum_json;
 use super::relay::{self, ATTEMPT, Attempt};
+use super::router::router;
 use super::server::{Answer, route};
-use super::{Http, request_id, router, system};
+use super::{Http, request_id, system};
 
 /// The REST API of a node, whoever leads.
 pub struct Front {

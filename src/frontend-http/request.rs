@@ -10,7 +10,9 @@ use pyql_auth::header::Credentials;
 use pyql_auth::ticket::Ticket;
 use pyql_auth::token::{Purpose, TokenError};
 use pyql_auth::{rights, token};
+use pyql_catalog::schema::Table;
 use pyql_catalog::{Catalog, Cluster, SYSTEM_CLUSTER, User};
+use pyql_planner::pyql;
 use pyql_session::Client;
 use pyql_types::id::{ClusterId, UserId};
 use pyql_types::receipt::Relayed;
@@ -354,4 +356,18 @@ pub(super) fn cluster_of(catalog: &Catalog, text: &str) -> Result<NamedCluster, 
         .cloned()
         .map(NamedCluster::Data)
         .ok_or_else(|| Failure::warning(StatusCode::NOT_FOUND, format!("no cluster with id {id}")))
+}
+
+/// Finds a table of the data cluster that the request calls `name`.
+pub(super) fn find_table<'a>(
+    cluster: &'a Cluster,
+    name: &str,
+    table: &str,
+) -> Result<&'a Arc<Table>, Failure> {
+    pyql::table(&cluster.schema, table).map_err(|_| {
+        Failure::message(
+            StatusCode::NOT_FOUND,
+            format!("table {table} was not found in cluster {name}"),
+        )
+    })
 }

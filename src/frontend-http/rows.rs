@@ -13,7 +13,6 @@ use axum::response::Response;
 use axum::routing::get;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::Cluster;
-use pyql_catalog::schema::Table;
 use pyql_planner::pyql;
 use pyql_planner::pyql::{Change, Json, Wanted};
 use pyql_session::Reply;
@@ -22,7 +21,7 @@ use serde_json::json;
 use super::body::{Body, with_io};
 use super::encode::RowEncoder;
 use super::error::{Failure, ok};
-use super::request::{Caller, NamedCluster};
+use super::request::{Caller, NamedCluster, find_table};
 use super::write::{Running, Write, start};
 use super::{Http, clusters, stream, system, views};
 
@@ -136,7 +135,7 @@ async fn read(
         NamedCluster::System => return Box::pin(views::read(http, table, &wanted)).await,
         NamedCluster::Data(cluster) => cluster,
     };
-    let definition = find(&cluster, name, table)?;
+    let definition = find_table(&cluster, name, table)?;
     if wanted.is_without_selection() {
         return Err(Failure::missing_selection(table));
     }
@@ -162,7 +161,7 @@ async fn write(
         NamedCluster::System => return views::write(http, table, &change, body).await,
         NamedCluster::Data(cluster) => cluster,
     };
-    let definition = find(&cluster, name, table)?;
+    let definition = find_table(&cluster, name, table)?;
     let input = match change {
         Change::DeleteKey(_) => Json::Null,
         _ => body
@@ -186,24 +185,11 @@ fn config(http: &Http, caller: &Caller, name: &str, table: &str) -> Result<Respo
     let description = match caller.home(http, name)? {
         NamedCluster::System => views::describe(&views::View::named(table)?.table()),
         NamedCluster::Data(cluster) => {
-            let definition = find(&cluster, name, table)?;
+            let definition = find_table(&cluster, name, table)?;
             pyql::describe(&cluster.schema, definition)
         }
     };
     Ok(ok(&json!({ table: description })))
-}
-
-pub(super) fn find<'a>(
-    cluster: &'a Cluster,
-    name: &str,
-    table: &str,
-) -> Result<&'a Arc<Table>, Failure> {
-    pyql::table(&cluster.schema, table).map_err(|_| {
-        Failure::message(
-            StatusCode::NOT_FOUND,
-            format!("table {table} was not found in cluster {name}"),
-        )
-    })
 }
 
 /// Returns the route's error for a body that is not valid JSON.

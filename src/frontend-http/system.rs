@@ -22,11 +22,11 @@ use serde_json::{Map, Value as Json, json};
 use super::body::Body;
 use super::error::{Failure, ok};
 use super::quorum::quorum_json;
-use super::request::{Admin, Caller, Local, NamedCluster, cluster_of};
+use super::request::{Admin, Caller, Local, NamedCluster, cluster_of, find_table};
 use super::unread::NoBody;
 use super::views::View;
 use super::write::acknowledged;
-use super::{Http, checkup, metrics, rows};
+use super::{Http, checkup, metrics};
 
 const READY: &str = "/cluster/pyql/ready";
 const METRICS: &str = "/metrics";
@@ -235,7 +235,7 @@ fn both_sides(
             (node_entries(&catalog), SYSTEM_CLUSTER.to_owned())
         }
         NamedCluster::Data(cluster) => {
-            rows::find(&cluster, &cluster.name, table)?;
+            find_table(&cluster, &cluster.name, table)?;
             (replica_entries(&catalog, &cluster), cluster.name.clone())
         }
     };
@@ -372,7 +372,7 @@ fn replica_of(
     let NamedCluster::Data(found) = cluster_of(&http.dispatch.catalog(), cluster)? else {
         return Err(missing());
     };
-    rows::find(&found, &found.name, table)?;
+    find_table(&found, &found.name, table)?;
     let replica = found
         .replicas
         .values()

@@ -17,16 +17,6 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
     (
         "the file that owns a folder calls its parts, which use the types that it defines",
         &[
-            ("frontend-http/lib.rs", "frontend-http/backups.rs"),
-            ("frontend-http/lib.rs", "frontend-http/checkup.rs"),
-            ("frontend-http/lib.rs", "frontend-http/clusters.rs"),
-            ("frontend-http/lib.rs", "frontend-http/console/mod.rs"),
-            ("frontend-http/lib.rs", "frontend-http/join.rs"),
-            ("frontend-http/lib.rs", "frontend-http/rows.rs"),
-            ("frontend-http/lib.rs", "frontend-http/status.rs"),
-            ("frontend-http/lib.rs", "frontend-http/system.rs"),
-            ("frontend-http/lib.rs", "frontend-http/users.rs"),
-            ("frontend-http/views/mod.rs", "frontend-http/views/rows.rs"),
             ("frontend-pg/lib.rs", "frontend-pg/relay/mod.rs"),
             ("frontend-pg/lib.rs", "frontend-pg/resume.rs"),
             ("frontend-pg/lib.rs", "frontend-pg/startup.rs"),
@@ -93,7 +83,6 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
     (
         "not told apart yet",
         &[
-            ("frontend-http/rows.rs", "frontend-http/system.rs"),
             ("frontend-pg/connection.rs", "frontend-pg/portal.rs"),
             ("frontend-pg/connection.rs", "frontend-pg/prepared.rs"),
             ("frontend-pg/fetch.rs", "frontend-pg/portal.rs"),

@@ -10,7 +10,7 @@ use pyql_planner::pyql;
 use pyql_types::{Row, Value};
 use serde_json::{Value as JsonValue, json};
 
-use super::{View, describe};
+use super::definition::{View, describe};
 use crate::quorum::quorum_json;
 use crate::{Http, system};
 

@@ -1,6 +1,7 @@
 //! Tests of the views over a small catalog, and of sharing.
 
 use pyql_auth::password::verifier;
+use pyql_catalog::schema::Schema;
 use pyql_catalog::{
     Cluster, EngineKind, Node, Place, Replica, ReplicaState, TokenKey, User, UserKind,
 };
