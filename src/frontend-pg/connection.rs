@@ -32,8 +32,7 @@ use super::error::{Stop, put_encoded_error, put_notice};
 use super::frame::{put_message, put_rough_string};
 use super::introduction::{Introduction, News, Progress};
 use super::named::Named;
-use super::portal::Portal;
-use super::prepared::Prepared;
+use super::objects::{Portal, Prepared};
 use super::wire::{Frame, Wire, protocol_fatal};
 
 /// How often an idle client with an open transaction is checked for lost access

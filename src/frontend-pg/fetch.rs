@@ -15,8 +15,8 @@ use pyql_types::Row;
 
 use super::connection::{Connection, cancel_on_disconnect};
 use super::error::Stop;
-use super::portal::State;
-use super::rows::RowSource;
+use super::objects::{State, duplicate_name};
+use super::row_source::RowSource;
 
 /// The maximum number of rows that a FETCH from a portal returns. The rows are
 /// collected in memory; this is meant for drivers that read a result in steps.
@@ -138,14 +138,6 @@ impl Connection {
         self.finish(name, state);
         Ok(taken)
     }
-}
-
-/// The error for a name that another cursor or portal has.
-pub(super) fn duplicate_name(name: &str) -> Error {
-    Error::new(
-        SqlState::DUPLICATE_CURSOR,
-        format!("cursor \"{name}\" already exists"),
-    )
 }
 
 fn forward_only() -> Error {

@@ -30,12 +30,15 @@ mod frame;
 mod introduction;
 mod message;
 mod named;
+mod objects;
 mod portal;
 mod prepared;
 mod relay;
 mod resume;
+mod row_source;
 mod rows;
 mod scram;
+mod server;
 mod simple;
 mod startup;
 mod wire;
@@ -44,31 +47,20 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pyql_base::tls::ListenerTls;
-use pyql_dispatch::serving::Serving;
 use pyql_frontend::Limits;
-use pyql_frontend::logins::Logins;
-use pyql_frontend::waiting::{Connections, Place};
+use pyql_frontend::waiting::Place;
 use pyql_peer::multiplex::Stream;
-use rand::RngCore;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
-use tokio_util::sync::CancellationToken;
 
-use attachment::Attachments;
-use cancel::{Cancels, RecentCancels};
 use client_socket::ClientSocket;
 use error::Stop;
 use introduction::{DOES_NOT_LEAD, Introduction, LEADS};
 use relay::Relay;
+pub use server::{PgLimits, RESERVED_SESSIONS, Server};
 use startup::{Protection, Started};
 use wire::Wire;
-
-/// `superuser_reserved_connections`: the number of sessions that are reserved
-/// for administrators.
-pub const RESERVED_SESSIONS: usize = 3;
 
 /// The time for running statements to finish at shutdown. After that they are
 /// cancelled.
@@ -80,42 +72,6 @@ const TRANSACTION_GRACE: Duration = Duration::from_secs(8);
 /// The time after which connections are closed at shutdown, even if a client
 /// does not read its results.
 const DRAIN: Duration = Duration::from_secs(10);
-
-/// The limits on clients of this front end.
-#[derive(Clone, Copy, Debug)]
-pub struct PgLimits {
-    /// `max_connections`: the maximum number of sessions.
-    pub sessions: usize,
-    /// The maximum number of connections that have not logged in. They do not
-    /// count as sessions.
-    pub starting: usize,
-    /// `authentication_timeout`: the time limit from connecting to the end of
-    /// the authentication.
-    pub authentication: Duration,
-}
-
-/// The state that all connections of this front end share.
-pub struct Server {
-    serving: Arc<Serving>,
-    tls: Arc<ListenerTls>,
-    logins: Arc<Logins>,
-    cancels: Arc<Cancels>,
-    /// The same for the reads that this node answers for sessions at the leader.
-    read_cancels: Arc<Cancels>,
-    recent_cancels: RecentCancels,
-    attachments: Arc<Attachments>,
-    /// Has one permit for each session.
-    sessions: Arc<Semaphore>,
-    /// The clients of other nodes that have not logged in yet.
-    relayed_logins: Arc<Connections>,
-    limits: PgLimits,
-    /// Used to generate the salts of unknown users until the catalog has a key
-    /// for this.
-    mock_secret: [u8; 32],
-    shutdown: CancellationToken,
-    /// Cancelled when the time is over that this node's clients have to finish.
-    closing: CancellationToken,
-}
 
 /// Serves clients until the node stops. Idle clients then get the error 57P01,
 /// and the others get it when their statement is done.
@@ -149,31 +105,6 @@ pub async fn serve(listener: TcpListener, server: Arc<Server>) {
 }
 
 impl Server {
-    pub fn new(
-        serving: Arc<Serving>,
-        tls: Arc<ListenerTls>,
-        logins: Arc<Logins>,
-        limits: PgLimits,
-    ) -> Arc<Server> {
-        let mut mock_secret = [0; 32];
-        rand::rng().fill_bytes(&mut mock_secret);
-        Arc::new(Server {
-            shutdown: serving.parts().shutdown.clone(),
-            serving,
-            tls,
-            logins,
-            cancels: Arc::default(),
-            read_cancels: Arc::default(),
-            recent_cancels: RecentCancels::default(),
-            attachments: Arc::default(),
-            closing: CancellationToken::new(),
-            sessions: Arc::new(Semaphore::new(limits.sessions)),
-            relayed_logins: Connections::new(limits.starting),
-            limits,
-            mock_secret,
-        })
-    }
-
     /// Serves one client.
     async fn connection(self: Arc<Self>, stream: TcpStream, peer: SocketAddr, place: Arc<Place>) {
         let client = ClientSocket::of(&stream);

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::Kept;
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::cast;
 use pyql_parser::command::TransactionStatement;
@@ -20,38 +19,11 @@ use super::connection::{Connection, cancel_on_disconnect};
 use super::describe::returns_rows;
 use super::encode::{Counted, Format, Formats};
 use super::error::{Stop, protocol_violation};
-use super::fetch::duplicate_name;
 use super::frame::put_empty;
 use super::message::{Bind, Execute, text_value, with_utf8};
-use super::prepared::{refuse_if_failed, refuse_if_full};
-use super::rows::RowSource;
-
-/// A statement with its parameters.
-pub(super) struct Portal {
-    sql: Arc<str>,
-    pub(super) plan: Arc<Plan>,
-    /// The plan that has the columns of the result. It differs from `plan` for
-    /// FETCH and EXECUTE.
-    pub(super) described: Arc<Plan>,
-    pub(super) formats: Formats,
-    pub(super) state: State,
-    /// The memory of the parameters or rows in `state`.
-    kept: Kept,
-}
-
-pub(super) enum State {
-    Bound(Vec<Value>),
-    Rows {
-        source: RowSource,
-        tag: Tag,
-    },
-    /// All rows were sent.
-    Finished {
-        tag: Tag,
-    },
-    /// The statement returned no rows and has run, or it has failed.
-    Spent,
-}
+use super::objects::{Portal, State, duplicate_name, no_portal, refuse_if_full};
+use super::prepared::refuse_if_failed;
+use super::row_source::RowSource;
 
 impl Connection {
     /// Begins an implicit transaction, which lasts until Sync or the end of a
@@ -295,13 +267,6 @@ fn ends_transaction(plan: &Plan) -> bool {
                 | TransactionStatement::Rollback { .. }
                 | TransactionStatement::Prepare(_)
         )
-    )
-}
-
-pub(super) fn no_portal(name: &str) -> Error {
-    Error::new(
-        SqlState::INVALID_CURSOR_NAME,
-        format!("portal \"{name}\" does not exist"),
     )
 }
 

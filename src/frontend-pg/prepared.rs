@@ -4,13 +4,11 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::Kept;
 use pyql_parser::command::{SessionStatement, TransactionStatement};
 use pyql_planner::statement::Statement;
 use pyql_planner::{CHANGED_RESULT, Plan};
 use pyql_session::{Session, TransactionStatus};
 use pyql_types::{Type, Value, row_bytes};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::connection::Connection;
 use super::describe::{put_parameters, put_result};
@@ -19,61 +17,12 @@ use super::error::Stop;
 use super::frame::put_empty;
 use super::introduction::Described;
 use super::message::{Parse, Target, check_quotes, with_utf8};
-use super::portal::no_portal;
-
-/// The maximum number of prepared statements, and of portals, in a connection.
-/// Drivers use a few hundred; a client that never closes them reaches this
-/// limit.
-const MAX_NAMED: usize = 10_000;
+use super::objects::{Prepared, no_portal, refuse_if_full};
 
 /// The approximate memory of a plan: a fixed part, and so much for each byte of
 /// the statement's text.
 const PLAN_BYTES: usize = 4 << 10;
 const PLAN_BYTES_PER_BYTE: usize = 16;
-
-/// A prepared statement.
-pub(super) struct Prepared {
-    pub(super) sql: Arc<str>,
-    types: Vec<Option<Type>>,
-    pub(super) plan: Arc<Plan>,
-    /// The values of the plan's parameters if these replace literals of the
-    /// text. The client then provides no parameters.
-    pub(super) literals: Vec<Value>,
-    /// Whether the plan was made for an uncommitted schema. Another schema may
-    /// get the same version, so the plan is not reused.
-    provisional: bool,
-    /// If it was prepared at an earlier leader and has no plan yet: the hash of its columns.
-    told_columns: Option<u64>,
-    _kept: Kept,
-}
-
-impl Prepared {
-    pub(super) fn described(&self) -> Described {
-        let columns = self.told_columns.unwrap_or_else(|| {
-            let text: String = self
-                .plan
-                .columns
-                .iter()
-                .map(|it| format!("{}\0{} {}\0", it.name, it.ty.oid(), it.ty.modifier()))
-                .collect();
-            xxh3_64(text.as_bytes())
-        });
-        Described {
-            sql: self.sql.clone(),
-            types: self.types.clone(),
-            columns,
-        }
-    }
-
-    /// Returns the types of the parameters that the client provides.
-    pub(super) fn parameters(&self) -> &[Type] {
-        if self.literals.is_empty() {
-            &self.plan.parameters
-        } else {
-            &[]
-        }
-    }
-}
 
 /// Fails with 25P02 if the transaction has failed and the statement does not
 /// end it.
@@ -294,16 +243,6 @@ impl Connection {
             self.session.planner().unlist_statement(None);
         }
     }
-}
-
-pub(super) fn refuse_if_full(count: usize, what: &str) -> Result<()> {
-    if count < MAX_NAMED {
-        return Ok(());
-    }
-    Err(Error::new(
-        SqlState::CONFIGURATION_LIMIT_EXCEEDED,
-        format!("too many {what}: {MAX_NAMED} are open"),
-    ))
 }
 
 /// Converts a parameter type of a Parse message. 0 and `unknown` mean that the

@@ -3,80 +3,22 @@
 
 use pyql_base::error::Result;
 use pyql_base::limits::apart_if_large;
-use pyql_endpoint::RowStream;
-use pyql_leader::refused::cancelled;
 use pyql_planner::Plan;
-use pyql_session::{Canceller, Tag};
+use pyql_session::Tag;
+use pyql_types::row_bytes;
 use pyql_types::settings::Io;
-use pyql_types::{Row, row_bytes};
-use tokio::sync::mpsc;
 
 use super::connection::{Connection, cancel_on_disconnect};
 use super::encode::{Encoder, Formats, put_complete, put_complete_counted};
 use super::error::Stop;
+use super::row_source::RowSource;
 use super::wire::FLUSH_SIZE;
-
-/// A stream of rows that can be interrupted and continued.
-pub(super) struct RowSource {
-    ready: std::vec::IntoIter<Row>,
-    more: Option<mpsc::Receiver<Result<Vec<Row>>>>,
-}
 
 /// The result of [`Connection::send_rows`].
 pub(super) struct Sent {
     pub(super) rows: u64,
     /// Whether the limit was reached, so that there may be more rows.
     pub(super) stopped: bool,
-}
-
-impl From<RowStream> for RowSource {
-    fn from(stream: RowStream) -> RowSource {
-        match stream {
-            RowStream::Ready(rows) => RowSource {
-                ready: rows.into_iter(),
-                more: None,
-            },
-            RowStream::Flowing(more) => RowSource {
-                ready: Vec::new().into_iter(),
-                more: Some(more),
-            },
-        }
-    }
-}
-
-impl RowSource {
-    /// Returns the memory of the rows that were already received, in bytes.
-    pub(super) fn ready_bytes(&self) -> usize {
-        self.ready.as_slice().iter().map(|row| row_bytes(row)).sum()
-    }
-
-    /// Returns the next row that was already received.
-    pub(super) fn ready(&mut self) -> Option<Row> {
-        self.ready.next()
-    }
-
-    /// Waits for more rows. Returns `false` at the end. Fails as soon as the
-    /// statement is cancelled, even if the function that runs notices it later.
-    pub(super) async fn wait(&mut self, canceller: &Canceller) -> Result<bool> {
-        let Some(more) = &mut self.more else {
-            return Ok(false);
-        };
-        let received = tokio::select! {
-            biased;
-            received = more.recv() => received,
-            () = canceller.cancelled() => return Err(cancelled()),
-        };
-        match received {
-            Some(rows) => {
-                self.ready = rows?.into_iter();
-                Ok(true)
-            }
-            None => {
-                self.more = None;
-                Ok(false)
-            }
-        }
-    }
 }
 
 impl Connection {

@@ -17,7 +17,8 @@ use super::error::Stop;
 use super::frame::put_empty;
 use super::message::{check_quotes, lone_string, with_utf8};
 use super::prepared::refuse_if_failed;
-use super::rows::{RowSource, put_tag};
+use super::row_source::RowSource;
+use super::rows::put_tag;
 
 /// The message that ends the result of a statement.
 enum End {

@@ -17,9 +17,6 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
     (
         "the file that owns a folder calls its parts, which use the types that it defines",
         &[
-            ("frontend-pg/lib.rs", "frontend-pg/relay/mod.rs"),
-            ("frontend-pg/lib.rs", "frontend-pg/resume.rs"),
-            ("frontend-pg/lib.rs", "frontend-pg/startup.rs"),
             ("planner/bind.rs", "planner/bind/call.rs"),
             ("planner/bind.rs", "planner/bind/composite.rs"),
             ("planner/bind.rs", "planner/bind/compound.rs"),
@@ -78,16 +75,6 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
             ("expression/query.rs", "expression/expression.rs"),
             ("planner/statement.rs", "planner/memory_table.rs"),
             ("planner/statement.rs", "planner/lib.rs"),
-        ],
-    ),
-    (
-        "not told apart yet",
-        &[
-            ("frontend-pg/connection.rs", "frontend-pg/portal.rs"),
-            ("frontend-pg/connection.rs", "frontend-pg/prepared.rs"),
-            ("frontend-pg/fetch.rs", "frontend-pg/portal.rs"),
-            ("frontend-pg/prepared.rs", "frontend-pg/portal.rs"),
-            ("frontend-pg/startup.rs", "frontend-pg/authenticate.rs"),
         ],
     ),
 ];

@@ -22,7 +22,7 @@ use super::connection::{Connection, cancel_on_disconnect};
 use super::error::{Stop, protocol_violation};
 use super::frame::{put_empty, put_message, try_message};
 use super::message::{lone_string, with_utf8};
-use super::rows::RowSource;
+use super::row_source::RowSource;
 use super::wire::{FLUSH_SIZE, protocol_fatal};
 
 use input::{Column, Input};

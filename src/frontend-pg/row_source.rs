@@ -1,0 +1,64 @@
+//! The rows of a result that have not been sent yet.
+
+use pyql_base::error::Result;
+use pyql_endpoint::RowStream;
+use pyql_leader::refused::cancelled;
+use pyql_session::Canceller;
+use pyql_types::{Row, row_bytes};
+use tokio::sync::mpsc;
+
+/// A stream of rows that can be interrupted and continued.
+pub(super) struct RowSource {
+    ready: std::vec::IntoIter<Row>,
+    pub(super) more: Option<mpsc::Receiver<Result<Vec<Row>>>>,
+}
+
+impl From<RowStream> for RowSource {
+    fn from(stream: RowStream) -> RowSource {
+        match stream {
+            RowStream::Ready(rows) => RowSource {
+                ready: rows.into_iter(),
+                more: None,
+            },
+            RowStream::Flowing(more) => RowSource {
+                ready: Vec::new().into_iter(),
+                more: Some(more),
+            },
+        }
+    }
+}
+
+impl RowSource {
+    /// Returns the memory of the rows that were already received, in bytes.
+    pub(super) fn ready_bytes(&self) -> usize {
+        self.ready.as_slice().iter().map(|row| row_bytes(row)).sum()
+    }
+
+    /// Returns the next row that was already received.
+    pub(super) fn ready(&mut self) -> Option<Row> {
+        self.ready.next()
+    }
+
+    /// Waits for more rows. Returns `false` at the end. Fails as soon as the
+    /// statement is cancelled, even if the function that runs notices it later.
+    pub(super) async fn wait(&mut self, canceller: &Canceller) -> Result<bool> {
+        let Some(more) = &mut self.more else {
+            return Ok(false);
+        };
+        let received = tokio::select! {
+            biased;
+            received = more.recv() => received,
+            () = canceller.cancelled() => return Err(cancelled()),
+        };
+        match received {
+            Some(rows) => {
+                self.ready = rows?.into_iter();
+                Ok(true)
+            }
+            None => {
+                self.more = None;
+                Ok(false)
+            }
+        }
+    }
+}

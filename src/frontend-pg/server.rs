@@ -1,0 +1,82 @@
+//! The limits and the state that all connections share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pyql_base::tls::ListenerTls;
+use pyql_dispatch::serving::Serving;
+use pyql_frontend::logins::Logins;
+use pyql_frontend::waiting::Connections;
+use rand::RngCore;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use super::attachment::Attachments;
+use super::cancel::{Cancels, RecentCancels};
+
+/// `superuser_reserved_connections`: the number of sessions that are reserved
+/// for administrators.
+pub const RESERVED_SESSIONS: usize = 3;
+
+/// The limits on clients of this front end.
+#[derive(Clone, Copy, Debug)]
+pub struct PgLimits {
+    /// `max_connections`: the maximum number of sessions.
+    pub sessions: usize,
+    /// The maximum number of connections that have not logged in. They do not
+    /// count as sessions.
+    pub starting: usize,
+    /// `authentication_timeout`: the time limit from connecting to the end of
+    /// the authentication.
+    pub authentication: Duration,
+}
+
+/// The state that all connections of this front end share.
+pub struct Server {
+    pub(super) serving: Arc<Serving>,
+    pub(super) tls: Arc<ListenerTls>,
+    pub(super) logins: Arc<Logins>,
+    pub(super) cancels: Arc<Cancels>,
+    /// The reads that this node answers for sessions at the leader, by their cancel keys.
+    pub(super) read_cancels: Arc<Cancels>,
+    pub(super) recent_cancels: RecentCancels,
+    pub(super) attachments: Arc<Attachments>,
+    /// Has one permit for each session.
+    pub(super) sessions: Arc<Semaphore>,
+    /// The clients of other nodes that have not logged in yet.
+    pub(super) relayed_logins: Arc<Connections>,
+    pub(super) limits: PgLimits,
+    /// Used to generate the salts of unknown users until the catalog has a key
+    /// for this.
+    pub(super) mock_secret: [u8; 32],
+    pub(super) shutdown: CancellationToken,
+    /// Cancelled when the time is over that this node's clients have to finish.
+    pub(super) closing: CancellationToken,
+}
+
+impl Server {
+    pub fn new(
+        serving: Arc<Serving>,
+        tls: Arc<ListenerTls>,
+        logins: Arc<Logins>,
+        limits: PgLimits,
+    ) -> Arc<Server> {
+        let mut mock_secret = [0; 32];
+        rand::rng().fill_bytes(&mut mock_secret);
+        Arc::new(Server {
+            shutdown: serving.parts().shutdown.clone(),
+            serving,
+            tls,
+            logins,
+            cancels: Arc::default(),
+            read_cancels: Arc::default(),
+            recent_cancels: RecentCancels::default(),
+            attachments: Arc::default(),
+            closing: CancellationToken::new(),
+            sessions: Arc::new(Semaphore::new(limits.sessions)),
+            relayed_logins: Connections::new(limits.starting),
+            limits,
+            mock_secret,
+        })
+    }
+}
