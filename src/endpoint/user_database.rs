@@ -1,5 +1,5 @@
 //! The databases of users that programs serve as replicas: what differs between
-//! the engines.
+//! the engines. SQLite is implemented here, and database servers in the crate `rest`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,11 +11,6 @@ use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Server;
 use pyql_existing::Existing;
-use pyql_mysql as mysql;
-use pyql_mysql::existing::Examined;
-use pyql_postgres as postgres;
-use pyql_postgres::Config;
-use pyql_postgres::session::Session;
 use pyql_sqlite::{StorageError, user_file};
 use pyql_types::Row;
 use pyql_types::id::{ClusterId, Index};
@@ -92,7 +87,8 @@ pub struct Opened {
 }
 
 impl Opened {
-    fn in_server(
+    /// Opens the replica in a database server. The files of copies are named after `copies`.
+    pub fn in_server(
         server: Arc<dyn Server>,
         cluster: ClusterId,
         copies: PathBuf,
@@ -134,179 +130,6 @@ pub trait Seed: Send {
 
     /// Moves the tables out of the way, since the data cluster has them now.
     async fn finish(self: Box<Self>) -> Result<(), StorageError>;
-}
-
-#[async_trait]
-impl UserDatabase for Config {
-    fn engine(&self) -> EngineKind {
-        EngineKind::Postgres
-    }
-
-    async fn open(
-        &self,
-        cluster: ClusterId,
-        copies: PathBuf,
-        runtime: &Runtime,
-    ) -> Result<Opened, Fault> {
-        Ok(Opened::in_server(
-            Arc::new(self.clone()),
-            cluster,
-            copies,
-            runtime,
-        ))
-    }
-
-    async fn describe(&self, runtime: &Runtime) -> Result<Description, StorageError> {
-        postgres::describe(self, runtime).await
-    }
-
-    async fn sizes(&self, names: &[String], runtime: &Runtime) -> Result<Sizes, StorageError> {
-        postgres::room::sizes(&mut Session::connect(self, runtime).await?, names).await
-    }
-
-    async fn set_write_to(&self, place: &str, runtime: &Runtime) -> Result<(), StorageError> {
-        postgres::set_write_to(&mut Session::connect(self, runtime).await?, place).await
-    }
-
-    async fn examine(&self, own: &[String], runtime: &Runtime) -> Result<Existing, StorageError> {
-        let mut found =
-            postgres::existing::read(&mut Session::connect(self, runtime).await?).await?;
-        found.leave_out_tables(own);
-        Ok(found)
-    }
-
-    async fn replica_schema(
-        &self,
-        runtime: &Runtime,
-    ) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError> {
-        postgres::room::replica(&mut Session::connect(self, runtime).await?).await
-    }
-
-    async fn open_seed(
-        &self,
-        names: &[String],
-        runtime: &Runtime,
-    ) -> Result<(Box<dyn Seed>, Existing), StorageError> {
-        let (seed, existing) = postgres::seed::Seed::open(self, runtime, names).await?;
-        Ok((Box::new(seed), existing))
-    }
-}
-
-#[async_trait]
-impl Seed for postgres::seed::Seed {
-    fn rows(&self) -> Option<u64> {
-        self.rows
-    }
-
-    async fn begin(&mut self, place: usize) -> Result<(), StorageError> {
-        postgres::seed::Seed::begin(self, place).await
-    }
-
-    async fn next(&mut self) -> Result<Vec<Row>, StorageError> {
-        postgres::seed::Seed::next(self).await
-    }
-
-    async fn seal(&mut self) -> Result<(), StorageError> {
-        postgres::seed::Seed::seal(self).await
-    }
-
-    async fn is_lost(&mut self) -> bool {
-        postgres::seed::Seed::is_lost(self).await
-    }
-
-    async fn finish(self: Box<Self>) -> Result<(), StorageError> {
-        postgres::seed::Seed::finish(*self).await
-    }
-}
-
-#[async_trait]
-impl UserDatabase for mysql::Config {
-    fn engine(&self) -> EngineKind {
-        EngineKind::Mysql
-    }
-
-    async fn open(
-        &self,
-        cluster: ClusterId,
-        copies: PathBuf,
-        runtime: &Runtime,
-    ) -> Result<Opened, Fault> {
-        let server = Arc::new(self.clone());
-        Ok(Opened::in_server(server, cluster, copies, runtime))
-    }
-
-    async fn describe(&self, runtime: &Runtime) -> Result<Description, StorageError> {
-        mysql::room::describe(self, runtime).await
-    }
-
-    async fn sizes(&self, names: &[String], runtime: &Runtime) -> Result<Sizes, StorageError> {
-        mysql::room::sizes(
-            &mut mysql::session::Session::connect(self, runtime).await?,
-            names,
-        )
-        .await
-    }
-
-    async fn can_guard(&self, runtime: &Runtime) -> Result<bool, StorageError> {
-        mysql::can_guard(&mut mysql::session::Session::connect(self, runtime).await?).await
-    }
-
-    async fn set_write_to(&self, place: &str, runtime: &Runtime) -> Result<(), StorageError> {
-        mysql::set_write_to(
-            &mut mysql::session::Session::connect(self, runtime).await?,
-            place,
-        )
-        .await
-    }
-
-    async fn examine(&self, own: &[String], runtime: &Runtime) -> Result<Existing, StorageError> {
-        Ok(Examined::new(self, runtime, |it| !own.contains(it))
-            .await?
-            .describe())
-    }
-
-    async fn replica_schema(
-        &self,
-        runtime: &Runtime,
-    ) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError> {
-        mysql::room::replica(&mut mysql::session::Session::connect(self, runtime).await?).await
-    }
-
-    async fn open_seed(
-        &self,
-        names: &[String],
-        runtime: &Runtime,
-    ) -> Result<(Box<dyn Seed>, Existing), StorageError> {
-        let (seed, existing) = mysql::seed::Seed::open(self, runtime, names).await?;
-        Ok((Box::new(seed), existing))
-    }
-}
-
-#[async_trait]
-impl Seed for mysql::seed::Seed {
-    fn rows(&self) -> Option<u64> {
-        self.rows
-    }
-
-    async fn begin(&mut self, place: usize) -> Result<(), StorageError> {
-        mysql::seed::Seed::begin(self, place).await
-    }
-
-    async fn next(&mut self) -> Result<Vec<Row>, StorageError> {
-        mysql::seed::Seed::next(self).await
-    }
-
-    async fn seal(&mut self) -> Result<(), StorageError> {
-        self.ping().await
-    }
-
-    async fn is_lost(&mut self) -> bool {
-        self.ping().await.is_err()
-    }
-
-    async fn finish(self: Box<Self>) -> Result<(), StorageError> {
-        mysql::seed::Seed::finish(*self).await
-    }
 }
 
 /// A SQLite file of a user.

@@ -18,6 +18,9 @@ use pyql_postgres::database::PostgresDatabase;
 use pyql_sqlite::database::SqliteDatabase;
 use uuid::Uuid;
 
+use super::user_database::mysql::MysqlServer;
+use super::user_database::postgres::PostgresServer;
+
 /// The file in the data directory that remembers the uuid of the database, in case
 /// that is deleted, with its place.
 const DATABASE_FILE: &str = "database";
@@ -111,8 +114,8 @@ impl Place {
                 let file = SqliteFile::new(path);
                 Box::new(file.map_err(|error| failed("use", path, &error))?)
             }
-            Place::Postgres(url) => Box::new(postgres::Config::parse(url)?),
-            Place::Mysql(url) => Box::new(mysql::Config::parse(url)?),
+            Place::Postgres(url) => Box::new(PostgresServer(postgres::Config::parse(url)?)),
+            Place::Mysql(url) => Box::new(MysqlServer(mysql::Config::parse(url)?)),
         })
     }
 

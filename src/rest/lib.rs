@@ -24,6 +24,7 @@ mod served;
 mod tables;
 mod transactions;
 mod two_phase;
+mod user_database;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
