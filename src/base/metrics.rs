@@ -1,9 +1,8 @@
 //! The metrics of a node.
 //!
-//! They are atomic counters, which cost the write path only nanoseconds. They
-//! are rendered in the text format of Prometheus (version 0.0.4) on request.
+//! They are atomic counters, which cost the write path only nanoseconds. The
+//! HTTP front end reads them for `/metrics`.
 
-use std::fmt::{Display, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -16,6 +15,8 @@ const BOUNDS: [u64; 14] = [
 ];
 
 /// The number and the durations of events of one kind.
+///
+/// Unlike the histogram of prometheus-client, it takes no lock and accepts weighted samples.
 #[derive(Debug, Default)]
 pub struct Timing {
     /// Each event is counted in one bucket. The last has no bound.
@@ -35,6 +36,21 @@ impl Timing {
         self.buckets[bucket].fetch_add(times.into(), Ordering::Relaxed);
         self.nanos
             .fetch_add(nanos.saturating_mul(times.into()), Ordering::Relaxed);
+    }
+
+    /// Returns the upper bound of each bucket in seconds, and the events in it alone.
+    pub fn buckets(&self) -> impl Iterator<Item = (f64, u64)> {
+        let bounds = BOUNDS.map(|micros| micros as f64 / 1e6);
+        let counts = self
+            .buckets
+            .iter()
+            .map(|count| count.load(Ordering::Relaxed));
+        bounds.into_iter().chain([f64::INFINITY]).zip(counts)
+    }
+
+    /// Returns the time of all events together.
+    pub fn total(&self) -> Duration {
+        Duration::from_nanos(self.nanos.load(Ordering::Relaxed))
     }
 }
 
@@ -65,7 +81,7 @@ pub struct Metrics {
     pub leader: AtomicU64,
     /// The id of the last leader that this node knew, or 0, and how often that has changed.
     last_leader: AtomicU64,
-    leader_changes: AtomicU64,
+    pub leader_changes: AtomicU64,
     /// The time until the result of a statement begins.
     pub queries: Timing,
     pub other_statements: Timing,
@@ -105,168 +121,5 @@ impl Metrics {
         if ![0, node].contains(&self.last_leader.swap(node, Ordering::Relaxed)) {
             self.leader_changes.fetch_add(1, Ordering::Relaxed);
         }
-    }
-
-    /// Renders the timings and the plain counters.
-    pub fn render(&self) -> Page {
-        let mut page = Page::default();
-        page.begin(
-            "write_stage_seconds",
-            "histogram",
-            "Time of a write's stages.",
-        );
-        for (stage, timing) in [
-            ("queue", &self.queue),
-            ("log", &self.log),
-            ("answer", &self.answer),
-        ] {
-            page.timing(&[("stage", &stage)], timing);
-        }
-        page.begin(
-            "statement_seconds",
-            "histogram",
-            "Time until a result begins, from samples.",
-        );
-        page.timing(&[("kind", &"query")], &self.queries);
-        page.timing(&[("kind", &"other")], &self.other_statements);
-        page.begin(
-            "apply_seconds",
-            "histogram",
-            "Time of a delivery on a replica after the commit.",
-        );
-        for timing in &self.apply {
-            page.timing(&[("replica", timing.key())], timing.value());
-        }
-        page.begin(
-            "comparison_seconds",
-            "histogram",
-            "Time of a complete comparison of replicas.",
-        );
-        page.timing(&[], &self.comparison);
-        for (name, help, counter) in [
-            ("entries_total", "Entries of writes.", &self.entries),
-            (
-                "transactions_total",
-                "Transactions in the log.",
-                &self.transactions,
-            ),
-            (
-                "follower_reads_total",
-                "Reads answered by this node while another one led.",
-                &self.follower_reads,
-            ),
-            (
-                "leader_changes_total",
-                "Changes of the leader that this node has seen.",
-                &self.leader_changes,
-            ),
-        ] {
-            page.begin(name, "counter", help);
-            page.sample(&[], counter.load(Ordering::Relaxed));
-        }
-        page.gauge(
-            "leader",
-            "Whether this node leads.",
-            self.leader.load(Ordering::Relaxed),
-        );
-        page
-    }
-}
-
-/// The names and values of labels. Values are ids and fixed words, which need no escaping.
-type Labels<'a> = [(&'a str, &'a dyn Display)];
-
-/// Metrics in the text format of Prometheus. All names get the prefix `pyql_`.
-#[derive(Default)]
-pub struct Page {
-    pub text: String,
-    /// The metric that was begun last, to which samples belong.
-    name: &'static str,
-}
-
-impl Page {
-    pub fn begin(&mut self, name: &'static str, kind: &str, help: &str) {
-        self.name = name;
-        let _ = writeln!(
-            self.text,
-            "# HELP pyql_{name} {help}\n# TYPE pyql_{name} {kind}"
-        );
-    }
-
-    pub fn sample(&mut self, labels: &Labels<'_>, value: impl Display) {
-        self.line("", labels, &value);
-    }
-
-    /// Adds a gauge without labels.
-    pub fn gauge(&mut self, name: &'static str, help: &str, value: impl Display) {
-        self.begin(name, "gauge", help);
-        self.sample(&[], value);
-    }
-
-    fn timing(&mut self, labels: &Labels<'_>, timing: &Timing) {
-        let bounds = BOUNDS
-            .iter()
-            .map(|micros| (*micros as f64 / 1e6).to_string());
-        let mut count = 0;
-        for (bound, bucket) in bounds.chain(["+Inf".to_owned()]).zip(&timing.buckets) {
-            count += bucket.load(Ordering::Relaxed);
-            let mut labels = labels.to_vec();
-            labels.push(("le", &bound));
-            self.line("_bucket", &labels, &count);
-        }
-        self.line(
-            "_sum",
-            labels,
-            &(timing.nanos.load(Ordering::Relaxed) as f64 / 1e9),
-        );
-        self.line("_count", labels, &count);
-    }
-
-    fn line(&mut self, suffix: &str, labels: &Labels<'_>, value: &dyn Display) {
-        let labels: Vec<String> = labels
-            .iter()
-            .map(|(name, value)| format!("{name}=\"{value}\""))
-            .collect();
-        let labels = if labels.is_empty() {
-            String::new()
-        } else {
-            format!("{{{}}}", labels.join(","))
-        };
-        let _ = writeln!(self.text, "pyql_{}{suffix}{labels} {value}", self.name);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn renders_what_was_recorded() {
-        let metrics = Metrics::default();
-        metrics.queue.record(Duration::from_millis(250));
-        metrics.queue.record(Duration::from_millis(250));
-        metrics.applied(7, Duration::from_secs(1));
-        metrics.logged(3);
-        metrics.comparison.record(Duration::from_secs(2));
-        let text = metrics.render().text;
-        for bucket in ["le=\"0.1\"} 0", "le=\"0.25\"} 2", "le=\"+Inf\"} 2"] {
-            assert!(
-                text.contains(&format!("stage=\"queue\",{bucket}")),
-                "{text}"
-            );
-        }
-        assert!(
-            text.contains("pyql_write_stage_seconds_sum{stage=\"queue\"} 0.5\n"),
-            "{text}"
-        );
-        assert!(
-            text.contains("pyql_apply_seconds_count{replica=\"7\"} 1\n"),
-            "{text}"
-        );
-        assert!(text.contains("\npyql_transactions_total 3\n"), "{text}");
-        assert!(
-            text.contains("\npyql_comparison_seconds_count 1\n"),
-            "{text}"
-        );
     }
 }

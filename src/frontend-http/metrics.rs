@@ -1,22 +1,28 @@
 //! The metrics of a node in the text format of Prometheus. They contain no names of
 //! users, data clusters or tables.
 
+mod page;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use axum::extract::State;
 use pyql_base::error::Kind;
-use pyql_base::metrics::{Metrics, Page};
 use pyql_dispatch::Dispatch;
 use pyql_manager::{Manager, Quorum};
+use pyql_base::metrics::Metrics;
 
 use super::Http;
+
+use page::{ConstHistogram, Labels, Page, label};
 
 /// Renders what the node has counted, and what it knows of the group.
 pub(super) async fn render(State(http): State<Arc<Http>>) -> String {
     let quorum = http.recent_quorum().await;
     let dispatch = &http.dispatch;
-    let mut page = dispatch.metrics().render();
+    let mut page = Page::new();
+    timings(&mut page, dispatch.metrics());
+    counts(&mut page, dispatch.metrics());
     errors(&mut page, dispatch.metrics());
     node(&mut page, dispatch, &quorum);
     replicas(&mut page, dispatch);
@@ -24,29 +30,74 @@ pub(super) async fn render(State(http): State<Arc<Http>>) -> String {
         lag(&mut page, dispatch, manager);
         activity(&mut page, dispatch);
     }
-    page.text
+    page.encode()
+}
+
+fn timings(page: &mut Page, metrics: &Metrics) {
+    let stages = [
+        ("queue", &metrics.queue),
+        ("log", &metrics.log),
+        ("answer", &metrics.answer),
+    ];
+    let stages = stages.map(|(stage, timing)| (label("stage", stage), ConstHistogram::of(timing)));
+    page.histograms("write_stage_seconds", "Time of a write's stages", stages);
+
+    let kinds = [
+        ("query", &metrics.queries),
+        ("other", &metrics.other_statements),
+    ];
+    let kinds = kinds.map(|(kind, timing)| (label("kind", kind), ConstHistogram::of(timing)));
+    let help = "Time until a result begins, from samples";
+    page.histograms("statement_seconds", help, kinds);
+
+    let replicas = metrics.apply.iter();
+    let replicas =
+        replicas.map(|entry| (label("replica", entry.key()), ConstHistogram::of(&entry)));
+    let help = "Time of a delivery on a replica after the commit";
+    page.histograms("apply_seconds", help, replicas);
+
+    let comparison = (Labels::new(), ConstHistogram::of(&metrics.comparison));
+    let help = "Time of a complete comparison of replicas";
+    page.histograms("comparison_seconds", help, [comparison]);
+}
+
+fn counts(page: &mut Page, metrics: &Metrics) {
+    for (name, help, counter) in [
+        ("entries", "Entries of writes", &metrics.entries),
+        (
+            "transactions",
+            "Transactions in the log",
+            &metrics.transactions,
+        ),
+        (
+            "follower_reads",
+            "Reads answered by this node while another one led",
+            &metrics.follower_reads,
+        ),
+        (
+            "leader_changes",
+            "Changes of the leader that this node has seen",
+            &metrics.leader_changes,
+        ),
+    ] {
+        page.counter(name, help, counter.load(Ordering::Relaxed));
+    }
+    let leads = metrics.leader.load(Ordering::Relaxed);
+    page.gauge("leader", "Whether this node leads", leads);
 }
 
 fn errors(page: &mut Page, metrics: &Metrics) {
-    page.begin(
-        "sql_errors_total",
-        "counter",
-        "Failed statements and logins of PostgreSQL clients.",
-    );
-    for kind in Kind::ALL.map(Kind::label) {
-        page.sample(
-            &[("kind", &kind)],
-            metrics.sql_errors.get(kind).map_or(0, |it| *it),
-        );
-    }
-    page.begin(
-        "http_errors_total",
-        "counter",
-        "Failed requests of REST clients.",
-    );
-    for (status, count) in ["4xx", "5xx"].iter().zip(&metrics.http_errors) {
-        page.sample(&[("status", status)], count.load(Ordering::Relaxed));
-    }
+    let kinds = Kind::ALL.map(Kind::label).map(|kind| {
+        let count = metrics.sql_errors.get(kind).map_or(0, |count| *count);
+        (label("kind", kind), count)
+    });
+    let help = "Failed statements and logins of PostgreSQL clients";
+    page.counters("sql_errors", help, kinds);
+
+    let classes = ["4xx", "5xx"].iter().zip(&metrics.http_errors);
+    let classes =
+        classes.map(|(status, count)| (label("status", status), count.load(Ordering::Relaxed)));
+    page.counters("http_errors", "Failed requests of REST clients", classes);
 }
 
 fn node(page: &mut Page, dispatch: &Dispatch, quorum: &Quorum) {
@@ -54,53 +105,51 @@ fn node(page: &mut Page, dispatch: &Dispatch, quorum: &Quorum) {
     let log = &dispatch.group.log;
     page.gauge(
         "in_quorum",
-        "Whether this node is part of a majority with a leader.",
-        u8::from(quorum.in_quorum),
+        "Whether this node is part of a majority with a leader",
+        u32::from(quorum.in_quorum),
     );
     page.gauge(
         "ready",
-        "Whether this node takes clients.",
-        u8::from(quorum.ready),
+        "Whether this node takes clients",
+        u32::from(quorum.ready),
     );
     page.gauge(
         "term",
-        "The term of Raft, which grows with each election.",
+        "The term of Raft, which grows with each election",
         view.term,
     );
-    page.gauge("voters", "Nodes that vote.", view.voters);
+    page.gauge("voters", "Nodes that vote", view.voters);
     page.gauge(
         "voters_reached",
-        "Voters that answer this node, and itself if it votes.",
+        "Voters that answer this node, and itself if it votes",
         view.reached,
     );
     page.gauge(
         "nodes_missing",
-        "Nodes that do not answer this one.",
+        "Nodes that do not answer this one",
         log.missing().len(),
     );
     page.gauge(
         "log_applied_index",
-        "How far this node has applied the log.",
+        "How far this node has applied the log",
         view.applied,
     );
     page.gauge(
         "log_entries",
-        "Entries that its log keeps.",
+        "Entries that its log keeps",
         (view.applied + 1).saturating_sub(log.first_index().0),
     );
     page.gauge(
         "disk_full",
-        "Whether its disk is too full for writes.",
-        u8::from(log.check_disk_space().is_err()),
+        "Whether its disk is too full for writes",
+        u32::from(log.check_disk_space().is_err()),
     );
-    page.begin(
+    let ends = *dispatch.metrics().certificate_ends.lock();
+    page.gauges(
         "certificate_end_seconds",
-        "gauge",
-        "The Unix time at which the certificate of --tls-cert ends.",
+        "The Unix time at which the certificate of --tls-cert ends",
+        ends.map(|micros| (Labels::new(), micros / 1_000_000)),
     );
-    if let Some(micros) = *dispatch.metrics().certificate_ends.lock() {
-        page.sample(&[], micros / 1_000_000);
-    }
 }
 
 fn replicas(page: &mut Page, dispatch: &Dispatch) {
@@ -110,113 +159,128 @@ fn replicas(page: &mut Page, dispatch: &Dispatch) {
         .clusters
         .values()
         .flat_map(|it| it.replicas.values());
-    page.begin(
+    let states = replicas.clone().map(|replica| {
+        let labels = [
+            label("replica", replica.id),
+            label("state", replica.state.name()),
+        ];
+        (labels.concat(), 1)
+    });
+    page.gauges(
         "replica_state",
-        "gauge",
-        "1 for the state that a replica has.",
+        "1 for the state that a replica has",
+        states,
     );
-    for replica in replicas.clone() {
-        page.sample(
-            &[("replica", &replica.id), ("state", &replica.state.name())],
-            1,
-        );
-    }
-    page.begin(
-        "replica_lost_votes",
-        "gauge",
-        "How often it differed within the last hour.",
-    );
-    for replica in replicas {
-        page.sample(&[("replica", &replica.id)], replica.lost_votes(now));
-    }
-    page.begin(
-        "replica_failures_total",
-        "counter",
-        "How often this node took it out of sync.",
-    );
-    for counted in &dispatch.metrics().taken_out {
-        page.sample(&[("replica", counted.key())], counted.value());
-    }
+
+    let lost = replicas.map(|replica| (label("replica", replica.id), replica.lost_votes(now)));
+    let help = "How often it differed within the last hour";
+    page.gauges("replica_lost_votes", help, lost);
+
+    let failures = dispatch.metrics().taken_out.iter();
+    let failures = failures.map(|entry| (label("replica", entry.key()), *entry));
+    let help = "How often this node took it out of sync";
+    page.counters("replica_failures", help, failures);
 }
 
 fn lag(page: &mut Page, dispatch: &Dispatch, manager: &Manager) {
-    page.begin(
-        "node_lag_entries",
-        "gauge",
-        "Log entries that a node lacks.",
-    );
-    for (id, follower) in dispatch.group.log.followers() {
-        if let Some(behind) = follower.behind {
-            page.sample(&[("node_id", &id)], behind);
-        }
-    }
+    let nodes = dispatch.group.log.followers().into_iter();
+    let nodes = nodes.filter_map(|(id, follower)| Some((label("node_id", id), follower.behind?)));
+    page.gauges("node_lag_entries", "Log entries that a node lacks", nodes);
     let clusters = dispatch.clusters.all();
     let replicas: Vec<_> = clusters
         .iter()
         .flat_map(|it| manager.replicas_of(it))
         .collect();
-    page.begin(
-        "replica_lag_entries",
-        "gauge",
-        "Log entries that a replica lacks.",
-    );
-    for (id, behind) in replicas.iter().filter_map(|it| Some((it.id?, it.behind))) {
-        page.sample(&[("replica", &id)], behind);
-    }
+    let lags = replicas
+        .iter()
+        .filter_map(|replica| Some((label("replica", replica.id?), replica.behind)));
+    let help = "Log entries that a replica lacks";
+    page.gauges("replica_lag_entries", help, lags);
     let leases = replicas.iter().filter(|it| it.lease_seconds.is_some());
     page.gauge(
         "leases",
-        "Replicas that may answer strong reads.",
+        "Replicas that may answer strong reads",
         leases.count(),
     );
     let plain = replicas.iter().filter(|it| it.encrypted == Some(false));
     page.gauge(
         "replicas_unencrypted",
-        "Replicas that are called without TLS.",
+        "Replicas that are called without TLS",
         plain.count(),
     );
     let stalled = clusters.iter().filter(|it| it.replicas.is_stalled());
     page.gauge(
         "clusters_stalled",
-        "Data clusters whose last replica in sync fails.",
+        "Data clusters whose last replica in sync fails",
         stalled.count(),
     );
 }
 
 fn activity(page: &mut Page, dispatch: &Dispatch) {
     let sessions = dispatch.presences().views();
-    page.begin(
-        "sessions",
-        "gauge",
-        "Sessions of the PostgreSQL clients of all nodes.",
-    );
-    for state in ["active", "idle", "idle in transaction"] {
-        page.sample(
-            &[("state", &state)],
-            sessions.iter().filter(|it| it.state == state).count(),
-        );
-    }
+    let states = ["active", "idle", "idle in transaction"].map(|state| {
+        let count = sessions
+            .iter()
+            .filter(|session| session.state == state)
+            .count();
+        (label("state", state), count)
+    });
+    let help = "Sessions of the PostgreSQL clients of all nodes";
+    page.gauges("sessions", help, states);
     let open = pyql_dispatch::transactions::views(&dispatch.clusters.all(), &sessions);
     let ages = open.iter().filter_map(|it| it.seconds);
     page.gauge(
         "transactions_open",
-        "Open transactions.",
+        "Open transactions",
         ages.clone().count(),
     );
     page.gauge(
         "oldest_transaction_seconds",
-        "The age of the oldest.",
+        "The age of the oldest",
         ages.fold(0.0, f64::max),
     );
     let waits = open.iter().filter_map(|it| it.waiting_seconds);
     page.gauge(
         "lock_waits",
-        "Sessions that wait for a lock.",
+        "Sessions that wait for a lock",
         waits.clone().count(),
     );
     page.gauge(
         "longest_lock_wait_seconds",
-        "The time for which the first has waited.",
+        "The time for which the first has waited",
         waits.fold(0.0, f64::max),
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn renders_what_was_recorded() {
+        let metrics = Metrics::default();
+        metrics.queue.record_times(Duration::from_millis(250), 2);
+        metrics.applied(7, Duration::from_secs(1));
+        metrics.logged(3);
+        metrics.comparison.record(Duration::from_secs(2));
+        let mut page = Page::new();
+        timings(&mut page, &metrics);
+        counts(&mut page, &metrics);
+        let text = page.encode();
+        for line in [
+            r#"pyql_write_stage_seconds_bucket{stage="queue",le="0.1"} 0"#,
+            r#"pyql_write_stage_seconds_bucket{stage="queue",le="0.25"} 2"#,
+            r#"pyql_write_stage_seconds_bucket{stage="queue",le="1"} 2"#,
+            r#"pyql_write_stage_seconds_bucket{stage="queue",le="+Inf"} 2"#,
+            r#"pyql_write_stage_seconds_sum{stage="queue"} 0.5"#,
+            r#"pyql_apply_seconds_count{replica="7"} 1"#,
+            "pyql_comparison_seconds_count 1",
+            "# TYPE pyql_transactions_total counter",
+            "pyql_transactions_total 3",
+        ] {
+            assert!(text.contains(&format!("\n{line}\n")), "{line} in {text}");
+        }
+    }
 }
