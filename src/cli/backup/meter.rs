@@ -1,94 +1,87 @@
 //! Shows progress on standard error, with an estimate of the time that is left.
+//!
+//! A terminal gets a progress bar. Files and JSON logs get a line now and then.
 
-use std::io::{IsTerminal, Write};
+use std::io::Write;
+use std::sync::LazyLock;
 use std::time::Duration;
 
+use indicatif::{HumanDuration, MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use pyql_base::runtime::{Instant, Runtime};
 
 use crate::logging::PROGRESS;
 
-/// The interval between two lines on a terminal, where each replaces the last, and elsewhere.
-const TERMINAL_EVERY: Duration = Duration::from_millis(200);
+/// The interval between two lines where no bar is drawn.
 const LOG_EVERY: Duration = Duration::from_secs(5);
 
-/// Goes to the beginning of the line and clears it.
-const CLEAR_LINE: &str = "\r\x1b[K";
+/// The bars on standard error, which [`say`] must not write into. Hidden if that is no terminal.
+static BARS: LazyLock<MultiProgress> = LazyLock::new(|| {
+    if is_logged() {
+        MultiProgress::with_draw_target(ProgressDrawTarget::hidden())
+    } else {
+        MultiProgress::new()
+    }
+});
 
 pub(super) struct Meter {
     runtime: Runtime,
-    phase: String,
-    /// When the phase was first seen, and how much was done by then.
-    began: (Instant, u64),
-    shown: Instant,
+    /// Has the name of the phase as its prefix. It disappears when it is dropped.
+    bar: ProgressBar,
+    logged: Instant,
 }
 
 impl Meter {
     pub(super) fn new(runtime: &Runtime) -> Meter {
         Meter {
             runtime: runtime.clone(),
-            phase: String::new(),
-            began: (runtime.now(), 0),
-            shown: runtime.now(),
+            bar: BARS.add(ProgressBar::no_length()),
+            logged: runtime.now(),
         }
     }
 
     /// `total` is 0 if it is not known.
     pub(super) fn show(&mut self, phase: &str, (done, total): (u64, u64), unit: &str) {
+        let bar = &self.bar;
+        let is_new_phase = phase != bar.prefix() || done < bar.position();
+        bar.set_style(style(total));
+        bar.update(|state| {
+            state.set_len(total);
+            state.set_pos(done);
+        });
+        if is_new_phase {
+            // What a resumed job had done before says nothing about its pace.
+            bar.reset_elapsed();
+            bar.set_prefix(phase.to_owned());
+        }
+        bar.set_message(plain(&line(bar, unit)));
         let now = self.runtime.now();
-        let is_terminal = is_terminal();
-        if phase != self.phase || done < self.began.1 {
-            (self.phase, self.began) = (phase.to_owned(), (now, done));
-        }
-        if now.since(self.shown)
-            < if is_terminal {
-                TERMINAL_EVERY
-            } else {
-                LOG_EVERY
-            }
-        {
-            return;
-        }
-        self.shown = now;
-        let pace = (done - self.began.1, now.since(self.began.0));
-        let line = plain(&line(phase, (done, total), unit, pace));
-        if is_terminal {
-            drop(write!(std::io::stderr(), "{CLEAR_LINE}{line}"))
-        } else {
-            say(&line)
+        if BARS.is_hidden() && now.since(self.logged) >= LOG_EVERY {
+            self.logged = now;
+            say(&bar.message());
         }
     }
 }
 
-impl Drop for Meter {
-    fn drop(&mut self) {
-        clear();
-    }
+fn style(total: u64) -> ProgressStyle {
+    let template = match total {
+        0 => "{spinner} {wide_msg}",
+        _ => "{bar:12} {wide_msg}",
+    };
+    ProgressStyle::with_template(template).expect("the template is valid")
 }
 
-/// `pace` is how much was done in which time.
-fn line(phase: &str, (done, total): (u64, u64), unit: &str, pace: (u64, Duration)) -> String {
-    let seconds = pace.1.as_secs_f64();
-    if total == 0 {
-        return format!("{phase}: for {}", shown_seconds(seconds));
-    }
+fn line(bar: &ProgressBar, unit: &str) -> String {
+    let phase = bar.prefix();
+    let Some(total @ 1..) = bar.length() else {
+        return format!("{phase}: for {}", HumanDuration(bar.elapsed()));
+    };
+    let done = bar.position();
     let percent = 100.0 * done as f64 / total as f64;
     let line = format!("{phase}: {done} of {total} {unit} ({percent:.0} %)");
-    let left = total.saturating_sub(done) as f64;
-    match pace.0 {
-        // The first steps say little about the others.
-        count if count <= total / 1000 => line,
-        count => format!(
-            "{line}, about {} left",
-            shown_seconds(left * seconds / count as f64)
-        ),
-    }
-}
-
-fn shown_seconds(seconds: f64) -> String {
-    match seconds {
-        ..120.0 => format!("{seconds:.0} s"),
-        120.0..7200.0 => format!("{:.0} min", seconds / 60.0),
-        _ => format!("{:.1} h", seconds / 3600.0),
+    match bar.eta() {
+        // There is no estimate before the first step.
+        Duration::ZERO => line,
+        left => format!("{line}, about {} left", HumanDuration(left)),
     }
 }
 
@@ -96,23 +89,12 @@ fn is_logged() -> bool {
     tracing::event_enabled!(target: PROGRESS, tracing::Level::INFO)
 }
 
-fn is_terminal() -> bool {
-    std::io::stderr().is_terminal() && !is_logged()
-}
-
-fn clear() {
-    if is_terminal() {
-        let _ = write!(std::io::stderr(), "{CLEAR_LINE}");
-    }
-}
-
 /// Prints a line to standard error.
 pub(super) fn say(text: &str) {
-    clear();
     if is_logged() {
         tracing::info!(target: PROGRESS, "{}", plain(text))
     } else {
-        drop(writeln!(std::io::stderr(), "{}", plain(text)))
+        BARS.suspend(|| drop(writeln!(std::io::stderr(), "{}", plain(text))))
     }
 }
 
@@ -127,9 +109,17 @@ mod tests {
 
     #[test]
     fn the_estimate_follows_the_pace_since_the_resumption() {
-        let pace = (100, Duration::from_secs(60));
-        let shown = line("loading", (500, 1000), "rows", pace);
-        assert_eq!(shown, "loading: 500 of 1000 rows (50 %), about 5 min left");
-        assert_eq!(line("checking", (0, 0), "", pace), "checking: for 60 s");
+        let mut meter = Meter::new(&Runtime::real());
+        meter.show("checking", (0, 0), "");
+        assert!(meter.bar.message().starts_with("checking: for "));
+        meter.show("loading", (500_000, 1_000_000), "rows");
+        assert_eq!(
+            meter.bar.message(),
+            "loading: 500000 of 1000000 rows (50 %)"
+        );
+        std::thread::sleep(Duration::from_millis(10));
+        meter.show("loading", (500_001, 1_000_000), "rows");
+        assert!(meter.bar.eta() > Duration::from_secs(3600));
+        assert!(meter.bar.message().ends_with(" left"));
     }
 }

@@ -1,5 +1,7 @@
 //! The state of a group as tables for people.
 
+use comfy_table::Table;
+use comfy_table::presets::NOTHING;
 use serde_json::Value as Json;
 
 const TRANSACTIONS: [&str; 9] = [
@@ -158,24 +160,15 @@ fn note(replica: &Json) -> String {
 
 /// Returns a table whose columns are as wide as their longest value; nothing without rows.
 fn table<const N: usize>(heads: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
-    let rows: Vec<[String; N]> = std::iter::once(heads.map(str::to_owned))
-        .chain(rows)
-        .collect();
-    if rows.len() == 1 {
+    let mut table = Table::new();
+    table.load_style(NOTHING).set_header(heads).add_rows(rows);
+    if table.is_empty() {
         return String::new();
     }
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
-    let widths: Vec<usize> = (0..N).map(|column| width(column).unwrap_or(0)).collect();
-    let mut text = String::new();
-    for row in &rows {
-        let cells = row.iter().zip(&widths);
-        let line: String = cells
-            .map(|(cell, width)| format!("{cell:width$}  "))
-            .collect();
-        text.push_str(line.trim_end());
-        text.push('\n');
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 2));
     }
-    text
+    table.trim_fmt() + "\n"
 }
 
 #[cfg(test)]
