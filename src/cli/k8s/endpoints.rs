@@ -4,9 +4,8 @@
 use clap::Args;
 use pyql_base::error::{Error, Result, SqlState};
 
-use super::objects::{
-    ENDPOINTS, Manifest, REPLICA_CLASS, config_map, fill, quoted, secret, volume,
-};
+use super::objects::{ENDPOINTS, Manifest, REPLICA_CLASS, config_map, secret, volume};
+use super::workload::{PodSet, Workload};
 
 /// Kubernetes adds 11 characters to the name of a StatefulSet for a label, which can have 63.
 const SET_NAME_MAX: usize = 52;
@@ -156,20 +155,18 @@ impl Endpoints {
             volume(ENDPOINTS, &disk, &class).written_to(&disk),
         ];
         for action in ["init", "join"] {
-            let values = [
-                ("sidecar", ""),
-                ("replicas", "1"),
-                ("action", action),
-                ("config", &config),
-                ("secret", &secrets),
-                ("claim", "pyql-rest-seed-store"),
-                ("class", &class),
-            ];
+            let set = PodSet {
+                name: &named("seed-ss"),
+                replicas: 1,
+                action,
+                config: &config,
+                secret: &secrets,
+                claim: "pyql-rest-seed-store",
+                class: &class,
+                has_sidecar: false,
+            };
             let file = named(&format!("cluster-seed-ss-{action}"));
-            all.push(
-                self.stateful_set(&named("seed-ss"), &values)?
-                    .written_to(&file),
-            );
+            all.push(self.stateful_set(set)?.written_to(&file));
         }
         Ok(all)
     }
@@ -179,15 +176,16 @@ impl Endpoints {
         let [config, secrets, claim] = ["config", "secrets", "mysql-store"].map(named);
         let database = format!("pyql_rest_{}_replica", self.clustername.replace('-', "_"));
         let password = self.dbpassword.as_str();
-        let values = [
-            ("sidecar", include_str!("sidecar.yaml")),
-            ("replicas", "2"),
-            ("action", "join"),
-            ("config", &config),
-            ("secret", &secrets),
-            ("claim", &claim),
-            ("class", REPLICA_CLASS),
-        ];
+        let set = PodSet {
+            name: &named("ss"),
+            replicas: 2,
+            action: "join",
+            config: &config,
+            secret: &secrets,
+            claim: &claim,
+            class: REPLICA_CLASS,
+            has_sidecar: true,
+        };
         Ok(vec![
             secret(
                 ENDPOINTS,
@@ -225,30 +223,27 @@ impl Endpoints {
                     ("PYQL_CLUSTER_JOIN_TOKEN", &self.token()?),
                 ],
             ),
-            self.stateful_set(&named("ss"), &values)?,
+            self.stateful_set(set)?,
         ])
     }
 
     /// A StatefulSet with its Service and its NetworkPolicy.
-    fn stateful_set(&self, name: &str, values: &[(&str, &str)]) -> Result<Manifest> {
+    fn stateful_set(&self, set: PodSet<'_>) -> Result<Manifest> {
+        let name = set.name;
         if name.len() > SET_NAME_MAX {
             let message = format!("the name {name} has more than {SET_NAME_MAX} characters");
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
                 .hint("Shorten --clusterid or --tag."));
         }
-        let text = fill(include_str!("endpoints.yaml"), values);
-        let text = fill(
-            &text,
-            &[
-                ("name", name),
-                ("id", &self.clusterid),
-                ("cluster", &self.clustername),
-                ("port", &self.port.to_string()),
-                ("image", &quoted(&self.image)),
-            ],
-        );
+        let workload = Workload {
+            set,
+            cluster_id: &self.clusterid,
+            cluster_name: &self.clustername,
+            image: &self.image,
+            port: self.port,
+        };
         Ok(Manifest {
-            text,
+            objects: workload.objects(),
             file: Some(name.to_owned()),
             is_applied: false,
         })

@@ -2,6 +2,7 @@
 
 mod endpoints;
 mod objects;
+mod workload;
 
 use std::io::{self, Write};
 use std::process::{Command, Stdio};
@@ -11,7 +12,7 @@ use pyql_base::error::{Error, Result, SqlState};
 
 use super::run::print;
 
-use objects::{ENDPOINTS, Manifest, NODES, REPLICA_CLASS, secret, volume};
+use objects::{ENDPOINTS, Manifest, NODES, REPLICA_CLASS, secret, volume, yaml};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -99,19 +100,21 @@ impl K8s {
             |what: &str, error| Error::new(SqlState::IO_ERROR, format!("cannot {what}: {error}"));
         let mut applied = Vec::new();
         for Manifest {
-            text,
+            objects,
             file,
             is_applied,
         } in self.generator.manifests()?
         {
             if let Some(file) = file.map(|it| format!("{it}.yaml")) {
-                std::fs::write(&file, &text)
+                std::fs::write(&file, yaml(&objects))
                     .map_err(|error| failed(&format!("write {file}"), error))?;
                 print(&format!("# wrote {file}\n"));
             }
-            applied.extend(is_applied.then_some(text));
+            if is_applied {
+                applied.extend(objects);
+            }
         }
-        let text = applied.join("---\n");
+        let text = yaml(&applied);
         if self.print {
             print(&text);
             return Ok(());

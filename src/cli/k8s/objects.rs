@@ -2,6 +2,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use serde::{Serialize, Serializer};
+use serde_json::{Map, Value as Json, json};
 
 /// The label `app` of the objects for nodes, and of those for endpoints.
 pub(super) const NODES: &str = "pyql-cluster";
@@ -10,9 +12,12 @@ pub(super) const ENDPOINTS: &str = "pyql-rest";
 /// The storage class of replicas with a side-car.
 pub(super) const REPLICA_CLASS: &str = "pyql-rest-pv-manual-sc";
 
+/// The capacity of volumes and of the claims on them.
+pub(super) const VOLUME_SIZE: &str = "20Gi";
+
 /// One or more objects, and what becomes of them.
 pub(super) struct Manifest {
-    pub(super) text: String,
+    pub(super) objects: Vec<Json>,
     /// The name of its file, without the extension, if it is written to one.
     pub(super) file: Option<String>,
     pub(super) is_applied: bool,
@@ -27,40 +32,34 @@ impl Manifest {
     }
 }
 
-fn applied(text: String) -> Manifest {
+fn applied(object: Json) -> Manifest {
     Manifest {
-        text,
+        objects: vec![object],
         file: None,
         is_applied: true,
     }
 }
 
-/// Replaces each `<name>`, in this order. The values must be valid YAML at their places.
-pub(super) fn fill(template: &str, values: &[(&str, &str)]) -> String {
-    values
-        .iter()
-        .fold(template.to_owned(), |text, (name, value)| {
-            text.replace(&format!("<{name}>"), value)
-        })
-}
-
-pub(super) fn quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
-}
-
 pub(super) fn volume(app: &str, name: &str, class: &str) -> Manifest {
-    applied(fill(
-        include_str!("volume.yaml"),
-        &[("app", app), ("name", name), ("class", class)],
-    ))
+    applied(json!({
+        "apiVersion": "v1",
+        "kind": "PersistentVolume",
+        "metadata": {"name": name, "labels": {"type": "local", "app": app}},
+        "spec": {
+            "storageClassName": class,
+            "capacity": {"storage": VOLUME_SIZE},
+            "accessModes": ["ReadWriteOnce"],
+            "hostPath": {"path": format!("/mnt/{name}"), "type": "DirectoryOrCreate"},
+        },
+    }))
 }
 
 pub(super) fn config_map(name: &str, data: &[(&str, &str)]) -> Manifest {
-    with_data("ConfigMap", ENDPOINTS, name, data, quoted).written_to(name)
+    with_data("ConfigMap", ENDPOINTS, name, data, str::to_owned).written_to(name)
 }
 
 pub(super) fn secret(app: &str, name: &str, data: &[(&str, &str)]) -> Manifest {
-    with_data("Secret", app, name, data, |it| quoted(&STANDARD.encode(it)))
+    with_data("Secret", app, name, data, |value| STANDARD.encode(value))
 }
 
 fn with_data(
@@ -70,12 +69,39 @@ fn with_data(
     data: &[(&str, &str)],
     encode: fn(&str) -> String,
 ) -> Manifest {
-    let mut text = format!(
-        "apiVersion: v1\nkind: {kind}\nmetadata:\n  name: {name}\n  labels: {{app: {app}}}\ndata:\n"
-    );
-    text.extend(
-        data.iter()
-            .map(|(key, value)| format!("  {key}: {}\n", encode(value))),
-    );
-    applied(text)
+    let data: Map<String, Json> = data
+        .iter()
+        .map(|&(key, value)| (key.to_owned(), encode(value).into()))
+        .collect();
+    applied(json!({
+        "apiVersion": "v1",
+        "kind": kind,
+        "metadata": {"name": name, "labels": {"app": app}},
+        "data": data,
+    }))
+}
+
+/// Returns a YAML document for each object.
+pub(super) fn yaml(objects: &[Json]) -> String {
+    let documents: Vec<_> = objects.iter().map(WithIntegers).collect();
+    serde_saphyr::to_string_multiple(&documents).expect("YAML can express all JSON")
+}
+
+/// Serializes numbers as integers. With its feature `arbitrary_precision`, serde_json would
+/// present them to other formats as structs.
+struct WithIntegers<'a>(&'a Json);
+
+impl Serialize for WithIntegers<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.0 {
+            Json::Number(number) => number.as_i64().serialize(serializer),
+            Json::Array(items) => serializer.collect_seq(items.iter().map(WithIntegers)),
+            Json::Object(members) => serializer.collect_map(
+                members
+                    .iter()
+                    .map(|(key, value)| (key, WithIntegers(value))),
+            ),
+            other => other.serialize(serializer),
+        }
+    }
 }
