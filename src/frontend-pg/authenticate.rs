@@ -10,6 +10,7 @@ use pyql_catalog::{Catalog, User};
 
 use super::Server;
 use super::error::Stop;
+use super::frame::put;
 use super::introduction::Introduction;
 use super::message::Reader;
 use super::scram::{PLAIN, PLUS, invent, over_tls, secret};
@@ -32,7 +33,7 @@ pub(super) async fn authenticate(
     if scram.supports_channel_binding() {
         mechanisms.insert(0, PLUS.to_owned());
     }
-    wire.put(&Authentication::SASL(mechanisms))?;
+    put(&mut wire.out, &Authentication::SASL(mechanisms));
     wire.flush().await?;
 
     let frame = password_message(wire).await?;
@@ -64,7 +65,10 @@ pub(super) async fn authenticate(
     let (answer, exchange) = scram
         .on_client_first_message_with_secret(first, secret(&verifier))
         .map_err(|_| malformed())?;
-    wire.put(&Authentication::SASLContinue(Bytes::from(answer)))?;
+    put(
+        &mut wire.out,
+        &Authentication::SASLContinue(Bytes::from(answer)),
+    );
     wire.flush().await?;
 
     let frame = password_message(wire).await?;
@@ -77,7 +81,10 @@ pub(super) async fn authenticate(
     let delayed = server.logins.delay(client, Some(name), proof.is_some());
     delayed.await.map_err(Stop::Fatal)?;
     let proof = proof.ok_or_else(refused)?;
-    wire.put(&Authentication::SASLFinal(Bytes::from(proof)))?;
+    put(
+        &mut wire.out,
+        &Authentication::SASLFinal(Bytes::from(proof)),
+    );
     match user.ok_or_else(refused)? {
         user if user.options.no_login => Err(Stop::Fatal(Error::new(
             SqlState::INVALID_AUTHORIZATION_SPECIFICATION,

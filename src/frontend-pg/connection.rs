@@ -14,6 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::OptionFuture;
+use pgwire::messages::response::NotificationResponse;
+use pgwire::messages::startup::ParameterStatus;
 use pyql_base::error::{Error, SqlState};
 use pyql_dispatch::Dispatch;
 use pyql_expression::monitor::Interrupt;
@@ -29,7 +31,7 @@ use super::attachment::{Attachment, Holder, NODE_SILENCE_MAX};
 use super::cancel::Registration;
 use super::client_socket::ClientSocket;
 use super::error::{Stop, put_encoded_error, put_notice};
-use super::frame::{put_message, put_rough_string};
+use super::frame::put_lossy;
 use super::introduction::{Introduction, News, Progress};
 use super::named::Named;
 use super::objects::{Portal, Prepared};
@@ -507,11 +509,10 @@ impl Connection {
     fn put_notifications(&mut self) -> Result<(), Stop> {
         let encoding = self.encoding();
         for notification in self.session.take_notifications().map_err(Stop::Fatal)? {
-            put_message(&mut self.wire.out, b'A', |out| {
-                out.extend_from_slice(&notification.process.to_be_bytes());
-                put_rough_string(out, &notification.channel, encoding);
-                put_rough_string(out, &notification.payload, encoding);
-            });
+            let channel = notification.channel.clone();
+            let payload = notification.payload.clone();
+            let message = NotificationResponse::new(notification.process, channel, payload);
+            put_lossy(&mut self.wire.out, &message, size_of::<i32>(), encoding);
         }
         Ok(())
     }
@@ -520,10 +521,13 @@ impl Connection {
     /// changed.
     pub(super) fn put_reports(&mut self) {
         for (name, value) in self.session.take_reports() {
-            put_message(&mut self.wire.out, b'S', |out| {
-                super::frame::put_string(out, &name);
-                put_rough_string(out, &value, self.session.settings().encoding);
-            });
+            let encoding = self.encoding();
+            put_lossy(
+                &mut self.wire.out,
+                &ParameterStatus::new(name, value),
+                0,
+                encoding,
+            );
         }
     }
 

@@ -1,6 +1,7 @@
 //! ParameterDescription and RowDescription: the types of a statement's
 //! parameters and columns.
 
+use pgwire::messages::data::ParameterDescription;
 use pyql_base::error::Result;
 use pyql_expression::query::OutputColumn;
 use pyql_planner::Plan;
@@ -9,7 +10,7 @@ use pyql_types::Type;
 use pyql_types::encoding::Encoding;
 
 use super::encode::{Format, Formats};
-use super::frame::{put_empty, put_message, put_string, try_message};
+use super::frame::{put, put_empty, put_string, try_message};
 
 /// Whether the statement returns rows, possibly without columns. COPY has
 /// columns but sends its rows in another way.
@@ -24,12 +25,8 @@ pub(super) fn returns_rows(plan: &Plan) -> bool {
 
 /// Appends a ParameterDescription message.
 pub(super) fn put_parameters(out: &mut Vec<u8>, types: &[Type]) {
-    put_message(out, b't', |out| {
-        out.extend_from_slice(&(types.len() as u16).to_be_bytes());
-        for ty in types {
-            out.extend_from_slice(&ty.oid().to_be_bytes());
-        }
-    });
+    let oids = types.iter().map(Type::oid).collect();
+    put(out, &ParameterDescription::new(oids));
 }
 
 /// Appends a RowDescription message, or NoData if the plan returns no rows.
@@ -47,6 +44,8 @@ pub(super) fn put_result(
 }
 
 /// Appends a RowDescription message.
+///
+/// pgwire's would copy each name for every simple query, and holds only UTF-8.
 pub(super) fn put_columns(
     out: &mut Vec<u8>,
     columns: &[OutputColumn],

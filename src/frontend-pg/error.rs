@@ -3,12 +3,13 @@
 
 use std::io;
 
+use pgwire::messages::response::{ErrorResponse, NoticeResponse};
 use pyql_base::error::{Error, Report, SqlState};
 use pyql_planner::CHANGED_RESULT;
 use pyql_session::Notice;
 use pyql_types::encoding::Encoding;
 
-use super::frame::try_message;
+use super::frame::{put, put_exact, put_lossy};
 
 /// The reason why a message could not be processed.
 #[derive(Debug)]
@@ -48,12 +49,38 @@ pub(super) fn protocol_violation(message: impl Into<String>) -> Error {
 
 /// Appends an ErrorResponse message. `severity` is ERROR or FATAL.
 pub(super) fn put_error(out: &mut Vec<u8>, severity: &str, error: &Error) {
-    put_report(out, severity, error, None);
+    put(out, &error_response(severity, error, None));
+}
+
+/// Appends an ErrorResponse message in the client's encoding. If that lacks a character, the client gets this error instead.
+pub(super) fn put_encoded_error(
+    out: &mut Vec<u8>,
+    severity: &str,
+    error: &Error,
+    request_id: Option<&str>,
+    encoding: Encoding,
+) {
+    if let Err(error) = put_exact(out, &error_response(severity, error, request_id), encoding) {
+        put(out, &error_response(severity, &error, request_id));
+    }
+}
+
+/// Appends a NoticeResponse message.
+pub(super) fn put_notice(out: &mut Vec<u8>, notice: &Notice, encoding: Encoding) {
+    let fields = fields(&[
+        (b'S', Some(notice.severity)),
+        (b'V', Some(notice.severity)),
+        (b'C', Some(notice.state.as_str())),
+        (b'M', Some(&notice.message)),
+        (b'D', notice.detail.as_deref()),
+        (b'H', notice.hint.as_deref()),
+    ]);
+    put_lossy(out, &NoticeResponse::new(fields), 0, encoding);
 }
 
 /// The id of the request takes the place of the server's routine, which drivers offer and psql
 /// shows only with `\errverbose`.
-fn put_report(out: &mut Vec<u8>, severity: &str, error: &Error, request_id: Option<&str>) {
+fn error_response(severity: &str, error: &Error, request_id: Option<&str>) -> ErrorResponse {
     let Report {
         schema,
         state,
@@ -69,95 +96,46 @@ fn put_report(out: &mut Vec<u8>, severity: &str, error: &Error, request_id: Opti
         notices: _,
         is_raised: _,
     } = error.report();
-    put_fields(out, b'E', |out| {
-        put_field(out, b'S', severity);
-        put_field(out, b'V', severity);
-        put_field(out, b'C', state.as_str());
-        put_field(out, b'M', message);
-        if message == CHANGED_RESULT {
-            // Drivers such as asyncpg and pgjdbc recognise the error by this name of
-            // a function of PostgreSQL, and then prepare the statement again.
-            put_field(out, b'R', "RevalidateCachedQuery");
-        } else if let Some(id) = request_id {
-            put_field(out, b'R', &format!("request_id={id}"));
-        }
-        let position = position.map(|position| position.to_string());
-        let schema = table
-            .as_ref()
-            .map(|_| schema.as_deref().unwrap_or("public").to_owned());
-        let optional = [
-            (b'D', detail),
-            (b'H', hint),
-            (b'P', &position),
-            (b'W', context),
-            (b's', &schema),
-            (b't', table),
-            (b'c', column),
-            (b'd', data_type),
-            (b'n', constraint),
-        ];
-        for (code, value) in optional {
-            if let Some(value) = value {
-                put_field(out, code, value);
-            }
-        }
-    });
+    let routine = if message == CHANGED_RESULT {
+        // Drivers such as asyncpg and pgjdbc recognise the error by this name of
+        // a function of PostgreSQL, and then prepare the statement again.
+        Some("RevalidateCachedQuery".to_owned())
+    } else {
+        request_id.map(|id| format!("request_id={id}"))
+    };
+    let position = position.map(|position| position.to_string());
+    let schema = table
+        .as_ref()
+        .map(|_| schema.as_deref().unwrap_or("public"));
+    ErrorResponse::new(fields(&[
+        (b'S', Some(severity)),
+        (b'V', Some(severity)),
+        (b'C', Some(state.as_str())),
+        (b'M', Some(message)),
+        (b'R', routine.as_deref()),
+        (b'D', detail.as_deref()),
+        (b'H', hint.as_deref()),
+        (b'P', position.as_deref()),
+        (b'W', context.as_deref()),
+        (b's', schema),
+        (b't', table.as_deref()),
+        (b'c', column.as_deref()),
+        (b'd', data_type.as_deref()),
+        (b'n', constraint.as_deref()),
+    ]))
 }
 
-/// Appends an ErrorResponse message in the client's encoding. If that lacks a character, the client gets this error instead.
-pub(super) fn put_encoded_error(
-    out: &mut Vec<u8>,
-    severity: &str,
-    error: &Error,
-    request_id: Option<&str>,
-    encoding: Encoding,
-) {
-    let mut message = Vec::new();
-    put_report(&mut message, severity, error, request_id);
-    let converted = try_message(out, b'E', |out| {
-        let start = out.len();
-        out.extend_from_slice(&message[1 + size_of::<u32>()..]);
-        encoding.encode_from(out, start)
-    });
-    if let Err(error) = converted {
-        put_report(out, severity, &error, request_id);
-    }
-}
-
-/// Appends a NoticeResponse message.
-pub(super) fn put_notice(out: &mut Vec<u8>, notice: &Notice, encoding: Encoding) {
-    put_fields(out, b'N', |out| {
-        let start = out.len();
-        put_field(out, b'S', notice.severity);
-        put_field(out, b'V', notice.severity);
-        put_field(out, b'C', notice.state.as_str());
-        put_field(out, b'M', &notice.message);
-        notice.detail.iter().for_each(|it| put_field(out, b'D', it));
-        notice.hint.iter().for_each(|it| put_field(out, b'H', it));
-        encoding.encode_roughly_from(out, start);
-    });
-}
-
-fn put_fields(out: &mut Vec<u8>, tag: u8, fields: impl FnOnce(&mut Vec<u8>)) {
-    super::frame::put_message(out, tag, |out| {
-        fields(out);
-        out.push(0);
-    });
-}
-
-/// Appends a field up to its first zero byte, because a zero byte ends the
-/// field. Only texts from a client can contain one.
-fn put_field(out: &mut Vec<u8>, code: u8, value: &str) {
-    out.push(code);
-    let end = value.bytes().position(|byte| byte == 0);
-    out.extend_from_slice(&value.as_bytes()[..end.unwrap_or(value.len())]);
-    out.push(0);
+/// Returns the fields that have a value, each up to its first zero byte, because a zero byte ends
+/// the field. Only texts from a client can contain one.
+fn fields(all: &[(u8, Option<&str>)]) -> Vec<(u8, String)> {
+    all.iter()
+        .filter_map(|&(code, value)| Some((code, value?.split('\0').next()?.to_owned())))
+        .collect()
 }
 
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
-    use pgwire::messages::response::ErrorResponse;
     use pgwire::messages::{DecodeContext, Message, ProtocolVersion};
 
     use super::*;

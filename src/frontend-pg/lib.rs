@@ -1,10 +1,10 @@
 //! The PostgreSQL front end: protocol versions 3.0 and 3.2 over TCP and TLS.
 //!
 //! Each connection is a task with its own message loop ([`connection`]) and
-//! session. pgwire provides the messages of the startup phase. Its server loop
-//! is not used, because it flushes after every message, keeps whole results in
-//! memory and panics on some invalid messages. Decoding and row encoding are
-//! therefore implemented here ([`message`], [`encode`]).
+//! session. pgwire provides SCRAM and encodes the server's messages, except for
+//! those that every statement needs ([`frame`], [`encode`]). Its server loop is not
+//! used, because it flushes after every message and keeps whole results in memory,
+//! and its decoders are not, because they panic on invalid messages ([`message`]).
 //!
 //! Not handled: GSSAPI encryption, TLS without an SSLRequest, replication
 //! connections, and function calls.

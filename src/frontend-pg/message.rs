@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 
+use pgwire::messages::extendedquery::{TARGET_TYPE_BYTE_PORTAL, TARGET_TYPE_BYTE_STATEMENT};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_parser::parse::refuse_escaped_quotes;
 use pyql_types::encoding::{Encoding, utf8};
@@ -252,8 +253,8 @@ impl<'a> Target<'a> {
         let name = reader.string()?;
         reader.end()?;
         match kind {
-            b'S' => Ok(Target::Statement(name)),
-            b'P' => Ok(Target::Portal(name)),
+            TARGET_TYPE_BYTE_STATEMENT => Ok(Target::Statement(name)),
+            TARGET_TYPE_BYTE_PORTAL => Ok(Target::Portal(name)),
             other => Err(protocol_violation(format!(
                 "invalid {message} message subtype {other}"
             ))),

@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use pgwire::messages::extendedquery::PortalSuspended;
+use pgwire::messages::response::EmptyQueryResponse;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::cast;
@@ -19,7 +21,7 @@ use super::connection::{Connection, cancel_on_disconnect};
 use super::describe::returns_rows;
 use super::encode::{Counted, Format, Formats};
 use super::error::{Stop, protocol_violation};
-use super::frame::put_empty;
+use super::frame::{put, put_empty};
 use super::message::{Bind, Execute, text_value, with_utf8};
 use super::objects::{Portal, State, duplicate_name, no_portal, refuse_if_full};
 use super::prepared::refuse_if_failed;
@@ -215,7 +217,7 @@ impl Connection {
                 let rows = Box::pin(self.copy_out(&copy, rows)).await?;
                 self.put_tag(&Tag::Counted("COPY"), rows);
             }
-            Reply::Empty => put_empty(&mut self.wire.out, b'I'),
+            Reply::Empty => put(&mut self.wire.out, &EmptyQueryResponse::new()),
         }
         Ok(())
     }
@@ -236,7 +238,7 @@ impl Connection {
                 portal.kept.resize(source.ready_bytes())?;
             }
             self.session.activity().end_trace(|| sent.rows);
-            put_empty(&mut self.wire.out, b's');
+            put(&mut self.wire.out, &PortalSuspended::new());
             self.finish(name, State::Rows { source, tag });
         } else {
             self.put_tag(&tag, sent.rows);

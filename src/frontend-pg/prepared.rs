@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use pgwire::messages::extendedquery::CloseComplete;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_parser::command::{SessionStatement, TransactionStatement};
 use pyql_planner::statement::Statement;
@@ -14,7 +15,7 @@ use super::connection::Connection;
 use super::describe::{put_parameters, put_result};
 use super::encode::Formats;
 use super::error::Stop;
-use super::frame::put_empty;
+use super::frame::{put, put_empty};
 use super::introduction::Described;
 use super::message::{Parse, Target, check_quotes, with_utf8};
 use super::objects::{Prepared, no_portal, refuse_if_full};
@@ -216,7 +217,7 @@ impl Connection {
             }
             Target::Portal(name) => drop(self.portals.remove(name)),
         }
-        put_empty(&mut self.wire.out, b'3');
+        put(&mut self.wire.out, &CloseComplete::new());
         Ok(())
     }
 

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use pgwire::messages::response::EmptyQueryResponse;
 use pyql_base::error::{Error, SqlState};
 use pyql_planner::Plan;
 use pyql_session::{Reply, Tag};
@@ -14,7 +15,7 @@ use super::connection::Connection;
 use super::describe::put_columns;
 use super::encode::{Format, Formats};
 use super::error::Stop;
-use super::frame::put_empty;
+use super::frame::put;
 use super::message::{check_quotes, lone_string, with_utf8};
 use super::prepared::refuse_if_failed;
 use super::row_source::RowSource;
@@ -30,7 +31,7 @@ impl End {
     fn put(&self, out: &mut Vec<u8>) {
         match self {
             End::Tag(tag, rows) => put_tag(out, tag, *rows),
-            End::Empty => put_empty(out, b'I'),
+            End::Empty => put(out, &EmptyQueryResponse::new()),
         }
     }
 }
@@ -69,7 +70,7 @@ impl Connection {
         let statements = self.session.planner().split(sql)?;
         let count = statements.len();
         if count == 0 {
-            put_empty(&mut self.wire.out, b'I');
+            put(&mut self.wire.out, &EmptyQueryResponse::new());
             return Ok(());
         }
         let mut from = 0;

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use pgwire::messages::response::SslResponse;
 use pgwire::messages::startup::{
-    Authentication, BackendKeyData, NegotiateProtocolVersion, SecretKey,
+    Authentication, BackendKeyData, GssEncRequest, NegotiateProtocolVersion, SecretKey, SslRequest,
+    Startup,
 };
 use pyql_auth::audit::{Entry, Outcome};
 use pyql_auth::rights;
@@ -25,6 +27,7 @@ use super::authenticate::authenticate;
 use super::client_socket::ClientSocket;
 use super::connection::Connection;
 use super::error::{Stop, put_error, too_many_clients};
+use super::frame::put;
 use super::introduction::{self, Introduction};
 use super::message::Reader;
 use super::relay::{Relay, Standing};
@@ -33,13 +36,13 @@ use super::{RESERVED_SESSIONS, Server};
 
 /// Request codes that are sent instead of a protocol version.
 const CANCEL_REQUEST: u32 = (1234 << 16) | 5678;
-const SSL_REQUEST: u32 = (1234 << 16) | 5679;
-const GSS_REQUEST: u32 = (1234 << 16) | 5680;
+const SSL_REQUEST: u32 = SslRequest::BODY_MAGIC_NUMBER as u32;
+const GSS_REQUEST: u32 = GssEncRequest::BODY_MAGIC_NUMBER as u32;
 
 /// The supported protocol versions. 3.1 never existed; 3.2 has longer cancel
 /// keys.
-const VERSION_3_0: u32 = 3 << 16;
-const VERSION_3_2: u32 = (3 << 16) | 2;
+const VERSION_3_0: u32 = Startup::PROTOCOL_VERSION_3_0 as u32;
+const VERSION_3_2: u32 = Startup::PROTOCOL_VERSION_3_2 as u32;
 
 /// How often, and at which interval, a session is opened at the leader before
 /// the client gets an error.
@@ -121,7 +124,7 @@ async fn start_in_time(
                 protection = Protection::Tls(tls);
             }
             SSL_REQUEST | GSS_REQUEST => {
-                wire.out.push(b'N');
+                wire.out.push(SslResponse::BYTE_REFUSE);
                 wire.flush().await?;
             }
             // Before version 17, libpq sends these without TLS, whatever the session has.
@@ -312,7 +315,7 @@ async fn encrypt(tls: &ServerTls, mut wire: Wire) -> Result<Wire, (Option<Wire>,
     if let Err(stop) = wire.is_drained() {
         return Err((Some(wire), stop));
     }
-    wire.out.push(b'S');
+    wire.out.push(SslResponse::BYTE_ACCEPT);
     if let Err(stop) = wire.flush().await {
         return Err((None, stop));
     }
@@ -332,14 +335,14 @@ async fn establish(
     introduction: &Introduction,
 ) -> Result<(Session, OwnedSemaphorePermit, bool), Stop> {
     let parameters = Parameters::decode(packet)?;
-    let long_keys = parameters.negotiate(wire)?;
+    let long_keys = parameters.negotiate(wire);
     if server.sessions.available_permits() == 0 {
         return Err(Stop::Fatal(too_many_clients()));
     }
     let catalog = dispatch.catalog();
     let user = authenticate(server, &catalog, wire, &parameters.user, introduction).await?;
     let permit = session_permit(server, &user).map_err(Stop::Fatal)?;
-    wire.put(&Authentication::Ok)?;
+    put(&mut wire.out, &Authentication::Ok);
     let mut session = Session::open_with(
         dispatch.clone(),
         user,
@@ -376,7 +379,7 @@ impl Connection {
             self.registration.process,
             SecretKey::Bytes(Bytes::copy_from_slice(&self.registration.secret)),
         );
-        self.wire.put(&key)?;
+        put(&mut self.wire.out, &key);
         self.ready().await
     }
 }
@@ -434,7 +437,7 @@ impl Parameters {
 
     /// Sends NegotiateProtocolVersion if the version or an option is not
     /// supported. Returns whether the version has long cancel keys.
-    fn negotiate(&self, wire: &mut Wire) -> Result<bool, Stop> {
+    fn negotiate(&self, wire: &mut Wire) -> bool {
         let spoken = match self.version {
             VERSION_3_0 => VERSION_3_0,
             VERSION_3_2.. => VERSION_3_2,
@@ -442,9 +445,12 @@ impl Parameters {
         };
         if spoken != self.version || !self.unknown.is_empty() {
             let unknown = self.unknown.clone();
-            wire.put(&NegotiateProtocolVersion::new(spoken as i32, unknown))?;
+            put(
+                &mut wire.out,
+                &NegotiateProtocolVersion::new(spoken as i32, unknown),
+            );
         }
-        Ok(spoken == VERSION_3_2)
+        spoken == VERSION_3_2
     }
 }
 

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use pgwire::messages::Message;
 use pyql_base::error::{Error, SqlState};
 use pyql_base::limits::NodeLimits;
 use pyql_peer::multiplex::Delivery;
@@ -271,16 +270,6 @@ impl Wire {
             }
             self.fill().await?;
         }
-    }
-
-    /// Appends a message of pgwire.
-    pub(super) fn put(&mut self, message: &impl Message) -> Result<(), Stop> {
-        let mut bytes = BytesMut::new();
-        message.encode(&mut bytes).map_err(|error| {
-            Error::internal(format!("a message of ours does not encode: {error}"))
-        })?;
-        self.out.extend_from_slice(&bytes);
-        Ok(())
     }
 
     /// Waits for more bytes. Dropping the future loses no data.

@@ -9,7 +9,7 @@ mod output;
 
 use std::sync::Arc;
 
-use pgwire::messages::copy::{CopyInResponse, CopyOutResponse};
+use pgwire::messages::copy::{CopyDone, CopyInResponse, CopyOutResponse};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::apart_if_large;
 use pyql_endpoint::RowStream;
@@ -20,7 +20,7 @@ use pyql_types::settings::Io;
 
 use super::connection::{Connection, cancel_on_disconnect};
 use super::error::{Stop, protocol_violation};
-use super::frame::{put_empty, put_message, try_message};
+use super::frame::{put, put_message, try_message};
 use super::message::{lone_string, with_utf8};
 use super::row_source::RowSource;
 use super::wire::{FLUSH_SIZE, protocol_fatal};
@@ -44,7 +44,7 @@ impl Connection {
         let format = format_code(copy);
         let formats = vec![i16::from(format); columns.len()];
         let response = CopyInResponse::new(format, formats.len() as i16, formats);
-        self.wire.put(&response)?;
+        put(&mut self.wire.out, &response);
         self.wire.flush().await?;
         if let Some(rows) = self.session.request().take_copied() {
             while !matches!(self.next_frame().await?.tag, b'c' | b'f') {}
@@ -155,8 +155,10 @@ impl Connection {
         };
         let format = format_code(copy);
         let formats = vec![i16::from(format); query.columns.len()];
-        self.wire
-            .put(&CopyOutResponse::new(format, formats.len() as i16, formats))?;
+        put(
+            &mut self.wire.out,
+            &CopyOutResponse::new(format, formats.len() as i16, formats),
+        );
         let settings = Arc::clone(self.session.settings());
         let io = Io {
             settings: &settings,
@@ -190,7 +192,7 @@ impl Connection {
         if copy.format == CopyFormat::Binary {
             put_message(&mut self.wire.out, b'd', |out| output.put_trailer(out));
         }
-        put_empty(&mut self.wire.out, b'c');
+        put(&mut self.wire.out, &CopyDone::new());
         Ok(count)
     }
 }

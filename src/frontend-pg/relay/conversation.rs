@@ -9,9 +9,10 @@ use pyql_types::id::Index;
 use pyql_types::signal::Turn;
 
 use super::ahead::HeldAnswer;
-use super::frames::{Frames, HEADER_BYTES, Part};
+use super::frames::{Frames, Part};
 use super::journal::{Journal, Rewound};
 use crate::error::too_many_clients;
+use crate::frame::HEADER_BYTES;
 use crate::introduction::{AHEAD, NEWS, News, Progress, Resumption};
 use crate::message::{Parse, Target};
 

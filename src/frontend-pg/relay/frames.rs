@@ -2,8 +2,7 @@
 
 use std::ops::Range;
 
-/// The length of a message's type and length.
-pub(super) const HEADER_BYTES: usize = 5;
+use crate::frame::HEADER_BYTES;
 
 /// A longer message is passed on in parts.
 const HELD_BYTES_MAX: usize = 256 << 10;

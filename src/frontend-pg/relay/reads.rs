@@ -13,13 +13,12 @@ use pyql_session::{Client, Session};
 use tokio_util::sync::CancellationToken;
 
 use super::conversation::{Conversation, Statement};
-use super::frames::HEADER_BYTES;
 use super::request::{Kind, first, is_query};
 use crate::Server;
 use crate::client_socket::ClientSocket;
 use crate::connection::Connection;
 use crate::error::Stop;
-use crate::frame::put_message;
+use crate::frame::{HEADER_BYTES, put_message};
 use crate::message::Parse;
 use crate::wire::Wire;
 

@@ -1,6 +1,6 @@
 //! Finds requests that may be reads among the bytes that a client has sent.
 
-use super::frames::HEADER_BYTES;
+use crate::frame::HEADER_BYTES;
 use crate::message::{Execute, Parse, Reader, lone_string};
 
 /// Longer requests go to the leader.
