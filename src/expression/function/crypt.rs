@@ -1,5 +1,7 @@
 //! The password hashes of pgcrypto: `crypt` and `gen_salt` with bcrypt.
 //!
+//! The crate `bcrypt` is not used, because a statement could not be cancelled between its rounds.
+//!
 //! Not handled: the methods based on DES and MD5.
 
 use base64::Engine;
