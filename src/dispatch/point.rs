@@ -325,7 +325,7 @@ fn replicas_can_check(update: &Update, rules: &Rules) -> bool {
 
 fn changes_something(part: &Expression) -> bool {
     matches!(&part.kind, ExpressionKind::Call { function, .. }
-        if function.changes() || function.calls_routine() && visit::is_volatile_call(part))
+        if function.changes_state || function.calls_routine() && visit::is_volatile_call(part))
 }
 
 /// Whether the column is part of a unique or partition key, or of a foreign key on either

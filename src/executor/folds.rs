@@ -9,7 +9,7 @@ use foldhash::fast::RandomState;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits;
 use pyql_base::limits::sorted;
-use pyql_expression::function::{Accumulator, ArgumentTypes, Call, FunctionBody};
+use pyql_expression::function::{Accumulator, ArgumentTypes, Call, FunctionBody, Intrinsic};
 use pyql_types::compare::{compare, is_equal};
 use pyql_types::numeric::ShortDecimal;
 use pyql_types::{Array, Type, Value};
@@ -121,7 +121,7 @@ impl Folding {
         let kept = match &fold.kind {
             FoldKind::Aggregate(_) if !fold.order.is_empty() => Kept::Rows(Vec::new()),
             FoldKind::Aggregate(_) if !fold.distinct => Kept::Nothing,
-            FoldKind::Aggregate(it) if it.name == "count" => Kept::Values(Box::default()),
+            FoldKind::Aggregate(it) if it.is(Intrinsic::Count) => Kept::Values(Box::default()),
             _ => Kept::Rows(Vec::new()),
         };
         let accumulator = start(execution, fold)?;

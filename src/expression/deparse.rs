@@ -22,6 +22,7 @@ use super::expression::{Aggregate, Expression, ExpressionKind, Frame, FrameBound
 use super::function::FunctionRef;
 use super::function::names::stored_name;
 use super::query::{CommonTableId, Query, RelationId};
+use crate::function::Intrinsic;
 
 /// Returns the SQL of an expression over the columns of one table, or without
 /// columns.
@@ -91,21 +92,6 @@ pub fn identifier(name: &str) -> String {
         name.to_owned()
     }
 }
-
-/// Functions that are called by a keyword without parentheses.
-const CALLED_BY_KEYWORD: [&str; 11] = [
-    "current_catalog",
-    "current_date",
-    "current_role",
-    "current_schema",
-    "current_time",
-    "current_timestamp",
-    "current_user",
-    "localtime",
-    "localtimestamp",
-    "session_user",
-    "user",
-];
 
 /// The names that a relation and its columns have in the text.
 struct Named {
@@ -467,7 +453,7 @@ impl<'a> Deparser<'a> {
     }
 
     fn call(&mut self, function: FunctionRef, arguments: &[Expression]) {
-        if let ("pyql_field", [record, place]) = (function.name, arguments)
+        if let (Some(Intrinsic::Field), [record, place]) = (function.intrinsic, arguments)
             && let ExpressionKind::Constant(Value::Int(place)) = place.kind
             && let Some((name, _)) = record.ty.field(place as usize)
         {
@@ -481,7 +467,7 @@ impl<'a> Deparser<'a> {
                 self.expression(operand);
                 self.push(")");
             }
-            (_, [array, bounds @ ..]) if function.name == "pyql_slice" => {
+            (_, [array, bounds @ ..]) if function.is(Intrinsic::Slice) => {
                 self.parenthesized(array);
                 for (bound, (before, after)) in
                     bounds.iter().zip([("[", ""), (":", "]")].iter().cycle())
@@ -495,11 +481,11 @@ impl<'a> Deparser<'a> {
                     self.push(after);
                 }
             }
-            _ if function.name == "timezone" && arguments.len() == 2 => {
+            _ if function.is(Intrinsic::AtTimeZone) && arguments.len() == 2 => {
                 self.infix(&arguments[1], " AT TIME ZONE ", &arguments[0]);
             }
-            _ if function.name == "extract" && arguments.len() == 2 => self.extract(arguments),
-            _ if CALLED_BY_KEYWORD.contains(&function.name) => {
+            _ if function.is(Intrinsic::Extract) && arguments.len() == 2 => self.extract(arguments),
+            _ if function.is_keyword => {
                 self.push(&function.name.to_uppercase());
                 if !arguments.is_empty() {
                     self.prefixed("(", arguments, ")");

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use pyql_base::error::Result;
 use pyql_catalog::schema::Table;
 use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::Intrinsic;
 use pyql_expression::query::{Body, From, RowLock};
 use pyql_expression::visit;
 use pyql_parser::keywords::{LockStrength, LockWait};
@@ -14,10 +15,6 @@ use pyql_types::{Row, Value};
 use super::evaluation::{LockedKey, of_locks};
 use super::statement::Statement;
 use super::{Derived, Plan};
-
-/// The function that stands for a column of the key. Its arguments are a constant or parameter
-/// with the name of the cursor, and the position in the key.
-pub const PLACEHOLDER: &str = "pyql_cursor_key";
 
 /// Returns the key of a table's row on which the cursor is that an expression names.
 pub type CurrentKey<'a> = &'a dyn Fn(&Expression, &Table) -> Result<Row>;
@@ -105,8 +102,8 @@ fn put_key(filter: &mut Option<Expression>, table: &Table, current: CurrentKey<'
 
 fn placeholder(part: &Expression) -> Option<(&Expression, usize)> {
     let (function, cursor, number) = part.as_binary_call()?;
-    match (function.name, &number.kind) {
-        (PLACEHOLDER, ExpressionKind::Constant(Value::Int(number))) => {
+    match (function.intrinsic?, &number.kind) {
+        (Intrinsic::CursorKey, ExpressionKind::Constant(Value::Int(number))) => {
             Some((cursor, usize::try_from(*number).ok()?))
         }
         _ => None,

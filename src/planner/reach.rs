@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use pyql_catalog::routine::{Routine, called_in, stored_id, stored_name};
 use pyql_catalog::schema::{Action, Schema};
-use pyql_expression::function::{Volatility, registry};
+use pyql_expression::function::{Intrinsic, Volatility, registry};
 use pyql_parser::parse::parse_body;
 use pyql_parser::parse::uses::Uses;
 use pyql_parser::script::{Source, Step};
@@ -127,9 +127,9 @@ impl Reach {
             self.needs_session |= !function.is_scalar()
                 || function.has_effects
                 || function.is_outward
-                || function.waits();
+                || function.is(Intrinsic::Sleep);
             self.is_volatile |= function.volatility == Volatility::Volatile;
-            self.changes |= function.changes() || function.waits();
+            self.changes |= function.changes_state || function.is(Intrinsic::Sleep);
         }
     }
 }

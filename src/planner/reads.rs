@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 
 use pyql_expression::evaluate::walk;
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::function::Volatility;
 use pyql_expression::query::{Body, CommonTable, Distinct, From, Query, Select, SortBy};
+use pyql_expression::replay::Repetition;
 use pyql_expression::visit;
 use pyql_types::id::TableId;
 
@@ -212,10 +212,11 @@ impl Reads {
         if let ExpressionKind::Call { function, .. } = &expression.kind {
             self.calls.has_effects |= function.has_effects;
             self.calls.needs_session |= function.needs_session();
-            self.calls.has_stable |= function.needs_session()
-                && (function.volatility != Volatility::Volatile
-                    || function.name.ends_with("stable_changing"));
-            self.calls.has_writer |= function.needs_session() && function.changes();
+            self.calls.has_stable |= matches!(
+                function.repetition(),
+                Some(Repetition::Same | Repetition::StableChanging)
+            );
+            self.calls.has_writer |= function.needs_session() && function.changes_state;
         }
         self.expressions(walk::children(expression));
         if let Some(query) = visit::subquery(expression) {

@@ -10,6 +10,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_endpoint::RowStream;
 use pyql_expression::evaluate::{Total, evaluate, is_evaluable};
 use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::Intrinsic;
 use pyql_expression::query::{Body, From, Query};
 use pyql_expression::visit;
 use pyql_leader::refused::cancelled;
@@ -80,9 +81,9 @@ fn own_call(target: &Expression) -> Option<(Own, &[Expression])> {
     else {
         return None;
     };
-    let own = match function.name {
-        "set_config" => Own::SetConfig,
-        "pg_sleep" | "pg_sleep_for" | "pg_sleep_until" => Own::Sleep,
+    let own = match function.intrinsic? {
+        Intrinsic::SetConfig => Own::SetConfig,
+        Intrinsic::Sleep => Own::Sleep,
         _ => return None,
     };
     Some((own, arguments))

@@ -42,24 +42,14 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
                 "expression/function/registry.rs",
             ),
             (
-                "expression/function/regex/mod.rs",
-                "expression/function/regex/functions.rs",
             ),
             (
-                "expression/function/template/mod.rs",
-                "expression/function/template/date_read.rs",
             ),
             (
-                "expression/function/template/mod.rs",
-                "expression/function/template/date_write.rs",
             ),
             (
-                "expression/function/template/mod.rs",
-                "expression/function/template/number.rs",
             ),
             (
-                "expression/function/template/mod.rs",
-                "expression/function/template/number_read.rs",
             ),
         ],
     ),

@@ -224,6 +224,6 @@ impl Evaluator<'_> {
 pub(super) fn calls_writer(query: &Query) -> bool {
     visit::any_within(
         query,
-        &mut |part| matches!(&part.kind, ExpressionKind::Call { function, .. } if function.needs_session() && function.changes()),
+        &mut |part| matches!(&part.kind, ExpressionKind::Call { function, .. } if function.needs_session() && function.changes_state),
     )
 }

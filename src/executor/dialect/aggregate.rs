@@ -3,7 +3,7 @@
 
 use pyql_base::error::Result;
 use pyql_expression::expression::{Aggregate, Expression};
-use pyql_expression::function::FunctionRef;
+use pyql_expression::function::{FunctionRef, Intrinsic};
 use pyql_types::Type;
 
 use super::compute::call;
@@ -37,16 +37,22 @@ impl Renderer<'_> {
         arguments: &[Expression],
         distinct: bool,
     ) -> Result<Option<String>> {
-        let name = match (function.name, arguments) {
-            ("count", []) => return Ok(Some("count(*)".to_owned())),
+        let name = match (function.intrinsic, arguments) {
+            (Some(Intrinsic::Count), []) => return Ok(Some("count(*)".to_owned())),
             // Without DISTINCT it only matters whether the value is NULL, so
             // all types are possible.
-            ("count", [argument]) if !distinct || aggregate_class(&argument.ty) => "count",
-            ("sum", [argument]) if matches!(argument.ty, Type::Int2 | Type::Int4) => "sum",
-            ("min", [argument]) if has_one_form(&argument.ty) => "min",
-            ("max", [argument]) if has_one_form(&argument.ty) => "max",
-            ("bool_and" | "every", [_]) => "min",
-            ("bool_or", [_]) => "max",
+            (Some(Intrinsic::Count), [argument]) if !distinct || aggregate_class(&argument.ty) => {
+                "count"
+            }
+            (Some(Intrinsic::Sum), [argument])
+                if matches!(argument.ty, Type::Int2 | Type::Int4) =>
+            {
+                "sum"
+            }
+            (Some(Intrinsic::Min), [argument]) if has_one_form(&argument.ty) => "min",
+            (Some(Intrinsic::Max), [argument]) if has_one_form(&argument.ty) => "max",
+            (Some(Intrinsic::BoolAnd), [_]) => "min",
+            (Some(Intrinsic::BoolOr), [_]) => "max",
             _ => return Ok(None),
         };
         let mut sql = format!("{name}({}", if distinct { "DISTINCT " } else { "" });
@@ -89,8 +95,8 @@ impl Renderer<'_> {
 
 /// `pyql_fold` returns NULL for no rows, but a count must return 0.
 pub(super) fn counted(function: FunctionRef, sql: String) -> String {
-    match function.name {
-        "count" | "regr_count" => format!("coalesce({sql}, 0)"),
+    match function.intrinsic {
+        Some(Intrinsic::Count | Intrinsic::PairCount) => format!("coalesce({sql}, 0)"),
         _ => sql,
     }
 }

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 use pyql_base::error::{Error, Result};
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::function::FunctionBody;
+use pyql_expression::function::{FunctionBody, Intrinsic};
 use pyql_expression::query::{Body, From, Query, Select, SortBy};
 use pyql_expression::visit;
 
@@ -189,7 +189,7 @@ fn needs_all_rows(part: &Expression) -> bool {
     };
     !matches!(aggregate.function.body, FunctionBody::Aggregate(_))
         || !aggregate.order_by.is_empty()
-        || aggregate.distinct && aggregate.function.name != "count"
+        || aggregate.distinct && !aggregate.function.is(Intrinsic::Count)
         || walk::any(part, &|it| visit::subquery(it).is_some())
 }
 

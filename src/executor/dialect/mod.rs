@@ -46,7 +46,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{scope, spend};
 use pyql_catalog::schema::Table;
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::function::FunctionRef;
+use pyql_expression::function::{FunctionRef, Intrinsic};
 use pyql_expression::query::{CommonTableId, Query, RelationId, copied_queries};
 use pyql_expression::visit;
 use pyql_expression::visit::any_within;
@@ -336,7 +336,7 @@ fn render_as(
 }
 
 fn changes_setting(part: &Expression) -> bool {
-    matches!(&part.kind, ExpressionKind::Call { function, .. } if function.name == "set_config")
+    matches!(&part.kind, ExpressionKind::Call { function, .. } if function.is(Intrinsic::SetConfig))
 }
 
 /// The tables that a query reads, including those in subqueries.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::schema::Table;
 use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::Intrinsic;
 use pyql_expression::query::{Body, From, Query, RelationId};
 use pyql_expression::visit;
 use pyql_types::Type;
@@ -116,10 +117,10 @@ fn can_merge(column: &Expression) -> bool {
     let ExpressionKind::Aggregate(aggregate) = &column.kind else {
         return is_exact;
     };
-    let is_mergeable = match aggregate.function.name {
-        "count" | "bool_and" | "bool_or" | "every" => true,
-        "sum" | "avg" => matches!(column.ty, Type::Int8 | Type::Numeric(_)),
-        "min" | "max" => aggregate.arguments.iter().all(can_merge),
+    let is_mergeable = match aggregate.function.intrinsic {
+        Some(Intrinsic::Count | Intrinsic::BoolAnd | Intrinsic::BoolOr) => true,
+        Some(Intrinsic::Sum | Intrinsic::Avg) => matches!(column.ty, Type::Int8 | Type::Numeric(_)),
+        Some(Intrinsic::Min | Intrinsic::Max) => aggregate.arguments.iter().all(can_merge),
         _ => false,
     };
     is_mergeable && !aggregate.distinct && aggregate.order_by.is_empty()

@@ -21,27 +21,12 @@ use super::{Fold, FoldKind, Renderer};
 /// SQLite.
 const LEAST: &str = "0x8000000000000000";
 
-/// Window functions that give the same result in SQLite and PostgreSQL for the
-/// same frame.
-const SHARED: [&str; 11] = [
-    "row_number",
-    "rank",
-    "dense_rank",
-    "percent_rank",
-    "cume_dist",
-    "ntile",
-    "lag",
-    "lead",
-    "first_value",
-    "last_value",
-    "nth_value",
-];
-
 impl Renderer<'_> {
     pub(super) fn window(&mut self, window: &Window, result: &Type) -> Result<String> {
         let name = window.function.name;
         let mut is_fold = false;
-        let mut sql = if SHARED.contains(&name) {
+        let mut sql = if window.function.is_window() {
+            // SQLite has all of them, with the same names and results.
             format!("{name}({})", self.list(&window.arguments)?)
         } else {
             match self.native_aggregate(window.function, &window.arguments, false)? {

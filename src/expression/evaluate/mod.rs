@@ -22,6 +22,7 @@ use super::context::Context;
 use super::expression::{Expression, ExpressionKind};
 use super::function::{ArgumentTypes, Call, Function, FunctionBody, FunctionRef, Volatility};
 use super::query::RelationId;
+use crate::function::Intrinsic;
 
 pub use fold::fold;
 pub use total::{Total, evaluate_all};
@@ -140,7 +141,9 @@ pub fn volatility(expression: &Expression) -> Volatility {
             Kind::Call {
                 function,
                 arguments,
-            } if function.is_conversion() => cast::volatility(&arguments[0].ty, &expression.ty),
+            } if function.is(Intrinsic::Conversion) => {
+                cast::volatility(&arguments[0].ty, &expression.ty)
+            }
             Kind::Call { function, .. } => function.volatility,
             Kind::InList { equal, .. } | Kind::NullIf { equal, .. } => equal.volatility,
             Kind::Checked { .. } => Volatility::Stable,
@@ -196,7 +199,7 @@ fn may_draw_twice(expression: &Expression) -> bool {
         }
         _ => !walk::all(
             expression,
-            &mut |part| !matches!(&part.kind, ExpressionKind::Call { function, .. } if function.changes() || function.calls_routine()),
+            &mut |part| !matches!(&part.kind, ExpressionKind::Call { function, .. } if function.changes_state || function.calls_routine()),
         ),
     }
 }
@@ -291,7 +294,7 @@ fn invoke(function: &Function, values: &[Value], call: &Call<'_>) -> Result<Valu
                 Some(replay)
                     if function.volatility == Volatility::Volatile && !function.calls_routine() =>
                 {
-                    replay.repeated(&function.sql_id, values, function.changes(), run)
+                    replay.repeated(&function.sql_id, values, function.changes_state, run)
                 }
                 _ => run(),
             }

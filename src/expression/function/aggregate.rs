@@ -19,59 +19,68 @@ use super::arguments::{boolean, bytes, float, int, numeric, text};
 use super::definition::{Definition, aggregate};
 use super::integer::out_of_range;
 use super::string::check_length;
-use super::{Accumulator, Call};
+use super::{Accumulator, Call, Intrinsic};
 
 pub(super) const TABLES: &[&[Definition]] = &[COUNTS, SUMS, EXTREMES, BOOLS_AND_BITS, LISTS];
 
 const COUNTS: &[Definition] = &[
-    aggregate("count", "-> int8", |_| Box::new(Count(0))),
-    aggregate("count", "any -> int8", |_| Box::new(Count(0))),
+    aggregate("count", "-> int8", |_| Box::new(Count(0))).intrinsic(Intrinsic::Count),
+    aggregate("count", "any -> int8", |_| Box::new(Count(0))).intrinsic(Intrinsic::Count),
 ];
 
 const SUMS: &[Definition] = &[
-    aggregate("sum", "int2 -> int8", |_| Box::new(IntegerSum::default())),
-    aggregate("sum", "int4 -> int8", |_| Box::new(IntegerSum::default())),
-    aggregate("sum", "int8 -> numeric", |_| Box::new(IntegerSum::wide())),
+    aggregate("sum", "int2 -> int8", |_| Box::new(IntegerSum::default())).intrinsic(Intrinsic::Sum),
+    aggregate("sum", "int4 -> int8", |_| Box::new(IntegerSum::default())).intrinsic(Intrinsic::Sum),
+    aggregate("sum", "int8 -> numeric", |_| Box::new(IntegerSum::wide())).intrinsic(Intrinsic::Sum),
     aggregate("sum", "numeric -> numeric", |_| {
         Box::new(NumericSum::default())
-    }),
+    })
+    .intrinsic(Intrinsic::Sum),
     aggregate("sum", "float4 -> float4", |_| {
         Box::new(FloatSum::new(false, true))
-    }),
+    })
+    .intrinsic(Intrinsic::Sum),
     aggregate("sum", "float8 -> float8", |_| {
         Box::new(FloatSum::new(false, false))
-    }),
+    })
+    .intrinsic(Intrinsic::Sum),
     aggregate(
         "avg",
         "int2 -> numeric",
         |_| Box::new(IntegerSum::average()),
-    ),
+    )
+    .intrinsic(Intrinsic::Avg),
     aggregate(
         "avg",
         "int4 -> numeric",
         |_| Box::new(IntegerSum::average()),
-    ),
+    )
+    .intrinsic(Intrinsic::Avg),
     aggregate(
         "avg",
         "int8 -> numeric",
         |_| Box::new(IntegerSum::average()),
-    ),
+    )
+    .intrinsic(Intrinsic::Avg),
     aggregate("avg", "numeric -> numeric", |_| {
         Box::new(NumericSum::average())
-    }),
+    })
+    .intrinsic(Intrinsic::Avg),
     aggregate("avg", "float4 -> float8", |_| {
         Box::new(FloatSum::new(true, false))
-    }),
+    })
+    .intrinsic(Intrinsic::Avg),
     aggregate("avg", "float8 -> float8", |_| {
         Box::new(FloatSum::new(true, false))
-    }),
+    })
+    .intrinsic(Intrinsic::Avg),
 ];
 
 macro_rules! extremes {
     ($($types:literal),*) => {
         &[$(
-            aggregate("min", $types, |_| Box::new(Extreme::least())),
-            aggregate("max", $types, |_| Box::new(Extreme::greatest())),
+            aggregate("min", $types, |_| Box::new(Extreme::least())).intrinsic(Intrinsic::Min),
+            aggregate("max", $types, |_| Box::new(Extreme::greatest())).intrinsic(Intrinsic::Max),
         )*]
     };
 }
@@ -107,9 +116,9 @@ macro_rules! bits {
             aggregate("bit_or", $types, |_| Box::new(Bits::new(|a, b| a | b))),
             aggregate("bit_xor", $types, |_| Box::new(Bits::new(|a, b| a ^ b))),
         )*
-            aggregate("bool_and", "bool -> bool", |_| Box::new(BoolAggregate::new(false))),
-            aggregate("every", "bool -> bool", |_| Box::new(BoolAggregate::new(false))),
-            aggregate("bool_or", "bool -> bool", |_| Box::new(BoolAggregate::new(true))),
+            aggregate("bool_and", "bool -> bool", |_| Box::new(BoolAggregate::new(false))).intrinsic(Intrinsic::BoolAnd),
+            aggregate("every", "bool -> bool", |_| Box::new(BoolAggregate::new(false))).intrinsic(Intrinsic::BoolAnd),
+            aggregate("bool_or", "bool -> bool", |_| Box::new(BoolAggregate::new(true))).intrinsic(Intrinsic::BoolOr),
         ]
     };
 }

@@ -8,9 +8,9 @@ use pyql_types::array::{check_dimensions, check_size, checked};
 use pyql_types::compare::{compare, is_equal};
 use pyql_types::{Array, Type, Value};
 
-use super::Call;
 use super::arguments::{array, int, int4, text};
 use super::definition::{Definition, scalar};
+use super::{Call, Intrinsic};
 
 pub(super) const TABLES: &[&[Definition]] = &[OPERATORS, SHAPE, SEARCH, TEXTS];
 
@@ -99,38 +99,46 @@ const SEARCH: &[Definition] = &[
         "anycompatiblearray anycompatible -> int4",
         position,
     )
-    .lenient(),
+    .lenient()
+    .intrinsic(Intrinsic::ArraySearch),
     scalar(
         "array_position",
         "anycompatiblearray anycompatible int4 -> int4",
         position,
     )
-    .lenient(),
+    .lenient()
+    .intrinsic(Intrinsic::ArraySearch),
     scalar(
         "array_positions",
         "anycompatiblearray anycompatible -> int4[]",
         positions,
     )
-    .lenient(),
+    .lenient()
+    .intrinsic(Intrinsic::ArraySearch),
     scalar(
         "array_remove",
         "anycompatiblearray anycompatible -> anycompatiblearray",
         remove,
     )
-    .lenient(),
+    .lenient()
+    .intrinsic(Intrinsic::ArraySearch),
     scalar(
         "array_replace",
         "anycompatiblearray anycompatible anycompatible -> anycompatiblearray",
         replace,
     )
-    .lenient(),
+    .lenient()
+    .intrinsic(Intrinsic::ArraySearch),
 ];
 
 const TEXTS: &[Definition] = &[
-    scalar("array_to_string", "anyarray text -> text", to_string).stable(),
+    scalar("array_to_string", "anyarray text -> text", to_string)
+        .stable()
+        .immutable_for_plain_types(),
     scalar("array_to_string", "anyarray text text -> text", to_string)
         .stable()
-        .lenient(),
+        .lenient()
+        .immutable_for_plain_types(),
     scalar("string_to_array", "text text -> text[]", |_, a| {
         Ok(split(a)?.map_or(Value::Null, |parts| one_dimensional(Type::Text, parts)))
     })

@@ -10,7 +10,7 @@ use pyql_types::packed::bits::Bits;
 
 use super::arguments::int;
 use super::definition::{Definition, aggregate, scalar};
-use super::{Call, reduce};
+use super::{Call, Intrinsic, reduce};
 
 pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar("bitand", "bit bit -> bit", |_, a| and(a)).operator("&"),
@@ -37,18 +37,19 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         Ok(Bits::new(a.length() + b.length(), a.iter().chain(b.iter()))?.pack(Kind::Varbit))
     })
     .operator("||"),
-    scalar("length", "bit -> int4", length),
+    scalar("length", "bit -> int4", length).intrinsic(Intrinsic::CharLength),
     scalar("bit_length", "bit -> int4", length),
     scalar("octet_length", "bit -> int4", |_, a| {
         Ok(Value::Int(Bits::of(&a[0]).length().div_ceil(8) as i64))
-    }),
+    })
+    .intrinsic(Intrinsic::OctetLength),
     scalar("bit_count", "bit -> int8", |_, a| {
         Ok(Value::Int(
             listed(&a[0])?.iter().filter(|it| **it).count() as i64
         ))
     }),
-    scalar("substring", "bit int4 -> bit", substring),
-    scalar("substring", "bit int4 int4 -> bit", substring),
+    scalar("substring", "bit int4 -> bit", substring).intrinsic(Intrinsic::Substring),
+    scalar("substring", "bit int4 int4 -> bit", substring).intrinsic(Intrinsic::Substring),
     scalar("overlay", "bit bit int4 -> bit", overlay),
     scalar("overlay", "bit bit int4 int4 -> bit", overlay),
     scalar("position", "bit bit -> int4", position),

@@ -3,6 +3,7 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::Value;
 
+use super::Intrinsic;
 use super::arguments::{bytes, int};
 use super::definition::{Definition, scalar};
 
@@ -33,9 +34,11 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         }
         Ok(Value::Bytes(changed.into()))
     }),
-    scalar("btrim", "bytea bytea -> bytea", |_, a| trim(a, true, true)),
-    scalar("ltrim", "bytea bytea -> bytea", |_, a| trim(a, true, false)),
-    scalar("rtrim", "bytea bytea -> bytea", |_, a| trim(a, false, true)),
+    scalar("btrim", "bytea bytea -> bytea", |_, a| trim(a, true, true)).intrinsic(Intrinsic::Trim),
+    scalar("ltrim", "bytea bytea -> bytea", |_, a| trim(a, true, false))
+        .intrinsic(Intrinsic::TrimStart),
+    scalar("rtrim", "bytea bytea -> bytea", |_, a| trim(a, false, true))
+        .intrinsic(Intrinsic::TrimEnd),
     scalar("overlay", "bytea bytea int4 -> bytea", overlay),
     scalar("overlay", "bytea bytea int4 int4 -> bytea", overlay),
     scalar("byteacmp", "bytea bytea -> int4", |_, a| {

@@ -38,7 +38,7 @@ pub(super) const TABLE: &[Definition] = with_operators![
 
 /// Finds the first function for text with this name.
 fn body(name: &str) -> Option<FunctionBody> {
-    let mut all = [like::TABLES, regex::TABLES, string::TABLES]
+    let mut all = [like::TABLES, regex::functions::TABLES, string::TABLES]
         .into_iter()
         .flatten()
         .copied()

@@ -8,10 +8,10 @@ use pyql_base::limits::spend;
 use pyql_types::Value;
 use sha2::{Sha224, Sha256, Sha384, Sha512};
 
-use super::Call;
 use super::arguments::{bytes, int, text};
 use super::definition::{Definition, scalar};
 use super::digest::CHUNK_BYTES;
+use super::{Call, Intrinsic};
 
 pub(super) const TABLE: &[Definition] = &[
     scalar("digest", "text text -> bytea", digest),
@@ -20,7 +20,10 @@ pub(super) const TABLE: &[Definition] = &[
     scalar("hmac", "bytea bytea text -> bytea", keyed),
     scalar("gen_random_bytes", "int4 -> bytea", random_bytes).volatile(),
     // Its `gen_random_uuid`, which the built-in function hides unless it is qualified.
-    scalar("pyql_random_uuid", "-> uuid", super::digest::random_uuid).volatile(),
+    scalar("pyql_random_uuid", "-> uuid", super::digest::random_uuid)
+        .volatile()
+        .intrinsic(Intrinsic::NewUuid)
+        .unlisted(),
 ];
 
 /// The most bytes that one call draws, as in PostgreSQL.

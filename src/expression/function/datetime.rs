@@ -10,9 +10,10 @@ use pyql_types::datetime::{arithmetic, field, make};
 use pyql_types::{Interval, Type, Value, datetime};
 
 use super::arguments::{date, float, int, int4, interval, text, time, timestamp, timestamptz};
+use super::clock::{CLOCK, session_zone, today};
 use super::definition::{Definition, aggregate, scalar, series};
 use super::rows::zero_step;
-use super::{Accumulator, Call, Series};
+use super::{Accumulator, Call, Intrinsic, Series};
 
 pub(super) const TABLES: &[&[Definition]] = &[
     DATES, TIMESTAMPS, INTERVALS, CLOCK, FIELDS, MAKE, ZONES, SERIES, SUMS,
@@ -194,66 +195,31 @@ const INTERVALS: &[Definition] = &[
     .stable(),
 ];
 
-const CLOCK: &[Definition] = &[
-    scalar("now", "-> timestamptz", transaction_time).stable(),
-    scalar("transaction_timestamp", "-> timestamptz", transaction_time).stable(),
-    scalar("current_timestamp", "-> timestamptz", transaction_time).stable(),
-    scalar("current_timestamp", "int4 -> timestamptz", rounded_now).stable(),
-    scalar("statement_timestamp", "-> timestamptz", |call, _| {
-        Ok(Value::Timestamptz(call.context.statement_time))
-    })
-    .stable(),
-    scalar("clock_timestamp", "-> timestamptz", |call, _| {
-        let in_script = call.context.calling.step_time;
-        Ok(Value::Timestamptz(
-            in_script.unwrap_or(call.context.statement_time),
-        ))
-    })
-    .volatile(),
-    scalar("current_date", "-> date", |call, _| {
-        Ok(Value::Date(datetime::timestamp_to_date(local_now(call)?)))
-    })
-    .stable(),
-    scalar("localtimestamp", "-> timestamp", |call, _| {
-        local_now(call).map(Value::Timestamp)
-    })
-    .stable(),
-    scalar("localtimestamp", "int4 -> timestamp", |call, a| {
-        Ok(Value::Timestamp(rounded(local_now(call)?, int(&a[0])?)))
-    })
-    .stable(),
-    scalar("localtime", "-> time", |call, _| {
-        let time = local_now(call)?.rem_euclid(datetime::MICROSECONDS_PER_DAY);
-        Ok(Value::Time(time))
-    })
-    .stable(),
-    scalar("localtime", "int4 -> time", |call, a| {
-        let time = local_now(call)?.rem_euclid(datetime::MICROSECONDS_PER_DAY);
-        Ok(Value::Time(rounded(time, int(&a[0])?)))
-    })
-    .stable(),
-];
-
 const FIELDS: &[Definition] = &[
-    scalar("extract", "text date -> numeric", extract),
-    scalar("extract", "text time -> numeric", extract),
-    scalar("extract", "text timestamp -> numeric", extract),
-    scalar("extract", "text timestamptz -> numeric", extract).stable(),
-    scalar("extract", "text interval -> numeric", extract),
+    scalar("extract", "text date -> numeric", extract).intrinsic(Intrinsic::Extract),
+    scalar("extract", "text time -> numeric", extract).intrinsic(Intrinsic::Extract),
+    scalar("extract", "text timestamp -> numeric", extract).intrinsic(Intrinsic::Extract),
+    scalar("extract", "text timestamptz -> numeric", extract)
+        .stable()
+        .intrinsic(Intrinsic::Extract),
+    scalar("extract", "text interval -> numeric", extract).intrinsic(Intrinsic::Extract),
     scalar("date_part", "text date -> float8", date_part),
     scalar("date_part", "text time -> float8", date_part),
     scalar("date_part", "text timestamp -> float8", date_part),
     scalar("date_part", "text timestamptz -> float8", date_part).stable(),
     scalar("date_part", "text interval -> float8", date_part),
-    scalar("date_trunc", "text timestamp -> timestamp", truncate),
-    scalar("date_trunc", "text timestamptz -> timestamptz", truncate).stable(),
+    scalar("date_trunc", "text timestamp -> timestamp", truncate).intrinsic(Intrinsic::DateTrunc),
+    scalar("date_trunc", "text timestamptz -> timestamptz", truncate)
+        .stable()
+        .intrinsic(Intrinsic::DateTrunc),
     scalar(
         "date_trunc",
         "text timestamptz text -> timestamptz",
         truncate,
     )
-    .stable(),
-    scalar("date_trunc", "text interval -> interval", truncate),
+    .stable()
+    .intrinsic(Intrinsic::DateTrunc),
+    scalar("date_trunc", "text interval -> interval", truncate).intrinsic(Intrinsic::DateTrunc),
     scalar(
         "date_bin",
         "interval timestamp timestamp -> timestamp",
@@ -348,11 +314,13 @@ const ZONES: &[Definition] = &[
     scalar("timezone", "text timestamp -> timestamptz", |_, a| {
         let zone = Zone::of(text(&a[0])?)?;
         zone.to_instant(timestamp(&a[1])?).map(Value::Timestamptz)
-    }),
+    })
+    .intrinsic(Intrinsic::AtTimeZone),
     scalar("timezone", "text timestamptz -> timestamp", |_, a| {
         let zone = Zone::of(text(&a[0])?)?;
         zone.to_local(timestamptz(&a[1])?).map(Value::Timestamp)
-    }),
+    })
+    .intrinsic(Intrinsic::AtTimeZone),
     scalar(
         "timezone",
         "interval timestamp -> timestamptz",
@@ -360,7 +328,8 @@ const ZONES: &[Definition] = &[
             let zone = interval_zone(call, &a[0])?;
             zone.to_instant(timestamp(&a[1])?).map(Value::Timestamptz)
         },
-    ),
+    )
+    .intrinsic(Intrinsic::AtTimeZone),
     scalar(
         "timezone",
         "interval timestamptz -> timestamp",
@@ -368,7 +337,8 @@ const ZONES: &[Definition] = &[
             let zone = interval_zone(call, &a[0])?;
             zone.to_local(timestamptz(&a[1])?).map(Value::Timestamp)
         },
-    ),
+    )
+    .intrinsic(Intrinsic::AtTimeZone),
     scalar(
         "overlaps",
         "timestamp timestamp timestamp timestamp -> bool",
@@ -440,46 +410,16 @@ const SERIES: &[Definition] = &[
 const SUMS: &[Definition] = &[
     aggregate("sum", "interval -> interval", |_| {
         Box::new(IntervalSum::default())
-    }),
+    })
+    .intrinsic(Intrinsic::Sum),
     aggregate("avg", "interval -> interval", |_| {
         Box::new(IntervalSum {
             average: true,
             ..IntervalSum::default()
         })
-    }),
+    })
+    .intrinsic(Intrinsic::Avg),
 ];
-
-fn session_zone(call: &Call<'_>) -> Result<Zone> {
-    Zone::of(&call.context.settings.time_zone)
-}
-
-fn local_now(call: &Call<'_>) -> Result<i64> {
-    session_zone(call)?.to_local(call.context.transaction_time)
-}
-
-/// Returns the start of the current day in the session's time zone.
-fn today(call: &Call<'_>) -> Result<i64> {
-    let now = local_now(call)?;
-    Ok(now - now.rem_euclid(datetime::MICROSECONDS_PER_DAY))
-}
-
-fn transaction_time(call: &Call<'_>, _: &[Value]) -> Result<Value> {
-    Ok(Value::Timestamptz(call.context.transaction_time))
-}
-
-fn rounded_now(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let digits = int(&arguments[0])?;
-    Ok(Value::Timestamptz(rounded(
-        call.context.transaction_time,
-        digits,
-    )))
-}
-
-/// Rounds to this number of fractional digits of a second, at most six.
-fn rounded(microseconds: i64, digits: i64) -> i64 {
-    let unit = 10_i64.pow(6 - digits.clamp(0, 6) as u32);
-    (microseconds + unit / 2).div_euclid(unit) * unit
-}
 
 fn shift(at: i64, by: Interval) -> Result<Value> {
     arithmetic::timestamp_plus_interval(at, &by).map(Value::Timestamp)

@@ -4,10 +4,10 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
 use pyql_types::{Numeric, Type, Value};
 
-use super::Call;
 use super::arguments::{int, int4, numeric};
 use super::definition::{Definition, scalar};
 use super::integer::out_of_range;
+use super::{Call, Intrinsic};
 
 pub(super) const TABLES: &[&[Definition]] = &[OPERATORS, FUNCTIONS];
 
@@ -44,7 +44,7 @@ const OPERATORS: &[Definition] = &[
 ];
 
 const FUNCTIONS: &[Definition] = &[
-    unary!("abs", |x| Ok(x.abs())),
+    unary!("abs", |x| Ok(x.abs())).intrinsic(Intrinsic::Abs),
     unary!("ceil", Numeric::ceil),
     unary!("ceiling", Numeric::ceil),
     unary!("floor", Numeric::floor),

@@ -1,6 +1,9 @@
 //! The notation in which functions are defined, as short rows of a table.
 
-use super::{Accumulator, Call, Evaluate, EvaluateRows, EvaluateSeries, FunctionBody, Volatility};
+use super::{
+    Accumulator, Call, Evaluate, EvaluateRows, EvaluateSeries, Function, FunctionBody, Intrinsic,
+    Parameter, Visibility, Volatility, signature,
+};
 
 /// The definition of one function in the table of its topic.
 #[derive(Clone, Copy)]
@@ -8,11 +11,16 @@ pub(super) struct Definition {
     pub(super) name: &'static str,
     /// For example `int4 text[] variadic any -> bool`; see `signature`.
     pub(super) signature: &'static str,
-    pub(super) operator: Option<&'static str>,
-    pub(super) volatility: Volatility,
-    pub(super) strict: bool,
-    pub(super) has_effects: bool,
-    pub(super) is_outward: bool,
+    operator: Option<&'static str>,
+    volatility: Volatility,
+    strict: bool,
+    has_effects: bool,
+    is_outward: bool,
+    changes_state: bool,
+    is_immutable_for_plain_types: bool,
+    is_keyword: bool,
+    visibility: Visibility,
+    pub(super) intrinsic: Option<Intrinsic>,
     pub(super) body: FunctionBody,
 }
 
@@ -68,7 +76,11 @@ pub(super) const fn series(
     define(name, signature, FunctionBody::Series(body))
 }
 
-const fn define(name: &'static str, signature: &'static str, body: FunctionBody) -> Definition {
+pub(super) const fn define(
+    name: &'static str,
+    signature: &'static str,
+    body: FunctionBody,
+) -> Definition {
     Definition {
         name,
         signature,
@@ -77,6 +89,11 @@ const fn define(name: &'static str, signature: &'static str, body: FunctionBody)
         strict: true,
         has_effects: false,
         is_outward: false,
+        changes_state: false,
+        is_immutable_for_plain_types: false,
+        is_keyword: false,
+        visibility: Visibility::Normal,
+        intrinsic: None,
         body,
     }
 }
@@ -107,7 +124,41 @@ impl Definition {
     /// Marks a function that acts on its session or transaction.
     pub(super) const fn with_effects(mut self) -> Definition {
         self.has_effects = true;
+        self.changes_state()
+    }
+
+    /// Marks a function of which a call too many would be noticed.
+    pub(super) const fn changes_state(mut self) -> Definition {
+        self.changes_state = true;
         self.volatile()
+    }
+
+    /// Marks a stable function whose result from strings and integers is the same in all sessions.
+    pub(super) const fn immutable_for_plain_types(mut self) -> Definition {
+        self.is_immutable_for_plain_types = true;
+        self
+    }
+
+    /// Marks a function that is written as a keyword.
+    pub(super) const fn keyword(mut self) -> Definition {
+        self.is_keyword = true;
+        self
+    }
+
+    pub(super) const fn visibility(mut self, visibility: Visibility) -> Definition {
+        self.visibility = visibility;
+        self
+    }
+
+    /// Marks a function that only implements some syntax.
+    pub(super) const fn unlisted(self) -> Definition {
+        self.visibility(Visibility::Unlisted)
+    }
+
+    /// Lets other code recognise the function.
+    pub(super) const fn intrinsic(mut self, intrinsic: Intrinsic) -> Definition {
+        self.intrinsic = Some(intrinsic);
+        self
     }
 
     /// Makes the function non-strict, so that it is also called with NULL
@@ -115,5 +166,38 @@ impl Definition {
     pub(super) const fn lenient(mut self) -> Definition {
         self.strict = false;
         self
+    }
+
+    pub(super) fn function(&self) -> Function {
+        let signature = signature::parse(self.signature)
+            .unwrap_or_else(|word| unreachable!("the tables are constant: {word}"));
+        let mut sql_id = self.name.to_owned();
+        for parameter in &signature.arguments {
+            sql_id.push('_');
+            match parameter {
+                Parameter::Of(ty) => sql_id.push_str(&ty.catalog_name()),
+                Parameter::Any => sql_id.push_str("any"),
+                other => sql_id.push_str(&other.to_string()),
+            }
+        }
+        Function {
+            name: self.name,
+            sql_id,
+            operator: self.operator,
+            arguments: signature.arguments,
+            variadic: signature.variadic,
+            result: signature.result,
+            volatility: self.volatility,
+            strict: self.strict,
+            has_effects: self.has_effects,
+            is_outward: self.is_outward,
+            changes_state: self.changes_state,
+            is_immutable_for_plain_types: self.is_immutable_for_plain_types,
+            is_keyword: self.is_keyword,
+            visibility: self.visibility,
+            intrinsic: self.intrinsic,
+            body: self.body,
+            extension: None,
+        }
     }
 }

@@ -7,9 +7,9 @@ use pyql_base::limits::{check_value, spend};
 use pyql_types::Value;
 use sha2::Digest;
 
-use super::Call;
 use super::arguments::{bytes, text};
 use super::definition::{Definition, scalar};
+use super::{Call, Intrinsic};
 
 pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar("encode", "bytea text -> text", encode),
@@ -20,7 +20,9 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar("sha256", "bytea -> bytea", |_, a| hash::<sha2::Sha256>(a)),
     scalar("sha384", "bytea -> bytea", |_, a| hash::<sha2::Sha384>(a)),
     scalar("sha512", "bytea -> bytea", |_, a| hash::<sha2::Sha512>(a)),
-    scalar("gen_random_uuid", "-> uuid", random_uuid).volatile(),
+    scalar("gen_random_uuid", "-> uuid", random_uuid)
+        .volatile()
+        .intrinsic(Intrinsic::NewUuid),
     scalar("uuid_send", "uuid -> bytea", sent),
     scalar("int4send", "int4 -> bytea", sent),
     scalar("int8send", "int8 -> bytea", sent),

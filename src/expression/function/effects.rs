@@ -4,9 +4,9 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::Value;
 
-use super::Call;
 use super::arguments::{int, text};
 use super::definition::{Definition, rows, scalar};
+use super::{Call, Intrinsic};
 use crate::effects::AdvisoryLock;
 
 pub(super) const TABLES: &[&[Definition]] = &[
@@ -42,7 +42,8 @@ const OTHERS: &[Definition] = &[
     scalar("set_config", "text text bool -> text", set_config)
         .lenient()
         .with_effects()
-        .outward(),
+        .outward()
+        .intrinsic(Intrinsic::SetConfig),
     scalar("txid_current", "-> int8", number::<true>).with_effects(),
     scalar("txid_current_if_assigned", "-> int8", number::<false>).with_effects(),
     scalar("pg_current_xact_id", "-> int8", number::<true>).with_effects(),

@@ -5,6 +5,7 @@ use pyql_base::limits::{check_value, spend};
 use pyql_types::Value;
 use pyql_types::encoding::{Encoding, utf8};
 
+use super::Intrinsic;
 use super::arguments::{bytes, int, text};
 use super::definition::{Definition, scalar};
 
@@ -24,7 +25,8 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar("length", "bytea name -> int4", |_, a| {
         Ok(Value::Int(decoded(a, "")?.chars().count() as i64))
     })
-    .stable(),
+    .stable()
+    .intrinsic(Intrinsic::CharLength),
     scalar("pg_encoding_to_char", "int4 -> name", |_, a| {
         let encoding = Encoding::numbered(int(&a[0])?);
         Ok(Value::text(encoding.map_or("", Encoding::name)))

@@ -3,10 +3,10 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::{Type, Value};
 
-use super::Call;
 use super::arguments::{float, int};
 use super::definition::{Definition, scalar};
 use super::integer::division_by_zero;
+use super::{Call, Intrinsic};
 
 macro_rules! arithmetic {
     ($name:literal, $types:literal) => {
@@ -25,7 +25,7 @@ macro_rules! unary {
             scalar(concat!($name, "um"), $one, negate).operator("-"),
             scalar(concat!($name, "up"), $one, same).operator("+"),
             scalar(concat!($name, "abs"), $one, absolute).operator("@"),
-            scalar("abs", $one, absolute),
+            scalar("abs", $one, absolute).intrinsic(Intrinsic::Abs),
         ]
     };
 }

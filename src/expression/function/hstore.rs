@@ -58,7 +58,8 @@ pub(super) const TABLE: &[Definition] = &[
         let old = Hstore::parse(if a[0].is_null() { "" } else { text(&a[0])? })?;
         value([pair(&a[1], &a[2])?].into_iter().chain(old.pairs()))
     })
-    .lenient(),
+    .lenient()
+    .unlisted(),
     scalar("hs_contains", "hstore hstore -> bool", |_, a| {
         Ok(Value::Bool(missing(&a[1], &a[0])?.is_empty()))
     })

@@ -3,9 +3,9 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::{Type, Value};
 
-use super::Call;
 use super::arguments::int;
 use super::definition::{Definition, scalar};
+use super::{Call, Intrinsic};
 
 /// Defines the four arithmetic operators for a pair of integer types.
 macro_rules! arithmetic {
@@ -34,7 +34,7 @@ macro_rules! unary_and_bits {
             scalar(concat!($name, "not"), $one, not).operator("~"),
             scalar(concat!($name, "shl"), $shift, shift_left).operator("<<"),
             scalar(concat!($name, "shr"), $shift, shift_right).operator(">>"),
-            scalar("abs", $one, absolute),
+            scalar("abs", $one, absolute).intrinsic(Intrinsic::Abs),
             scalar("mod", $both, remainder),
         ]
     };

@@ -103,7 +103,9 @@ const CHANGES: &[Definition] = &[
         Ok(jsonb(&parsed(&a[0])?.without_path(&full_path(&a[1])?)?))
     })
     .operator("#-"),
-    scalar("pyql_set_json", "jsonb jsonb variadic any -> jsonb", assign).lenient(),
+    scalar("pyql_set_json", "jsonb jsonb variadic any -> jsonb", assign)
+        .lenient()
+        .unlisted(),
     scalar("jsonb_set", "jsonb text[] jsonb -> jsonb", set),
     scalar("jsonb_set", "jsonb text[] jsonb bool -> jsonb", set),
     scalar("jsonb_set_lax", "jsonb text[] jsonb -> jsonb", set_lax).lenient(),

@@ -13,6 +13,7 @@ mod bit_string;
 mod bits;
 pub mod built_in;
 mod citext;
+mod clock;
 mod comment;
 mod compare;
 mod conversion;
@@ -32,6 +33,7 @@ mod float;
 mod hashtext;
 mod hstore;
 mod integer;
+mod intrinsic;
 mod json;
 mod json_build;
 mod jsonpath;
@@ -92,7 +94,9 @@ use pyql_types::{Row, Type, Value};
 use crate::context::Context;
 use crate::effects::Effects;
 use crate::expression::Expression;
+use crate::replay::Repetition;
 
+pub use intrinsic::{Intrinsic, RoutineCall};
 pub use system::SERVER_VERSION;
 
 /// A function, operator or aggregate.
@@ -118,9 +122,32 @@ pub struct Function {
     pub has_effects: bool,
     /// Whether it can use rights outside the data cluster, or those of an admin.
     pub is_outward: bool,
+    /// Whether a call too many would be noticed, as with `nextval`.
+    pub changes_state: bool,
+    /// Whether all sessions compute the same result from strings and integers, although it is stable.
+    pub is_immutable_for_plain_types: bool,
+    /// Whether it is written as a keyword, such as `CURRENT_DATE`.
+    pub is_keyword: bool,
+    pub visibility: Visibility,
+    pub intrinsic: Option<Intrinsic>,
     pub body: FunctionBody,
     /// The extension that must be created before a statement can call it.
     pub extension: Option<&'static str>,
+}
+
+/// Where a function can be found by its name.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Visibility {
+    /// In `pg_catalog`, or in the schema of its extension.
+    Normal,
+    /// Also without a schema while its extension does not exist.
+    Unqualified,
+    /// In any schema.
+    Everywhere,
+    /// It only implements some syntax, so the catalogs do not list it.
+    Unlisted,
+    /// It is not listed, and only the binder may call it, since it skips a check of privileges.
+    Internal,
 }
 
 /// The type of a parameter.
@@ -283,47 +310,33 @@ impl Function {
         format!("{}({})", self.name, arguments.join(","))
     }
 
+    pub fn is(&self, intrinsic: Intrinsic) -> bool {
+        self.intrinsic == Some(intrinsic)
+    }
+
     /// Whether its first argument is the oid of a routine, which it calls.
     pub fn calls_routine(&self) -> bool {
-        self.name.starts_with("pyql_call")
+        matches!(self.intrinsic, Some(Intrinsic::Routine(_)))
     }
 
-    /// Whether only the binder may call it, since it skips a check of privileges.
-    pub fn is_internal(&self) -> bool {
-        self.calls_routine() || self.name == "pyql_next_key"
-    }
-
-    /// Whether the catalogs list it. They leave out those that only implement some syntax.
-    pub fn is_listed(&self) -> bool {
-        !self.name.starts_with("pyql_")
-    }
-
-    /// Whether that routine runs in the session; see [`crate::replay`].
+    /// Whether it calls a routine that runs in the session; see [`crate::replay`].
     pub fn needs_session(&self) -> bool {
-        self.name.starts_with("pyql_call_session")
+        self.repetition().is_some()
     }
 
-    /// Whether a call too many would be noticed.
-    pub fn changes(&self) -> bool {
-        self.has_effects
-            || matches!(self.name, "nextval" | "setval" | "pyql_next_key")
-            || self.needs_session() && self.name.ends_with("changing")
+    /// If it calls a routine that runs in the session, how that behaves when it is called again.
+    pub fn repetition(&self) -> Option<Repetition> {
+        match self.intrinsic? {
+            Intrinsic::Routine(
+                RoutineCall::Session(repetition) | RoutineCall::SessionSet(repetition),
+            ) => Some(repetition),
+            _ => None,
+        }
     }
 
-    /// Whether it builds rows like its first argument from the JSON in its second.
-    pub fn populates_rows(&self) -> bool {
-        matches!(
-            self.name,
-            "json_populate_record"
-                | "json_populate_recordset"
-                | "jsonb_populate_record"
-                | "jsonb_populate_recordset"
-        )
-    }
-
-    /// Whether only the session can run it, because it sleeps.
-    pub fn waits(&self) -> bool {
-        self.name.starts_with("pg_sleep")
+    /// Whether the catalogs list it.
+    pub fn is_listed(&self) -> bool {
+        !matches!(self.visibility, Visibility::Unlisted | Visibility::Internal)
     }
 
     pub fn is_scalar(&self) -> bool {

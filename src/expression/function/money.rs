@@ -6,7 +6,7 @@ use pyql_types::packed::money::{cents, pack};
 
 use super::arguments::int;
 use super::definition::{Definition, aggregate, scalar};
-use super::{Call, reduce};
+use super::{Call, Intrinsic, reduce};
 
 /// Defines products and quotients with numbers. Each type has a second name in those of the
 /// functions.
@@ -29,7 +29,7 @@ pub(super) const TABLES: &[&[Definition]] = &[
         })
         .operator("-"),
         scalar("cash_div_cash", "money money -> float8", divide).operator("/"),
-        aggregate("sum", "money -> money", |_| reduce::by(add)),
+        aggregate("sum", "money -> money", |_| reduce::by(add)).intrinsic(Intrinsic::Sum),
     ],
 ];
 

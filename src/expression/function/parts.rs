@@ -8,9 +8,9 @@ use pyql_base::limits::check_allocation;
 use pyql_types::Value;
 use pyql_types::array::{check_size, checked, slice};
 
-use super::Call;
 use super::arguments::{array, int, int4};
 use super::definition::{Definition, scalar};
+use super::{Call, Intrinsic};
 
 /// Stands for a bound of a slice that is left out.
 pub const OMITTED: i64 = i64::MIN;
@@ -24,13 +24,16 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
                 slice(array(&a[0])?, &ranges(&a[1..], 2)?).into(),
             ))
         },
-    ),
+    )
+    .intrinsic(Intrinsic::Slice)
+    .unlisted(),
     scalar(
         "pyql_set_element",
         "anyarray anyelement variadic int8 -> anyarray",
         |call, a| assign(call, &a[0], &ranges(&a[2..], 1)?, &a[1..2]),
     )
-    .lenient(),
+    .lenient()
+    .unlisted(),
     scalar(
         "pyql_set_slice",
         "anyarray anyarray variadic int8 -> anyarray",
@@ -46,13 +49,15 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
             }
         },
     )
-    .lenient(),
+    .lenient()
+    .unlisted(),
     scalar(
         "pyql_set_field",
         "anyelement any int8 -> anyelement",
         set_field,
     )
-    .lenient(),
+    .lenient()
+    .unlisted(),
 ]];
 
 /// The first and last subscript in a dimension, unless they are left out.

@@ -66,13 +66,15 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar("pyql_coordinate", "point int4 -> float8", |_, a| {
         Ok(coordinate(&mut Point::of(&a[0]), int(&a[1])?)
             .map_or(Value::Null, |it| Value::Float(*it)))
-    }),
+    })
+    .unlisted(),
     scalar(
         "pyql_set_coordinate",
         "point float8 int4 -> point",
         set_coordinate,
     )
-    .lenient(),
+    .lenient()
+    .unlisted(),
 ]];
 
 fn coordinate(point: &mut Point, index: i64) -> Option<&mut f64> {

@@ -9,7 +9,7 @@ use pyql_types::packed::{Kind, Subtype};
 
 use super::arguments::text;
 use super::definition::{Definition, aggregate, rows, scalar};
-use super::{Accumulator, Call};
+use super::{Accumulator, Call, Intrinsic};
 
 /// Defines the constructors of ranges and of their multiranges.
 macro_rules! constructors {
@@ -150,7 +150,8 @@ const CONVERSIONS: &[Definition] = &[
             .into_iter()
             .map(|it| pack(result_kind(call), [it]));
         Ok(ranges.map(|it| vec![it]).collect())
-    }),
+    })
+    .intrinsic(Intrinsic::Unnest),
 ];
 
 fn result_kind(call: &Call<'_>) -> Kind {

@@ -11,7 +11,7 @@ use pyql_types::{Row, Type, Value, json, text as text_io};
 use super::arguments::{array, int, text};
 use super::definition::{Definition, rows, scalar};
 use super::json::readable;
-use super::{ArgumentTypes, Call, names};
+use super::{ArgumentTypes, Call, Intrinsic, names};
 use crate::context::Context;
 
 pub(super) const TABLES: &[&[Definition]] = &[&[
@@ -21,38 +21,44 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         populate,
     )
     .lenient()
-    .stable(),
+    .stable()
+    .intrinsic(Intrinsic::PopulateRecord),
     rows(
         "json_populate_recordset",
         "anyelement json -> anyelement",
         populate_set,
     )
     .lenient()
-    .stable(),
+    .stable()
+    .intrinsic(Intrinsic::PopulateRecord),
     scalar(
         "jsonb_populate_record",
         "anyelement jsonb -> anyelement",
         populate,
     )
     .lenient()
-    .stable(),
+    .stable()
+    .intrinsic(Intrinsic::PopulateRecord),
     rows(
         "jsonb_populate_recordset",
         "anyelement jsonb -> anyelement",
         populate_set,
     )
     .lenient()
-    .stable(),
+    .stable()
+    .intrinsic(Intrinsic::PopulateRecord),
     rows(
         "pyql_to_records",
         "text json text[] oid[] int4[] -> record",
         records,
-    ),
+    )
+    .unlisted(),
     rows(
         "pyql_to_records",
         "text jsonb text[] oid[] int4[] -> record",
         records,
-    ),
+    )
+    .unlisted(),
 ]];
 
 struct Column<'a> {

@@ -5,10 +5,10 @@ use std::sync::LazyLock;
 
 use super::definition::Definition;
 use super::{
-    Function, FunctionRef, Parameter, acl, aggregate, array, bits, comment, compare, conversion,
-    datetime, decimal, definitions, degrees, description, digest, float, integer, json, json_build,
-    like, notation, ordered, privilege, records, regex, rows, sequence, signature, statistics,
-    string, system, template, window,
+    Function, FunctionRef, acl, aggregate, array, bits, comment, compare, conversion, datetime,
+    decimal, definitions, degrees, description, digest, float, integer, json, json_build, like,
+    notation, ordered, privilege, records, regex, rows, sequence, statistics, string, system,
+    template, window,
 };
 
 /// The tables of definitions, one per topic.
@@ -26,7 +26,7 @@ const TOPICS: &[&[&[Definition]]] = &[
     string::TABLES,
     digest::TABLES,
     like::TABLES,
-    regex::TABLES,
+    regex::functions::TABLES,
     array::TABLES,
     super::enums::TABLES,
     super::parts::TABLES,
@@ -54,13 +54,18 @@ const TOPICS: &[&[&[Definition]]] = &[
     super::money::TABLES,
     super::point::TABLES,
     super::xml::TABLES,
-    template::TABLES,
+    &[
+        template::date_write::FUNCTIONS,
+        template::date_read::FUNCTIONS,
+        template::number::FUNCTIONS,
+        template::number_read::FUNCTIONS,
+        template::printf::FUNCTIONS,
+    ],
     conversion::TABLES,
     aggregate::TABLES,
     statistics::TABLES,
     ordered::TABLES,
     window::TABLES,
-    super::routine::TABLES,
     super::routine_text::TABLES,
     super::user_aggregate::TABLES,
     super::sample::TABLES,
@@ -137,7 +142,7 @@ impl Registry {
             .flat_map(|topic| topic.iter().copied())
             .flatten();
         let mut registry = Registry {
-            functions: definitions.map(function).collect(),
+            functions: definitions.map(Definition::function).collect(),
             by_name: HashMap::new(),
             by_operator: HashMap::new(),
             by_sql_id: HashMap::new(),
@@ -145,7 +150,7 @@ impl Registry {
         for (name, table) in EXTENSIONS {
             registry.functions.extend(table.iter().map(|it| Function {
                 extension: Some(name),
-                ..function(it)
+                ..it.function()
             }));
         }
         for (place, function) in registry.functions.iter().enumerate() {
@@ -160,34 +165,6 @@ impl Registry {
             registry.by_sql_id.insert(function.sql_id.clone(), place);
         }
         registry
-    }
-}
-
-fn function(definition: &Definition) -> Function {
-    let signature = signature::parse(definition.signature)
-        .unwrap_or_else(|word| unreachable!("the tables are constant: {word}"));
-    let mut sql_id = definition.name.to_owned();
-    for parameter in &signature.arguments {
-        sql_id.push('_');
-        match parameter {
-            Parameter::Of(ty) => sql_id.push_str(&ty.catalog_name()),
-            Parameter::Any => sql_id.push_str("any"),
-            other => sql_id.push_str(&other.to_string()),
-        }
-    }
-    Function {
-        name: definition.name,
-        sql_id,
-        operator: definition.operator,
-        arguments: signature.arguments,
-        variadic: signature.variadic,
-        result: signature.result,
-        volatility: definition.volatility,
-        strict: definition.strict,
-        has_effects: definition.has_effects,
-        is_outward: definition.is_outward,
-        body: definition.body,
-        extension: None,
     }
 }
 

@@ -222,7 +222,7 @@ pub fn variadic_function(name: &str, count: usize) -> Option<FunctionRef> {
         function.variadic
             && function.arguments.len() == count
             && matches!(function.arguments.last(), Some(Parameter::Any))
-            && !name.starts_with("pyql_")
+            && function.is_listed()
     })
 }
 

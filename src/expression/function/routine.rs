@@ -1,63 +1,76 @@
 //! The built-in functions through which expressions call routines. The first argument of each
 //! is the oid of the routine, and the binder determines the type of the result.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::privilege::{Kind, Privileges};
 use pyql_types::{Row, Value};
 
-use super::Call;
+use super::FunctionBody::{Rows, Scalar};
 use super::arguments::int;
-use super::definition::{Definition, rows, scalar};
+use super::definition::{Definition, define};
+use super::{Call, Function, FunctionRef, Intrinsic, RoutineCall, Visibility};
 use crate::invocation::Invocation;
 use crate::replay::Repetition;
 use crate::replay::Repetition::{Changing, Harmless, Same, StableChanging};
 
-const ANY: &str = "oid variadic any -> text";
+/// The function for each kind of call. They are not in the registry, so no name finds them.
+static FUNCTIONS: LazyLock<Vec<Function>> = LazyLock::new(|| {
+    let direct = [false, true].map(|is_volatile| RoutineCall::Direct { is_volatile });
+    let in_session = [Same, Harmless, Changing, StableChanging]
+        .into_iter()
+        .flat_map(|repetition| {
+            [
+                RoutineCall::Session(repetition),
+                RoutineCall::SessionSet(repetition),
+            ]
+        });
+    direct
+        .into_iter()
+        .chain(in_session)
+        .map(|kind| kind.definition().function())
+        .collect()
+});
 
-pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar("pyql_call", ANY, alone).lenient().stable(),
-    scalar("pyql_call_volatile", ANY, alone)
-        .lenient()
-        .volatile(),
-    scalar("pyql_call_session", ANY, |call, a| value(call, a, Same))
-        .lenient()
-        .stable(),
-    scalar("pyql_call_session_volatile", ANY, |call, a| {
-        value(call, a, Harmless)
-    })
-    .lenient()
-    .volatile(),
-    scalar("pyql_call_session_changing", ANY, |call, a| {
-        value(call, a, Changing)
-    })
-    .lenient()
-    .volatile(),
-    scalar("pyql_call_session_stable_changing", ANY, |call, a| {
-        value(call, a, StableChanging)
-    })
-    .lenient()
-    .volatile(),
-    rows("pyql_call_session_rows_stable_changing", ANY, |call, a| {
-        set(call, a, StableChanging)
-    })
-    .lenient()
-    .volatile(),
-    rows("pyql_call_session_rows", ANY, |call, a| set(call, a, Same))
-        .lenient()
-        .stable(),
-    rows("pyql_call_session_rows_volatile", ANY, |call, a| {
-        set(call, a, Harmless)
-    })
-    .lenient()
-    .volatile(),
-    rows("pyql_call_session_rows_changing", ANY, |call, a| {
-        set(call, a, Changing)
-    })
-    .lenient()
-    .volatile(),
-]];
+impl RoutineCall {
+    /// Returns the function through which an expression makes this kind of call.
+    pub fn function(self) -> FunctionRef {
+        let found = FUNCTIONS
+            .iter()
+            .find(|function| function.is(Intrinsic::Routine(self)));
+        FunctionRef(found.expect("every kind of call has a function"))
+    }
+
+    fn definition(self) -> Definition {
+        use RoutineCall::{Direct, Session, SessionSet};
+
+        let body = match self {
+            Direct { .. } => Scalar(alone),
+            Session(Same) => Scalar(|call, a| value(call, a, Same)),
+            Session(Harmless) => Scalar(|call, a| value(call, a, Harmless)),
+            Session(Changing) => Scalar(|call, a| value(call, a, Changing)),
+            Session(StableChanging) => Scalar(|call, a| value(call, a, StableChanging)),
+            SessionSet(Same) => Rows(|call, a| set(call, a, Same)),
+            SessionSet(Harmless) => Rows(|call, a| set(call, a, Harmless)),
+            SessionSet(Changing) => Rows(|call, a| set(call, a, Changing)),
+            SessionSet(StableChanging) => Rows(|call, a| set(call, a, StableChanging)),
+        };
+        let definition = define("pyql_call", "oid variadic any -> text", body)
+            .lenient()
+            .visibility(Visibility::Internal)
+            .intrinsic(Intrinsic::Routine(self));
+        match self {
+            Direct { is_volatile: false } | Session(Same) | SessionSet(Same) => definition.stable(),
+            Direct { is_volatile: true } | Session(Harmless) | SessionSet(Harmless) => {
+                definition.volatile()
+            }
+            Session(Changing | StableChanging) | SessionSet(Changing | StableChanging) => {
+                definition.changes_state()
+            }
+        }
+    }
+}
 
 /// Runs a routine that needs no session.
 fn alone(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {

@@ -9,7 +9,7 @@ use pyql_types::{Numeric, Row, Value};
 use super::arguments::{array, boolean, int, numeric};
 use super::array::split;
 use super::definition::{Definition, rows, scalar, series};
-use super::{Call, Function, FunctionBody, Series};
+use super::{Call, Function, FunctionBody, Intrinsic, Series, Visibility};
 
 /// The maximum number of rows that one call returns, since all of them are in
 /// memory at the same time.
@@ -34,7 +34,8 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     ),
     rows("unnest", "anyarray -> anyelement", |_, a| {
         one_column(array(&a[0])?.values.iter().cloned())
-    }),
+    })
+    .intrinsic(Intrinsic::Unnest),
     rows("string_to_table", "text text -> text", |_, a| {
         one_column(split(a)?.unwrap_or_default())
     })
@@ -50,24 +51,35 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         };
         let place = usize::try_from(int(&a[1])?).unwrap_or(usize::MAX);
         Ok(fields.get(place).cloned().unwrap_or(Value::Null))
-    }),
+    })
+    .intrinsic(Intrinsic::Field)
+    .unlisted(),
     // Stands for a column of the key of a cursor's row, until the session puts in the value.
     scalar("pyql_cursor_key", "text int4 -> text", |_, _| {
         Err(Error::unsupported("WHERE CURRENT OF at this place"))
     })
-    .stable(),
+    .stable()
+    .intrinsic(Intrinsic::CursorKey)
+    .unlisted(),
     // Drivers call this function to find the columns of a key.
     rows(
         "_pg_expandarray",
         "int2vector -> (x int2, n int4)",
         expanded,
-    ),
-    rows("_pg_expandarray", "int2[] -> (x int2, n int4)", expanded),
-    rows("_pg_expandarray", "int4[] -> (x int4, n int4)", expanded),
-    rows("_pg_expandarray", "int8[] -> (x int8, n int4)", expanded),
-    rows("_pg_expandarray", "oidvector -> (x oid, n int4)", expanded),
-    rows("_pg_expandarray", "oid[] -> (x oid, n int4)", expanded),
-    rows("_pg_expandarray", "text[] -> (x text, n int4)", expanded),
+    )
+    .visibility(Visibility::Everywhere),
+    rows("_pg_expandarray", "int2[] -> (x int2, n int4)", expanded)
+        .visibility(Visibility::Everywhere),
+    rows("_pg_expandarray", "int4[] -> (x int4, n int4)", expanded)
+        .visibility(Visibility::Everywhere),
+    rows("_pg_expandarray", "int8[] -> (x int8, n int4)", expanded)
+        .visibility(Visibility::Everywhere),
+    rows("_pg_expandarray", "oidvector -> (x oid, n int4)", expanded)
+        .visibility(Visibility::Everywhere),
+    rows("_pg_expandarray", "oid[] -> (x oid, n int4)", expanded)
+        .visibility(Visibility::Everywhere),
+    rows("_pg_expandarray", "text[] -> (x text, n int4)", expanded)
+        .visibility(Visibility::Everywhere),
     rows(
         "pg_get_keywords",
         "-> (word text, catcode char, barelabel bool, catdesc text, baredesc text)",

@@ -13,7 +13,8 @@ pub(super) const TABLES: &[&[Definition]] = &[&[scalar(
     "float4 float8 record -> bool",
     is_sampled,
 )
-.lenient()]];
+.lenient()
+.unlisted()]];
 
 fn is_sampled(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let invalid = |message| Err(Error::new(SqlState::INVALID_TABLESAMPLE_ARGUMENT, message));

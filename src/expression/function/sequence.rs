@@ -7,9 +7,9 @@ use pyql_catalog::privilege::{Kind, Privileges};
 use pyql_types::Value;
 use pyql_types::id::ObjectId;
 
-use super::Call;
 use super::arguments::{boolean, int};
 use super::definition::{Definition, scalar};
+use super::{Call, Intrinsic, Visibility};
 use crate::draws::Sequences;
 
 pub(super) const TABLES: &[&[Definition]] = &[&[
@@ -17,13 +17,16 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         let sequence = allowed(call, &a[0], Privileges::USAGE | Privileges::UPDATE)?;
         counters(call)?.next(sequence).map(Value::Int)
     })
-    .volatile(),
+    .intrinsic(Intrinsic::NextValue)
+    .changes_state(),
     // For identity columns and hidden keys, which need no privilege on their sequences.
     scalar("pyql_next_key", "regclass -> int8", |call, a| {
         let sequence = sequence(call, &a[0])?;
         counters(call)?.next(sequence).map(Value::Int)
     })
-    .volatile(),
+    .intrinsic(Intrinsic::NextValue)
+    .changes_state()
+    .visibility(Visibility::Internal),
     scalar("currval", "regclass -> int8", |call, a| {
         let sequence = allowed(call, &a[0], Privileges::USAGE | Privileges::SELECT)?;
         counters(call)?.current(sequence).map(Value::Int)
@@ -38,11 +41,11 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar("setval", "regclass int8 -> int8", |call, a| {
         set(call, a, true)
     })
-    .volatile(),
+    .changes_state(),
     scalar("setval", "regclass int8 bool -> int8", |call, a| {
         set(call, a, boolean(&a[2])?)
     })
-    .volatile(),
+    .changes_state(),
 ]];
 
 fn counters<'a>(call: &Call<'a>) -> Result<&'a Arc<dyn Sequences>> {

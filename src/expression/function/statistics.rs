@@ -8,7 +8,7 @@ use pyql_types::{Numeric, Type, Value};
 
 use super::arguments::{float, int, numeric};
 use super::definition::{Definition, aggregate};
-use super::{Accumulator, Call};
+use super::{Accumulator, Call, Intrinsic};
 
 /// Defines a function for all numeric types.
 macro_rules! family {
@@ -51,7 +51,8 @@ const REGRESSION: &[Definition] = &[
             count_only: true,
             ..Regression::default()
         })
-    }),
+    })
+    .intrinsic(Intrinsic::PairCount),
     regression!("corr", |r| (r.xx != 0.0 && r.yy != 0.0)
         .then(|| r.xy / (r.xx * r.yy).sqrt())),
     regression!("covar_pop", |r| Some(r.xy / r.count)),

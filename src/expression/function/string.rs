@@ -10,9 +10,9 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{append, check_value, spend};
 use pyql_types::{MAXIMUM_BYTES, Type, Value, text as text_io, unicode};
 
-use super::Call;
 use super::arguments::{bytes, int, text};
 use super::definition::{Definition, scalar};
+use super::{Call, Intrinsic};
 use crate::evaluate::cast;
 
 pub(super) const TABLES: &[&[Definition]] = &[CASE, LENGTHS, PARTS, EDITS, BYTES, JOINS];
@@ -51,19 +51,22 @@ const CASE: &[Definition] = &[
 ];
 
 const LENGTHS: &[Definition] = &[
-    scalar("length", "text -> int4", characters),
-    scalar("length", "bpchar -> int4", characters_unpadded),
-    scalar("char_length", "text -> int4", characters),
-    scalar("char_length", "bpchar -> int4", characters_unpadded),
-    scalar("character_length", "text -> int4", characters),
-    scalar("character_length", "bpchar -> int4", characters_unpadded),
+    scalar("length", "text -> int4", characters).intrinsic(Intrinsic::CharLength),
+    scalar("length", "bpchar -> int4", characters_unpadded).intrinsic(Intrinsic::CharLength),
+    scalar("char_length", "text -> int4", characters).intrinsic(Intrinsic::CharLength),
+    scalar("char_length", "bpchar -> int4", characters_unpadded).intrinsic(Intrinsic::CharLength),
+    scalar("character_length", "text -> int4", characters).intrinsic(Intrinsic::CharLength),
+    scalar("character_length", "bpchar -> int4", characters_unpadded)
+        .intrinsic(Intrinsic::CharLength),
     scalar("textlen", "text -> int4", characters),
     scalar("octet_length", "text -> int4", |_, a| {
         Ok(Value::Int(text(&a[0])?.len() as i64))
-    }),
+    })
+    .intrinsic(Intrinsic::OctetLength),
     scalar("octet_length", "bpchar -> int4", |call, a| {
         Ok(Value::Int(padded(call, &a[0], 0)?.len() as i64))
-    }),
+    })
+    .intrinsic(Intrinsic::OctetLength),
     scalar("bit_length", "text -> int4", |_, a| {
         Ok(Value::Int(text(&a[0])?.len() as i64 * 8))
     }),
@@ -75,13 +78,13 @@ const LENGTHS: &[Definition] = &[
 ];
 
 const PARTS: &[Definition] = &[
-    scalar("substring", "text int4 -> text", substring),
-    scalar("substring", "text int4 int4 -> text", substring),
+    scalar("substring", "text int4 -> text", substring).intrinsic(Intrinsic::Substring),
+    scalar("substring", "text int4 int4 -> text", substring).intrinsic(Intrinsic::Substring),
     // `name[0]` returns a character of a value of type `name`, counted from 0.
-    scalar("pyql_letter", "name int4 -> char", letter),
-    scalar("substr", "text int4 -> text", substring),
-    scalar("substr", "text int4 int4 -> text", substring),
-    scalar("left", "text int4 -> text", left),
+    scalar("pyql_letter", "name int4 -> char", letter).unlisted(),
+    scalar("substr", "text int4 -> text", substring).intrinsic(Intrinsic::Substring),
+    scalar("substr", "text int4 int4 -> text", substring).intrinsic(Intrinsic::Substring),
+    scalar("left", "text int4 -> text", left).intrinsic(Intrinsic::Left),
     scalar("right", "text int4 -> text", right),
     scalar("split_part", "text text int4 -> text", split_part),
     scalar("strpos", "text text -> int4", position),
@@ -90,12 +93,13 @@ const PARTS: &[Definition] = &[
         Ok(Value::Bool(text(&a[0])?.starts_with(&**text(&a[1])?)))
     })
     .operator("^@"),
-    scalar("btrim", "text -> text", |_, a| trim(a, true, true)),
-    scalar("btrim", "text text -> text", |_, a| trim(a, true, true)),
-    scalar("ltrim", "text -> text", |_, a| trim(a, true, false)),
-    scalar("ltrim", "text text -> text", |_, a| trim(a, true, false)),
-    scalar("rtrim", "text -> text", |_, a| trim(a, false, true)),
-    scalar("rtrim", "text text -> text", |_, a| trim(a, false, true)),
+    scalar("btrim", "text -> text", |_, a| trim(a, true, true)).intrinsic(Intrinsic::Trim),
+    scalar("btrim", "text text -> text", |_, a| trim(a, true, true)).intrinsic(Intrinsic::Trim),
+    scalar("ltrim", "text -> text", |_, a| trim(a, true, false)).intrinsic(Intrinsic::TrimStart),
+    scalar("ltrim", "text text -> text", |_, a| trim(a, true, false))
+        .intrinsic(Intrinsic::TrimStart),
+    scalar("rtrim", "text -> text", |_, a| trim(a, false, true)).intrinsic(Intrinsic::TrimEnd),
+    scalar("rtrim", "text text -> text", |_, a| trim(a, false, true)).intrinsic(Intrinsic::TrimEnd),
 ];
 
 const EDITS: &[Definition] = &[
@@ -111,15 +115,16 @@ const EDITS: &[Definition] = &[
 ];
 
 const BYTES: &[Definition] = &[
-    scalar("length", "bytea -> int4", octets),
-    scalar("octet_length", "bytea -> int4", octets),
+    scalar("length", "bytea -> int4", octets).intrinsic(Intrinsic::CharLength),
+    scalar("octet_length", "bytea -> int4", octets).intrinsic(Intrinsic::OctetLength),
     scalar("bit_length", "bytea -> int4", |_, a| {
         Ok(Value::Int(bytes(&a[0])?.len() as i64 * 8))
     }),
-    scalar("substring", "bytea int4 -> bytea", substring_bytes),
-    scalar("substring", "bytea int4 int4 -> bytea", substring_bytes),
-    scalar("substr", "bytea int4 -> bytea", substring_bytes),
-    scalar("substr", "bytea int4 int4 -> bytea", substring_bytes),
+    scalar("substring", "bytea int4 -> bytea", substring_bytes).intrinsic(Intrinsic::Substring),
+    scalar("substring", "bytea int4 int4 -> bytea", substring_bytes)
+        .intrinsic(Intrinsic::Substring),
+    scalar("substr", "bytea int4 -> bytea", substring_bytes).intrinsic(Intrinsic::Substring),
+    scalar("substr", "bytea int4 int4 -> bytea", substring_bytes).intrinsic(Intrinsic::Substring),
     scalar("position", "bytea bytea -> int4", position_bytes),
     scalar("get_byte", "bytea int4 -> int4", get_byte),
     scalar("set_byte", "bytea int4 int4 -> bytea", set_byte),
@@ -152,7 +157,8 @@ const JOINS: &[Definition] = &[
         concat(call, a, 0, "")
     })
     .lenient()
-    .stable(),
+    .stable()
+    .immutable_for_plain_types(),
     scalar(
         "concat_ws",
         "text variadic any -> text",
@@ -162,7 +168,8 @@ const JOINS: &[Definition] = &[
         },
     )
     .lenient()
-    .stable(),
+    .stable()
+    .immutable_for_plain_types(),
 ];
 
 /// Casts an argument to text. The result is empty for NULL or a missing

@@ -11,7 +11,7 @@ use pyql_types::{Numeric, Type, Value};
 use super::arguments::{array, boolean, int, numeric, text};
 use super::array::one_dimensional;
 use super::definition::{Definition, scalar};
-use super::{Call, names, oids, type_names};
+use super::{Call, Intrinsic, names, oids, type_names};
 use crate::evaluate::cast::read_reg;
 
 pub(super) const TABLES: &[&[Definition]] = &[SESSION, TYPES, VISIBLE, UNKNOWN, SIZES];
@@ -27,21 +27,25 @@ const SESSION: &[Definition] = &[
         )))
     })
     .stable(),
-    scalar("current_user", "-> name", user).stable(),
+    scalar("current_user", "-> name", user).stable().keyword(),
     scalar("session_user", "-> name", |call, _| {
         Ok(Value::text(super::roles::session_user(call.context)))
     })
-    .stable(),
-    scalar("current_role", "-> name", user).stable(),
-    scalar("user", "-> name", user).stable(),
+    .stable()
+    .keyword(),
+    scalar("current_role", "-> name", user).stable().keyword(),
+    scalar("user", "-> name", user).stable().keyword(),
     scalar("getpgusername", "-> name", user).stable(),
     scalar("current_database", "-> name", database).stable(),
-    scalar("current_catalog", "-> name", database).stable(),
+    scalar("current_catalog", "-> name", database)
+        .stable()
+        .keyword(),
     scalar("current_schema", "-> name", |call, _| {
         let first = names::search_path(call.context).into_iter().next();
         Ok(first.map_or(Value::Null, schema))
     })
-    .stable(),
+    .stable()
+    .keyword(),
     scalar("current_schemas", "bool -> name[]", |call, a| {
         let path = if boolean(&a[0])? {
             names::searched(call.context)
@@ -55,9 +59,15 @@ const SESSION: &[Definition] = &[
     scalar("current_setting", "text -> text", setting).stable(),
     scalar("current_setting", "text bool -> text", setting).stable(),
     // The session waits, so that no thread of an engine is blocked.
-    scalar("pg_sleep", "float8 -> void", sleep).volatile(),
-    scalar("pg_sleep_for", "interval -> void", sleep).volatile(),
-    scalar("pg_sleep_until", "timestamptz -> void", sleep).volatile(),
+    scalar("pg_sleep", "float8 -> void", sleep)
+        .volatile()
+        .intrinsic(Intrinsic::Sleep),
+    scalar("pg_sleep_for", "interval -> void", sleep)
+        .volatile()
+        .intrinsic(Intrinsic::Sleep),
+    scalar("pg_sleep_until", "timestamptz -> void", sleep)
+        .volatile()
+        .intrinsic(Intrinsic::Sleep),
     scalar("pg_backend_pid", "-> int4", |call, _| {
         match call.context.variables.get("pyql.backend_pid") {
             Some(pid) => Ok(pid.parse().map_or(Value::Null, Value::Int)),

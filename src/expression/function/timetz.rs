@@ -7,15 +7,19 @@ use pyql_types::datetime::zone::Zone;
 use pyql_types::modifier;
 use pyql_types::{Interval, Type, Value};
 
-use super::Call;
 use super::arguments::{date, int, interval, text};
 use super::datetime::{date_part, extract, interval_zone};
 use super::definition::{Definition, scalar};
+use super::{Call, Intrinsic};
 
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar("current_time", "-> timetz", current).stable(),
-    scalar("current_time", "int4 -> timetz", current).stable(),
-    scalar("extract", "text timetz -> numeric", extract),
+    scalar("current_time", "-> timetz", current)
+        .stable()
+        .keyword(),
+    scalar("current_time", "int4 -> timetz", current)
+        .stable()
+        .keyword(),
+    scalar("extract", "text timetz -> numeric", extract).intrinsic(Intrinsic::Extract),
     scalar("date_part", "text timetz -> float8", date_part),
     scalar("timetz_pl_interval", "timetz interval -> timetz", |_, a| {
         shifted(&a[0], interval(&a[1])?)
@@ -40,10 +44,12 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar("timezone", "text timetz -> timetz", |call, a| {
         in_zone(call, timetz(&a[1])?.utc(), &Zone::of(text(&a[0])?)?)
     })
-    .stable(),
+    .stable()
+    .intrinsic(Intrinsic::AtTimeZone),
     scalar("timezone", "interval timetz -> timetz", |call, a| {
         in_zone(call, timetz(&a[1])?.utc(), &interval_zone(call, &a[0])?)
-    }),
+    })
+    .intrinsic(Intrinsic::AtTimeZone),
 ]];
 
 fn timetz(value: &Value) -> Result<Timetz> {

@@ -11,7 +11,9 @@ use super::arguments::text;
 use super::definition::{Definition, scalar};
 
 pub(super) const TABLE: &[Definition] = &[
-    scalar("unaccent", "text -> text", |_, a| unaccent(text(&a[0])?)).stable(),
+    scalar("unaccent", "text -> text", |_, a| unaccent(text(&a[0])?))
+        .stable()
+        .immutable_for_plain_types(),
     scalar("unaccent", "text text -> text", |_, a| {
         let dictionary = text(&a[0])?;
         if &**dictionary != "unaccent" && !dictionary.ends_with(".unaccent") {
@@ -20,7 +22,8 @@ pub(super) const TABLE: &[Definition] = &[
         }
         unaccent(text(&a[1])?)
     })
-    .stable(),
+    .stable()
+    .immutable_for_plain_types(),
 ];
 
 /// Characters without a suitable decomposition, each followed by its replacement and `;`.

@@ -22,14 +22,17 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     aggregate("pyql_gather", "variadic any -> record[]", |_| {
         Box::new(Gathered::default())
     })
-    .lenient(),
+    .lenient()
+    .unlisted(),
     scalar("pyql_aggregate", FOLD, |call, a| fold(call, a, true))
         .lenient()
-        .stable(),
+        .stable()
+        .unlisted(),
     // The caller passes its result to a final function that needs the session.
     scalar("pyql_aggregate_state", FOLD, |call, a| fold(call, a, false))
         .lenient()
-        .stable(),
+        .stable()
+        .unlisted(),
 ]];
 
 const FOLD: &str = "oid any variadic any -> text";

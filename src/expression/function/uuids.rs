@@ -4,19 +4,24 @@ use pyql_base::error::Result;
 use pyql_types::Value;
 use uuid::{Builder, Uuid};
 
-use super::Call;
 use super::arguments::{self, text};
 use super::crypto::hash;
 use super::definition::{Definition, scalar};
 use super::digest::random_uuid;
+use super::{Call, Intrinsic, Visibility};
 
 pub(super) const TABLE: &[Definition] = &[
-    scalar("uuid_generate_v1", "-> uuid", of_time).volatile(),
+    scalar("uuid_generate_v1", "-> uuid", of_time)
+        .volatile()
+        .intrinsic(Intrinsic::NewUuid),
     scalar("uuid_generate_v1mc", "-> uuid", of_time).volatile(),
     scalar("uuid_generate_v3", "uuid text -> uuid", |_, a| {
         value(Builder::from_md5_bytes(hashed("md5", a)?).into_uuid())
     }),
-    scalar("uuid_generate_v4", "-> uuid", random_uuid).volatile(),
+    scalar("uuid_generate_v4", "-> uuid", random_uuid)
+        .volatile()
+        .intrinsic(Intrinsic::NewUuid)
+        .visibility(Visibility::Unqualified),
     scalar("uuid_generate_v5", "uuid text -> uuid", |_, a| {
         value(Builder::from_sha1_bytes(hashed("sha1", a)?).into_uuid())
     }),

@@ -6,19 +6,20 @@ use pyql_types::{Type, Value};
 
 use super::arguments::text;
 use super::definition::{Definition, scalar};
-use super::{ArgumentTypes, Call, FunctionBody, json_build, string, system, template};
+use super::{ArgumentTypes, Call, FunctionBody, Intrinsic, json_build, string, system, template};
 
 pub(super) const TABLES: &[&[Definition]] =
     &[&[scalar("pyql_spread", "text variadic any -> text", spread)
         .lenient()
-        .stable()]];
+        .stable()
+        .unlisted()]];
 
 /// The topics that have functions of any number of any values.
 const TOPICS: [&[&[Definition]]; 4] = [
     json_build::TABLES,
     string::TABLES,
     system::TABLES,
-    template::TABLES,
+    &[template::printf::FUNCTIONS],
 ];
 
 /// The arguments are the name of the function, those before the array, and the array.
@@ -35,12 +36,13 @@ fn spread(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         "text variadic any"
     };
     let found = all.find(|it| it.name == name && it.signature.starts_with(signature));
-    let Some(FunctionBody::Scalar(body)) = found.map(|it| it.body) else {
+    let found = found.ok_or_else(unknown)?;
+    let FunctionBody::Scalar(body) = found.body else {
         return Err(unknown());
     };
     let elements: &[Value] = match array {
         Value::Array(array) => &array.values,
-        _ if name == "format" => &[],
+        _ if found.intrinsic == Some(Intrinsic::Format) => &[],
         _ => return Ok(Value::Null),
     };
     spend(elements.len())?;

@@ -24,10 +24,12 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     window("nth_value", "anyelement int4 -> anyelement"),
     scalar("pyql_millionths", "numeric -> int8", |_, a| {
         millionths(&a[0]).map(Value::Int)
-    }),
+    })
+    .unlisted(),
     scalar("pyql_millionths", "interval -> int8", |_, a| {
         millionths(&a[0]).map(Value::Int)
-    }),
+    })
+    .unlisted(),
 ]];
 
 /// Converts a number or an interval to an integer, with which an engine can compute the bounds of

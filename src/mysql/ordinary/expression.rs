@@ -6,7 +6,7 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_expression::context::{Context, constant_context};
 use pyql_expression::evaluate::{NoScope, evaluate};
 use pyql_expression::expression::{Expression, ExpressionKind as Kind};
-use pyql_expression::function::{FunctionRef, Volatility};
+use pyql_expression::function::{FunctionRef, Intrinsic, Volatility};
 use pyql_planner::bind::{Binding, table_expression};
 use pyql_sqlite::apply::Conversion;
 use pyql_types::name::{joined, quote};
@@ -14,18 +14,6 @@ use pyql_types::{Numeric, Type, Value};
 
 use super::field::Field;
 use crate::native::{Literal, Native};
-
-/// The functions that return the present time.
-const CLOCKS: [&str; 6] = [
-    "now",
-    "current_timestamp",
-    "localtimestamp",
-    "transaction_timestamp",
-    "statement_timestamp",
-    "clock_timestamp",
-];
-
-const UUIDS: [&str; 3] = ["gen_random_uuid", "uuid_generate_v1", "uuid_generate_v4"];
 
 /// Translates the stored expressions of a table. `None` means that the server has no equivalent.
 pub(super) struct Expressions<'a> {
@@ -86,9 +74,13 @@ impl<'a> Expressions<'a> {
                     function,
                     arguments,
                     ..
-                } => match (function.name, &arguments[..]) {
-                    ("date_trunc", [unit, time]) if is(unit, ["second", "milliseconds"]) => time,
-                    ("timezone", [zone, time])
+                } => match (function.intrinsic?, &arguments[..]) {
+                    (Intrinsic::DateTrunc, [unit, time])
+                        if is(unit, ["second", "milliseconds"]) =>
+                    {
+                        time
+                    }
+                    (Intrinsic::AtTimeZone, [zone, time])
                         if is(zone, ["UTC", "utc"])
                             && !is_date
                             && matches!(field.column.ty, Type::Timestamp(_)) =>
@@ -101,15 +93,15 @@ impl<'a> Expressions<'a> {
                 _ => return None,
             };
         };
-        match (function.name, field.native) {
-            (name, _) if UUIDS.contains(&name) => Some("(uuid())".to_owned()),
-            (name, _) if name == "current_date" || is_date && CLOCKS.contains(&name) => {
+        match (function.intrinsic?, field.native) {
+            (Intrinsic::NewUuid, _) => Some("(uuid())".to_owned()),
+            (clock, _) if clock == Intrinsic::CurrentDate || is_date && clock == Intrinsic::Now => {
                 Some("(curdate())".to_owned())
             }
-            (name, Native::Time(digits)) if name == "localtime" || CLOCKS.contains(&name) => {
+            (Intrinsic::LocalTime | Intrinsic::Now, Native::Time(digits)) => {
                 Some(format!("(curtime({digits}))"))
             }
-            (name, Native::Datetime(digits)) if CLOCKS.contains(&name) => {
+            (Intrinsic::Now, Native::Datetime(digits)) => {
                 let is_in_utc = matches!(field.column.ty, Type::Timestamptz(_))
                     && field.declared.starts_with("DATETIME");
                 Some(if is_in_utc || names_utc {
@@ -140,9 +132,9 @@ impl<'a> Expressions<'a> {
             Value::Int(number) => u32::try_from(number).ok(),
             _ => None,
         };
-        let (whole, length) = match (function.name, &arguments[..]) {
-            ("left", [whole, length]) => (whole, length),
-            ("substr" | "substring", [whole, start, length]) if integer(start) == Some(1) => {
+        let (whole, length) = match (function.intrinsic?, &arguments[..]) {
+            (Intrinsic::Left, [whole, length]) => (whole, length),
+            (Intrinsic::Substring, [whole, start, length]) if integer(start) == Some(1) => {
                 (whole, length)
             }
             _ => return None,
@@ -243,8 +235,20 @@ impl<'a> Expressions<'a> {
 
     fn call(&self, function: FunctionRef, arguments: &[Expression]) -> Option<String> {
         let all = |is: fn(&Type) -> bool| arguments.iter().all(|it| is(&it.ty));
-        let name = function.operator.unwrap_or(function.name);
-        Some(match (name, self.list(arguments)?.as_slice()) {
+        let written = self.list(arguments)?;
+        let Some(name) = function.operator else {
+            let name = match function.intrinsic? {
+                Intrinsic::Abs if all(Type::is_number) => "abs",
+                Intrinsic::CharLength => "char_length",
+                Intrinsic::OctetLength => "octet_length",
+                Intrinsic::Trim => "trim",
+                Intrinsic::TrimStart => "ltrim",
+                Intrinsic::TrimEnd => "rtrim",
+                _ => return None,
+            };
+            return (written.len() == 1).then(|| format!("{name}({})", written[0]));
+        };
+        Some(match (name, written.as_slice()) {
             ("=" | "<>", [left, right]) => format!("({left} {name} {right})"),
             ("<" | "<=" | ">" | ">=", [left, right]) if all(|it| it.shape().is_none()) => {
                 format!("({left} {name} {right})")
@@ -254,12 +258,7 @@ impl<'a> Expressions<'a> {
             }
             ("~~", [left, right]) => format!("({left} LIKE {right})"),
             ("!~~", [left, right]) => format!("({left} NOT LIKE {right})"),
-            ("-" | "abs", [only]) if all(Type::is_number) => format!("{name}({only})"),
-            ("length" | "char_length" | "character_length", [only]) => {
-                format!("char_length({only})")
-            }
-            ("octet_length" | "ltrim" | "rtrim", [only]) => format!("{name}({only})"),
-            ("btrim", [only]) => format!("trim({only})"),
+            ("-", [only]) if all(Type::is_number) => format!("{name}({only})"),
             _ => return None,
         })
     }

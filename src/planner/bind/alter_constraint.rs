@@ -8,6 +8,7 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{ForeignKey, Index, IndexColumn, IndexKey, PrimaryKey, Table};
 use pyql_expression::evaluate::walk;
 use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::Intrinsic;
 use pyql_expression::query::RelationId;
 use pyql_expression::visit;
 use pyql_parser::syntax::{KeyOptions, Name, TableConstraint, TableConstraintKind};
@@ -588,7 +589,7 @@ fn generates_value(part: &Expression) -> bool {
         return part.ty.is_integer() && generates_value(operand);
     }
     matches!(&part.kind, ExpressionKind::Call { function, .. }
-        if matches!(function.name, "nextval" | "pyql_next_key" | "gen_random_uuid" | "pyql_random_uuid" | "uuid_generate_v4"))
+        if matches!(function.intrinsic, Some(Intrinsic::NextValue | Intrinsic::NewUuid)))
 }
 
 /// Fails unless a table has a constraint with this name.

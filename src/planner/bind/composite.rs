@@ -19,7 +19,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::privilege::{Kind, Privileges};
 use pyql_catalog::schema::{Namespace, Table};
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::function::{FunctionRef, Returns};
+use pyql_expression::function::{FunctionRef, Intrinsic, Parameter, Returns};
 use pyql_expression::query::{Body, Distinct, From, OutputColumn, Query, RelationId, Select};
 use pyql_parser::syntax::{Expr, Name, Node, Path, Place};
 use pyql_types::{Type, Value};
@@ -351,11 +351,8 @@ impl Binder<'_> {
         arguments: &[Expression],
         places: &[Place],
     ) -> Result<()> {
-        let compares = function.operator.is_some_and(|it| it != "||")
-            || matches!(
-                function.name,
-                "array_position" | "array_positions" | "array_remove" | "array_replace"
-            );
+        let compares =
+            function.operator.is_some_and(|it| it != "||") || function.is(Intrinsic::ArraySearch);
         if compares
             && let (Some(Type::Array(element)), Some(place)) =
                 (arguments.first().map(|it| &it.ty), places.first())
@@ -364,7 +361,9 @@ impl Binder<'_> {
                 .groupable(element, *place)
                 .map_err(Error::without_position);
         }
-        if function.operator.is_none() || !function.name.starts_with("record_") {
+        if function.operator.is_none()
+            || function.arguments.first() != Some(&Parameter::Of(Type::Record))
+        {
             return Ok(());
         }
         for (argument, place) in arguments.iter().zip(places) {

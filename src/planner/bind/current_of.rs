@@ -10,7 +10,6 @@ use pyql_types::{Type, Value};
 use super::Binder;
 use super::expression::boolean;
 use super::view::write::Written;
-use crate::cursor::PLACEHOLDER;
 
 impl Binder<'_> {
     pub(super) fn current_of(
@@ -38,7 +37,7 @@ impl Binder<'_> {
                 },
                 Expression::constant(Value::Int(number), Type::Int4),
             ];
-            let mut value = self.builtin(PLACEHOLDER, arguments, cursor.place)?;
+            let mut value = self.builtin("pyql_cursor_key", arguments, cursor.place)?;
             value.ty = written.table.columns[*at].ty.clone();
             let column = Expression::column(written.relation, *at, value.ty.clone());
             terms.push(self.apply("=", column, value, cursor.place)?);

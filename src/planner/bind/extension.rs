@@ -9,7 +9,7 @@ use pyql_catalog::extension::{Available, Extension, MODDATETIME};
 use pyql_catalog::schema::Namespace;
 use pyql_catalog::trigger::SET_TIME;
 use pyql_expression::function::resolve::Resolved;
-use pyql_expression::function::{Function, names, resolve};
+use pyql_expression::function::{Function, Visibility, names, resolve};
 use pyql_expression::visit;
 use pyql_parser::syntax::{Comment, Drop, ExtensionAction, ExtensionStatement, Name};
 use pyql_types::Type;
@@ -34,13 +34,12 @@ impl Binder<'_> {
     }
 
     pub(super) fn finds_function(&self, qualifiers: &[Name], function: &Function) -> bool {
-        self.finds(qualifiers, function.extension) && !function.is_internal()
-            || match function.name {
-                "_pg_expandarray" => true,
-                // Earlier versions accepted its extension without recording it.
-                "uuid_generate_v4" => qualifiers.is_empty(),
-                _ => false,
-            }
+        match function.visibility {
+            Visibility::Internal => false,
+            Visibility::Everywhere => true,
+            Visibility::Unqualified if qualifiers.is_empty() => true,
+            _ => self.finds(qualifiers, function.extension),
+        }
     }
 
     /// Resolves an operator among those that exist, whatever the search path is.

@@ -5,7 +5,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::coerce;
 use pyql_expression::coerce::Strength;
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::function::Returns;
+use pyql_expression::function::{Intrinsic, Returns};
 use pyql_expression::query::{From, OutputColumn, RelationId};
 use pyql_parser::keywords::JoinKind;
 use pyql_parser::syntax::{Alias, Expr, FromItem, JoinCondition, Name, Node, Path, Place, Query};
@@ -641,7 +641,7 @@ fn unnested_domain(call: &Expression) -> Option<Type> {
         ExpressionKind::Call {
             function,
             arguments,
-        } if function.name == "unnest" => arguments.first()?.ty.element().as_domain(),
+        } if function.is(Intrinsic::Unnest) => arguments.first()?.ty.element().as_domain(),
         _ => None,
     }
 }

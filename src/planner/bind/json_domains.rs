@@ -3,6 +3,7 @@
 
 use pyql_base::error::Result;
 use pyql_expression::expression::{Expression, ExpressionKind, Guard, GuardPart};
+use pyql_expression::function::Intrinsic;
 use pyql_types::Type;
 
 use super::Binder;
@@ -40,7 +41,8 @@ impl Binder<'_> {
         else {
             return Ok(call);
         };
-        let ([base, json], true) = (&mut arguments[..], function.populates_rows()) else {
+        let ([base, json], true) = (&mut arguments[..], function.is(Intrinsic::PopulateRecord))
+        else {
             return Ok(call);
         };
         let own = || self.binding.schema.type_with(base.ty.oid());

@@ -3,7 +3,7 @@
 //! Only aggregates whose result is then exactly the same are split. Sums of floats are not.
 
 use pyql_expression::expression::{Aggregate, Expression, ExpressionKind};
-use pyql_expression::function::{FunctionRef, Parameter, Returns, registry};
+use pyql_expression::function::{FunctionRef, Intrinsic, Parameter, Returns, registry};
 use pyql_types::{Type, Value};
 
 const NUMERIC: Type = Type::Numeric(None);
@@ -25,19 +25,19 @@ pub(super) fn split(whole: &Expression) -> Option<Split> {
         return None;
     }
     let is_exact = matches!(whole.ty, Type::Int8 | Type::Numeric(_));
-    let total = match aggregate.function.name {
-        "min" | "max" | "bool_and" | "bool_or" | "every" => {
+    let total = match aggregate.function.intrinsic? {
+        Intrinsic::Min | Intrinsic::Max | Intrinsic::BoolAnd | Intrinsic::BoolOr => {
             call(aggregate.function, whole, whole.ty.clone())
         }
-        "sum" if is_exact => cast(sum(whole)?, &whole.ty),
-        "count" => {
+        Intrinsic::Sum if is_exact => cast(sum(whole)?, &whole.ty),
+        Intrinsic::Count => {
             let zero = Expression::constant(Value::Int(0), Type::Int8);
             Expression {
                 kind: ExpressionKind::Coalesce(vec![cast(sum(whole)?, &Type::Int8), zero]),
                 ty: Type::Int8,
             }
         }
-        "avg" if is_exact => return average(aggregate),
+        Intrinsic::Avg if is_exact => return average(aggregate),
         _ => return None,
     };
     let partial = vec![whole.clone()];

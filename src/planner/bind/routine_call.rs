@@ -10,7 +10,8 @@ use pyql_catalog::schema::{Namespace, Schema};
 use pyql_expression::coerce::Strength;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve::Chosen;
-use pyql_expression::function::{Parameter, names, registry, resolve};
+use pyql_expression::function::{Parameter, RoutineCall, names, registry, resolve};
+use pyql_expression::replay::Repetition;
 use pyql_parser::syntax::{Call, Expr, Name, Node, Place};
 use pyql_types::{Type, Value};
 
@@ -291,25 +292,7 @@ impl<'a> Binder<'a> {
                 place,
             );
         }
-        let parts = [
-            "pyql_call",
-            if reach.needs_session { "_session" } else { "" },
-            if routine.returns_set { "_rows" } else { "" },
-            match reach {
-                Reach {
-                    needs_session: true,
-                    changes: true,
-                    ..
-                } => "_changing",
-                _ if reach.is_opaque && routine.is_volatile() => "_changing",
-                _ if reach.is_opaque => "_stable_changing",
-                _ if reach.is_volatile || routine.is_volatile() => "_volatile",
-                _ => "",
-            },
-        ];
-        let function = registry::named(&parts.concat())
-            .next()
-            .ok_or_else(|| Error::internal("no way to call a function"))?;
+        let function = kind_of_call(routine, reach).function();
         arguments.insert(
             0,
             Expression::constant(Value::Int(routine.id.0.into()), Type::Oid),
@@ -321,6 +304,28 @@ impl<'a> Binder<'a> {
             },
             ty,
         })
+    }
+}
+
+/// Chooses how to call a routine, from what it may do.
+fn kind_of_call(routine: &Routine, reach: Reach) -> RoutineCall {
+    let is_volatile = reach.is_volatile || routine.is_volatile();
+    if !reach.needs_session {
+        return RoutineCall::Direct { is_volatile };
+    }
+    let repetition = if reach.changes || reach.is_opaque && routine.is_volatile() {
+        Repetition::Changing
+    } else if reach.is_opaque {
+        Repetition::StableChanging
+    } else if is_volatile {
+        Repetition::Harmless
+    } else {
+        Repetition::Same
+    };
+    if routine.returns_set {
+        RoutineCall::SessionSet(repetition)
+    } else {
+        RoutineCall::Session(repetition)
     }
 }
 

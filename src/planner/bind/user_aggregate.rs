@@ -8,7 +8,7 @@ use pyql_catalog::routine::{
 use pyql_catalog::schema::Schema;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve::Resolved;
-use pyql_expression::function::{FunctionRef, Parameter, Returns, registry, resolve};
+use pyql_expression::function::{FunctionRef, Intrinsic, Parameter, Returns, registry, resolve};
 use pyql_parser::syntax::{Call, CreateAggregate, Path, Place};
 use pyql_types::id::ObjectId;
 use pyql_types::{Type, Value, text};
@@ -236,7 +236,7 @@ impl Binder<'_> {
             arguments,
             result,
         } = resolve::function_among(&name.text, types, &is_visible)?;
-        if function.changes() || function.waits() || function.extension.is_some() {
+        if function.changes_state || function.is(Intrinsic::Sleep) || function.extension.is_some() {
             return Err(Error::unsupported(format!(
                 "the function {} in an aggregate",
                 name.text

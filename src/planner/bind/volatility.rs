@@ -28,10 +28,8 @@ pub fn is_same_everywhere(expression: &Expression) -> bool {
             return false;
         };
         let is_plain = |ty: &Type| ty.is_string() || ty.is_integer() || *ty == Type::Unknown;
-        matches!(
-            function.name,
-            "unaccent" | "array_to_string" | "concat" | "concat_ws"
-        ) && arguments.iter().all(|it| is_plain(it.ty.element()))
+        function.is_immutable_for_plain_types
+            && arguments.iter().all(|it| is_plain(it.ty.element()))
     })
 }
 

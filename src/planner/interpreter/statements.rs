@@ -5,6 +5,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::evaluate::{Total, evaluate_all, is_evaluable};
 use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::Intrinsic;
 use pyql_expression::visit;
 use pyql_parser::command::{SessionStatement, TransactionStatement};
 use pyql_parser::parse;
@@ -364,7 +365,7 @@ fn check_allowed(plan: &Plan, parameters: usize, may_write: bool) -> Result<()> 
 /// The columns of a query that is only a list of expressions without effects. It needs no replica.
 fn without_tables(plan: &Plan) -> Option<&[Expression]> {
     let expressions = plan.plain_query()?.without_clauses()?;
-    let mut waits = |part: &Expression| matches!(&part.kind, ExpressionKind::Call { function, .. } if function.waits());
+    let mut waits = |part: &Expression| matches!(&part.kind, ExpressionKind::Call { function, .. } if function.is(Intrinsic::Sleep));
     let is_plain = expressions
         .iter()
         .all(|it| is_evaluable(it) && !visit::any(it, &mut waits));

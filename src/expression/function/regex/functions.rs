@@ -10,13 +10,15 @@ use pyql_types::{Array, Type, Value};
 
 use super::similar::{parts, similar_to_escape};
 use super::{Expression, Match, find_all};
-use crate::function::Call;
 use crate::function::arguments::{int, text};
 use crate::function::definition::{Definition, rows, scalar};
 use crate::function::rows::one_column;
 use crate::function::string::{check_length, padded};
+use crate::function::{Call, Intrinsic};
 
-pub(super) const OPERATORS: &[Definition] = &[
+pub(in crate::function) const TABLES: &[&[Definition]] = &[OPERATORS, FUNCTIONS];
+
+const OPERATORS: &[Definition] = &[
     scalar("textregexeq", "text text -> bool", |call, a| {
         test(call, a, false, true)
     })
@@ -67,7 +69,7 @@ pub(super) const OPERATORS: &[Definition] = &[
     .operator("!~*"),
 ];
 
-pub(super) const FUNCTIONS: &[Definition] = &[
+const FUNCTIONS: &[Definition] = &[
     scalar("regexp_like", "text text -> bool", |_, a| like(a)),
     scalar("regexp_like", "text text text -> bool", |_, a| like(a)),
     scalar("regexp_match", "text text -> text[]", first_match),
@@ -133,8 +135,9 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         "text text text -> text",
         split_to_rows,
     ),
-    scalar("substring", "text text -> text", substring),
-    scalar("substring", "text text text -> text", substring_similar),
+    scalar("substring", "text text -> text", substring).intrinsic(Intrinsic::Substring),
+    scalar("substring", "text text text -> text", substring_similar)
+        .intrinsic(Intrinsic::Substring),
     scalar("similar_to_escape", "text -> text", |_, a| {
         similar_to_escape(text(&a[0])?, Some("\\"))
     }),

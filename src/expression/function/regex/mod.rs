@@ -7,7 +7,7 @@
 //! non-greedy parts, PostgreSQL has additional rules. These expressions are
 //! refused, except where only the existence of a match matters.
 
-mod functions;
+pub(super) mod functions;
 mod similar;
 
 use std::cell::{OnceCell, RefCell};
@@ -22,10 +22,7 @@ use regex_automata::nfa::thompson;
 use regex_automata::util::syntax;
 use regex_automata::{Anchored, Input, MatchKind};
 
-use super::definition::Definition;
 use super::memo::Memo;
-
-pub(super) const TABLES: &[&[Definition]] = &[functions::OPERATORS, functions::FUNCTIONS];
 
 /// The maximum size of a compiled expression in bytes.
 const MAXIMUM_PROGRAM: usize = 4 << 20;

@@ -19,6 +19,7 @@ use super::document::Document;
 use super::headline_options::Options;
 use super::matching::{Lexemes, vector_matches};
 use super::{headline, queries, rank};
+use crate::function::Intrinsic;
 
 /// Defines functions both with a configuration as their first argument, and with that of the
 /// session.
@@ -100,7 +101,8 @@ const MATCHES: &[Definition] = &[
 const VECTORS: &[Definition] = &[
     scalar("length", "tsvector -> int4", |_, a| {
         Ok(Value::Int(lexemes(&a[0]).count() as i64))
-    }),
+    })
+    .intrinsic(Intrinsic::CharLength),
     scalar(
         "tsvector_concat",
         "tsvector tsvector -> tsvector",
@@ -131,7 +133,8 @@ const VECTORS: &[Definition] = &[
         "unnest",
         "tsvector -> (lexeme text, positions int2[], weights text[])",
         |_, a| Ok(Lexemes::of(&a[0])?.0.into_iter().map(row_of).collect()),
-    ),
+    )
+    .intrinsic(Intrinsic::Unnest),
 ];
 
 const QUERIES: &[Definition] = &[

@@ -18,7 +18,7 @@ use crate::function::Call;
 use crate::function::arguments::text;
 use crate::function::definition::{Definition, scalar};
 
-pub(super) const FUNCTIONS: &[Definition] = &[
+pub(in crate::function) const FUNCTIONS: &[Definition] = &[
     scalar("to_date", "text text -> date", |_, a| {
         let read = Reading::run(text(&a[0])?, text(&a[1])?)?;
         read.offset(text(&a[0])?)?;

@@ -15,7 +15,7 @@ use crate::function::Call;
 use crate::function::arguments::{interval, text, timestamp, timestamptz};
 use crate::function::definition::{Definition, scalar};
 
-pub(super) const FUNCTIONS: &[Definition] = &[
+pub(in crate::function) const FUNCTIONS: &[Definition] = &[
     scalar("to_char", "timestamp text -> text", |_, a| {
         let at = timestamp(&a[0])?;
         print(DateTimeParts::of_timestamp(at), text(&a[1])?)

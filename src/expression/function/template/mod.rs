@@ -5,24 +5,14 @@
 //! TZH and TZM in to_timestamp.
 
 mod date_fields;
-mod date_read;
-mod date_write;
-mod number;
-mod number_read;
-mod printf;
+pub(super) mod date_read;
+pub(super) mod date_write;
+pub(super) mod number;
+pub(super) mod number_read;
+pub(super) mod printf;
 
 use pyql_base::error::Result;
 use pyql_base::limits::spend;
-
-use super::definition::Definition;
-
-pub(super) const TABLES: &[&[Definition]] = &[
-    date_write::FUNCTIONS,
-    date_read::FUNCTIONS,
-    number::FUNCTIONS,
-    number_read::FUNCTIONS,
-    printf::FUNCTIONS,
-];
 
 /// A piece of a template. `F` is the type of its fields.
 #[derive(Clone, Debug, PartialEq)]

@@ -12,7 +12,7 @@ use crate::function::arguments::{float, int, numeric, text};
 use crate::function::definition::{Definition, scalar};
 use crate::function::memo::Memo;
 
-pub(super) const FUNCTIONS: &[Definition] = &[
+pub(in crate::function) const FUNCTIONS: &[Definition] = &[
     scalar("to_char", "int4 text -> text", |_, a| {
         print(&Numeric::from_i64(int(&a[0])?), text(&a[1])?)
     })

@@ -9,7 +9,7 @@ use super::{PIECE_UNITS, Piece};
 use crate::function::arguments::text;
 use crate::function::definition::{Definition, scalar};
 
-pub(super) const FUNCTIONS: &[Definition] =
+pub(in crate::function) const FUNCTIONS: &[Definition] =
     &[scalar("to_number", "text text -> numeric", |_, a| {
         read(text(&a[0])?, text(&a[1])?)
     })

@@ -4,18 +4,20 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::append;
 use pyql_types::Value;
 
-use crate::function::Call;
 use crate::function::arguments::{int, text};
 use crate::function::definition::{Definition, scalar};
 use crate::function::string::{check_length, print, quote_identifier, quote_literal};
+use crate::function::{Call, Intrinsic};
 
-pub(super) const FUNCTIONS: &[Definition] = &[
+pub(in crate::function) const FUNCTIONS: &[Definition] = &[
     scalar("format", "text -> text", format_text)
         .stable()
-        .lenient(),
+        .lenient()
+        .intrinsic(Intrinsic::Format),
     scalar("format", "text variadic any -> text", format_text)
         .stable()
-        .lenient(),
+        .lenient()
+        .intrinsic(Intrinsic::Format),
 ];
 
 /// The maximum width of a field.

@@ -17,6 +17,7 @@ use super::super::{
 use super::context;
 use crate::context::{Context, RandomState};
 use crate::evaluate::cast;
+use crate::function::Intrinsic;
 
 /// Messages of errors that are internal errors in PostgreSQL, too.
 const POSTGRESQL_S: &[&str] = &[
@@ -450,7 +451,7 @@ fn no_function_falls_over_an_edge() {
     for function in registry::all() {
         // Sleep functions take too long. Functions that only the binder calls
         // need not accept every value.
-        if function.name.starts_with("pg_sleep") || function.name.starts_with("pyql_") {
+        if function.is(Intrinsic::Sleep) || !function.is_listed() {
             continue;
         }
         let before = wrong.len();

@@ -12,6 +12,7 @@ use pyql_types::{Array, Numeric, Type, Value, text};
 use super::super::rows::all_rows;
 use super::super::{ArgumentTypes, Call, FunctionBody, FunctionRef, Parameter, Returns, registry};
 use super::context;
+use crate::function::Intrinsic;
 
 /// The length of large texts in bytes.
 const TEXT_BYTES: usize = 256 << 10;
@@ -116,7 +117,7 @@ fn every_function_notices_that_its_statement_has_ended() {
     let mut made = HashMap::new();
     let mut slow = Vec::new();
     for function in registry::all() {
-        if function.name.starts_with("pg_sleep") {
+        if function.is(Intrinsic::Sleep) {
             continue;
         }
         for element in [Type::Text, Type::NUMERIC] {

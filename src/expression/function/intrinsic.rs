@@ -1,0 +1,72 @@
+//! The functions that the planner, the executor or an engine treats specially.
+//!
+//! A definition declares what it is, so that no other code depends on the name of a function.
+
+use crate::replay::Repetition;
+
+/// What a function means to the code that must recognise it. Overloads and synonyms share a value.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Intrinsic {
+    /// Calls the routine whose oid is its first argument.
+    Routine(RoutineCall),
+
+    Count,
+    /// `regr_count`, which counts pairs.
+    PairCount,
+    Sum,
+    Avg,
+    Min,
+    Max,
+    BoolAnd,
+    BoolOr,
+
+    /// A cast that is written as a call, such as `date(x)`.
+    Conversion,
+    /// `(record).field`.
+    Field,
+    /// `array[lower:upper]`.
+    Slice,
+    /// A column of the key in WHERE CURRENT OF. Its arguments are the name of the cursor and the
+    /// position in the key.
+    CursorKey,
+    Unnest,
+    /// Compares a value with the elements of an array.
+    ArraySearch,
+    /// Builds rows like its first argument from the JSON in its second.
+    PopulateRecord,
+
+    SetConfig,
+    /// Only the session can run it, since it must not block a thread of an engine.
+    Sleep,
+    NextValue,
+    NewUuid,
+
+    /// The current timestamp, with or without time zone.
+    Now,
+    CurrentDate,
+    LocalTime,
+    AtTimeZone,
+    DateTrunc,
+    Extract,
+
+    Abs,
+    CharLength,
+    OctetLength,
+    Left,
+    Substring,
+    Trim,
+    TrimStart,
+    TrimEnd,
+    Format,
+}
+
+/// How an expression calls a routine that a user has defined.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum RoutineCall {
+    /// The routine needs no session, so it runs on the thread that evaluates the expression.
+    Direct { is_volatile: bool },
+    /// The routine runs in the session and returns one value; see [`crate::replay`].
+    Session(Repetition),
+    /// The routine runs in the session and returns a set.
+    SessionSet(Repetition),
+}
