@@ -3,51 +3,21 @@
 #![allow(clippy::unwrap_used)] // It is only compiled for tests.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-use parking_lot::Mutex;
-use pyql_catalog::actor::Actor;
 use pyql_catalog::schema::{Column, Namespace, PrimaryKey, Schema, Table};
-use pyql_expression::context::{Context, FOLDING_UNITS, RandomState, Variables};
+use pyql_expression::context::{Context, constant_context};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve;
 use pyql_expression::query::{Body, Distinct, From, OutputColumn, Query, RelationId, Select};
 use pyql_types::id::{ColumnId, ObjectId, TableId};
-use pyql_types::settings::Settings;
 use pyql_types::{Numeric, Type, Value};
-
-struct NoVariables;
-
-impl Variables for NoVariables {
-    fn get(&self, _: &str) -> Option<String> {
-        None
-    }
-}
 
 pub fn context() -> Arc<Context> {
     context_of(Arc::new(Schema::empty()))
 }
 
 pub fn context_of(schema: Arc<Schema>) -> Arc<Context> {
-    Arc::new(Context {
-        settings: Arc::new(Settings::default()),
-        transaction_time: 0,
-        statement_time: 0,
-        actor: Actor::system(),
-        database: "d".into(),
-        database_oid: 0,
-        schema,
-        system: Arc::new(Schema::empty()),
-        catalog: Arc::default(),
-        random: Mutex::new(RandomState(1)),
-        sequences: None,
-        variables: Arc::new(NoVariables),
-        effects: None,
-        calling: Default::default(),
-        limits: Arc::default(),
-        folding_units: AtomicUsize::new(FOLDING_UNITS),
-        clock_read: AtomicBool::new(false),
-    })
+    Arc::new(constant_context(&schema))
 }
 
 pub fn table() -> Arc<Table> {

@@ -9,50 +9,25 @@ mod edges;
 mod large;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::actor::Actor;
 use pyql_catalog::schema::Schema;
-use pyql_types::settings::Settings;
 use pyql_types::{Numeric, Type, Value, text};
 
 use super::rows::all_rows;
 use super::{ArgumentTypes, Call, FunctionBody, resolve, signature};
 use crate::coerce::{Strength, coerce};
-use crate::context::{Context, FOLDING_UNITS, RandomState, Variables};
+use crate::context::{Context, constant_context};
 use crate::evaluate::{NoScope, cast, evaluate};
 use crate::expression::{Expression, ExpressionKind};
-
-struct NoVariables;
-
-impl Variables for NoVariables {
-    fn get(&self, _: &str) -> Option<String> {
-        None
-    }
-}
 
 /// Returns the context of a session in UTC with an empty schema.
 pub(crate) fn context() -> Context {
     Context {
-        settings: Arc::new(Settings::default()),
-        transaction_time: 0,
-        statement_time: 0,
         actor: Arc::new(Actor::nobody(&Actor::system().roles, "ada").unlimited()),
         database: "company".into(),
-        database_oid: 0,
-        schema: Arc::new(Schema::empty()),
-        system: Arc::new(Schema::empty()),
-        catalog: Arc::default(),
-        random: Mutex::new(RandomState(1)),
-        sequences: None,
-        variables: Arc::new(NoVariables),
-        effects: None,
-        calling: Default::default(),
-        limits: Arc::default(),
-        folding_units: AtomicUsize::new(FOLDING_UNITS),
-        clock_read: AtomicBool::new(false),
+        ..constant_context(&Arc::new(Schema::empty()))
     }
 }
 

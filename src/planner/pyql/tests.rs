@@ -1,11 +1,9 @@
 //! Tests that translate requests to statements.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-use parking_lot::Mutex;
 use pyql_catalog::schema::{Action, ForeignKey, Identity, Schema};
-use pyql_expression::context::{Context, FOLDING_UNITS, RandomState, Variables};
+use pyql_expression::context::constant_context;
 use pyql_parser::parse;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::settings::Settings;
@@ -138,35 +136,9 @@ fn with_io<T>(run: impl FnOnce(Io<'_>) -> T) -> T {
     })
 }
 
-struct NoVariables;
-
-impl Variables for NoVariables {
-    fn get(&self, _: &str) -> Option<String> {
-        None
-    }
-}
-
 /// Plans a statement in the same way as the session.
 fn planned(schema: &Arc<Schema>, translation: &Translation) -> Result<Plan> {
-    let context = Context {
-        settings: Arc::new(Settings::default()),
-        transaction_time: 0,
-        statement_time: 0,
-        actor: pyql_catalog::actor::Actor::system(),
-        database: "company".into(),
-        database_oid: 0,
-        schema: schema.clone(),
-        system: Arc::new(Schema::default()),
-        catalog: Arc::default(),
-        random: Mutex::new(RandomState(0)),
-        sequences: None,
-        variables: Arc::new(NoVariables),
-        effects: None,
-        calling: Default::default(),
-        limits: Arc::default(),
-        folding_units: AtomicUsize::new(FOLDING_UNITS),
-        clock_read: AtomicBool::new(false),
-    };
+    let context = constant_context(schema);
     let binding = Binding {
         schema,
         system: &context.system.clone(),
