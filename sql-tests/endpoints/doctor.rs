@@ -104,15 +104,15 @@ const ANSWERS: [(&str, &str); 15] = [
 
 /// Changes that the data cluster refuses, and their SQLSTATEs.
 const VIOLATIONS: [(&str, &str); 14] = [
-    ("\"Numbers\" SET tiny = 129", "22003"),
-    ("\"Numbers\" SET filled = -1 WHERE \"ID\" = 1", "22003"),
-    ("\"Numbers\" SET bits = 1024", "22003"),
-    ("\"Numbers\" SET born = 1900", "22003"),
-    ("\"Numbers\" SET price = -1", "22003"),
+    ("\"Numbers\" SET tiny = 129", "23514"),
+    ("\"Numbers\" SET filled = -1 WHERE \"ID\" = 1", "23514"),
+    ("\"Numbers\" SET bits = 1024", "23514"),
+    ("\"Numbers\" SET born = 1900", "23514"),
+    ("\"Numbers\" SET price = -1", "23514"),
     ("\"Numbers\" SET tiny = 6", "23514"),
-    ("texts SET three = repeat('é', 128)", "22001"),
+    ("texts SET three = repeat('é', 128)", "23514"),
     ("texts SET word = 'longer'", "22001"),
-    ("texts SET raw = 'longer'", "22001"),
+    ("texts SET raw = 'longer'", "23514"),
     ("texts SET size = 'other'", "22P02"),
     ("texts SET tags = 'a,d'", "23514"),
     ("texts SET said = 'tschü!'", "23514"),

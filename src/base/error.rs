@@ -155,6 +155,7 @@ states! {
     TOO_MANY_ARGUMENTS = b"54023",
     OBJECT_NOT_IN_PREREQUISITE_STATE = b"55000",
     OBJECT_IN_USE = b"55006",
+    PAIRED_ELSEWHERE = b"55Q01",
     CANT_CHANGE_RUNTIME_PARAM = b"55P02",
     LOCK_NOT_AVAILABLE = b"55P03",
     QUERY_CANCELED = b"57014",
@@ -289,9 +290,21 @@ pub struct Report {
     /// What the server was doing, e.g. `COPY t, line 3, column a: "x"`.
     pub context: Option<String>,
     /// The notices of a statement that could not be planned.
-    pub notices: Vec<String>,
+    pub notices: Vec<StatementNotice>,
     /// Whether a user's RAISE has chosen the state and the texts.
     pub is_raised: bool,
+    pub cause: Option<ErrorCause>,
+}
+
+/// Identifies an error that some code must tell from others with the same SQLSTATE.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErrorCause {
+    /// The grammar does not allow a token at this place.
+    UnexpectedToken,
+    /// A value in binary format is followed by superfluous bytes.
+    TrailingBytes,
+    /// The result columns of a prepared statement have changed.
+    ChangedResult,
 }
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -312,6 +325,7 @@ impl Error {
             context: None,
             notices: Vec::new(),
             is_raised: false,
+            cause: None,
         }))
     }
 
@@ -364,6 +378,12 @@ impl Error {
             SqlState::OUTCOME_UNKNOWN,
             "the transaction was committed, but its answer was lost with the leader",
         )
+    }
+
+    /// 0A000, with which drivers learn that they must prepare a statement again.
+    pub fn changed_result() -> Error {
+        let message = "cached plan must not change result type";
+        Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).caused_by(ErrorCause::ChangedResult)
     }
 
     pub fn detail(mut self, detail: impl Into<String>) -> Error {
@@ -436,7 +456,12 @@ impl Error {
         self
     }
 
-    pub fn after_notices(mut self, notices: Vec<String>) -> Error {
+    pub fn caused_by(mut self, cause: ErrorCause) -> Error {
+        self.0.cause = Some(cause);
+        self
+    }
+
+    pub fn after_notices(mut self, notices: Vec<StatementNotice>) -> Error {
         self.0.notices = notices;
         self
     }
@@ -461,6 +486,10 @@ impl Error {
 
     pub fn message(&self) -> &str {
         &self.0.message
+    }
+
+    pub fn is_caused_by(&self, cause: ErrorCause) -> bool {
+        self.0.cause == Some(cause)
     }
 
     pub fn report(&self) -> &Report {
@@ -501,6 +530,70 @@ impl fmt::Debug for Error {
 }
 
 impl std::error::Error for Error {}
+
+/// A notice or warning of a statement. It is displayed as PostgreSQL's message.
+#[derive(Clone, Debug, PartialEq)]
+pub enum StatementNotice {
+    Info(String),
+    Warning(SqlState, String),
+    /// IF EXISTS or IF NOT EXISTS has skipped an object, for this reason.
+    Skipped(SqlState, String),
+    /// CASCADE has dropped this object.
+    Cascade(String),
+    /// CASCADE has dropped this number of objects.
+    Cascades(usize),
+}
+
+impl StatementNotice {
+    /// A notice that an object was skipped, with the SQLSTATE of success.
+    pub fn skipped(reason: impl Into<String>) -> StatementNotice {
+        StatementNotice::Skipped(SqlState::SUCCESS, reason.into())
+    }
+
+    pub fn state(&self) -> SqlState {
+        match self {
+            StatementNotice::Warning(state, _) | StatementNotice::Skipped(state, _) => *state,
+            _ => SqlState::SUCCESS,
+        }
+    }
+
+    /// Describes what CASCADE has dropped, if the notice is about that.
+    pub fn dropped(&self) -> Option<String> {
+        match self {
+            StatementNotice::Cascade(object) => Some(object.clone()),
+            StatementNotice::Cascades(count) => Some(format!("{count} other objects")),
+            _ => None,
+        }
+    }
+
+    /// The number of objects that CASCADE has dropped according to this notice.
+    pub fn dropped_count(&self) -> usize {
+        match self {
+            StatementNotice::Cascade(_) => 1,
+            StatementNotice::Cascades(count) => *count,
+            _ => 0,
+        }
+    }
+}
+
+impl From<String> for StatementNotice {
+    fn from(message: String) -> StatementNotice {
+        StatementNotice::Info(message)
+    }
+}
+
+impl fmt::Display for StatementNotice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            StatementNotice::Info(message) | StatementNotice::Warning(_, message) => {
+                f.write_str(message)
+            }
+            StatementNotice::Skipped(_, reason) => write!(f, "{reason}, skipping"),
+            StatementNotice::Cascade(object) => write!(f, "drop cascades to {object}"),
+            StatementNotice::Cascades(count) => write!(f, "drop cascades to {count} other objects"),
+        }
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -374,6 +374,12 @@ pub enum Fault {
     /// Nothing is known of the replica until it can be reached again.
     #[error("it does not answer: {0}")]
     Unreachable(String),
+    /// The program at this address accepts only the key of another group of nodes.
+    #[error("it does not answer: {0}: it is paired with another group of nodes")]
+    PairedElsewhere(String),
+    /// The leader has stopped waiting for a delivery, and does not repeat it.
+    #[error("the database failed: {0}")]
+    Abandoned(String),
     /// Another program holds a lock, which this schema change needs, or other work.
     #[error("{message}")]
     Locked {
@@ -387,6 +393,13 @@ pub enum Fault {
         transaction: TransactionId,
         message: String,
     },
+}
+
+impl Fault {
+    /// Whether the call has not reached the replica, or its answer has not come back.
+    pub fn is_unreachable(&self) -> bool {
+        matches!(self, Fault::Unreachable(_) | Fault::PairedElsewhere(_))
+    }
 }
 
 /// The consistency level of a read.

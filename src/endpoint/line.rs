@@ -16,7 +16,7 @@ use super::message::{self, Answer, Call, Outcome, PATH, Request};
 use super::reads::Reads;
 
 pub use detour::{DETOUR, Detour, Detoured};
-pub use program::{CONNECT_MAX, PAIRED_ELSEWHERE, ProgramLine, is_address};
+pub use program::{CONNECT_MAX, ProgramLine, is_address};
 
 /// The connection to the process that serves a replica.
 pub enum Line {

@@ -232,6 +232,9 @@ fn no_parameter(index: usize) -> Error {
 }
 
 /// Converts the error of a step of a query.
+///
+/// SQLite has one code for most errors in SQL. This function and `refused` are the only places
+/// of the executor that tell them apart by their text.
 fn failed(error: rusqlite::Error) -> Failure {
     let own = execution::take_failure();
     if let Some(own) = scope::check().err().or(own) {
@@ -279,7 +282,7 @@ fn failed(error: rusqlite::Error) -> Failure {
     }
 }
 
-/// PostgreSQL's message for an invalid frame offset.
+/// PostgreSQL's message for an invalid frame offset, from SQLite's.
 fn bad_offset(text: &str) -> String {
     // SQLite requires a number for RANGE, and an integer for ROWS and GROUPS.
     if text.ends_with("number") {

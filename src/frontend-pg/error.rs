@@ -4,8 +4,7 @@
 use std::io;
 
 use pgwire::messages::response::{ErrorResponse, NoticeResponse};
-use pyql_base::error::{Error, Report, SqlState};
-use pyql_planner::CHANGED_RESULT;
+use pyql_base::error::{Error, ErrorCause, Report, SqlState};
 use pyql_session::Notice;
 use pyql_types::encoding::Encoding;
 
@@ -95,8 +94,9 @@ fn error_response(severity: &str, error: &Error, request_id: Option<&str>) -> Er
         context,
         notices: _,
         is_raised: _,
+        cause,
     } = error.report();
-    let routine = if message == CHANGED_RESULT {
+    let routine = if *cause == Some(ErrorCause::ChangedResult) {
         // Drivers such as asyncpg and pgjdbc recognise the error by this name of
         // a function of PostgreSQL, and then prepare the statement again.
         Some("RevalidateCachedQuery".to_owned())

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use pgwire::messages::extendedquery::PortalSuspended;
 use pgwire::messages::response::EmptyQueryResponse;
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, ErrorCause, Result, SqlState};
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::cast;
 use pyql_parser::command::TransactionStatement;
@@ -280,10 +280,10 @@ fn of_parameter(error: Error, portal: &str, place: usize, format: Format) -> Err
         && error.state() != SqlState::UNTRANSLATABLE_CHARACTER;
     let value = if decoded { " = '...'" } else { "" };
     let number = place + 1;
-    let error = if error.message() == binary::TRAILING {
+    let error = if error.is_caused_by(ErrorCause::TrailingBytes) {
         Error::new(
             error.state(),
-            format!("{} in bind parameter {number}", binary::TRAILING),
+            format!("{} in bind parameter {number}", error.message()),
         )
     } else {
         error

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use pgwire::messages::extendedquery::CloseComplete;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_parser::command::{SessionStatement, TransactionStatement};
+use pyql_planner::Plan;
 use pyql_planner::statement::Statement;
-use pyql_planner::{CHANGED_RESULT, Plan};
 use pyql_session::{Session, TransactionStatus};
 use pyql_types::{Type, Value, row_bytes};
 
@@ -163,7 +163,7 @@ impl Connection {
         match prepared.told_columns {
             None => renewed.plan.check_columns(&prepared.plan.columns)?,
             Some(told) if told == renewed.described().columns => {}
-            Some(_) => return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, CHANGED_RESULT)),
+            Some(_) => return Err(Error::changed_result()),
         }
         let renewed = Arc::new(renewed);
         self.statements.insert(name, renewed.clone());

@@ -9,6 +9,7 @@ use pyql_catalog::group::FORMAT_JOINS;
 use pyql_catalog::joins::JoinChange;
 use pyql_catalog::{Cluster, Counters, EngineKind, Place, Program, Replica};
 use pyql_endpoint::line::{CONNECT_MAX, PAIRED_ELSEWHERE, is_address};
+use pyql_endpoint::line::{CONNECT_MAX, Detour, Line, ProgramLine, is_address};
 use pyql_endpoint::message::Description;
 use pyql_endpoint::{Endpoint, Fault};
 use pyql_log::command::Command;
@@ -153,7 +154,7 @@ impl JoinManager {
         }
         let began = self.group.runtime.now();
         let described = ask_program(&self.group, cluster.id, program.clone()).await;
-        if matches!(described, Err(Fault::Unreachable(_))) && !applicant.by_admin {
+        if described.as_ref().is_err_and(Fault::is_unreachable) && !applicant.by_admin {
             let passed = self.group.runtime.now().since(began);
             self.group
                 .runtime
@@ -318,12 +319,12 @@ impl JoinManager {
 /// answers, since others could explore the nodes' network that way.
 fn undescribed(program: &Program, fault: &Fault, by_admin: bool) -> Error {
     match fault {
-        Fault::Unreachable(reason) if reason.ends_with(PAIRED_ELSEWHERE) => {
+        Fault::PairedElsewhere(_) => {
             let message = format!(
-                "endpoint {} cannot join: {PAIRED_ELSEWHERE}",
+                "endpoint {} cannot join: it is paired with another group of nodes",
                 program.address
             );
-            Error::new(SqlState::OBJECT_IN_USE, message).hint(
+            Error::new(SqlState::PAIRED_ELSEWHERE, message).hint(
                 "Remove it there, or stop the program and remove the file pairing_key from its data directory.",
             )
         }

@@ -117,7 +117,7 @@ impl Seed {
             .seed(self.id, request)
             .await
             .map_err(|fault| match fault {
-                Fault::Unreachable(_) | Fault::Locked { .. } => {
+                Fault::Unreachable(_) | Fault::PairedElsewhere(_) | Fault::Locked { .. } => {
                     Error::unavailable(cannot_join(&self.program, &fault).message())
                 }
                 fault => cannot_join(&self.program, &fault),

@@ -11,7 +11,6 @@ use pyql_catalog::schema::{
     Action, Check, Column, CommentTarget, ForeignKey, Index, IndexKey, Schema, Sequence, Table,
 };
 use pyql_expression::function::definitions::next_value;
-use pyql_planner::constraints::violation::RANGE_LIMIT;
 use pyql_types::id::ColumnId;
 use pyql_types::name::{joined, quote};
 
@@ -213,11 +212,12 @@ impl Ordinary {
     /// All checks but the range that a join has given to the column with AUTO_INCREMENT, on
     /// which the server allows none.
     pub(super) fn checks(&self) -> impl Iterator<Item = &Check> {
-        let range = self
-            .counted()
-            .map(|(field, _)| format!("{RANGE_LIMIT}{}", field.column.name));
-        let checks = self.table.checks.iter();
-        checks.filter(move |it| Some(&it.name) != range.as_ref())
+        let counted = self.counted();
+        let expressions = self.expressions();
+        self.table.checks.iter().filter(move |check| {
+            !counted
+                .is_some_and(|(field, _)| expressions.is_integer_range(&check.expression, field))
+        })
     }
 
     /// `None` if the server cannot express the condition.

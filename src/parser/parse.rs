@@ -45,7 +45,7 @@ mod utility;
 mod view;
 mod write;
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, ErrorCause, Result, SqlState};
 use pyql_base::limits::spend;
 
 use crate::syntax::{Expr, Name, Path, Place, Query, Statement, TypeName};
@@ -281,7 +281,9 @@ impl<'a> Parser<'a> {
             0
         };
         let position = self.position() + blanks;
-        Error::new(SqlState::SYNTAX_ERROR, message).with_position(Some(position))
+        Error::new(SqlState::SYNTAX_ERROR, message)
+            .with_position(Some(position))
+            .caused_by(ErrorCause::UnexpectedToken)
     }
 
     /// Creates a syntax error with a specific message at a place.

@@ -90,6 +90,9 @@ pub async fn ask<T: Serialize>(request: &Request<'_, T>, runtime: &Runtime) -> R
                 if status == reqwest::StatusCode::UNAUTHORIZED {
                     return Err(failed(SqlState::INVALID_PASSWORD, &reason));
                 }
+                if has_state(&text, SqlState::PAIRED_ELSEWHERE) {
+                    return Err(failed(SqlState::PAIRED_ELSEWHERE, &reason));
+                }
                 // The attempt may have locked a database's tables. Their users get as much time.
                 pause = runtime.now().since(began).clamp(PAUSE, PAUSE_MAX);
                 if status.is_client_error() || FINAL.contains(&status) {
@@ -115,6 +118,11 @@ pub async fn ask<T: Serialize>(request: &Request<'_, T>, runtime: &Runtime) -> R
         tracing::warn!(url, reason, "not admitted yet");
         runtime.sleep(pause).await;
     }
+}
+
+/// Whether the body of a refusal reports this SQLSTATE.
+fn has_state(body: &str, state: SqlState) -> bool {
+    serde_json::from_str::<serde_json::Value>(body).is_ok_and(|body| body["code"] == state.as_str())
 }
 
 /// Sends the request with TLS. Only if the login names no key, it is sent without to a server

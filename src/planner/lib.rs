@@ -25,7 +25,7 @@ mod testing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result};
 use pyql_catalog::actor::Actor;
 use pyql_catalog::authors::Authors;
 use pyql_expression::query::{OutputColumn, Query};
@@ -80,10 +80,6 @@ pub struct Plan {
     pub derived: Derived,
 }
 
-/// The message of the error with which drivers learn that they must prepare a
-/// statement again.
-pub const CHANGED_RESULT: &str = "cached plan must not change result type";
-
 /// Values derived from a plan, computed when they are first needed.
 #[derive(Clone, Debug, Default)]
 pub struct Derived {
@@ -107,7 +103,7 @@ impl Plan {
         if same {
             Ok(())
         } else {
-            Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, CHANGED_RESULT))
+            Err(Error::changed_result())
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use pyql_base::error::{Error, SqlState};
+use pyql_base::error::{Error, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::routine::Routine;
 use pyql_catalog::schema::Table;
@@ -55,7 +55,7 @@ pub enum Statement {
     /// IF EXISTS.
     Nothing {
         tag: &'static str,
-        notice: Option<String>,
+        notice: Option<StatementNotice>,
     },
     /// An empty statement.
     Empty,
@@ -295,7 +295,7 @@ pub struct SchemaStatement {
     /// Conditions on the tables as they are after the change.
     pub later_checks: Vec<SchemaCheck>,
     pub tag: &'static str,
-    pub notices: Vec<String>,
+    pub notices: Vec<StatementNotice>,
     /// A new temporary table with an ON COMMIT clause.
     pub on_commit: Option<(TableId, OnCommit)>,
     /// The query of CREATE TABLE AS, which fills the visible columns of the new

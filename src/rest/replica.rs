@@ -17,7 +17,7 @@ use pyql_base::error::{Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_base::tls::client::Roots;
 use pyql_endpoint::channel::{Channel, PROTOCOL};
-use pyql_endpoint::line::PAIRED_ELSEWHERE;
+
 use pyql_endpoint::message::PATH;
 use pyql_frontend_http::error::Failure;
 use pyql_manager::joining::rows_of_another;
@@ -162,7 +162,7 @@ pub(super) async fn join(served: &Served, joining: &Joining, runtime: &Runtime) 
     let mut asked = joining::ask(&request, runtime).await;
     if asked
         .as_ref()
-        .is_err_and(|it| it.message().contains(PAIRED_ELSEWHERE))
+        .is_err_and(|error| error.state() == SqlState::PAIRED_ELSEWHERE)
     {
         // Whoever starts the program decides to which nodes it belongs.
         if !joining.replace && served.replica.has_joined().await {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::actor::Roles;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{Catalog, User};
@@ -384,8 +384,9 @@ impl Environment {
         self.effects.roll_back(effects);
     }
 
-    pub(crate) fn notice(&mut self, message: String) {
-        self.notices.notice(self.settings.variables(), message);
+    pub(crate) fn notice(&mut self, notice: impl Into<StatementNotice>) {
+        self.notices
+            .notice(self.settings.variables(), notice.into());
     }
 
     pub(crate) fn warning(&mut self, state: SqlState, message: &str) {

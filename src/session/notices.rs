@@ -1,6 +1,6 @@
 //! Notices and warnings for the client.
 
-use pyql_base::error::{Error, Report, Result, SqlState};
+use pyql_base::error::{Error, Report, Result, StatementNotice};
 use pyql_base::limits::Limits;
 
 use crate::reply::Notice;
@@ -19,10 +19,10 @@ pub(crate) struct Notices {
 
 impl Notices {
     /// Adds a notice of a statement, unless `client_min_messages` suppresses it.
-    pub(crate) fn notice(&mut self, variables: &SessionVariables, message: String) {
-        let notice = match warning_state(&message) {
-            Some(state) => Notice::new("WARNING", state, message),
-            None => Notice::new("NOTICE", notice_state(&message), message),
+    pub(crate) fn notice(&mut self, variables: &SessionVariables, notice: StatementNotice) {
+        let notice = match notice {
+            StatementNotice::Warning(state, message) => Notice::new("WARNING", state, message),
+            notice => Notice::new("NOTICE", notice.state(), notice.to_string()),
         };
         self.add(variables, notice);
     }
@@ -83,32 +83,4 @@ fn is_wanted(variables: &SessionVariables, severity: &str) -> bool {
         LEVELS.iter().position(|name| level.starts_with(name))
     };
     severity == "INFO" || rank(severity) >= rank(variables.raw("client_min_messages"))
-}
-
-/// Returns the SQLSTATE of a notice. As in PostgreSQL, notices about an object
-/// that already exists have the state of the corresponding error. All others
-/// have the state of success.
-fn notice_state(message: &str) -> SqlState {
-    let Some(what) = message.strip_suffix(" already exists, skipping") else {
-        return SqlState::SUCCESS;
-    };
-    match what.split(' ').next() {
-        Some("relation") => SqlState::DUPLICATE_TABLE,
-        Some("column") => SqlState::DUPLICATE_COLUMN,
-        Some("extension") => SqlState::DUPLICATE_OBJECT,
-        Some("schema") => SqlState::DUPLICATE_SCHEMA,
-        _ => SqlState::SUCCESS,
-    }
-}
-
-/// The state of a statement's notice that is a warning, since GRANT or REVOKE has done less
-/// than it says.
-fn warning_state(message: &str) -> Option<SqlState> {
-    let rest = message.strip_prefix("no privileges ");
-    let rest = rest.or_else(|| message.strip_prefix("not all privileges "))?;
-    Some(if rest.starts_with("were granted") {
-        SqlState::PRIVILEGE_NOT_GRANTED
-    } else {
-        SqlState::PRIVILEGE_NOT_REVOKED
-    })
 }

@@ -9,8 +9,9 @@ use pyql_base::error::{Error, Result, SqlState};
 
 use super::hstore::{Hstore, pair};
 use super::numeric::Numeric;
-pub use super::reading::TRAILING;
-use super::reading::{invalid, put_i32, take, take_all, take_bytes, take_i32, take_text};
+use super::reading::{
+    invalid, put_i32, take, take_all, take_bytes, take_i32, take_text, trailing_bytes,
+};
 use super::ty::{Defined, Shape};
 use super::{Array, Interval, Type, Value, array, datetime, json, packed, text};
 use crate::datetime::timetz::Timetz;
@@ -38,10 +39,7 @@ pub fn receive(bytes: &[u8], ty: &Type) -> Result<Value> {
     if input.is_empty() {
         super::nested::checked(value, ty)
     } else {
-        Err(Error::new(
-            SqlState::INVALID_BINARY_REPRESENTATION,
-            TRAILING,
-        ))
+        Err(trailing_bytes())
     }
 }
 

@@ -1,11 +1,13 @@
 //! What the readers and writers of text and binary formats share.
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, ErrorCause, Result, SqlState};
 
 use super::encoding::{Encoding, utf8};
 
-/// The error message for superfluous bytes after a value.
-pub const TRAILING: &str = "incorrect binary data format";
+/// The error for superfluous bytes after a value.
+pub(super) fn trailing_bytes() -> Error {
+    invalid("incorrect binary data format").caused_by(ErrorCause::TrailingBytes)
+}
 
 /// The error 22P02 that all input functions report.
 pub(super) fn invalid_syntax(type_name: &str, text: &str) -> Error {

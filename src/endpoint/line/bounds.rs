@@ -56,6 +56,8 @@ pub(super) fn decode(bytes: &[u8], limits: &NodeLimits) -> Result<Outcome, Msgpa
         Fault::Tampered(text)
         | Fault::Failed(text)
         | Fault::Unreachable(text)
+        | Fault::PairedElsewhere(text)
+        | Fault::Abandoned(text)
         | Fault::Locked { message: text, .. }
         | Fault::Poisoned { message: text, .. },
     ) = &mut outcome

@@ -35,9 +35,6 @@ const LARGE_ANSWER_BYTES: usize = 2 << 20;
 /// it accepts: it may be released and then paired.
 const RESENDS_MAX: usize = 2;
 
-/// The reason why a program refuses these nodes.
-pub const PAIRED_ELSEWHERE: &str = "it is paired with another group of nodes";
-
 /// Says whether this program has joined, and every node that may lead knows a format.
 type AllKnow = Box<dyn Fn(&Program, u32) -> bool + Send + Sync>;
 
@@ -134,12 +131,11 @@ impl ProgramLine {
 
     /// Sends a call as a request of its own.
     pub(super) async fn post(&self, call: Vec<u8>) -> Result<Vec<u8>, Fault> {
-        let failed = |reason: String| Fault::Unreachable(format!("{}: {reason}", self.address()));
-        let broken = |error: reqwest::Error| failed(reason(&error));
+        let broken = |error: reqwest::Error| self.unreachable(&reason(&error));
         let call = Bytes::from(call);
-        let mut answer = self.send(call.clone()).await.map_err(failed)?;
+        let mut answer = self.send(call.clone()).await?;
         if !answer.status().is_success() {
-            return Err(failed(format!("it answers {}", answer.status())));
+            return Err(self.unreachable(&format!("it answers {}", answer.status())));
         }
         let mut bytes = Vec::new();
         // Only a long answer makes it worth looking at what was asked.
@@ -149,11 +145,15 @@ impl ProgramLine {
             let has_room =
                 length <= LARGE_ANSWER_BYTES || self.limits.check_available(length).is_ok();
             if !has_room || length > bounds::SHORT_BYTES && length > *answer_max {
-                return Err(failed("its answer is too long".to_owned()));
+                return Err(self.unreachable("its answer is too long"));
             }
             bytes.extend_from_slice(&part);
         }
         Ok(bytes)
+    }
+
+    fn unreachable(&self, reason: &str) -> Fault {
+        Fault::Unreachable(format!("{}: {reason}", self.address()))
     }
 
     pub(super) fn decode(&self, answer: &[u8]) -> Outcome {
@@ -172,30 +172,30 @@ impl ProgramLine {
     }
 
     /// Sends a call, and again over a new connection if the program has not carried it out
-    /// because it now accepts another key. The error is a reason.
-    async fn send(&self, call: Bytes) -> Result<Response, String> {
+    /// because it now accepts another key.
+    async fn send(&self, call: Bytes) -> Result<Response, Fault> {
         for _ in 0..=RESENDS_MAX {
             let target = self.target.load_full();
             if !self.may_call(&target) {
-                return Err(FORBIDDEN.to_owned());
+                return Err(self.unreachable(FORBIDDEN));
             }
             let sent = self
                 .request(&target, Method::POST)
                 .body(call.clone())
                 .send();
             let answer = sent.await.map_err(|error| match &target.keys {
-                Some(keys) if keys.is_stranger() => PAIRED_ELSEWHERE.to_owned(),
-                _ => reason(&error),
+                Some(keys) if keys.is_stranger() => Fault::PairedElsewhere(self.address()),
+                _ => self.unreachable(&reason(&error)),
             })?;
             if answer.status() != StatusCode::MISDIRECTED_REQUEST {
                 return Ok(answer);
             }
             // The other connections of the client are as useless as this one.
             let new = Target::new(target.program.clone(), self.secret.as_ref(), &self.admits);
-            let new = new.map_err(|error| error.to_string())?;
+            let new = new.map_err(|error| self.unreachable(&error.to_string()))?;
             self.target.compare_and_swap(&target, Arc::new(new));
         }
-        Err("it keeps changing the key that it accepts".to_owned())
+        Err(self.unreachable("it keeps changing the key that it accepts"))
     }
 
     /// Sends a call that changes nothing over a channel. If that fails, or a proxy allows

@@ -1,4 +1,7 @@
 //! Functions that return the current date and time.
+//!
+//! Not handled: clock_timestamp() does not advance within a statement, since
+//! the context contains the time.
 
 use pyql_base::error::Result;
 use pyql_types::datetime::zone::Zone;

@@ -1,7 +1,4 @@
 //! Functions and operators for dates, times and intervals.
-//!
-//! Not handled: clock_timestamp() does not advance within a statement, since
-//! the context contains the time.
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;

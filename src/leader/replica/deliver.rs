@@ -133,7 +133,10 @@ impl Replicas {
             Ok(position) => position,
             Err(fault) => {
                 // A replica that was only away may still replay the log.
-                let copy = !matches!(fault, Fault::Unreachable(_) | Fault::StaleTerm(_));
+                let copy = !matches!(
+                    fault,
+                    Fault::Unreachable(_) | Fault::PairedElsewhere(_) | Fault::StaleTerm(_)
+                );
                 return self.failed_for_good(member, fault.to_string(), copy).await;
             }
         };
@@ -414,11 +417,11 @@ impl Replicas {
             } else if now.since(heard) >= SILENT_TOGETHER_MAX
                 || self.keeps_waiting(member, last_entry(request))
             {
-                return Fault::Failed(SILENT.to_owned());
+                return Fault::Abandoned(SILENT.to_owned());
             }
             self.renew_lease(member).await;
             if self.is_too_slow(member, last_entry(request), began) {
-                return Fault::Failed(SLOW.to_owned());
+                return Fault::Abandoned(SLOW.to_owned());
             }
         }
     }
@@ -541,8 +544,11 @@ impl Replicas {
 
     fn is_transient(&self, member: &Member, fault: &Fault) -> bool {
         match fault {
-            Fault::Failed(reason) => reason != SILENT && reason != SLOW,
-            Fault::Poisoned { .. } | Fault::Unreachable(_) => true,
+            Fault::Failed(_)
+            | Fault::Poisoned { .. }
+            | Fault::Unreachable(_)
+            | Fault::PairedElsewhere(_) => true,
+            Fault::Abandoned(_) => false,
             Fault::WrongPosition(position) => {
                 // Something else has moved the replica's position, so deliver
                 // from there.
@@ -603,9 +609,11 @@ impl Replicas {
                 self.failed_for_good(member, fault.to_string(), true).await
             }
             Fault::WrongPosition(_) => self.failed_for_good(member, fault.to_string(), true).await,
-            Fault::Failed(_) | Fault::Unreachable(_) | Fault::Locked { .. } => {
-                self.failed_for_good(member, fault.to_string(), false).await
-            }
+            Fault::Failed(_)
+            | Fault::Abandoned(_)
+            | Fault::Unreachable(_)
+            | Fault::PairedElsewhere(_)
+            | Fault::Locked { .. } => self.failed_for_good(member, fault.to_string(), false).await,
         }
     }
 

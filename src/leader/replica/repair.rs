@@ -48,7 +48,10 @@ impl Replicas {
         match step {
             Ok(more) => more,
             Err(fault) => {
-                let away = matches!(fault, Fault::Unreachable(_) | Fault::StaleTerm(_));
+                let away = matches!(
+                    fault,
+                    Fault::Unreachable(_) | Fault::PairedElsewhere(_) | Fault::StaleTerm(_)
+                );
                 if !self.is_stalled() && !away {
                     tracing::warn!(cluster = %self.cluster, replica = %member.id, %fault, "repair failed");
                 }
@@ -88,7 +91,9 @@ impl Replicas {
         member.update(|status| status.position = None);
         let position = match self.known_position(member).await {
             Ok(position) if self.may_replay(member, &position) => position,
-            Err(fault @ (Fault::Unreachable(_) | Fault::StaleTerm(_))) => return Err(fault),
+            Err(
+                fault @ (Fault::Unreachable(_) | Fault::PairedElsewhere(_) | Fault::StaleTerm(_)),
+            ) => return Err(fault),
             Err(Fault::Tampered(_)) => {
                 member.update(|status| (status.must_copy, status.keep_differences) = (true, true));
                 self.copy(member).await?

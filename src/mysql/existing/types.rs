@@ -2,13 +2,18 @@
 
 use pyql_existing::MAX_NAME_BYTES;
 use pyql_expression::function::string::quote_literal;
-use pyql_planner::constraints::violation::{LENGTH_LIMIT, RANGE_LIMIT};
 use pyql_types::Type;
 use pyql_types::name::{joined, quote};
 
 use super::listed::Field;
 use super::printed::labels;
 use crate::names::ticked;
+
+/// The beginning of the name of a check that limits a number.
+const RANGE_LIMIT: &str = "pyql_range_";
+
+/// The beginning of the name of a check that limits a length.
+const LENGTH_LIMIT: &str = "pyql_length_";
 
 /// The beginning of the name of a check that lists the values of a column.
 const VALUES_LIMIT: &str = "pyql_values_";
@@ -38,7 +43,7 @@ pub(super) struct Carried {
 }
 
 pub(super) struct Limit {
-    /// The beginning of the check's name, which decides its SQLSTATE.
+    /// The beginning of the check's name.
     pub(super) prefix: &'static str,
     pub(super) condition: String,
 }

@@ -118,6 +118,29 @@ impl<'a> Expressions<'a> {
         self.truth(&self.bind(text)?)
     }
 
+    /// Whether a condition only limits a column to the range of one of the server's integer types.
+    pub(super) fn is_integer_range(&self, text: &str, field: &Field) -> bool {
+        let is_bound = |comparison: &Expression| {
+            let Some((function, left, right)) = comparison.as_binary_call() else {
+                return false;
+            };
+            let is_of_column = self.field(left).is_some_and(|it| it.place == field.place);
+            is_of_column
+                && match (function.operator, self.value(right)) {
+                    (Some(">="), Some(Value::Int(min))) => min <= 0,
+                    (Some("<="), Some(Value::Int(max))) => {
+                        (max.unsigned_abs() + 1).is_power_of_two()
+                    }
+                    _ => false,
+                }
+        };
+        self.bind(text)
+            .is_some_and(|condition| match &condition.kind {
+                Kind::And(bounds) => bounds.iter().all(is_bound),
+                _ => is_bound(&condition),
+            })
+    }
+
     /// The part of an index for an expression that returns the beginning of a column.
     pub(super) fn prefix(&self, text: &str) -> Option<String> {
         let bound = self.bind(text)?;

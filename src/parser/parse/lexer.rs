@@ -1,7 +1,7 @@
 //! The lexer: splits a statement into words, literals and operators, by
 //! PostgreSQL's rules.
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, ErrorCause, Result, SqlState};
 use pyql_base::limits::spend;
 
 use super::keywords::{self, Class};
@@ -526,11 +526,10 @@ impl Lexer<'_> {
             .map(|length| length + 1);
         let Some(tag_length) = tag_length.filter(|length| rest.as_bytes()[*length] == b'$') else {
             self.at += 1;
-            return Err(failure(
-                self.text,
-                start,
-                "syntax error at or near \"$\"".to_owned(),
-            ));
+            return Err(
+                failure(self.text, start, "syntax error at or near \"$\"".to_owned())
+                    .caused_by(ErrorCause::UnexpectedToken),
+            );
         };
         let tag = &rest[..=tag_length];
         let body = &rest[tag.len()..];
@@ -602,11 +601,10 @@ impl Lexer<'_> {
             .unwrap_or(rest.len());
         if length == 0 {
             let c = rest.chars().next().unwrap_or(' ');
-            return Err(failure(
-                self.text,
-                start,
-                format!("syntax error at or near \"{c}\""),
-            ));
+            return Err(
+                failure(self.text, start, format!("syntax error at or near \"{c}\""))
+                    .caused_by(ErrorCause::UnexpectedToken),
+            );
         }
         for comment in ["--", "/*"] {
             if let Some(at) = rest[..length].find(comment) {

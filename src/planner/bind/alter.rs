@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Column, IndexKey, PrimaryKey, Sequence, Table};
 use pyql_expression::coerce::Strength;
@@ -47,10 +47,10 @@ impl Definer<'_> {
                 _ => {}
             }
             if alter.if_exists {
-                self.notices.push(format!(
-                    "relation \"{}\" does not exist, skipping",
+                self.notices.push(StatementNotice::skipped(format!(
+                    "relation \"{}\" does not exist",
                     super::dotted(&alter.path)
-                ));
+                )));
                 return Ok(TAG);
             }
             return Err(self.unknown_relation(&alter.path));
@@ -192,7 +192,10 @@ impl Definer<'_> {
                 definition.name.text, table.name
             );
             if if_not_exists {
-                self.notices.push(format!("{message}, skipping"));
+                self.notices.push(StatementNotice::Skipped(
+                    SqlState::DUPLICATE_COLUMN,
+                    message,
+                ));
                 return Ok(());
             }
             return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
@@ -283,7 +286,7 @@ impl Definer<'_> {
         let column = match self.column(table, name) {
             Ok(column) => column.clone(),
             Err(error) if if_exists => {
-                self.notices.push(format!("{}, skipping", error.message()));
+                self.notices.push(StatementNotice::skipped(error.message()));
                 return Ok(());
             }
             Err(error) => return Err(error),

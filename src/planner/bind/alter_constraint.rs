@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{ForeignKey, Index, IndexColumn, IndexKey, PrimaryKey, Table};
 use pyql_expression::evaluate::walk;
@@ -175,10 +175,10 @@ impl Definer<'_> {
                 self.already_there(given, false, "ALTER TABLE")?;
             }
             let old = std::mem::replace(&mut index.name, given.text.clone());
-            self.notices.push(format!(
+            self.notices.push(StatementNotice::Info(format!(
                 "ALTER TABLE / ADD CONSTRAINT USING INDEX will rename index \"{old}\" to \"{}\"",
                 given.text
-            ));
+            )));
         }
         Ok(index)
     }
@@ -551,7 +551,7 @@ impl Definer<'_> {
                 name.text, table.name
             );
             if if_exists {
-                self.notices.push(format!("{message}, skipping"));
+                self.notices.push(StatementNotice::skipped(message));
                 return Ok(());
             }
             return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));

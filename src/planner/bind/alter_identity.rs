@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Column, Identity, Table};
 use pyql_parser::syntax::{Name, SequenceOption};
@@ -117,7 +117,7 @@ impl Definer<'_> {
         let identity = match self.identity_of(table, &column) {
             Ok(identity) => identity,
             Err(error) if if_exists => {
-                self.notices.push(format!("{}, skipping", error.message()));
+                self.notices.push(StatementNotice::skipped(error.message()));
                 return Ok(());
             }
             Err(error) => return Err(error),

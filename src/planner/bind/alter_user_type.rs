@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_base::limits::spend;
 use pyql_catalog::schema::Namespace;
 use pyql_catalog::user_type::UserType;
@@ -86,8 +86,9 @@ impl Definer<'_> {
                 if_not_exists: true,
                 ..
             } if existing(label).is_ok() => {
-                self.notices
-                    .push(format!("enum label \"{label}\" already exists, skipping"));
+                self.notices.push(StatementNotice::skipped(format!(
+                    "enum label \"{label}\" already exists"
+                )));
             }
             TypeAction::AddValue {
                 label, neighbour, ..
@@ -196,7 +197,7 @@ impl Definer<'_> {
             }
             TypeAction::DropAttribute { name, if_exists } => match existing(name) {
                 Err(error) if *if_exists => {
-                    self.notices.push(format!("{}, skipping", error.message()))
+                    self.notices.push(StatementNotice::skipped(error.message()))
                 }
                 place => drop(declared.remove(place?)),
             },

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::properties::Properties;
 use pyql_catalog::schema::{CommentTarget, Namespace, Schema, Table};
@@ -40,7 +40,7 @@ pub(super) struct Definer<'a> {
     pub(super) changes: Vec<SchemaChange>,
     pub(super) checks: Vec<SchemaCheck>,
     pub(super) later_checks: Vec<SchemaCheck>,
-    pub(super) notices: Vec<String>,
+    pub(super) notices: Vec<StatementNotice>,
     pub(super) fill: Option<Box<Query>>,
     pub(super) emptied: Option<TableId>,
     pub(super) column_fills: Vec<ColumnFill>,
@@ -95,7 +95,11 @@ impl Binder<'_> {
         };
         let tag = self.define_with(&mut definer, statement).map_err(|error| {
             let notices = definer.notices.drain(..);
-            error.after_notices(notices.filter(|it| it.ends_with(", skipping")).collect())
+            error.after_notices(
+                notices
+                    .filter(|it| matches!(it, StatementNotice::Skipped(..)))
+                    .collect(),
+            )
         })?;
         for table in definer.touched() {
             if self.binding.schema.tables.contains_key(&table) && !self.tables.contains(&table) {

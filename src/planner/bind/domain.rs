@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Column, CommentTarget, Table};
 use pyql_catalog::user_type::{DomainCheck, UserType};
@@ -139,7 +139,7 @@ impl Definer<'_> {
             } => self.add_domain_check(&mut new, name.as_ref(), condition, *not_valid)?,
             TypeAction::DropCheck { name, if_exists } => match check_place(&new, name) {
                 Err(error) if *if_exists => {
-                    self.notices.push(format!("{}, skipping", error.message()))
+                    self.notices.push(StatementNotice::skipped(error.message()))
                 }
                 place => drop(new.checks.remove(place?)),
             },

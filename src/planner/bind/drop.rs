@@ -1,6 +1,6 @@
 //! DROP TABLE, INDEX and SEQUENCE with the objects that depend on them.
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Namespace, PrimaryKey, Sequence};
 use pyql_expression::deparse::identifier;
@@ -67,8 +67,9 @@ impl Definer<'_> {
             _ => (what, super::dotted(path)),
         };
         if drop.if_exists {
-            self.notices
-                .push(format!("{what} \"{name}\" does not exist, skipping"));
+            self.notices.push(StatementNotice::skipped(format!(
+                "{what} \"{name}\" does not exist"
+            )));
             return Ok(());
         }
         let state = match what {
@@ -161,8 +162,9 @@ impl Definer<'_> {
             return Err(has_dependents(&what, &lines.collect::<Vec<_>>()));
         }
         for (child, name, constraint, key) in referring {
-            self.notices
-                .push(format!("drop cascades to constraint {key} on table {name}"));
+            self.notices.push(StatementNotice::Cascade(format!(
+                "constraint {key} on table {name}"
+            )));
             self.change(SchemaChange::DropConstraint {
                 table: child,
                 constraint,
@@ -247,8 +249,9 @@ impl Definer<'_> {
             return Err(has_dependents(what, &lines.collect::<Vec<_>>()));
         }
         for (child, name, constraint, key) in orphaned {
-            self.notices
-                .push(format!("drop cascades to constraint {key} on table {name}"));
+            self.notices.push(StatementNotice::Cascade(format!(
+                "constraint {key} on table {name}"
+            )));
             // The foreign key is dropped before the index, so that it has a
             // unique parent key after every change.
             let before = self.changes.len() - 1;
@@ -317,7 +320,7 @@ impl Definer<'_> {
             let default = format!("default value for column {} of table {of}", column.name);
             let name = self.shown(sequence.namespace, &sequence.name);
             details.push(format!("{default} depends on sequence {name}"));
-            self.notices.push(format!("drop cascades to {default}"));
+            self.notices.push(StatementNotice::Cascade(default));
             self.put_default(table.id, column.id, None)?;
         }
         if cascade || details.is_empty() {
@@ -340,7 +343,7 @@ impl Definer<'_> {
             return Err(has_dependents(what, &details.collect::<Vec<_>>()));
         }
         self.notices
-            .extend(dropped.iter().map(|it| format!("drop cascades to {it}")));
+            .extend(dropped.iter().cloned().map(StatementNotice::Cascade));
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::routine::{Routine, called_in, pseudo_type_name};
 use pyql_expression::function::resolve;
@@ -13,8 +13,6 @@ use super::callers::Called;
 use super::define::Definer;
 use super::dotted;
 use super::drop::{SEVERAL, has_dependents};
-
-const CASCADES: &str = "drop cascades to ";
 
 impl Definer<'_> {
     pub(super) fn drop_routines(
@@ -48,7 +46,7 @@ impl Definer<'_> {
                     return Err(error);
                 }
                 Err(error) if error.state() != SqlState::UNDEFINED_FUNCTION => {
-                    self.notices.push(format!("{}, skipping", error.message()))
+                    self.notices.push(StatementNotice::skipped(error.message()))
                 }
                 Err(_) => {
                     let types = signature.types.iter().flatten().map(|it| {
@@ -81,7 +79,7 @@ impl Definer<'_> {
             self.remove_routine(routine)?;
             let dropped = self.notices[earlier..]
                 .iter()
-                .filter_map(|it| it.strip_prefix(CASCADES));
+                .filter_map(StatementNotice::dropped);
             details.extend(dropped.map(|it| format!("{it} depends on function {what}")));
         }
         match routines {
@@ -102,8 +100,9 @@ impl Definer<'_> {
             }
             _ => object,
         };
-        self.notices
-            .push(format!("{missing} does not exist, skipping"));
+        self.notices.push(StatementNotice::skipped(format!(
+            "{missing} does not exist"
+        )));
     }
 
     /// Drops a routine after all that calls it, with a notice for each of those.
@@ -120,15 +119,17 @@ impl Definer<'_> {
             })?);
         }
         self.notices
-            .extend(dropped.iter().map(|it| format!("{CASCADES}{it}")));
+            .extend(dropped.iter().cloned().map(StatementNotice::Cascade));
         self.change(SchemaChange::DropRoutine(routine.id))?;
         let is_caller = |other: &&Arc<Routine>| {
             let mut defaults = other.parameters.iter().flat_map(|it| &it.default);
             defaults.any(calls) || other.callees().any(|it| it == routine.id)
         };
         while let Some(other) = self.schema.routines.values().find(is_caller).cloned() {
-            self.notices
-                .push(format!("{CASCADES}function {}", self.shown_routine(&other)));
+            self.notices.push(StatementNotice::Cascade(format!(
+                "function {}",
+                self.shown_routine(&other)
+            )));
             self.remove_routine(&other)?;
         }
         Ok(())
@@ -158,7 +159,8 @@ impl Definer<'_> {
                 let detail = format!("function {shown} depends on type {}", self.shown_type(&ty));
                 return Err(has_dependents(&format!("{kind} {name}"), &[detail]));
             }
-            self.notices.push(format!("{CASCADES}function {shown}"));
+            self.notices
+                .push(StatementNotice::Cascade(format!("function {shown}")));
             self.remove_routine(routine)?;
         }
         Ok(())

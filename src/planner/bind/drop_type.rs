@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::Result;
+use pyql_base::error::{Result, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_parser::parse::casts;
 use pyql_parser::syntax::{Drop, DropKind, Name, Place, TypeAction};
@@ -58,7 +58,7 @@ impl Definer<'_> {
         self.notices.extend(
             dependents
                 .iter()
-                .map(|(it, _)| format!("drop cascades to {it}")),
+                .map(|(object, _)| StatementNotice::Cascade(object.clone())),
         );
         Ok(())
     }
@@ -95,7 +95,7 @@ impl Definer<'_> {
         let others = self
             .notices
             .drain(earlier..)
-            .filter_map(|it| Some(it.strip_prefix("drop cascades to ")?.to_owned()));
+            .filter_map(|notice| notice.dropped());
         dependents.extend(others.map(|it| (it, ty.clone())));
         self.change(SchemaChange::DropType(ObjectId(ty.oid())))
     }

@@ -3,7 +3,7 @@
 //! Stored expressions name these functions without a schema and always find them, so an
 //! extension can move without changing any text.
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::extension::{Available, Extension, MODDATETIME};
 use pyql_catalog::schema::Namespace;
@@ -62,7 +62,9 @@ impl Definer<'_> {
         };
         let exists = format!("extension \"{name}\" already exists");
         match self.extension(name) {
-            Ok(_) if if_not_exists => self.notices.push(format!("{exists}, skipping")),
+            Ok(_) if if_not_exists => self
+                .notices
+                .push(StatementNotice::Skipped(SqlState::DUPLICATE_OBJECT, exists)),
             Ok(_) => return Err(Error::new(SqlState::DUPLICATE_OBJECT, exists)),
             Err(_) => self.create_extension(statement)?,
         }
@@ -89,9 +91,9 @@ impl Definer<'_> {
         let (available, mut extension) = self.extension(&statement.name)?;
         let Available { name, version, .. } = available;
         if statement.schema.is_none() {
-            self.notices.push(format!(
+            self.notices.push(StatementNotice::Info(format!(
                 "version \"{version}\" of extension \"{name}\" is already installed"
-            ));
+            )));
             return check_version(available, statement);
         }
         extension.namespace = self.extension_namespace(statement)?;
@@ -173,10 +175,8 @@ impl Definer<'_> {
                 let details = dropped.iter().map(|it| format!("{it} depends on {what}"));
                 return Err(has_dependents(&what, &details.collect::<Vec<_>>()));
             }
-            [one] => self.notices.push(format!("drop cascades to {one}")),
-            all => self
-                .notices
-                .push(format!("drop cascades to {} other objects", all.len())),
+            [one] => self.notices.push(StatementNotice::Cascade(one.clone())),
+            all => self.notices.push(StatementNotice::Cascades(all.len())),
         }
         self.set_extension(name, None)
     }

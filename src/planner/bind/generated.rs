@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Column, Table};
 use pyql_expression::expression::{Expression, ExpressionKind};
@@ -170,7 +170,7 @@ impl Definer<'_> {
                         &[format!("{other} depends on {what}")],
                     ));
                 }
-                self.notices.push(format!("drop cascades to {other}"));
+                self.notices.push(StatementNotice::Cascade(other));
                 let name = Name {
                     text: generated.name.clone(),
                     place: name.place,
@@ -205,7 +205,7 @@ impl Definer<'_> {
                 message,
             ));
         }
-        self.notices.push(format!("{message}, skipping"));
+        self.notices.push(StatementNotice::skipped(message));
         Ok(())
     }
 }

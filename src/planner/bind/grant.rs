@@ -1,6 +1,6 @@
 //! GRANT and REVOKE on the objects of a data cluster, and ALTER DEFAULT PRIVILEGES.
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::actor::denied;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::privilege;
@@ -235,7 +235,12 @@ impl Definer<'_> {
             let column = part
                 .column
                 .and_then(|id| schema.heading(TableId(oid))?.column(id));
-            self.notices.push(format!(
+            let state = if grant.is_revoke {
+                SqlState::PRIVILEGE_NOT_REVOKED
+            } else {
+                SqlState::PRIVILEGE_NOT_GRANTED
+            };
+            let message = format!(
                 "{} privileges {} for {}\"{}\"",
                 if allowed.is_empty() { "no" } else { "not all" },
                 if grant.is_revoke {
@@ -248,7 +253,8 @@ impl Definer<'_> {
                     it.name
                 )),
                 schema.describe(oid).1,
-            ));
+            );
+            self.notices.push(StatementNotice::Warning(state, message));
         }
         Ok((grantor, allowed))
     }

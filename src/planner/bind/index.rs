@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::index_method::IndexMethod;
 use pyql_catalog::properties::Collation;
@@ -228,10 +228,10 @@ impl Definer<'_> {
         const TAG: &str = "ALTER INDEX";
         let Some((table, index)) = self.find_index(path) else {
             if if_exists {
-                self.notices.push(format!(
-                    "relation \"{}\" does not exist, skipping",
+                self.notices.push(StatementNotice::skipped(format!(
+                    "relation \"{}\" does not exist",
                     super::dotted(path)
-                ));
+                )));
                 return Ok(TAG);
             }
             return Err(self.unknown_relation(path));

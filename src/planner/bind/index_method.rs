@@ -1,6 +1,6 @@
 //! Checks the access method and the operator classes of CREATE INDEX as PostgreSQL does.
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::index_method::{ChosenClass, IndexMethod, OperatorClass};
 use pyql_catalog::properties::Collation;
 use pyql_catalog::schema::{CommentTarget, Index, IndexKey, Table};
@@ -139,8 +139,11 @@ impl Definer<'_> {
             _ if method.is_built() => "is built as a B-tree",
             _ => "is recorded but not built: it makes no query faster",
         };
-        self.notices
-            .push(format!("{} index \"{}\" {what}", method.name(), index.name));
+        self.notices.push(StatementNotice::Info(format!(
+            "{} index \"{}\" {what}",
+            method.name(),
+            index.name
+        )));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::actor::denied;
 use pyql_catalog::change::{Remark, SchemaChange};
 use pyql_catalog::schema::{CommentTarget, Namespace, Sequence, Table};
@@ -38,8 +38,10 @@ impl Definer<'_> {
             } => {
                 let name = name.as_deref().unwrap_or(&self.binding.context.actor.name);
                 if *if_not_exists && self.schema.namespace_named(name).is_some() {
-                    self.notices
-                        .push(format!("schema \"{name}\" already exists, skipping"));
+                    self.notices.push(StatementNotice::Skipped(
+                        SqlState::DUPLICATE_SCHEMA,
+                        format!("schema \"{name}\" already exists"),
+                    ));
                 } else {
                     let namespace = Namespace::new(self.object().0, name);
                     self.create_namespace(namespace)?;
@@ -59,8 +61,9 @@ impl Definer<'_> {
             } => {
                 if *if_exists && self.locate(path).is_none() {
                     let name = super::dotted(path);
-                    self.notices
-                        .push(format!("relation \"{name}\" does not exist, skipping"));
+                    self.notices.push(StatementNotice::skipped(format!(
+                        "relation \"{name}\" does not exist"
+                    )));
                 } else if Namespace::Temporary.is_named(to)
                     || matches!(self.locate(path), Some((Namespace::Temporary, _)))
                 {
@@ -205,19 +208,15 @@ impl Definer<'_> {
         let others = self
             .notices
             .drain(earlier..)
-            .filter(|it| it.starts_with("drop cascades"))
-            .filter(|it| {
-                shown
-                    .iter()
-                    .all(|own| it.strip_prefix("drop cascades to ") != Some(own))
-            })
+            .filter_map(|notice| notice.dropped())
+            .filter(|object| !shown.contains(object))
             .count();
         match shown.len() + others {
             0 => {}
-            1 => self.notices.push(format!("drop cascades to {}", shown[0])),
-            count => self
+            1 => self
                 .notices
-                .push(format!("drop cascades to {count} other objects")),
+                .push(StatementNotice::Cascade(shown[0].clone())),
+            count => self.notices.push(StatementNotice::Cascades(count)),
         }
         self.change(SchemaChange::DropNamespace(namespace))
     }

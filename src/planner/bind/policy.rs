@@ -1,7 +1,7 @@
 //! CREATE, ALTER and DROP POLICY, and what happens to policies when the objects in their
 //! conditions change.
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::privilege::{Privileges, Role};
 use pyql_catalog::rights::{Condition, Policy};
 use pyql_catalog::routine::called_in;
@@ -157,7 +157,7 @@ impl Definer<'_> {
                     .find_map(|it| self.lost(it))
                 {
                     Some(_) if cascade => {
-                        self.notices.push(format!("drop cascades to {shown}"));
+                        self.notices.push(StatementNotice::Cascade(shown.clone()));
                         continue;
                     }
                     Some(what) => {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Column, Namespace, Schema, Sequence, Table};
 use pyql_expression::function::names::stored_name;
@@ -73,9 +73,9 @@ impl Definer<'_> {
         tag: &'static str,
     ) -> Result<&'static str> {
         if if_not_exists {
-            self.notices.push(format!(
-                "relation \"{}\" already exists, skipping",
-                name.text
+            self.notices.push(StatementNotice::Skipped(
+                SqlState::DUPLICATE_TABLE,
+                format!("relation \"{}\" already exists", name.text),
             ));
             return Ok(tag);
         }
@@ -92,10 +92,10 @@ impl Definer<'_> {
         const TAG: &str = "ALTER SEQUENCE";
         let Some(found) = self.find_sequence(path) else {
             if if_exists {
-                self.notices.push(format!(
-                    "relation \"{}\" does not exist, skipping",
+                self.notices.push(StatementNotice::skipped(format!(
+                    "relation \"{}\" does not exist",
                     super::dotted(path)
-                ));
+                )));
                 return Ok(TAG);
             }
             return Err(self.unknown_relation(path));

@@ -25,23 +25,13 @@ pub fn not_null(table: &Table, column: &Column, row: &[Value], io: Io<'_>) -> Er
         .column(&column.name)
 }
 
-/// The beginnings of the names of checks that stand for the limits of another database's types,
-/// such as MySQL's `int unsigned`. They fail as a type does, with 22003 and 22001.
-pub const RANGE_LIMIT: &str = "pyql_range_";
-pub const LENGTH_LIMIT: &str = "pyql_length_";
-
-/// The error for a row that a CHECK constraint refuses: 23514, unless it is a limit.
+/// The error 23514 for a row that a CHECK constraint refuses.
 pub fn check(table: &Table, constraint: &str, row: &[Value], io: Io<'_>) -> Error {
     let message = format!(
         "new row for relation \"{}\" violates check constraint \"{constraint}\"",
         table.name
     );
-    let state = match constraint {
-        name if name.starts_with(RANGE_LIMIT) => SqlState::NUMERIC_VALUE_OUT_OF_RANGE,
-        name if name.starts_with(LENGTH_LIMIT) => SqlState::STRING_DATA_RIGHT_TRUNCATION,
-        _ => SqlState::CHECK_VIOLATION,
-    };
-    Error::new(state, message)
+    Error::new(SqlState::CHECK_VIOLATION, message)
         .detail(failing_row(table, row, io))
         .table(&table.name)
         .schema(table.namespace.name())

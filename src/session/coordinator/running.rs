@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::schema::Schema;
 use pyql_dispatch::{Call, RunResult};
 use pyql_leader::refused::Refused;
@@ -38,7 +38,7 @@ impl Session {
         &mut self,
         plan: &Plan,
         tag: &'static str,
-        notice: Option<&String>,
+        notice: Option<&StatementNotice>,
     ) -> Reply {
         let ran = RunResult::Wrote {
             rows: 0,

@@ -5,7 +5,7 @@ use pyql_base::limits::{push, spend};
 
 use super::kind::{Kind, Subtype};
 use super::range::{Span, pack, spans, union};
-use crate::reading::{TRAILING, invalid, put_i32, take, take_bytes, take_i32};
+use crate::reading::{put_i32, take, take_bytes, take_i32, trailing_bytes};
 use crate::{Type, Value};
 
 /// Reads a bound from its text or bytes.
@@ -229,7 +229,7 @@ pub(super) fn receive_multirange(
             push(&mut all, span)?;
         }
         if !range.is_empty() {
-            return Err(invalid(TRAILING));
+            return Err(trailing_bytes());
         }
     }
     Ok(pack(Kind::Multirange(subtype), union(all)?))

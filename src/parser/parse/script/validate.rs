@@ -1,7 +1,7 @@
 //! The errors of PL/pgSQL that are reported when a routine is created, or before DO begins: those
 //! in the syntax of its queries, and in the use of its variables.
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, ErrorCause, Result, SqlState};
 
 use crate::parse::parse;
 use crate::script::{
@@ -195,7 +195,7 @@ fn check_syntax(sql: &str) -> Result<()> {
     let verb = sql.split(|it: char| !it.is_alphabetic()).next();
     let is_query =
         verb.is_some_and(|verb| QUERY_VERBS.iter().any(|it| it.eq_ignore_ascii_case(verb)));
-    if error.message().starts_with("syntax error")
+    if error.is_caused_by(ErrorCause::UnexpectedToken)
         && (is_query || error.report().position == Some(1))
     {
         return Err(error.without_position());

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{CommentTarget, Namespace, Table, View, ViewBase, ViewKind};
 use pyql_expression::expression::ExpressionKind;
@@ -57,8 +57,10 @@ impl Definer<'_> {
                 let message = "cannot create temporary relation in non-temporary schema";
                 return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
             }
-            self.notices
-                .push(format!("view \"{}\" will be a temporary view", name.text));
+            self.notices.push(StatementNotice::Info(format!(
+                "view \"{}\" will be a temporary view",
+                name.text
+            )));
             self.enter(Namespace::Temporary);
         }
         let old = self.schema.view_named(self.namespace, &name.text).cloned();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::routine::called_in;
 use pyql_catalog::schema::{Column, Table, View};
@@ -117,7 +117,7 @@ impl Definer<'_> {
         }
         for (id, _) in found {
             self.notices
-                .push(format!("drop cascades to {}", self.relation_in_words(id.0)));
+                .push(StatementNotice::Cascade(self.relation_in_words(id.0)));
             self.drop_view(id)?;
         }
         Ok(())
@@ -232,19 +232,14 @@ impl Definer<'_> {
 
     /// Replaces several notices about CASCADE by one, as PostgreSQL does.
     pub(in crate::bind) fn count_cascades(&mut self) {
-        let objects = |notice: &String| {
-            let rest = notice.strip_prefix("drop cascades to ")?;
-            Some(
-                rest.trim_end_matches(" other objects")
-                    .parse()
-                    .unwrap_or(1_usize),
-            )
-        };
-        let count: usize = self.notices.iter().filter_map(objects).sum();
+        let count: usize = self
+            .notices
+            .iter()
+            .map(StatementNotice::dropped_count)
+            .sum();
         if count > 1 {
-            self.notices.retain(|it| objects(it).is_none());
-            self.notices
-                .push(format!("drop cascades to {count} other objects"));
+            self.notices.retain(|notice| notice.dropped_count() == 0);
+            self.notices.push(StatementNotice::Cascades(count));
         }
     }
 }
