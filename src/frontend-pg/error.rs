@@ -70,7 +70,7 @@ pub(super) fn put_notice(out: &mut Vec<u8>, notice: &Notice, encoding: Encoding)
         (b'S', Some(notice.severity)),
         (b'V', Some(notice.severity)),
         (b'C', Some(notice.state.as_str())),
-        (b'M', Some(&notice.message)),
+        (b'M', Some(notice.message.as_str())),
         (b'D', notice.detail.as_deref()),
         (b'H', notice.hint.as_deref()),
     ]);
@@ -111,7 +111,7 @@ fn error_response(severity: &str, error: &Error, request_id: Option<&str>) -> Er
         (b'S', Some(severity)),
         (b'V', Some(severity)),
         (b'C', Some(state.as_str())),
-        (b'M', Some(message)),
+        (b'M', Some(message.as_str())),
         (b'R', routine.as_deref()),
         (b'D', detail.as_deref()),
         (b'H', hint.as_deref()),

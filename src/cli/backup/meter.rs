@@ -78,11 +78,12 @@ fn line(bar: &ProgressBar, unit: &str) -> String {
     let done = bar.position();
     let percent = 100.0 * done as f64 / total as f64;
     let line = format!("{phase}: {done} of {total} {unit} ({percent:.0} %)");
-    match bar.eta() {
-        // There is no estimate before the first step.
-        Duration::ZERO => line,
-        left => format!("{line}, about {} left", HumanDuration(left)),
+    let left = bar.eta();
+    // There is no estimate before the first step.
+    if left.is_zero() {
+        return line;
     }
+    format!("{line}, about {} left", HumanDuration(left))
 }
 
 fn is_logged() -> bool {
