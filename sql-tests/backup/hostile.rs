@@ -7,6 +7,7 @@ use pyql_base::msgpack;
 use pyql_catalog::partition::Bound;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{IndexKey, Namespace, PrimaryKey, Schema, Table, View};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId, UserId};
 use rand::{Rng, SeedableRng};
@@ -91,12 +92,13 @@ const FORGERIES: [Forgery; 15] = [
     }),
     ("cannot compute", |it| {
         table(it, "accounts", |it| {
-            it.indexes[0].columns[0].key = IndexKey::Expression("random()".to_owned(), Type::Float8)
+            it.indexes[0].columns[0].key =
+                IndexKey::Expression(StoredSql::verbatim("random()"), Type::Float8)
         });
     }),
     ("syntax error", |it| {
         table(it, "accounts", |it| {
-            it.checks[0].expression = "true); DROP TABLE x; --".to_owned()
+            it.checks[0].expression = StoredSql::verbatim("true); DROP TABLE x; --")
         });
     }),
     ("depends on itself", |it| {
@@ -104,9 +106,11 @@ const FORGERIES: [Forgery; 15] = [
         view.uses.insert(view.id.0, Default::default());
     }),
     ("damaged", |it| {
-        view(it).query = "SELECT id, balance FROM public.rich".to_owned()
+        view(it).query = StoredSql::verbatim("SELECT id, balance FROM public.rich")
     }),
-    ("other columns", |it| view(it).query = "SELECT 1".to_owned()),
+    ("other columns", |it| {
+        view(it).query = StoredSql::verbatim("SELECT 1")
+    }),
     ("does not fit", |it| {
         let (id, root) = it.partitioning.iter_mut().next().expect("it is there");
         Arc::make_mut(root).parent = Some((*id, Bound::Default));

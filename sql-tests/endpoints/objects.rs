@@ -23,7 +23,12 @@ use crate::nodes::PASSWORD;
 const SHOWN_LINES: usize = 200;
 
 /// The data clusters that are backed up and restored even without `PYQL_TEST_ALL`.
-const BACKED_UP: [&str; 2] = ["of_pagila", "of_converted_keys"];
+const BACKED_UP: [&str; 4] = [
+    "of_pagila",
+    "of_converted_keys",
+    "of_renames",
+    "of_cased_names",
+];
 
 pub(crate) async fn objects_match(seed: u64) -> Vec<String> {
     let place = Place::start().await;

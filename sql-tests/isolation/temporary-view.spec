@@ -1,10 +1,10 @@
-# A temporary view never finds another column under the name of its own.
+# A temporary view follows the columns that another session renames.
 setup
   CREATE TABLE item (a int, b int)
   INSERT INTO item VALUES (1, 2)
 session a
   a1 CREATE TEMP VIEW own AS SELECT a FROM item
-  a2 DO $$ BEGIN UPDATE own SET a = 1; EXCEPTION WHEN undefined_table THEN NULL; END $$
+  a2 UPDATE own SET a = a + 10
   a3 DISCARD TEMP
 session b
   b1 ALTER TABLE item RENAME a TO c

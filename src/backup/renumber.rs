@@ -1,9 +1,10 @@
 //! Gives restored relations ids that their data cluster has never used.
 //!
 //! Engines and the leader know tables, indexes and sequences by their ids, and rely on that.
-//! Types, routines and namespaces keep theirs, which stored texts contain and drivers remember.
+//! Types, routines and namespaces keep theirs, which drivers remember.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
@@ -70,6 +71,8 @@ impl Renumbering {
             CommentTarget::Column(id, column) => CommentTarget::Column(self.table(id), column),
             other => other,
         };
+        let Ok(old) =
+            old.try_map_sql::<Infallible>(&|sql, _| Ok(sql.with_relations(|oid| self.oid(oid))));
         Schema {
             tables: map(old.tables.iter(), table, |it| Arc::new(self.heading(it))),
             views: map(&old.views, table, |it| Arc::new(self.view(it))),
@@ -90,7 +93,7 @@ impl Renumbering {
                 |it| Arc::new(self.rights(it)),
             ),
             authors: map(&old.authors, |oid| self.oid(*oid), Clone::clone),
-            ..old.clone()
+            ..old
         }
     }
 

@@ -5,10 +5,6 @@
 //! schema that is changed. A step that does not match the schema therefore
 //! means that the log entry belongs to another version; no step of it is
 //! applied.
-//!
-//! Not handled: texts that name a renamed column. The planner drops the
-//! constraints and indexes that contain it before the renaming and adds them
-//! again after it.
 
 use std::sync::Arc;
 
@@ -57,7 +53,9 @@ impl Schema {
                 Ok(())
             }
             SchemaChange::RenameTable { table, name } => {
-                self.edit_table(*table, |it| it.name.clone_from(name))
+                self.edit_table(*table, |it| it.name.clone_from(name))?;
+                self.name_table_storage(*table);
+                Ok(())
             }
             SchemaChange::DropColumn { table, column } => self.drop_column(*table, *column),
             SchemaChange::AddPrimaryKey {
@@ -143,6 +141,7 @@ impl Schema {
             }
             SchemaChange::SetNamespace { table, namespace } => {
                 self.edit_table(*table, |it| it.namespace = *namespace)?;
+                self.name_table_storage(*table);
             }
             other => return self.routine_step(other),
         }
@@ -200,7 +199,10 @@ impl Schema {
                 table,
                 column,
                 name,
-            } => self.edit_column(*table, *column, |it| it.name.clone_from(name)),
+            } => {
+                self.edit_column(*table, *column, |it| it.name.clone_from(name))?;
+                self.edit_table(*table, |table| table.name_column_storage(*column))
+            }
             SchemaChange::AddColumn { table, column, .. } => {
                 self.edit_table(*table, |it| it.add_column(column))
             }
@@ -322,7 +324,10 @@ impl Schema {
         for id in ids.chain(table.checks.iter().map(|check| check.id)) {
             self.use_object(id);
         }
-        self.tables.insert(table.id, Arc::new(table.clone()));
+        let mut created = table.clone();
+        created.name_storage_of_columns();
+        self.tables.insert(table.id, Arc::new(created));
+        self.name_table_storage(table.id);
         Ok(())
     }
 
@@ -404,6 +409,7 @@ impl Table {
         let hidden = self.columns.iter().position(|found| found.hidden);
         let place = hidden.unwrap_or(self.columns.len());
         self.columns.insert(place, column.clone());
+        self.name_column_storage(column.id);
     }
 
     /// The ids of its key, indexes and constraints.
@@ -458,6 +464,7 @@ mod tests {
     use crate::privilege::Role;
     use crate::rights::{Rights, RightsChange};
     use crate::schema::{Check, IndexColumn, IndexKey};
+    use crate::stored_sql::StoredSql;
 
     const TABLE: TableId = TableId(16384);
 
@@ -497,6 +504,7 @@ mod tests {
             indexes: Vec::new(),
             foreign_keys: Vec::new(),
             checks: Vec::new(),
+            is_stored_by_id: false,
         };
         vec![
             SchemaChange::CreateSequence(sequence),
@@ -546,7 +554,7 @@ mod tests {
             id: constraint,
             name: "positive".to_owned(),
             not_valid: false,
-            expression: "a > 0".to_owned(),
+            expression: StoredSql::verbatim("a > 0"),
         };
         let mut changes = create();
         changes.push(SchemaChange::AddCheck { table, check });
@@ -607,7 +615,7 @@ mod tests {
             id: ObjectId(16387),
             name: "t_a_check".to_owned(),
             not_valid: false,
-            expression: "a > 0".to_owned(),
+            expression: StoredSql::verbatim("a > 0"),
         };
         let table = TABLE;
         let constraint = check.id;

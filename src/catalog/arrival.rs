@@ -1,8 +1,7 @@
 //! The schema changes with which the tables of a database enter a data cluster.
 //!
 //! Tables, indexes and sequences are created under hidden names, so that they take no name
-//! from clients or from the database's old tables while they are filled. Defaults keep the
-//! final names of their sequences, since none is evaluated before then.
+//! from clients or from the database's old tables while they are filled.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,8 +6,8 @@ use pyql_types::id::{ObjectId, TableId};
 use super::actor::Roles;
 use super::authors::Authors;
 use super::privilege::Role;
-use super::routine::called_in;
 use super::schema::Schema;
+use super::stored_sql::StoredSql;
 use super::{Catalog, User};
 
 impl Schema {
@@ -33,7 +33,7 @@ impl Schema {
         });
         let domain = self.types.get(&ObjectId(oid));
         let of_domain = domain.and_then(|domain| domain.default.as_ref());
-        of_table.chain(of_domain).flat_map(|text| called_in(text))
+        of_table.chain(of_domain).flat_map(StoredSql::calls)
     }
 
     /// The users who have created or changed an object; none if it has no code.

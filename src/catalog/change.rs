@@ -14,6 +14,7 @@ use super::schema::{
     Arrival, Check, Column, CommentTarget, ForeignKey, Identity, Index, Namespace, Sequence, Table,
     View,
 };
+use super::stored_sql::StoredSql;
 use super::trigger::Trigger;
 use super::user_type::UserType;
 
@@ -94,12 +95,12 @@ pub enum SchemaChange {
     SetDefault {
         table: TableId,
         column: ColumnId,
-        default: Option<String>,
+        default: Option<StoredSql>,
     },
     SetGenerated {
         table: TableId,
         column: ColumnId,
-        generated: Option<String>,
+        generated: Option<StoredSql>,
     },
     SetNotNull {
         table: TableId,

@@ -24,8 +24,8 @@ pub enum SearchKey<'a> {
     Part(ObjectId),
     /// The parent of one of its foreign keys, or the table that owns it.
     Refers(TableId),
-    /// What follows the last quote in a `regclass` constant of one of its defaults.
-    DefaultNames(&'a str),
+    /// A relation that a constant in one of its defaults names.
+    DefaultNames(u32),
     /// It has a constant such as `'t'::regclass`, other than in the default of a serial column.
     NamesObjects,
 }

@@ -4,7 +4,7 @@
 //! Only the state machine of the log changes it. All other code reads immutable
 //! snapshots.
 //!
-//! It is only data: it does no I/O, and keeps expressions as text that it never parses.
+//! It is only data: it does no I/O, and never parses the SQL of definitions ([`stored_sql`]).
 
 pub mod actor;
 mod apply;
@@ -17,6 +17,7 @@ mod certificate;
 pub mod change;
 mod default_lookup;
 pub mod defaults;
+pub mod definitions;
 pub mod extension;
 pub mod group;
 pub mod index_method;
@@ -38,6 +39,8 @@ mod row_type;
 pub mod schema;
 mod search;
 mod shared_map;
+mod storage_name;
+pub mod stored_sql;
 pub mod temporary;
 pub mod trigger;
 mod type_lookup;

@@ -11,6 +11,8 @@ use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::{Type, Value};
 use serde::{Deserialize, Serialize};
 
+use super::stored_sql::StoredSql;
+
 /// The part that a table plays. In the middle of several levels, it has a key and a parent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Partitioning {
@@ -37,8 +39,8 @@ pub enum Strategy {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum KeyPart {
     Column(ColumnId),
-    /// As canonical PostgreSQL text, with its type.
-    Expression(String, Type),
+    /// An expression over the table's columns, and its type.
+    Expression(StoredSql, Type),
 }
 
 /// The keys of the rows that a partition has.

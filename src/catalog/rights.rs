@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::authors::Authors;
 use super::privilege::{Grants, Kind, Privileges, Role};
+use super::stored_sql::StoredSql;
 
 /// The rights on a table, view, sequence, routine, type or namespace.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -42,8 +43,8 @@ pub struct Policy {
 /// The expression of a policy. It is stored like a view, so that it may have subqueries.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Condition {
-    /// The canonical text of `SELECT 1 FROM table WHERE expression`.
-    pub query: String,
+    /// `SELECT 1 FROM table WHERE expression`.
+    pub query: StoredSql,
     /// The users' relations that it names, each with the used columns.
     pub uses: BTreeMap<u32, BTreeSet<ColumnId>>,
     /// The oids of the users' types in it.

@@ -6,9 +6,10 @@ use pyql_types::id::ObjectId;
 use serde::{Deserialize, Serialize};
 
 use super::namespace::Namespace;
+use super::stored_sql::StoredSql;
 
-/// Stored texts call a routine by this prefix and its id, which no renaming changes.
-const STORED_PREFIX: &str = "_pyql_routine_";
+/// Canonical text calls a routine by this prefix and its id, so that no overload is chosen again.
+pub(super) const STORED_PREFIX: &str = "_pyql_routine_";
 
 /// The oid of the pseudo-type `trigger`.
 pub const TRIGGER: u32 = 2279;
@@ -77,8 +78,7 @@ pub struct Parameter {
     pub name: String,
     /// The oid of its type.
     pub ty: u32,
-    /// As canonical PostgreSQL text.
-    pub default: Option<String>,
+    pub default: Option<StoredSql>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -243,7 +243,7 @@ pub fn pseudo_type_name(oid: u32) -> Option<&'static str> {
     PSEUDO_TYPES.iter().find(|it| it.0 == oid).map(|it| it.1)
 }
 
-/// The name by which stored texts call a routine.
+/// The name by which canonical text calls a routine.
 pub fn stored_name(id: ObjectId) -> String {
     format!("{STORED_PREFIX}{}", id.0)
 }
@@ -251,15 +251,4 @@ pub fn stored_name(id: ObjectId) -> String {
 /// The id in a [`stored_name`].
 pub fn stored_id(name: &str) -> Option<ObjectId> {
     name.strip_prefix(STORED_PREFIX)?.parse().ok().map(ObjectId)
-}
-
-/// Whether a stored text calls a routine.
-pub fn has_calls(text: &str) -> bool {
-    called_in(text).next().is_some()
-}
-
-/// The routines that a stored text calls.
-pub fn called_in(text: &str) -> impl Iterator<Item = ObjectId> {
-    let calls = text.match_indices(STORED_PREFIX);
-    calls.filter_map(|(at, _)| stored_id(text[at..].split_once('(')?.0))
 }

@@ -22,6 +22,7 @@ use super::properties::{Collation, Properties};
 use super::rights::{DefaultGrants, Rights};
 use super::routine::Routine;
 use super::shared_map::SharedMap;
+use super::stored_sql::StoredSql;
 use super::trigger::Trigger;
 use super::user_type::UserType;
 
@@ -139,6 +140,9 @@ pub struct Table {
     pub indexes: Vec<Index>,
     pub foreign_keys: Vec<ForeignKey>,
     pub checks: Vec<Check>,
+    /// See [`Table::storage_name`]. Applying a schema change sets it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stored_by_id: bool,
 }
 
 /// A named query.
@@ -148,8 +152,8 @@ pub struct View {
     /// The oid of its row in `pg_rewrite`.
     pub rule: ObjectId,
     pub kind: ViewKind,
-    /// The query as canonical PostgreSQL text, which means the same in every session.
-    pub query: String,
+    /// Its select list has the names that the columns had when it was stored.
+    pub query: StoredSql,
     /// The names and values of WITH (…).
     pub options: Vec<(String, String)>,
     /// The users' relations that the query names by their oids, each with the used columns.
@@ -163,9 +167,10 @@ pub struct View {
     pub keys: BTreeSet<ObjectId>,
     /// The relation to which writes go, or the reason why there is none.
     pub base: Result<ViewBase, String>,
-    /// For a temporary view, the names that `uses` had. Other sessions cannot rewrite its query.
+    /// For a temporary view, the positions that `attributes` had in their types. The alias of a
+    /// function names them by position, and other sessions cannot adapt it.
     #[serde(skip)]
-    pub names: Option<Vec<String>>,
+    pub attribute_positions: Option<Vec<usize>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -214,18 +219,21 @@ pub struct Column {
     pub name: String,
     pub ty: Type,
     pub not_null: bool,
-    /// The default as canonical PostgreSQL text, evaluated at each insert.
-    pub default: Option<String>,
+    /// Evaluated at each insert.
+    pub default: Option<StoredSql>,
     pub identity: Option<Identity>,
-    /// The expression of a generated column as canonical PostgreSQL text. The leader computes
-    /// its values, so engines store them like any others.
+    /// The expression of a generated column. The leader computes its values, so engines store
+    /// them like any others.
     #[serde(default)]
-    pub generated: Option<String>,
+    pub generated: Option<StoredSql>,
     /// The domain, or array of a domain, with which it was declared. `ty` is its base.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub domain: Option<Type>,
     /// Whether the column is internal: clients neither see nor name it.
     pub hidden: bool,
+    /// See [`Column::storage_name`]. Applying a schema change sets it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stored_by_id: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -244,8 +252,8 @@ pub struct Index {
     /// INDEX.
     pub constraint: bool,
     pub nulls_not_distinct: bool,
-    /// The condition of a partial index as canonical PostgreSQL text.
-    pub predicate: Option<String>,
+    /// The condition of a partial index.
+    pub predicate: Option<StoredSql>,
     #[serde(default)]
     pub options: IndexOptions,
 }
@@ -331,9 +339,8 @@ pub struct IndexColumn {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum IndexKey {
     Column(ColumnId),
-    /// An expression over the table's columns as canonical PostgreSQL text, and
-    /// its type.
-    Expression(String, Type),
+    /// An expression over the table's columns, and its type.
+    Expression(StoredSql, Type),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -381,8 +388,8 @@ pub enum Action {
 pub struct Check {
     pub id: ObjectId,
     pub name: String,
-    /// The condition over the table's columns as canonical PostgreSQL text.
-    pub expression: String,
+    /// The condition over the table's columns.
+    pub expression: StoredSql,
     /// Whether older rows may violate it.
     #[serde(default)]
     pub not_valid: bool,
@@ -636,6 +643,7 @@ impl Column {
             generated: None,
             domain: None,
             hidden: false,
+            is_stored_by_id: false,
         }
     }
 

@@ -5,12 +5,8 @@ use std::sync::Arc;
 use pyql_types::id::{ObjectId, TableId};
 
 use super::indexed::{SearchKey, Searchable};
-use super::schema::{
-    ForeignKey, Index, IndexKey, Namespace, PrimaryKey, Relation, Schema, Sequence, Table,
-};
-
-/// The end of a constant that names a relation, in a stored text.
-const REGCLASS: &str = "'::regclass";
+use super::schema::{ForeignKey, Namespace, PrimaryKey, Relation, Schema, Sequence, Table};
+use super::stored_sql::{ObjectRef, StoredSql};
 
 impl Searchable for Table {
     type Id = TableId;
@@ -28,10 +24,16 @@ impl Searchable for Table {
             add(SearchKey::Refers(key.parent));
         }
         let defaults = self.columns.iter().flat_map(|it| &it.default);
-        defaults
-            .flat_map(|it| relation_constants(it))
-            .for_each(&mut *add);
-        if self.texts().any(|it| it.contains("'::reg")) {
+        for object in defaults.flat_map(StoredSql::constants) {
+            if let ObjectRef::Relation(oid) = object {
+                add(SearchKey::DefaultNames(oid));
+            }
+        }
+        // Serial columns are many, and the statements about sequences take care of them.
+        let others = self
+            .expressions()
+            .filter(|sql| sql.serial_sequence().is_none());
+        if others.flat_map(StoredSql::constants).next().is_some() {
             add(SearchKey::NamesObjects);
         }
     }
@@ -48,11 +50,6 @@ impl Searchable for Sequence {
             add(SearchKey::Refers(table));
         }
     }
-}
-
-fn relation_constants(text: &str) -> impl Iterator<Item = SearchKey<'_>> {
-    let before = text.match_indices(REGCLASS).map(|(at, _)| &text[..at]);
-    before.filter_map(|it| it.rsplit('\'').next().map(SearchKey::DefaultNames))
 }
 
 impl Schema {
@@ -99,7 +96,7 @@ impl Schema {
     }
 
     /// The tables whose flat names equal that of a table apart from case, itself included.
-    pub fn tables_named_like(&self, table: &Table) -> impl Iterator<Item = &Arc<Table>> {
+    pub(super) fn tables_named_like(&self, table: &Table) -> impl Iterator<Item = &Arc<Table>> {
         let name = table.folded_name();
         let tables = self.tables.candidates(SearchKey::FoldedName(&name));
         tables.filter(move |it| it.folded_name() == name)
@@ -127,16 +124,13 @@ impl Schema {
         sequences.filter(move |it| it.owner.is_some_and(|(owner, _)| owner == table))
     }
 
-    /// The tables whose defaults may contain a constant such as `'t'::regclass`.
-    pub fn tables_with_default(&self, constant: &str) -> impl Iterator<Item = &Arc<Table>> {
-        let key = relation_constants(constant).last();
-        key.map(|it| self.tables.candidates(it))
-            .into_iter()
-            .flatten()
+    /// The tables whose defaults may name a relation by a constant such as `'t'::regclass`.
+    pub fn tables_with_default(&self, relation: u32) -> impl Iterator<Item = &Arc<Table>> {
+        self.tables.candidates(SearchKey::DefaultNames(relation))
     }
 
-    /// The tables whose [texts](Table::texts) may name objects by constants.
-    pub fn tables_naming_objects(&self) -> impl Iterator<Item = &Arc<Table>> {
+    /// The tables whose expressions may name objects by constants, apart from serial columns.
+    pub(super) fn tables_naming_objects(&self) -> impl Iterator<Item = &Arc<Table>> {
         self.tables.candidates(SearchKey::NamesObjects)
     }
 
@@ -167,34 +161,4 @@ impl Table {
         let names = names.chain(self.checks.iter().map(|it| &it.name));
         (names.chain(self.foreign_keys.iter().map(|it| &it.name))).map(String::as_str)
     }
-
-    /// Its expressions, except the defaults of serial columns. Those are many, and the statements
-    /// about sequences take care of them.
-    pub fn texts(&self) -> impl Iterator<Item = &String> {
-        let defaults = self.columns.iter().flat_map(|it| &it.default);
-        let generated = self.columns.iter().flat_map(|it| &it.generated);
-        let checks = self.checks.iter().map(|it| &it.expression);
-        let indexes = self.indexes.iter().flat_map(Index::texts);
-        (defaults.filter(|it| !is_serial(it)))
-            .chain(generated)
-            .chain(checks)
-            .chain(indexes)
-    }
-}
-
-impl Index {
-    /// Its expressions and its condition.
-    pub fn texts(&self) -> impl Iterator<Item = &String> {
-        let keys = self.columns.iter().filter_map(|part| match &part.key {
-            IndexKey::Expression(text, _) => Some(text),
-            IndexKey::Column(_) => None,
-        });
-        keys.chain(&self.predicate)
-    }
-}
-
-fn is_serial(default: &str) -> bool {
-    let name = default.strip_prefix("nextval('");
-    let name = name.and_then(|it| it.strip_suffix("'::regclass)"));
-    name.is_some_and(|it| !it.contains('\''))
 }

@@ -6,16 +6,16 @@
 //! Other sessions may change the stored objects that they use. Views and types are then
 //! hidden, as if dropped by CASCADE, and tables can only be altered or dropped.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
 use pyql_types::Type;
-use pyql_types::id::{ColumnId, ObjectId, SchemaVersion, TableId};
+use pyql_types::id::{ObjectId, SchemaVersion, TableId};
 
 use super::change::SchemaChange;
 use super::rights::RightsChange;
-use super::routine::called_in;
+use super::routine::{STORED_PREFIX, stored_id};
 use super::schema::{CommentTarget, Namespace, Schema, Table, View};
 
 /// What happens to a temporary table at the end of each transaction.
@@ -96,13 +96,10 @@ impl Schema {
 
     fn has_all_used_by(&self, view: &View) -> bool {
         let has_types = view.types.iter().all(|oid| self.type_with(*oid).is_some());
-        // Under an old name, the query might find another table or column.
-        let has_names = view
-            .names
-            .as_ref()
-            .is_none_or(|it| *it == self.names_of(&view.uses, &view.attributes));
+        let has_positions = (view.attribute_positions.as_ref())
+            .is_none_or(|old| *old == self.attribute_positions(&view.attributes));
         has_types
-            && has_names
+            && has_positions
             && view
                 .uses
                 .iter()
@@ -112,31 +109,13 @@ impl Schema {
                 })
     }
 
-    /// The names of tables and views, each followed by those of some columns. Then the positions
-    /// of some fields of composite types, by which the alias of a function names them.
-    pub fn names_of(
-        &self,
-        uses: &BTreeMap<u32, BTreeSet<ColumnId>>,
-        attributes: &BTreeSet<(u32, u16)>,
-    ) -> Vec<String> {
-        let mut names = Vec::new();
-        for (oid, columns) in uses {
-            if let Some(table) = self.heading(TableId(*oid)) {
-                names.push(table.name.clone());
-                names.extend(
-                    columns
-                        .iter()
-                        .filter_map(|id| Some(table.column(*id)?.name.clone())),
-                );
-            }
-        }
-        for (oid, number) in attributes {
-            if let Some(Type::Defined(ty)) = self.type_with(*oid) {
-                let position = ty.attributes().position(|it| it.0 == *number);
-                names.extend(position.map(|it| it.to_string()));
-            }
-        }
-        names
+    /// The positions of attributes in their composite types; see [`View::attributes`].
+    pub fn attribute_positions(&self, attributes: &BTreeSet<(u32, u16)>) -> Vec<usize> {
+        let position = |(oid, number): &(u32, u16)| match self.type_with(*oid)? {
+            Type::Defined(ty) => ty.attributes().position(|attribute| attribute.0 == *number),
+            _ => None,
+        };
+        attributes.iter().filter_map(position).collect()
     }
 
     /// Whether a type and its parts are defined as the schema defines them now.
@@ -209,8 +188,11 @@ impl SchemaChange {
     }
 }
 
-/// Whether a stored text may name a temporary object. Such names are always qualified.
+/// Whether the canonical text of an expression for the log may name a temporary object. Such names
+/// are always qualified.
 pub fn names_temporary(text: &str) -> bool {
+    let calls = text.match_indices(STORED_PREFIX);
+    let mut routines = calls.filter_map(|(at, _)| stored_id(text[at..].split_once('(')?.0));
     text.contains(&format!("{}.", Namespace::Temporary.name()))
-        || called_in(text).any(|it| it.is_temporary())
+        || routines.any(|id| id.is_temporary())
 }

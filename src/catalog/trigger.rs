@@ -7,6 +7,7 @@ use pyql_types::id::{ColumnId, ObjectId};
 use serde::{Deserialize, Serialize};
 
 use super::extension::MODDATETIME;
+use super::stored_sql::StoredSql;
 
 pub const UPDATE_VECTOR: ObjectId = ObjectId(3752);
 pub const SUPPRESS_REDUNDANT: ObjectId = ObjectId(1291);
@@ -31,8 +32,8 @@ pub struct Trigger {
     pub events: BTreeSet<Event>,
     /// Those of UPDATE OF.
     pub columns: Vec<ColumnId>,
-    /// That of WHEN, as PostgreSQL text over `old` and `new`.
-    pub condition: Option<String>,
+    /// The condition of WHEN, over the rows `old` and `new`.
+    pub condition: Option<StoredSql>,
     pub routine: ObjectId,
     pub arguments: Vec<String>,
     /// As in `pg_trigger.tgenabled`: `O`, `A` (always), `R` (on replicas) or `D` (disabled).

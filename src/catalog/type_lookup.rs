@@ -6,6 +6,7 @@ use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::{Type, hstore};
 
 use super::schema::{Column, Namespace, PrimaryKey, Relation, Schema, Table};
+use super::stored_sql::StoredSql;
 use super::user_type::UserType;
 
 impl Schema {
@@ -56,7 +57,7 @@ impl Schema {
     }
 
     /// The default of a column, or else that of its domain.
-    pub fn default_of<'a>(&'a self, column: &'a Column) -> Option<&'a String> {
+    pub fn default_of<'a>(&'a self, column: &'a Column) -> Option<&'a StoredSql> {
         column
             .default
             .as_ref()
@@ -91,6 +92,7 @@ impl UserType {
             indexes: Vec::new(),
             foreign_keys: Vec::new(),
             checks: Vec::new(),
+            is_stored_by_id: false,
         })
     }
 }

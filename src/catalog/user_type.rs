@@ -11,6 +11,7 @@ use pyql_types::ty::Defined;
 use serde::{Deserialize, Serialize};
 
 use super::namespace::Namespace;
+use super::stored_sql::StoredSql;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct UserType {
@@ -18,8 +19,7 @@ pub struct UserType {
     pub defined: Arc<Defined>,
     /// Only a domain has this and the following fields.
     pub not_null: bool,
-    /// The default as canonical PostgreSQL text.
-    pub default: Option<String>,
+    pub default: Option<StoredSql>,
     pub checks: Vec<DomainCheck>,
 }
 
@@ -27,8 +27,8 @@ pub struct UserType {
 pub struct DomainCheck {
     pub id: ObjectId,
     pub name: String,
-    /// The condition over the column `value` as canonical PostgreSQL text.
-    pub expression: String,
+    /// The condition over the column `value`.
+    pub expression: StoredSql,
     /// Whether older rows may violate it.
     pub not_valid: bool,
 }

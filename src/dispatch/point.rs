@@ -9,7 +9,6 @@
 use std::sync::Arc;
 
 use pyql_base::error::Result;
-use pyql_catalog::routine::has_calls;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::temporary::names_temporary;
 use pyql_expression::context::Context;
@@ -83,7 +82,12 @@ impl Caller<'_> {
     /// Converts the statement into a point write if possible.
     pub(crate) fn recognise(&self, statement: &Statement) -> Result<Option<PointWrite>> {
         let has_triggers = |table: &Table| self.schema.triggers.contains_key(&table.id);
-        let calls = |table: &Table| table.checks.iter().any(|it| has_calls(&it.expression));
+        let calls = |table: &Table| {
+            table
+                .checks
+                .iter()
+                .any(|check| check.expression.has_calls())
+        };
         match statement {
             Statement::Update(it) if it.table.includes_partitions() => Ok(None),
             Statement::Delete(it) if it.table.includes_partitions() => Ok(None),

@@ -1,7 +1,8 @@
 //! Generates the SQL that creates the tables and indexes of a schema in a
 //! SQLite file.
 //!
-//! Tables and columns keep their names. A primary key of one integer column is
+//! Tables and columns have their [storage names](Table::storage_name).
+//! A primary key of one integer column is
 //! the rowid; with any other key, the table is WITHOUT ROWID. Foreign keys are
 //! deferred and have no actions: the log contains the rows that the actions
 //! change, and SQLite only counts violations. CHECK constraints are not
@@ -13,7 +14,7 @@
 //! condition or NULLS NOT DISTINCT) are enforced by a side table with the
 //! canonical encoding of each entry; see `apply::side`.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use pyql_base::error::{Error, Result};
@@ -47,9 +48,8 @@ pub fn storage_type(ty: &Type) -> &'static str {
 }
 
 /// Refuses schemas, before they are logged, that a file cannot store correctly:
-/// names that SQLite treats as equal (it ignores ASCII case) or reserves for
-/// itself, and foreign keys between types that are stored differently. Only the `changed`
-/// tables are checked.
+/// names that SQLite reserves for itself, and foreign keys between types that are stored
+/// differently. Only the `changed` tables are checked.
 pub fn check_storable(schema: &Schema, changed: impl Iterator<Item = TableId>) -> Result<()> {
     for table in BTreeSet::from_iter(changed)
         .iter()
@@ -60,26 +60,10 @@ pub fn check_storable(schema: &Schema, changed: impl Iterator<Item = TableId>) -
         if is_reserved && !schema.is_arriving(table.id.0) {
             return Err(Error::unsupported(format!("the table name {}", table.name)));
         }
-        if let Some(second) = schema.tables_named_like(table).nth(1) {
-            let what = format!("a second table named {} apart from case", second.name);
-            return Err(Error::unsupported(what));
-        }
-        check_column_names(table)?;
         check_key_types(table)?;
         let own = table.foreign_keys.iter().map(|key| (table, key));
         for (child, key) in own.chain(schema.children_of(table.id)) {
             check_foreign_types(child, key, schema)?;
-        }
-    }
-    Ok(())
-}
-
-fn check_column_names(table: &Table) -> Result<()> {
-    let mut names = HashSet::new();
-    for column in &table.columns {
-        if !names.insert(column.name.to_ascii_lowercase()) {
-            let what = format!("a second column named {} apart from case", column.name);
-            return Err(Error::unsupported(what));
         }
     }
     Ok(())
@@ -146,7 +130,12 @@ pub fn create_table(table: &Table, schema: &Schema, name: &str, filled: Option<&
         if place > 0 {
             text.push_str(", ");
         }
-        let _ = write!(text, "{} {}", quote(&column.name), storage_type(&column.ty));
+        let _ = write!(
+            text,
+            "{} {}",
+            quote(&column.storage_name()),
+            storage_type(&column.ty)
+        );
         if rowid == Some(column.id) {
             text.push_str(" PRIMARY KEY");
         } else if key.contains(&column.id) || (column.not_null && is_filled(filled, column)) {
@@ -178,7 +167,7 @@ pub fn foreign_key(table: &Table, key: &ForeignKey, schema: &Schema) -> String {
     format!(
         ", FOREIGN KEY ({}) REFERENCES {} ({}) DEFERRABLE INITIALLY DEFERRED",
         names(table, &key.columns),
-        quote(&parent.flat_name()),
+        quote(&parent.storage_name()),
         names(parent, &key.parent_columns),
     )
 }
@@ -195,7 +184,10 @@ pub fn create_index(table: &Table, index: &Index) -> Option<String> {
             return None;
         };
         let direction = if part.descending { " DESC" } else { "" };
-        columns.push(format!("{}{direction}", quote(&table.column(*id)?.name)));
+        columns.push(format!(
+            "{}{direction}",
+            quote(&table.column(*id)?.storage_name())
+        ));
     }
     // For a partial index, an index over all rows is created, which must not be
     // unique. Neither must that of a deferrable constraint.
@@ -204,7 +196,7 @@ pub fn create_index(table: &Table, index: &Index) -> Option<String> {
         "CREATE {}INDEX {} ON {} ({})",
         if unique { "UNIQUE " } else { "" },
         quote(&index_name(index.id)),
-        quote(&table.flat_name()),
+        quote(&table.storage_name()),
         columns.join(", "),
     ))
 }
@@ -260,7 +252,7 @@ pub fn names(table: &Table, columns: &[ColumnId]) -> String {
     let names: Vec<String> = columns
         .iter()
         .filter_map(|id| table.column(*id))
-        .map(|column| quote(&column.name))
+        .map(|column| quote(&column.storage_name()))
         .collect();
     names.join(", ")
 }
@@ -269,7 +261,7 @@ pub fn all_names(table: &Table) -> String {
     let names: Vec<String> = table
         .columns
         .iter()
-        .map(|column| quote(&column.name))
+        .map(|column| quote(&column.storage_name()))
         .collect();
     names.join(", ")
 }

@@ -65,7 +65,7 @@ pub fn measure(connections: &Arc<Connections>, schema: &Schema, stored: Stored) 
         }
         Stored::Table(id) => {
             if let Some(table) = schema.table(id) {
-                add_pages(connection, &table.flat_name(), &mut size)?;
+                add_pages(connection, &table.storage_name(), &mut size)?;
             }
         }
     }
@@ -78,7 +78,7 @@ pub(super) fn estimate(connection: &Connection, table: &Table) -> Option<Size> {
     if table.id.is_temporary() || table.namespace.is_system() {
         return None;
     }
-    estimate_named(connection, &table.flat_name())
+    estimate_named(connection, &table.storage_name())
 }
 
 /// The same for the table that has this name in the file.

@@ -50,6 +50,7 @@ pub fn table_of(id: u32, name: &str, columns: &[(&str, Type)]) -> Arc<Table> {
         indexes: Vec::new(),
         foreign_keys: Vec::new(),
         checks: Vec::new(),
+        is_stored_by_id: false,
     })
 }
 

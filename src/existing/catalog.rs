@@ -7,6 +7,7 @@ use pyql_catalog::schema as catalog;
 use pyql_catalog::schema::{
     ForeignKey, IndexColumn, IndexKey, IndexOptions, Namespace, PrimaryKey, Schema,
 };
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 
@@ -58,7 +59,14 @@ fn described(table: &Table, id: TableId, schema: &mut Schema) -> catalog::Table 
         name: column.name.clone(),
         ty: column.ty.clone().unwrap_or(unknown_type(&column.declared)),
         not_null: column.not_null,
-        default: column.default.clone(),
+        // Other databases describe a serial column only by the text of its default.
+        default: column.default.as_ref().map(|text| {
+            if text.starts_with("nextval(") {
+                StoredSql::next_value(next(schema))
+            } else {
+                StoredSql::verbatim(text)
+            }
+        }),
         identity: column.identity.as_ref().map(|identity| catalog::Identity {
             always: identity.always,
             sequence: next(schema),
@@ -66,6 +74,7 @@ fn described(table: &Table, id: TableId, schema: &mut Schema) -> catalog::Table 
         generated: None,
         domain: None,
         hidden: false,
+        is_stored_by_id: false,
     });
     let mut described = catalog::Table {
         id,
@@ -77,6 +86,7 @@ fn described(table: &Table, id: TableId, schema: &mut Schema) -> catalog::Table 
         indexes: Vec::new(),
         foreign_keys: Vec::new(),
         checks: Vec::new(),
+        is_stored_by_id: false,
     };
     if let Some(key) = table.primary_key() {
         described.key = PrimaryKey::Declared {

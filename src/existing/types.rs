@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pyql_catalog::schema::{Namespace, Schema};
+use pyql_expression::stored;
 use pyql_types::name::quote;
 use pyql_types::{Type, label};
 
@@ -143,8 +144,20 @@ fn meaning(ty: &Type, schema: &Schema) -> String {
         .iter()
         .map(|it| meaning(it, schema))
         .collect();
-    let mut checks: Vec<_> = user.checks.iter().map(|it| &it.expression).collect();
+    let table = user.value_table();
+    let text = |sql| stored::text(sql, Some(&table), schema);
+    let mut checks: Vec<_> = user
+        .checks
+        .iter()
+        .map(|check| text(&check.expression))
+        .collect();
     checks.sort();
-    let own = (labels, fields, checks, user.not_null, &user.default);
+    let own = (
+        labels,
+        fields,
+        checks,
+        user.not_null,
+        user.default.as_ref().map(text),
+    );
     format!("{ty} {own:?} ({})", parts.join(", "))
 }

@@ -640,7 +640,7 @@ impl<'a> Deparser<'a> {
 
 /// The name of a user's relation, type or schema, for a constant of type regclass, regtype or
 /// regnamespace.
-pub fn object_name(oid: i64, ty: &Type, schema: &Schema) -> Option<String> {
+fn object_name(oid: i64, ty: &Type, schema: &Schema) -> Option<String> {
     let oid = u32::try_from(oid).ok()?;
     match ty {
         Type::Regclass => {

@@ -19,4 +19,5 @@ pub mod pin;
 pub mod procedure;
 pub mod query;
 pub mod replay;
+pub mod stored;
 pub mod visit;

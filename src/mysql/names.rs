@@ -27,7 +27,7 @@ const RESERVED: [&str; 6] = [
 ];
 
 pub(super) fn table_name(table: &Table) -> String {
-    let name = table.flat_name();
+    let name = table.storage_name();
     if is_table_name(&name) {
         name.into_owned()
     } else {

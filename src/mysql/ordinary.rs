@@ -10,7 +10,8 @@ use std::sync::Arc;
 use pyql_catalog::schema::{
     Action, Check, Column, CommentTarget, ForeignKey, Index, IndexKey, Schema, Sequence, Table,
 };
-use pyql_expression::function::definitions::next_value;
+use pyql_catalog::stored_sql::StoredSql;
+use pyql_expression::stored;
 use pyql_types::id::ColumnId;
 use pyql_types::name::{joined, quote};
 
@@ -111,14 +112,15 @@ impl Ordinary {
                 sql.push_str(" AUTO_INCREMENT");
             } else if column.identity.is_some() {
                 leave_out("the numbering");
-            } else if let Some(text) = &column.default {
-                match self.expressions().default(text, field) {
+            } else if let Some(default) = &column.default {
+                let text = self.text(default);
+                match self.expressions().default(&text, field) {
                     Some(default) => sql.push_str(&format!(" DEFAULT {default}")),
                     None => leave_out(&format!("the default {text}")),
                 }
             }
-            if let Some(text) = &column.generated {
-                leave_out(&format!("the expression {text}"));
+            if let Some(sql) = &column.generated {
+                leave_out(&format!("the expression {}", self.text(sql)));
             }
             if let Some(domain) = &column.domain {
                 leave_out(&format!("the domain {domain}"));
@@ -185,6 +187,11 @@ impl Ordinary {
         all
     }
 
+    /// The text of one of the table's expressions, in PostgreSQL's SQL.
+    pub(super) fn text(&self, sql: &StoredSql) -> String {
+        stored::text(sql, Some(&self.table), &self.schema)
+    }
+
     fn index_parts(&self, index: &Index) -> Option<String> {
         if index.unique && index.predicate.is_some() || index.is_exclusion() || !index.is_built() {
             return None;
@@ -194,8 +201,8 @@ impl Ordinary {
             let order = if part.descending { " DESC" } else { "" };
             let field = match &part.key {
                 IndexKey::Column(id) => self.field(*id)?,
-                IndexKey::Expression(text, _) => {
-                    return Some(self.expressions().prefix(text)? + order);
+                IndexKey::Expression(sql, _) => {
+                    return Some(self.expressions().prefix(&self.text(sql))? + order);
                 }
             };
             let name = quote(&field.name);
@@ -215,8 +222,9 @@ impl Ordinary {
         let counted = self.counted();
         let expressions = self.expressions();
         self.table.checks.iter().filter(move |check| {
-            !counted
-                .is_some_and(|(field, _)| expressions.is_integer_range(&check.expression, field))
+            !counted.is_some_and(|(field, _)| {
+                expressions.is_integer_range(&self.text(&check.expression), field)
+            })
         })
     }
 
@@ -224,7 +232,8 @@ impl Ordinary {
     pub(super) fn check(&self, check: &Check) -> Option<String> {
         Some(format!(
             "CHECK ({})",
-            self.expressions().condition(&check.expression)?
+            self.expressions()
+                .condition(&self.text(&check.expression))?
         ))
     }
 
@@ -260,10 +269,9 @@ impl Ordinary {
 
 /// The sequence whose next value is the default of a column.
 fn sequence_of<'a>(column: &Column, schema: &'a Schema) -> Option<&'a Sequence> {
-    if let Some(identity) = &column.identity {
-        return schema.sequences.get(&identity.sequence).map(Arc::as_ref);
-    }
-    let default = column.default.as_ref()?;
-    let is_drawn = |it: &&Sequence| default.strip_prefix(&next_value(it)) == Some("::regclass)");
-    schema.sequences.values().map(Arc::as_ref).find(is_drawn)
+    let id = match &column.identity {
+        Some(identity) => identity.sequence,
+        None => column.default.as_ref()?.serial_sequence()?,
+    };
+    schema.sequences.get(&id).map(Arc::as_ref)
 }

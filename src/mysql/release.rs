@@ -231,7 +231,7 @@ fn completion(
             Some(sql) => clauses.push(format!("ADD CONSTRAINT {} {sql}", names.take(&check.name))),
             None => left_out(
                 table,
-                &format!("check {}: {}", check.name, check.expression),
+                &format!("check {}: {}", check.name, table.text(&check.expression)),
             ),
         }
     }

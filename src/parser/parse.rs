@@ -10,7 +10,7 @@
 mod aggregate;
 mod alter;
 mod build;
-pub mod casts;
+
 mod comment;
 mod create;
 mod expression;
@@ -52,7 +52,7 @@ use crate::syntax::{Expr, Name, Path, Place, Query, Statement, TypeName};
 
 use keywords::Class;
 pub use keywords::{literal, needs_quotes};
-pub use lexer::{MAX_IDENTIFIER_BYTES, position, refuse_escaped_quotes};
+pub use lexer::{MAX_IDENTIFIER_BYTES, position, refuse_escaped_quotes, token_bytes};
 use lexer::{Spanned, Token};
 pub use parameterize::{Literal, Parameterized};
 pub use policy::parse_condition;

@@ -51,7 +51,7 @@ mod lone;
 mod maintenance;
 mod merge;
 mod named;
-mod named_object;
+
 mod namespace;
 mod naming;
 mod notes;
@@ -83,7 +83,7 @@ mod sequence;
 mod sequence_row;
 mod set_call;
 mod storage_parameter;
-mod stored_text;
+
 mod subquery;
 mod table;
 mod temporary;
@@ -132,7 +132,7 @@ use super::{Plan, reach, reads};
 
 pub use canonical::mean_the_same;
 pub use composite::row_type;
-pub use lone::{argument, table_expression};
+pub use lone::{argument, canonical_expression, table_expression};
 use scope::{CommonEntry, Scope};
 pub use trigger_condition::{NEW, OLD, trigger_condition};
 pub use variable::plan_in_script;

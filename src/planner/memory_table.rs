@@ -48,6 +48,7 @@ pub fn table<'a>(id: TableId, types: impl Iterator<Item = &'a Type>) -> Arc<Tabl
         indexes: Vec::new(),
         foreign_keys: Vec::new(),
         checks: Vec::new(),
+        is_stored_by_id: false,
     })
 }
 

@@ -3,9 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use pyql_catalog::routine::{Routine, called_in, stored_id, stored_name};
+use pyql_catalog::routine::{Routine, stored_id, stored_name};
 use pyql_catalog::schema::{Action, Schema};
 use pyql_expression::function::{Intrinsic, Volatility, registry};
+use pyql_catalog::stored_sql::StoredSql;
+use pyql_expression::stored;
 use pyql_parser::parse::parse_body;
 use pyql_parser::parse::uses::Uses;
 use pyql_parser::script::{Source, Step};
@@ -41,7 +43,7 @@ impl Reach {
         let called = triggers.flat_map(|it| {
             it.condition
                 .iter()
-                .flat_map(|it| called_in(it))
+                .flat_map(StoredSql::calls)
                 .chain([it.routine])
         });
         let mut reach = Reach::of_all(called.collect(), schema);
@@ -55,7 +57,7 @@ impl Reach {
             let generated = table.columns.iter().flat_map(|it| &it.generated);
             generated.chain(table.checks.iter().map(|it| &it.expression))
         });
-        Reach::of_all(texts.flat_map(|it| called_in(it)).collect(), schema)
+        Reach::of_all(texts.flat_map(StoredSql::calls).collect(), schema)
     }
 
     fn of_all(mut due: Vec<ObjectId>, schema: &Schema) -> Reach {
@@ -65,8 +67,8 @@ impl Reach {
             let mut uses = Uses::default();
             match (schema.routines.get(&id), schema.views.get(&TableId(id.0))) {
                 _ if !seen.insert(id) => {}
-                (Some(routine), _) => reach.add_routine(routine, &mut uses),
-                (_, Some(view)) => uses.add_statement(&view.query),
+                (Some(routine), _) => reach.add_routine(routine, schema, &mut uses),
+                (_, Some(view)) => uses.add_statement(&stored::text(&view.query, None, schema)),
                 _ => {}
             }
             reach.add_built_in(&uses);
@@ -88,7 +90,7 @@ impl Reach {
         reach
     }
 
-    fn add_routine(&mut self, routine: &Routine, uses: &mut Uses) {
+    fn add_routine(&mut self, routine: &Routine, schema: &Schema, uses: &mut Uses) {
         if routine.aggregate.is_some() {
             // Only a query can call it.
             self.needs_session = true;
@@ -98,7 +100,7 @@ impl Reach {
         let mut settings = routine.options.settings.iter();
         self.needs_session |= routine.returns_set || settings.any(|it| it.0 != "search_path");
         for default in routine.parameters.iter().flat_map(|it| &it.default) {
-            uses.add_statement(&format!("SELECT {default}"));
+            uses.add_statement(&format!("SELECT {}", stored::text(default, None, schema)));
         }
         // The error is reported when it runs.
         let Ok(body) = parse_body(routine) else {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use pyql_catalog::Counters;
 use pyql_catalog::schema::{CommentTarget, IndexKey, PrimaryKey, Schema, Sequence, Table};
+use pyql_catalog::stored_sql::ObjectRef;
 use pyql_executor::layout::has_side_table;
 use pyql_existing::Existing;
 use pyql_expression::context::{Context, constant_context};
@@ -91,8 +92,8 @@ fn completion(schema: &Arc<Schema>, counters: &Counters, own: &Existing) -> Vec<
     statements.push(format!("SET LOCAL search_path = {}", path.join(", ")));
     let sequences = Vec::from_iter(schema.sequences.values().filter(|it| !it.hidden));
     for sequence in &sequences {
-        let is_used = counters.contains_key(&sequence.id)
-            || !columns_of(sequence, schema, &context).is_empty();
+        let is_used =
+            counters.contains_key(&sequence.id) || !columns_of(sequence, schema).is_empty();
         if is_used && !is_of_identity(sequence, schema) {
             let name = sequence.qualified();
             let ty = &sequence.ty;
@@ -101,7 +102,7 @@ fn completion(schema: &Arc<Schema>, counters: &Counters, own: &Existing) -> Vec<
             statements.push(format!("{create} {name} AS {ty} {}", options(sequence)));
         }
     }
-    statements.extend(super::release_types::statements(schema, own));
+    statements.extend(super::release_types::statements(&context, own));
     for table in schema.tables.values() {
         match release_partitions::replacement(table, &context) {
             Some(replacement) => statements.extend(replacement),
@@ -129,7 +130,7 @@ fn completion(schema: &Arc<Schema>, counters: &Counters, own: &Existing) -> Vec<
             let called = counter.is_called;
             statements.push(format!("SELECT setval({name}, {last}, {called})"));
         }
-        statements.extend(position(sequence, schema, &context));
+        statements.extend(position(sequence, schema));
     }
     add_views(schema, &context, &mut statements);
     statements.extend(schema.comments.iter().filter_map(|(target, text)| {
@@ -294,29 +295,28 @@ fn is_of_identity(sequence: &Sequence, schema: &Schema) -> bool {
 }
 
 /// The columns that a sequence numbers, each with its table.
-fn columns_of(sequence: &Sequence, schema: &Schema, context: &Context) -> Vec<(String, String)> {
-    let drawn = definitions::next_value(sequence);
+fn columns_of(sequence: &Sequence, schema: &Schema) -> Vec<(String, String)> {
+    let drawn = ObjectRef::Relation(sequence.id.0);
     let tables = schema.tables.values();
     let columns = tables.flat_map(|table| table.columns.iter().map(move |column| (table, column)));
     let uses = columns.filter(|(table, column)| {
         let identity = column.identity.as_ref();
-        let default = definitions::default(context, column);
         sequence.owner == Some((table.id, column.id))
             || identity.is_some_and(|it| it.sequence == sequence.id)
-            || default.is_some_and(|it| it.contains(&drawn))
+            || column.default.iter().any(|sql| sql.depends_on(drawn))
     });
     uses.map(|(table, column)| (table.qualified(), quote(&column.name)))
         .collect()
 }
 
 /// Lets a sequence continue after the values in its columns, unless it is further.
-fn position(sequence: &Sequence, schema: &Schema, context: &Context) -> Option<String> {
+fn position(sequence: &Sequence, schema: &Schema) -> Option<String> {
     let (last, beyond) = if sequence.increment > 0 {
         ("max", ">=")
     } else {
         ("min", "<=")
     };
-    let columns = columns_of(sequence, schema, context).into_iter();
+    let columns = columns_of(sequence, schema).into_iter();
     let found = columns.map(|(table, column)| format!("SELECT {last}({column}) AS n FROM {table}"));
     let found = found.collect::<Vec<_>>().join(" UNION ALL ");
     (!found.is_empty()).then(|| {

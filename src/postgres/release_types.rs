@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use pyql_catalog::schema::{Namespace, Schema};
+use pyql_catalog::schema::Namespace;
 use pyql_catalog::user_type::UserType;
 use pyql_existing::Existing;
+use pyql_expression::context::Context;
+use pyql_expression::function::shown;
 use pyql_expression::function::string::quote_literal;
 use pyql_types::label;
 use pyql_types::name::{joined, quote};
@@ -16,7 +18,8 @@ use super::stored;
 ///
 /// The database still has the types that it `brought`. They are used again, or renamed if the
 /// data cluster has changed them. They stay in their schema, since other tables may use them.
-pub(super) fn statements(schema: &Schema, brought: &Existing) -> Vec<String> {
+pub(super) fn statements(context: &Context, brought: &Existing) -> Vec<String> {
+    let schema = &context.schema;
     let (mut types, mut statements): (Vec<_>, _) = (schema.types.values().collect(), Vec::new());
     for own in &brought.types {
         match brought.is_alike(own, schema) {
@@ -38,8 +41,8 @@ pub(super) fn statements(schema: &Schema, brought: &Existing) -> Vec<String> {
             .filter(|id| it.ty().contains(id.0))
             .count()
     });
-    statements.extend(types.iter().map(|it| create(it)));
-    statements.extend(checks(&types, false));
+    statements.extend(types.iter().map(|user| create(user, context)));
+    statements.extend(checks(&types, false, context));
     for table in schema.tables.values() {
         for column in table
             .columns
@@ -54,12 +57,16 @@ pub(super) fn statements(schema: &Schema, brought: &Existing) -> Vec<String> {
             ));
         }
     }
-    statements.extend(checks(&types, true));
+    statements.extend(checks(&types, true, context));
     statements
 }
 
 /// Adds the valid checks of domains, which may name any type, or those that rows may violate.
-fn checks(types: &[&Arc<UserType>], not_valid: bool) -> impl Iterator<Item = String> {
+fn checks(
+    types: &[&Arc<UserType>],
+    not_valid: bool,
+    context: &Context,
+) -> impl Iterator<Item = String> {
     let end = if not_valid { " NOT VALID" } else { "" };
     types.iter().flat_map(move |user| {
         let checks = user
@@ -69,13 +76,14 @@ fn checks(types: &[&Arc<UserType>], not_valid: bool) -> impl Iterator<Item = Str
         checks.map(move |it| {
             let ty = user.ty();
             let name = quote(&it.name);
-            let condition = &it.expression;
+            let table = user.value_table();
+            let condition = shown::definition(&it.expression, Some(&table), context, false).text;
             format!("ALTER DOMAIN {ty} ADD CONSTRAINT {name} CHECK ({condition}){end}")
         })
     })
 }
 
-fn create(user: &UserType) -> String {
+fn create(user: &UserType, context: &Context) -> String {
     let ty = user.ty();
     match &user.defined.shape {
         Shape::Enum(labels) => {
@@ -94,7 +102,11 @@ fn create(user: &UserType) -> String {
         Shape::Domain(over) => {
             let mut parts = vec![format!("CREATE DOMAIN {ty} AS {over}")];
             parts.extend(user.not_null.then(|| "NOT NULL".to_owned()));
-            parts.extend(user.default.iter().map(|it| format!("DEFAULT ({it})")));
+            let default = user
+                .default
+                .iter()
+                .map(|sql| shown::definition(sql, None, context, false).text);
+            parts.extend(default.map(|text| format!("DEFAULT ({text})")));
             parts.join(" ")
         }
         Shape::Citext | Shape::Hstore => format!(

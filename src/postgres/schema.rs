@@ -204,6 +204,7 @@ pub(super) fn drop_namespace(namespace: Namespace) -> String {
 #[cfg(test)]
 mod tests {
     use pyql_catalog::schema::IndexColumn;
+    use pyql_catalog::stored_sql::StoredSql;
     use pyql_types::id::TableId;
 
     use super::*;
@@ -219,6 +220,7 @@ mod tests {
             generated: None,
             domain: None,
             hidden: false,
+            is_stored_by_id: false,
         };
         Table {
             id: TableId(16384),
@@ -237,6 +239,7 @@ mod tests {
             indexes: Vec::new(),
             foreign_keys: Vec::new(),
             checks: Vec::new(),
+            is_stored_by_id: false,
         }
     }
 
@@ -272,7 +275,7 @@ mod tests {
                        (\"Name\" ASC NULLS LAST, \"price\" DESC NULLS FIRST)";
         let unique = format!("CREATE UNIQUE INDEX \"i\" {columns}");
         assert_eq!(create_index(&table, &index), Some(unique));
-        index.predicate = Some("price > 0".to_owned());
+        index.predicate = Some(StoredSql::verbatim("price > 0"));
         let plain = format!("CREATE INDEX \"i\" {columns}");
         assert_eq!(create_index(&table, &index), Some(plain));
     }

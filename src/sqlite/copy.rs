@@ -95,7 +95,7 @@ pub(super) fn count_rows(source: &Connection, schema: &Schema) -> Result<u64, St
     for table in schema.tables.values() {
         let count = format!(
             "SELECT count(*) FROM {}",
-            pyql_types::name::quote(&table.flat_name())
+            pyql_types::name::quote(&table.storage_name())
         );
         let count: i64 = source.query_row(&count, [], |row| row.get(0))?;
         rows += count.unsigned_abs();

@@ -59,7 +59,7 @@ pub fn find(
     };
     for table in schema.tables.values() {
         let same = own_schema.table(table.id).is_some_and(|known| {
-            known.flat_name() == table.flat_name() && known.columns == table.columns
+            known.storage_name() == table.storage_name() && known.columns == table.columns
         });
         if same {
             search.compare(table, &own, &agreed, Side::Own)?;
@@ -96,7 +96,7 @@ impl Search<'_> {
         let all = format!(
             "SELECT {} FROM {}",
             pyql_executor::layout::all_names(table),
-            quote(&table.flat_name())
+            quote(&table.storage_name())
         );
         let mut rows = one.prepare(&all)?;
         let names = pyql_executor::layout::names(table, &pyql_executor::layout::key_columns(table));

@@ -49,7 +49,7 @@ impl Snapshot {
     /// Whether a table is so small that one request for all rows is faster than many for
     /// some.
     pub fn is_small(&self, table: TableId) -> Result<bool, StorageError> {
-        let name = quote(&self.table(table)?.flat_name());
+        let name = quote(&self.table(table)?.storage_name());
         let more = format!("SELECT EXISTS (SELECT 1 FROM {name} LIMIT 1 OFFSET {SMALL_ROWS})");
         let more: bool = self.connection.query_row(&more, [], |row| row.get(0))?;
         Ok(!more)
@@ -148,7 +148,7 @@ fn select(
         let column = table.columns.get(condition.place);
         let column = column.ok_or_else(|| StorageError::failed("a table without this column"))?;
         let operator = condition.comparison.operator();
-        terms.push(format!("{} {operator} ?", quote(&column.name)));
+        terms.push(format!("{} {operator} ?", quote(&column.storage_name())));
     }
     if let Some(after) = after {
         let marks = vec!["?"; after.len()].join(", ");
@@ -160,7 +160,7 @@ fn select(
         format!("WHERE {}", terms.join(" AND "))
     };
     let columns = all_names(table);
-    let name = quote(&table.flat_name());
+    let name = quote(&table.storage_name());
     Ok(format!(
         "SELECT {columns} FROM {name} {filter} ORDER BY {key}"
     ))

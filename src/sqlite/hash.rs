@@ -213,7 +213,7 @@ impl Pinned {
     /// must have exactly one entry for each row. The numbers of entries in the
     /// side tables are returned.
     fn count_entries(&self, table: &Table) -> Result<Vec<i64>, StorageError> {
-        let name = pyql_types::name::quote(&table.flat_name());
+        let name = pyql_types::name::quote(&table.storage_name());
         // SQLite would run a bare count(*) on the smallest index, even with
         // INDEXED BY.
         let count = |from: &str| {
@@ -262,14 +262,14 @@ impl Pinned {
             };
             places.extend(table.key_positions());
             let conditions = places.iter().enumerate().map(|(number, place)| {
-                let name = pyql_types::name::quote(&table.columns[*place].name);
+                let name = pyql_types::name::quote(&table.columns[*place].storage_name());
                 format!("{name} IS ?{}", number + 1)
             });
             let conditions: Vec<String> = conditions.collect();
             let index = pyql_types::name::quote(&pyql_executor::layout::index_name(index.id));
             let sql = format!(
                 "SELECT 1 FROM {} INDEXED BY {index} WHERE {}",
-                pyql_types::name::quote(&table.flat_name()),
+                pyql_types::name::quote(&table.storage_name()),
                 conditions.join(" AND ")
             );
             lookups.push(Lookup {
@@ -319,7 +319,7 @@ pub(super) fn select(table: &Table, piece: &Piece) -> String {
     let mut sql = format!(
         "SELECT {} FROM {} NOT INDEXED",
         pyql_executor::layout::all_names(table),
-        pyql_types::name::quote(&table.flat_name())
+        pyql_types::name::quote(&table.storage_name())
     );
     if let Some(after) = &piece.after {
         let marks = vec!["?"; after.len()].join(", ");

@@ -108,11 +108,11 @@ impl RowCache {
         let before = writer.of(changing)?.schema.clone();
         let differs = |id: &TableId| before.tables.get(id) != schema.tables.get(id);
         for (_, table) in before.tables.iter().filter(|(id, _)| differs(id)) {
-            let drop = format!("DROP TABLE {}", quote(&table.flat_name()));
+            let drop = format!("DROP TABLE {}", quote(&table.storage_name()));
             writer.database.run(&drop)?;
         }
         for (_, table) in schema.tables.iter().filter(|(id, _)| differs(id)) {
-            let create = create_table(table, schema, &table.flat_name(), None);
+            let create = create_table(table, schema, &table.storage_name(), None);
             writer.database.run(&create)?;
             for index in &table.indexes {
                 if let Some(sql) = create_index(table, index) {
@@ -178,14 +178,14 @@ impl Writer {
         let Some(table) = self.schema.table(outdated.table) else {
             return Ok(());
         };
-        let name = quote(&table.flat_name());
+        let name = quote(&table.storage_name());
         if outdated.all {
             self.database.execute(&format!("DELETE FROM {name}"), [])?;
         }
         let key = key_columns(table);
         let key = key.iter().filter_map(|id| table.column(*id)).zip(1..);
         let same: Vec<String> = key
-            .map(|(column, number)| format!("{} = ?{number}", quote(&column.name)))
+            .map(|(column, number)| format!("{} = ?{number}", quote(&column.storage_name())))
             .collect();
         let sql = format!("DELETE FROM {name} WHERE {}", same.join(" AND "));
         let mut delete = self.database.prepare(&sql)?;
@@ -203,7 +203,7 @@ impl Writer {
         // A row may be found by several searches.
         let sql = format!(
             "INSERT OR REPLACE INTO {} VALUES ({marks})",
-            quote(&table.flat_name())
+            quote(&table.storage_name())
         );
         let mut insert = self.database.prepare(&sql)?;
         for row in &found.rows {

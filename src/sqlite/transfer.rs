@@ -99,7 +99,7 @@ impl Builder {
         position::store(&database, standing)?;
         stored_schema::store(&database, schema)?;
         for table in schema.tables.values() {
-            database.run(&create_table(table, schema, &table.flat_name(), None))?;
+            database.run(&create_table(table, schema, &table.storage_name(), None))?;
         }
         Ok(Builder {
             database,
@@ -110,7 +110,7 @@ impl Builder {
     /// Inserts rows, which should come in the order of their keys.
     pub fn add(&mut self, table: &Table, rows: &[Row]) -> Result<(), StorageError> {
         let marks = format!("({})", vec!["?"; table.columns.len()].join(", "));
-        let name = pyql_types::name::quote(&table.flat_name());
+        let name = pyql_types::name::quote(&table.storage_name());
         let together = (INSERT_VALUES / table.columns.len().max(1)).max(1);
         let (most, rest) = rows.split_at(rows.len() - rows.len() % together);
         for (rows, count) in [(most, together), (rest, 1)] {

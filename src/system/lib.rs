@@ -34,13 +34,13 @@ use std::sync::Arc;
 
 use pyql_catalog::budget::Limit;
 use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_catalog::{Catalog, Cluster, User, UserKind};
 use pyql_expression::context::Context;
 use pyql_expression::effects::AdvisoryLock;
 use pyql_expression::expression::Expression;
 use pyql_expression::function::{names, shown};
-use pyql_expression::visit;
-use pyql_planner::bind;
+use pyql_expression::{stored, visit};
 use pyql_planner::bind::Binding;
 use pyql_types::difference::Difference;
 use pyql_types::id::{ClusterId, ColumnId, NodeId, ReplicaId, TableId, UserId};
@@ -192,8 +192,25 @@ impl CatalogView {
     }
 
     /// Returns a stored expression over a table as `pg_get_expr` does.
-    fn shown(&self, stored: &str, table: &Table) -> String {
-        shown::expression(stored, Some(table), &self.context, false).text
+    fn shown(&self, sql: &StoredSql, table: &Table) -> String {
+        shown::definition(sql, Some(table), &self.context, false).text
+    }
+
+    /// Returns the value of a column of type `pg_node_tree`, which is canonical text here.
+    fn node_tree<'s>(
+        &self,
+        all: impl IntoIterator<Item = &'s StoredSql>,
+        table: Option<&Table>,
+    ) -> Value {
+        let texts = all
+            .into_iter()
+            .map(|sql| stored::text(sql, table, &self.schema));
+        let texts: Vec<_> = texts.collect();
+        if texts.is_empty() {
+            Value::Null
+        } else {
+            Value::text(texts.join(", "))
+        }
     }
 
     /// Returns the query of a view as `pg_get_viewdef` does. The system's own have none.
@@ -209,23 +226,6 @@ impl CatalogView {
         name.map_or_else(|| format!("unknown (OID={oid})"), str::to_owned)
     }
 
-    /// The columns that each check of a table uses, in the order of the table.
-    fn columns_of_checks(&self, table: &Table) -> Vec<Vec<ColumnId>> {
-        if table.checks.is_empty() {
-            return Vec::new();
-        }
-        let table = Arc::new(table.clone());
-        let checks = table.checks.iter();
-        checks
-            .map(|check| self.used_columns(&table, &check.expression))
-            .collect()
-    }
-
-    fn used_columns(&self, table: &Arc<Table>, expression: &str) -> Vec<ColumnId> {
-        let bound = bind::table_expression(expression, table, &self.binding());
-        bound.map_or_else(|_| Vec::new(), |it| columns_in(&it.0, table))
-    }
-
     fn binding(&self) -> Binding<'_> {
         Binding {
             schema: &self.schema,
@@ -235,7 +235,13 @@ impl CatalogView {
     }
 }
 
-/// The columns that an expression over a table uses, in the order of the table.
+/// The columns that a stored expression names, in the order of its table.
+fn used_columns(table: &Table, sql: &StoredSql) -> Vec<ColumnId> {
+    let ids = table.columns.iter().map(|column| column.id);
+    ids.filter(|id| sql.uses_column(*id)).collect()
+}
+
+/// The columns that a bound expression uses, also within a whole row, in the order of its table.
 fn columns_in(expression: &Expression, table: &Table) -> Vec<ColumnId> {
     let mut places = BTreeSet::new();
     visit::columns(expression, &mut |_, place| {

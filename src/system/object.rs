@@ -6,7 +6,9 @@ use pyql_catalog::schema::{
     Column, ForeignKey, Index, IndexColumn, IndexKey, Namespace, PrimaryKey, Schema, Sequence,
     Table,
 };
+use pyql_catalog::stored_sql::StoredSql;
 pub(crate) use pyql_expression::function::names::{DATABASE_OWNER_ROLE, SYSTEM_ROLE};
+use pyql_expression::stored;
 use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId};
 
@@ -87,7 +89,7 @@ pub(crate) struct ShownIndex<'a> {
     pub include: &'a [ColumnId],
     pub deferrable: bool,
     pub initially_deferred: bool,
-    pub predicate: Option<&'a str>,
+    pub predicate: Option<&'a StoredSql>,
     /// `None` for the primary key.
     pub definition: Option<&'a Index>,
 }
@@ -133,7 +135,7 @@ pub(crate) fn indexes(table: &Table) -> Vec<ShownIndex<'_>> {
         include: &index.options.include,
         deferrable: index.options.deferrable,
         initially_deferred: index.options.initially_deferred,
-        predicate: index.predicate.as_deref(),
+        predicate: index.predicate.as_ref(),
         definition: Some(index),
     }));
     shown
@@ -182,18 +184,20 @@ impl ShownIndex<'_> {
 
     /// The name and type of each column, as in `pg_attribute`.
     pub(crate) fn attributes(&self, table: &Table, schema: &Schema) -> Vec<(String, Type)> {
-        let stored = |id: &ColumnId| match table.column(*id) {
+        let plain = |id: &ColumnId| match table.column(*id) {
             Some(column) => (column.name.clone(), column.declared().clone()),
             None => ("?".to_owned(), Type::Unknown),
         };
         let attributes = self.columns.iter().map(|column| match &column.key {
-            IndexKey::Column(id) => stored(id),
-            IndexKey::Expression(text, ty) => (
-                schema.function_name(&expression_name(text)).to_owned(),
+            IndexKey::Column(id) => plain(id),
+            IndexKey::Expression(sql, ty) => (
+                schema
+                    .function_name(&expression_name(&stored::text(sql, Some(table), schema)))
+                    .to_owned(),
                 ty.clone(),
             ),
         });
-        let attributes = attributes.chain(self.include.iter().map(stored));
+        let attributes = attributes.chain(self.include.iter().map(plain));
         let mut named: Vec<(String, Type)> = Vec::new();
         for (name, ty) in attributes {
             let taken = |name: &str| named.iter().any(|(other, _)| other == name);

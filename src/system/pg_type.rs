@@ -258,7 +258,7 @@ fn definition(user: &UserType, view: &CatalogView) -> Row {
         oid(over.map_or(0, Type::oid)),
         Value::Int(matches!(over, Some(Type::Array(_))).into()),
         Value::Bool(user.not_null),
-        user.default.as_deref().map_or(Value::Null, Value::text),
+        view.node_tree(&user.default, None),
         shown.map_or(Value::Null, Value::text),
     ]
 }

@@ -112,5 +112,6 @@ pub(crate) fn table(
         indexes: Vec::new(),
         foreign_keys: Vec::new(),
         checks: Vec::new(),
+        is_stored_by_id: false,
     }
 }

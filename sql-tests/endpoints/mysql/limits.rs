@@ -51,7 +51,8 @@ async fn unusual_names(client: &Client) -> Vec<String> {
     let last = format!("c{:062}", 999);
     let tables = format!(
         r#"CREATE TABLE wide ({}); INSERT INTO wide ({last}) VALUES (true);
-        CREATE TABLE "ä" ("a\" text, "b:c`:d" text); INSERT INTO "ä" VALUES ('', repeat('x', 300000))"#,
+        CREATE TABLE "ä" ("a\" text, "b:c`:d" text); INSERT INTO "ä" VALUES ('', repeat('x', 300000));
+        CREATE TABLE "Ä" (n int, "N" int); INSERT INTO "Ä" VALUES (1, 2)"#,
         columns.join(", ")
     );
     run(client, &tables).await;
@@ -60,8 +61,7 @@ async fn unusual_names(client: &Client) -> Vec<String> {
     let uses = [
         (read.as_str(), "t"),
         (r#"SELECT length("b:c`:d") FROM "ä""#, "300000"),
-        // A server may ignore the case of all letters, so every data cluster refuses this.
-        (r#"CREATE TABLE "Ä" (n int)"#, "0A000"),
+        (r#"SELECT "N" - n FROM "Ä""#, "1"),
     ];
     check(client, &uses, &mut wrong).await;
     wrong

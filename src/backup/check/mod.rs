@@ -12,12 +12,14 @@ use std::sync::atomic::AtomicBool;
 
 use pyql_base::error::{Error, Kind, Result, SqlState};
 use pyql_base::limits::scope;
+use pyql_catalog::definitions::SqlKind;
 use pyql_catalog::extension::AVAILABLE;
 use pyql_catalog::privilege::Role;
-use pyql_catalog::schema::{FIRST_USER_OID, IndexKey, Namespace, Schema, Table, View};
+use pyql_catalog::schema::{FIRST_USER_OID, Namespace, Schema, Table, View};
 use pyql_executor::layout::check_storable;
 use pyql_expression::context::{Context, constant_context};
-use pyql_parser::parse::{parse, parse_expression, parse_query};
+use pyql_expression::stored::{self, resolve};
+use pyql_parser::parse::parse;
 use pyql_planner::bind;
 use pyql_planner::bind::volatility::is_same_everywhere;
 use pyql_planner::bind::{Binding, table_expression};
@@ -63,7 +65,7 @@ fn check(given: &Schema, system: &Arc<Schema>) -> Result<Arc<Schema>> {
     check_routines(&schema)?;
     check_rights(&schema)?;
     check_view_order(&schema)?;
-    let schema = Arc::new(schema);
+    let schema = Arc::new(with_resolved_names(schema)?);
     let context = Arc::new(Context {
         system: system.clone(),
         limits: scope::limits().unwrap_or_default(),
@@ -76,6 +78,19 @@ fn check(given: &Schema, system: &Arc<Schema>) -> Result<Arc<Schema>> {
         check_view(view, &context)?;
     }
     Ok(schema)
+}
+
+/// Parses all expressions and queries, and replaces the names in them by ids. Backups of 0.2 have
+/// only names, and a forged one could hide a call in text that is taken to have none.
+fn with_resolved_names(schema: Schema) -> Result<Schema> {
+    let schema = Arc::new(schema);
+    let context = constant_context(&schema);
+    schema.try_map_sql(&|sql, kind| match kind {
+        SqlKind::Expression(table) => {
+            resolve::expression(&stored::text(sql, table, &schema), table, &context)
+        }
+        SqlKind::Query => resolve::query(&stored::text(sql, None, &schema), &context),
+    })
 }
 
 fn check_ids(schema: &Schema) -> Result<()> {
@@ -191,13 +206,6 @@ fn check_routines(schema: &Schema) -> Result<()> {
             &routine.name,
             "calls an unknown function",
         )?;
-        for default in routine
-            .parameters
-            .iter()
-            .filter_map(|it| it.default.as_ref())
-        {
-            parse_expression(default)?;
-        }
     }
     for (table, triggers) in &schema.triggers {
         for it in triggers {
@@ -217,11 +225,7 @@ fn check_rights(schema: &Schema) -> Result<()> {
         .filter_map(|it| it.owner)
         .chain(of_defaults);
     let can_own = |it| matches!(it, Role::User(_) | Role::DatabaseOwner);
-    expect(owners.all(can_own), "an object", "has no proper owner")?;
-    let policies = schema.rights.values().flat_map(|it| &it.policies);
-    policies
-        .flat_map(|it| it.conditions())
-        .try_for_each(|it| parse_query(&it.query).map(drop))
+    expect(owners.all(can_own), "an object", "has no proper owner")
 }
 
 /// Fails if a view is recorded to depend on itself.
@@ -257,24 +261,8 @@ fn binding(context: &Context) -> Binding<'_> {
 
 fn check_expressions(table: &Arc<Table>, context: &Arc<Context>) -> Result<()> {
     scope::check()?;
-    let of_columns = table
-        .columns
-        .iter()
-        .flat_map(|it| it.default.iter().chain(&it.generated));
-    let triggers = context.schema.triggers.get(&table.id).into_iter().flatten();
-    let checks = table.checks.iter().map(|it| &it.expression);
-    for text in of_columns
-        .chain(checks)
-        .chain(triggers.flat_map(|it| &it.condition))
-    {
-        parse_expression(text)?;
-    }
     for index in &table.indexes {
-        let keys = index.columns.iter().filter_map(|it| match &it.key {
-            IndexKey::Expression(text, _) => Some(text),
-            IndexKey::Column(_) => None,
-        });
-        for text in keys.chain(&index.predicate) {
+        for text in index.expressions() {
             let (expression, _) = table_expression(text, table, &binding(context))?;
             let is_fit = !index.unique || is_same_everywhere(&expression);
             expect(is_fit, &index.name, "has keys that replicas cannot compute")?;
@@ -310,8 +298,7 @@ fn check_view(view: &View, context: &Context) -> Result<()> {
         .heading(view.id)
         .filter(|it| it.id == view.id);
     let heading = heading.ok_or_else(|| damaged("a view lacks its columns"))?;
-    parse_query(&view.query)?;
-    let [statement] = &parse(&view.query)?[..] else {
+    let [statement] = &parse(&stored::text(&view.query, None, &context.schema))?[..] else {
         return Err(damaged(format!("{} has several queries", heading.name)));
     };
     match bind::plan(statement, &binding(context), &[]) {

@@ -74,11 +74,13 @@ fn check_columns(table: &Table, schema: &Schema) -> Result<()> {
         "has too many columns",
     )?;
     let mut ids = HashSet::new();
+    let mut names = HashSet::new();
     for (place, column) in table.columns.iter().enumerate() {
         check_name(&column.name)?;
         let is_key = matches!(table.key, PrimaryKey::Hidden { column: id, .. } if id == column.id);
         let mut identity = column.identity.iter();
         let is_whole = ids.insert(column.id)
+            && names.insert(&column.name)
             && column.id.0 < table.next_column
             && column.hidden == is_key
             && (!is_key || place + 1 == table.columns.len() && column.ty == Type::Int8)

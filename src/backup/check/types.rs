@@ -3,7 +3,7 @@
 use pyql_base::error::Result;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::user_type::UserType;
-use pyql_parser::parse::{parse_expression, parse_type};
+use pyql_parser::parse::parse_type;
 use pyql_planner::bind::user_type::is_small_enough;
 use pyql_types::id::ObjectId;
 use pyql_types::packed::{Kind, bits};
@@ -37,11 +37,7 @@ pub(super) fn check_user_type(ty: &UserType, schema: &Schema) -> Result<()> {
         is_small_enough(&ty.ty()) && is_valid(&ty.ty(), schema),
         &ty.defined.name,
         "is no valid type",
-    )?;
-    for text in ty.checks.iter().map(|it| &it.expression).chain(&ty.default) {
-        parse_expression(text)?;
-    }
-    Ok(())
+    )
 }
 
 /// Whether the modifiers of a type are in their ranges, and its definitions are the schema's.

@@ -129,6 +129,7 @@ pub async fn schema_changes_write_rows<R: Running>() {
             generated: None,
             domain: None,
             hidden: false,
+            is_stored_by_id: false,
         },
         fill: Value::Null,
     };

@@ -97,7 +97,7 @@ impl Contents {
             C::AddColumn { column, .. } => self.add_column(column),
             C::SetType { ty, using, .. } => {
                 self.types.push(ty.clone());
-                self.add_texts([using]);
+                self.texts.add_statement(using);
             }
             C::SetDefault { default: text, .. }
             | C::SetGenerated {
@@ -149,10 +149,17 @@ impl Contents {
         self.add_texts(expressions.chain(&index.predicate));
     }
 
-    fn add_texts<'a>(&mut self, texts: impl IntoIterator<Item = &'a String>) {
-        texts
-            .into_iter()
-            .for_each(|it| self.texts.add_statement(it));
+    fn add_texts<'a>(
+        &mut self,
+        texts: impl IntoIterator<Item = &'a pyql_catalog::stored_sql::StoredSql>,
+    ) {
+        for sql in texts {
+            self.texts.add_statement(&pyql_expression::stored::text(
+                sql,
+                None,
+                &Default::default(),
+            ));
+        }
     }
 
     fn has_jsonpath(&self) -> bool {

@@ -57,6 +57,7 @@ fn schema(index: u64) -> Delivery {
             generated: None,
             domain: None,
             hidden: false,
+            is_stored_by_id: false,
         }],
         next_column: 2,
         key: PrimaryKey::Declared {
@@ -68,6 +69,7 @@ fn schema(index: u64) -> Delivery {
         indexes: Vec::new(),
         foreign_keys: Vec::new(),
         checks: Vec::new(),
+        is_stored_by_id: false,
     };
     let entry = SchemaEntry {
         cluster: cluster(),

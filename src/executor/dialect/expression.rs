@@ -159,7 +159,7 @@ impl Renderer<'_> {
     pub(super) fn column(&mut self, relation: RelationId, column: usize) -> Result<String> {
         let name = match self.relations.get(&relation) {
             Some(Relation::Table(table)) => match table.columns.get(column) {
-                Some(column) => quoted(&column.name),
+                Some(column) => quoted(&column.storage_name()),
                 None => return Err(Error::internal("a plan names a column that is not there")),
             },
             Some(Relation::Derived) => format!("c{column}"),

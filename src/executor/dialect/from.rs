@@ -197,7 +197,11 @@ impl Renderer<'_> {
         let Some(truncated) = self.overlaid.get(&table.id).copied() else {
             return Ok(stored_name(table));
         };
-        let names: Vec<String> = table.columns.iter().map(|c| quoted(&c.name)).collect();
+        let names: Vec<String> = table
+            .columns
+            .iter()
+            .map(|c| quoted(&c.storage_name()))
+            .collect();
         let key_places = table.key_positions();
         let number = self.source(Source::Overlay {
             table: table.id,
@@ -293,9 +297,9 @@ fn temporary_rows(table: &Table, number: usize) -> String {
         let sorts_alike = column.ty.is_integer()
             || matches!(column.ty, Type::Text | Type::Varchar(_) | Type::Uuid);
         if sorts_alike && first_key == Some(place) {
-            format!("first_key AS {}", quoted(&column.name))
+            format!("first_key AS {}", quoted(&column.storage_name()))
         } else {
-            format!("c{place} AS {}", quoted(&column.name))
+            format!("c{place} AS {}", quoted(&column.storage_name()))
         }
     });
     let columns = columns.collect::<Vec<_>>().join(", ");

@@ -442,7 +442,7 @@ pub fn quoted(name: &str) -> String {
 
 /// The name under which a relation is stored.
 pub fn stored_name(table: &Table) -> String {
-    let name = quoted(&table.flat_name());
+    let name = quoted(&table.storage_name());
     if table.namespace.is_system() {
         name
     } else {

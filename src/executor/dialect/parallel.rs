@@ -89,7 +89,7 @@ impl Renderer<'_> {
         let items = from.strip_prefix(" FROM ");
         let items = items.ok_or_else(|| Error::internal("a scan has no table"))?;
         let condition = filter.strip_prefix(" WHERE ").unwrap_or("1");
-        let key = quoted(&divided.table.columns[divided.key].name);
+        let key = quoted(&divided.table.columns[divided.key].storage_name());
         let table = stored_name(&divided.table);
         let ends = ["min", "max"].map(|end| format!("(SELECT {end}({key}) FROM {table})"));
         let ranges = rows_call(self.out.sources.len(), &ends, 2)?;

@@ -10,7 +10,7 @@ use pyql_types::{Array, Type, Value};
 use crate::coerce;
 use crate::context::Context;
 use crate::function::search::dictionary::Dictionary;
-use crate::function::{Volatility, built_in, names, routine_text, type_names};
+use crate::function::{Volatility, built_in, names, routine_name, type_names};
 
 /// Casts a value; NULL stays NULL.
 pub fn cast(
@@ -133,7 +133,7 @@ pub fn read_reg(text: &str, ty: &Type, context: &Context) -> Result<i64> {
         Type::Regrole => names::role_oid(text, &context.catalog.users)?,
         Type::Regoperator => built_in::operator_oid(text, context)?,
         Type::Regdictionary => Dictionary::oid_named(text)?,
-        _ => match routine_text::oid(text, context)? {
+        _ => match routine_name::oid(text, context)? {
             Some(oid) => oid,
             None if *ty == Type::Regprocedure => built_in::function_oid(text, context)?,
             None => names::function_oid(text)?,
@@ -150,13 +150,13 @@ pub fn print_reg(oid: i64, ty: &Type, context: &Context) -> String {
         Type::Regtype => type_names::of_oid(oid, context),
         Type::Regnamespace => names::schema_name(oid, context),
         Type::Regprocedure => {
-            let name = routine_text::name(oid, true, context);
+            let name = routine_name::name(oid, true, context);
             names::or_number(name.or_else(|| built_in::function_name(oid, context)), oid)
         }
         Type::Regoperator => names::or_number(built_in::operator_name(oid, context), oid),
         Type::Regdictionary => names::or_number(Dictionary::name_of(oid), oid),
         Type::Regrole => names::role_shown(oid, &context.catalog.users),
-        _ => routine_text::name(oid, false, context).unwrap_or_else(|| names::function_name(oid)),
+        _ => routine_name::name(oid, false, context).unwrap_or_else(|| names::function_name(oid)),
     }
 }
 

@@ -1,14 +1,13 @@
 //! Functions that return the definitions of objects as SQL: pg_get_expr,
 //! pg_get_indexdef, pg_get_constraintdef and others.
 
-use std::ops::Range;
-
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::index_method::{ChosenClass, IndexMethod, Parameters};
 use pyql_catalog::properties::Collation;
 use pyql_catalog::schema::{
     Action, Column, ForeignKey, Index, IndexKey, PrimaryKey, Schema, Table,
 };
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_types::Value;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 
@@ -106,35 +105,6 @@ fn expression(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     Ok(Value::text(shown.text))
 }
 
-/// Finds the names in the constants of a stored text that end with a cast, such as `'::regclass`
-/// in `nextval('t_id_seq'::regclass)`.
-pub fn names_before(stored: &str, cast: &str) -> Vec<Range<usize>> {
-    let mut found = Vec::new();
-    let mut at = 0;
-    if !stored.contains(cast) {
-        return found;
-    }
-    // Identifiers and other strings may look like such a constant.
-    while let Some(start) = stored[at..].find(['\'', '"']).map(|it| at + it + 1) {
-        let quote = &stored[start - 1..start];
-        let mut end = start;
-        loop {
-            let Some(length) = stored[end..].find(quote) else {
-                return found;
-            };
-            end += length;
-            // A quote within is doubled.
-            if !stored[end + 1..].starts_with(quote) {
-                break;
-            }
-            end += 2;
-        }
-        found.extend(stored[end..].starts_with(cast).then_some(start..end));
-        at = end + 1;
-    }
-    found
-}
-
 /// `pg_am.oid` of B-tree.
 const BTREE: i64 = 403;
 
@@ -206,15 +176,8 @@ pub fn constraint(context: &Context, table: &Table, id: ObjectId) -> Option<Stri
 
 /// Returns the default of a column, as after SET DEFAULT.
 pub fn default(context: &Context, column: &Column) -> Option<String> {
-    let stored = column.default.as_ref()?;
-    Some(shown::expression(stored, None, context, false).text)
-}
-
-/// How the default of a column that draws from a sequence begins, as shown to a
-/// session that finds the sequence by its name.
-pub fn next_value(sequence: &pyql_catalog::schema::Sequence) -> String {
-    let name = names::stored_name(sequence.namespace, &sequence.name).replace('\'', "''");
-    format!("nextval('{name}'")
+    let sql = column.default.as_ref()?;
+    Some(shown::definition(sql, None, context, false).text)
 }
 
 fn schemas<'a>(call: &Call<'a>) -> [&'a Schema; 2] {
@@ -287,7 +250,7 @@ fn find_index(context: &Context, oid: i64, is_pretty: bool) -> Option<Shown<'_>>
 }
 
 fn show<'a>(table: &'a Table, index: &'a Index, context: &Context, is_pretty: bool) -> Shown<'a> {
-    let printed = |text: &str| shown::expression(text, Some(table), context, is_pretty);
+    let printed = |sql: &StoredSql| shown::definition(sql, Some(table), context, is_pretty);
     let columns = index.columns.iter().map(|column| {
         let key = match &column.key {
             IndexKey::Column(id) => column_name(table, *id),
@@ -443,7 +406,7 @@ fn constraint_definition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> 
     let is_pretty = arguments.get(1).map(boolean).transpose()?.unwrap_or(false);
     for domain in call.context.schema.types.values() {
         if let Some(check) = domain.checks.iter().find(|it| i64::from(it.id.0) == oid) {
-            let shown = shown::expression(
+            let shown = shown::definition(
                 &check.expression,
                 Some(&domain.value_table()),
                 call.context,
@@ -478,7 +441,7 @@ fn constraint_of(context: &Context, table: &Table, oid: i64, is_pretty: bool) ->
         return Some(format!("PRIMARY KEY ({columns}){include}"));
     }
     if let Some(check) = table.checks.iter().find(|check| is(&check.id)) {
-        let shown = shown::expression(&check.expression, Some(table), context, is_pretty);
+        let shown = shown::definition(&check.expression, Some(table), context, is_pretty);
         return Some(format!(
             "CHECK ({}){}",
             shown.text,

@@ -10,7 +10,7 @@ use pyql_types::id::{ColumnId, ObjectId, TableId};
 
 use super::arguments::int;
 use super::definition::{Definition, scalar};
-use super::{Call, built_in, names, oids, roles, routine_text, type_names};
+use super::{Call, built_in, names, oids, roles, routine_name, type_names};
 use crate::context::Context;
 
 pub(super) const TABLES: &[&[Definition]] =
@@ -40,7 +40,7 @@ fn describe(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         "pg_type" => type_names::with_oid(number, context)
             .map(|_| format!("type {}", type_names::of_oid(number, context))),
         "pg_proc" => {
-            let name = routine_text::name(number, true, context);
+            let name = routine_name::name(number, true, context);
             named(
                 "function",
                 name.or_else(|| built_in::function_name(number, context))

@@ -60,6 +60,7 @@ pub mod registry;
 pub mod resolve;
 pub mod roles;
 mod routine;
+pub mod routine_name;
 pub mod routine_text;
 pub mod rows;
 mod sample;

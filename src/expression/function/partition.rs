@@ -90,9 +90,9 @@ pub fn key_text(id: TableId, context: &Context) -> Option<String> {
         .partition_key(id)
         .zip(context.schema.table(id))?;
     let parts = key.parts.iter().map(|part| match part {
-        KeyPart::Column(_) => part_text(table, part),
+        KeyPart::Column(_) => part_text(table, part, &context.schema),
         KeyPart::Expression(text, _) => {
-            match shown::expression(text, Some(table), context, false) {
+            match shown::definition(text, Some(table), context, false) {
                 shown if shown.is_call => shown.text,
                 shown => format!("({})", shown.text),
             }

@@ -10,12 +10,13 @@ use pyql_types::settings::Io;
 use pyql_types::{Type, Value, text};
 
 use super::string::quote_identifier;
+use crate::stored;
 
-/// A part of a key as a stored expression over the columns of its table.
-pub fn part_text(table: &Table, part: &KeyPart) -> String {
+/// A part of a key as canonical text over the columns of its table.
+pub fn part_text(table: &Table, part: &KeyPart, schema: &Schema) -> String {
     match part {
         KeyPart::Column(id) => quote_identifier(table.column(*id).map_or("?", |it| &it.name)),
-        KeyPart::Expression(text, _) => text.clone(),
+        KeyPart::Expression(sql, _) => stored::text(sql, Some(table), schema),
     }
 }
 
@@ -44,7 +45,7 @@ pub fn bound_text(schema: &Schema, table: TableId, io: Io<'_>) -> Option<String>
     })
 }
 
-/// The condition for the rows of a partition as a stored expression, with those of the partitions
+/// The condition for the rows of a partition as canonical text, with those of the partitions
 /// above it. `None` if there is none.
 pub fn condition_text(schema: &Schema, table: TableId) -> Option<String> {
     let mut terms = Vec::new();
@@ -62,7 +63,7 @@ struct Part<'a> {
 fn parts_of(schema: &Schema, id: TableId) -> Option<Vec<Part<'_>>> {
     let table = schema.table(id)?;
     let parts = schema.partition_key(id)?.parts.iter().map(|part| Part {
-        text: part_text(table, part),
+        text: part_text(table, part, schema),
         ty: table.type_of_part(part),
     });
     Some(parts.collect())

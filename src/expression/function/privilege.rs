@@ -361,7 +361,7 @@ fn on_function(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let schema = &call.context.schema;
     let oid = match &object[0] {
         Value::Int(oid) => *oid,
-        name => match super::routine_text::oid(text(name)?, call.context)? {
+        name => match super::routine_name::oid(text(name)?, call.context)? {
             Some(oid) => oid.into(),
             None => super::built_in::function_oid(text(name)?, call.context)?.into(),
         },

@@ -1,4 +1,4 @@
-//! The definitions of routines and triggers as SQL, and their names as values of reg types.
+//! The definitions of routines and triggers as SQL.
 
 use std::fmt::Write;
 
@@ -86,7 +86,7 @@ fn parameter(parameter: &Parameter, with_default: bool, context: &Context) -> St
 }
 
 pub fn default(parameter: &Parameter, context: &Context) -> Option<String> {
-    Some(shown::expression(parameter.default.as_ref()?, None, context, false).text)
+    Some(shown::definition(parameter.default.as_ref()?, None, context, false).text)
 }
 
 /// What follows RETURNS.
@@ -217,7 +217,7 @@ pub fn condition(
     context: &Context,
     is_pretty: bool,
 ) -> Option<String> {
-    Some(shown::expression(trigger.condition.as_ref()?, Some(table), context, is_pretty).text)
+    Some(shown::definition(trigger.condition.as_ref()?, Some(table), context, is_pretty).text)
 }
 
 /// EXECUTE FUNCTION with the arguments.
@@ -240,58 +240,4 @@ pub fn action(trigger: &Trigger, context: &Context) -> String {
             .unwrap_or_default(),
         arguments.join(", ")
     )
-}
-
-/// The oid of the routine that a regproc or regprocedure literal names, if it names one.
-pub fn oid(text: &str, context: &Context) -> Result<Option<u32>> {
-    let (name, types) = match text
-        .trim()
-        .strip_suffix(')')
-        .and_then(|it| it.split_once('('))
-    {
-        Some((name, types)) => (
-            name,
-            Some(types.split(',').map(str::trim).filter(|it| !it.is_empty())),
-        ),
-        None => (text, None),
-    };
-    let mut found = match &names::split_name(name).unwrap_or_default()[..] {
-        [name] => context
-            .schema
-            .routines_named(&names::search_path(context), name),
-        [schema, name] => context
-            .schema
-            .routines_named(context.schema.namespace_named(schema).as_slice(), name),
-        _ => Vec::new(),
-    };
-    if let Some(types) = types.filter(|_| !found.is_empty()) {
-        let oid = |name| type_names::oid(name, context);
-        let types = types.map(oid).collect::<Result<Vec<_>>>()?;
-        found.retain(|it| it.signature() == types);
-    }
-    match found[..] {
-        [_, _, ..] => Err(Error::new(
-            SqlState::AMBIGUOUS_FUNCTION,
-            format!("more than one function named \"{text}\""),
-        )),
-        _ => Ok(found.first().map(|it| it.id.0)),
-    }
-}
-
-/// The name of the routine with an oid, as regproc or regprocedure prints it.
-pub fn name(oid: i64, with_types: bool, context: &Context) -> Option<String> {
-    let routine = context.schema.routine_with(oid)?;
-    Some(match with_types {
-        true => names::routine_name(routine, context) + &type_names::signature(routine, context),
-        false
-            if context
-                .schema
-                .routines_named(&[routine.namespace], &routine.name)
-                .len()
-                > 1 =>
-        {
-            names::full_name(routine.namespace, &routine.name)
-        }
-        false => names::routine_name(routine, context),
-    })
 }

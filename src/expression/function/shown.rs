@@ -6,19 +6,21 @@
 //! a form without redundant parentheses.
 
 mod clause;
+mod constant;
 mod operator;
 mod query;
 
 use pyql_catalog::schema::Table;
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_parser::parse;
 use pyql_parser::parse::literal;
 use pyql_parser::syntax::{Call, Expr, Name, Node, Quantified, TypeName};
-use pyql_types::settings::{Io, Settings};
-use pyql_types::{Type, text};
+use pyql_types::Type;
 
 use super::string::quote_identifier;
-use super::{Parameter, names, registry};
+use super::{Parameter, registry};
 use crate::context::Context;
+use crate::stored;
 
 pub use query::{policy_condition, stored_expression, stored_query, view_query};
 
@@ -39,7 +41,22 @@ pub struct Shown {
     pub is_call: bool,
 }
 
-/// Returns a stored expression as the session's user sees it. `table` has the
+/// Like [`expression`], for the expression of a definition.
+pub fn definition(
+    sql: &StoredSql,
+    table: Option<&Table>,
+    context: &Context,
+    pretty: bool,
+) -> Shown {
+    expression(
+        &stored::text(sql, table, &context.schema),
+        table,
+        context,
+        pretty,
+    )
+}
+
+/// Returns canonical text as the session's user sees it. `table` has the
 /// columns to which it refers. With `pretty`, parentheses that precedence makes
 /// redundant are omitted.
 pub fn expression(stored: &str, table: Option<&Table>, context: &Context, pretty: bool) -> Shown {
@@ -448,41 +465,6 @@ impl Printer<'_> {
             _ => super::type_names::shown(&named, self.context),
         };
         self.push(&format!("::{named}"));
-    }
-
-    /// Formats a constant, which is stored independently of the session.
-    fn constant(&self, stored: &str, ty: &Type) -> String {
-        if *ty == Type::Regclass {
-            let found = names::stored_relation_oid(stored, self.context);
-            return match found {
-                Ok(Some(oid)) => names::relation_name(oid.into(), self.context),
-                _ => stored.to_owned(),
-            };
-        }
-        if *ty == Type::Regtype
-            && let Ok(name) = parse::parse_type(stored)
-            && let Some(named) = self.context.schema.stored_type(&name.path)
-        {
-            return super::type_names::shown(&named, self.context)
-                + &"[]".repeat(name.dimensions as usize);
-        }
-        let settings = Settings::default();
-        let io = Io {
-            settings: &settings,
-            transaction_time: 0,
-        };
-        let depends = matches!(
-            ty,
-            Type::Date
-                | Type::Timestamp(_)
-                | Type::Timestamptz(_)
-                | Type::Interval(_)
-                | Type::Packed(..)
-        );
-        match text::input(stored, ty, io) {
-            Ok(value) if depends => text::to_text(&value, ty, self.context.io()),
-            _ => stored.to_owned(),
-        }
     }
 
     fn call(&mut self, call: &Call) {

@@ -172,6 +172,7 @@ impl View {
             indexes: Vec::new(),
             foreign_keys: Vec::new(),
             checks: Vec::new(),
+            is_stored_by_id: false,
         })
     }
 }

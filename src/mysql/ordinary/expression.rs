@@ -7,7 +7,7 @@ use pyql_expression::context::{Context, constant_context};
 use pyql_expression::evaluate::{NoScope, evaluate};
 use pyql_expression::expression::{Expression, ExpressionKind as Kind};
 use pyql_expression::function::{FunctionRef, Intrinsic, Volatility};
-use pyql_planner::bind::{Binding, table_expression};
+use pyql_planner::bind::{Binding, canonical_expression};
 use pyql_sqlite::apply::Conversion;
 use pyql_types::name::{joined, quote};
 use pyql_types::{Numeric, Type, Value};
@@ -45,7 +45,7 @@ impl<'a> Expressions<'a> {
             system: &context.system,
             context,
         };
-        Some(table_expression(text, self.table, &binding).ok()?.0)
+        Some(canonical_expression(text, self.table, &binding).ok()?.0)
     }
 
     pub(super) fn default(&self, text: &str, field: &Field) -> Option<String> {

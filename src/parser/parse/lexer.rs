@@ -2,6 +2,8 @@
 //! PostgreSQL's rules.
 
 use pyql_base::error::{Error, ErrorCause, Result, SqlState};
+use std::ops::Range;
+
 use pyql_base::limits::spend;
 
 use super::keywords::{self, Class};
@@ -92,6 +94,17 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Spanned>> {
             return Ok(tokens);
         }
     }
+}
+
+/// Returns the bytes of the `count` tokens that begin at a place of the text.
+pub fn token_bytes(text: &str, place: Place, count: usize) -> Result<Range<usize>> {
+    let start = place.0 as usize;
+    let mut lexer = Lexer { text, at: start };
+    for _ in 0..count {
+        lexer.skip_blanks()?;
+        lexer.next()?;
+    }
+    Ok(start..lexer.at)
 }
 
 /// Fails with 22P06 if a string has `\'`. A client that adds this backslash without knowing its

@@ -1,6 +1,6 @@
 //! Finds the direct parts of an expression.
 
-use super::{Expr, Node, Over, Quantified, Query, WindowBound, WindowSpec};
+use super::{Expr, GroupItem, Node, Over, Quantified, Query, WindowBound, WindowSpec};
 
 impl Expr {
     /// The expressions directly inside this one, without those of its subquery.
@@ -98,6 +98,19 @@ impl WindowSpec {
         });
         let sorted = self.order_by.iter_mut().map(|item| &mut item.by);
         self.partition_by.iter_mut().chain(sorted).chain(offsets)
+    }
+}
+
+impl GroupItem {
+    /// The expressions in this item and in the grouping sets within it.
+    pub fn keys_mut(&mut self) -> Vec<&mut Expr> {
+        match self {
+            GroupItem::Keys(keys) => keys.iter_mut().collect(),
+            GroupItem::Rollup(lists) | GroupItem::Cube(lists) => {
+                lists.iter_mut().flatten().collect()
+            }
+            GroupItem::Sets(items) => items.iter_mut().flat_map(GroupItem::keys_mut).collect(),
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Column, IndexKey, PrimaryKey, Sequence, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::coerce::Strength;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::{coerce, evaluate};
@@ -17,7 +18,6 @@ use pyql_types::{Type, Value};
 
 use super::define::{Definer, TABLE_RELATION};
 use super::scope::Clause;
-use super::sequence::next_value_text;
 use super::table::{Draft, in_order};
 use crate::statement::{ColumnFill, SchemaCheck};
 
@@ -256,12 +256,7 @@ impl Definer<'_> {
     /// possible.
     fn filling(&self, column: &Column) -> Result<Expression> {
         let text = match (&column.identity, self.schema.default_of(column)) {
-            (Some(identity), _) => {
-                let sequence = self.schema.sequences.get(&identity.sequence);
-                next_value_text(
-                    sequence.ok_or_else(|| Error::internal("an identity without a sequence"))?,
-                )
-            }
+            (Some(identity), _) => StoredSql::next_value(identity.sequence),
             (None, Some(text)) => text.clone(),
             (None, None) => return Ok(Expression::constant(Value::Null, column.ty.clone())),
         };
@@ -291,7 +286,6 @@ impl Definer<'_> {
             }
             Err(error) => return Err(error),
         };
-        let place = table.position(column.id).unwrap_or_default();
         let what = format!("column {} of table {}", column.name, table.name);
 
         for key in &table.foreign_keys {
@@ -304,7 +298,7 @@ impl Definer<'_> {
             }
         }
         for check in &table.checks {
-            if self.mentions(&check.expression, table, place)? {
+            if check.expression.uses_column(column.id) {
                 self.change(SchemaChange::DropConstraint {
                     table: table.id,
                     constraint: check.id,
@@ -312,18 +306,13 @@ impl Definer<'_> {
             }
         }
         for index in &table.indexes {
-            let mut used = false;
-            for key in &index.columns {
-                used |= match &key.key {
-                    IndexKey::Column(id) => *id == column.id,
-                    IndexKey::Expression(text, _) => self.mentions(text, table, place)?,
-                };
-            }
-            if let Some(predicate) = &index.predicate {
-                used |= self.mentions(predicate, table, place)?;
-            }
-            used |= index.options.include.contains(&column.id);
-            if used {
+            if index
+                .columns
+                .iter()
+                .any(|part| part.key == IndexKey::Column(column.id))
+                || index.expressions().any(|sql| sql.uses_column(column.id))
+                || index.options.include.contains(&column.id)
+            {
                 self.change(SchemaChange::DropIndex {
                     table: table.id,
                     index: index.id,
@@ -367,16 +356,11 @@ impl Definer<'_> {
 
     fn rename_column(&mut self, table: &Arc<Table>, from: &Name, to: &Name) -> Result<()> {
         let place = self.renamed_column(table, from, to)?;
-        let column = &table.columns[place];
-        let mut renamed = table.as_ref().clone();
-        renamed.columns[place].name.clone_from(&to.text);
-        let after = self.restate(table, place, &Arc::new(renamed))?;
         self.change(SchemaChange::RenameColumn {
             table: table.id,
-            column: column.id,
+            column: table.columns[place].id,
             name: to.text.clone(),
-        })?;
-        after.into_iter().try_for_each(|change| self.change(change))
+        })
     }
 
     fn rename_table(&mut self, table: &Arc<Table>, name: &Name) -> Result<()> {
@@ -569,7 +553,7 @@ impl Definer<'_> {
         self.recheck(table.id, &column)
     }
 
-    fn converted_default(&self, column: &Column, ty: &Type) -> Result<Option<String>> {
+    fn converted_default(&self, column: &Column, ty: &Type) -> Result<Option<StoredSql>> {
         let Some(text) = &column.default else {
             return Ok(None);
         };

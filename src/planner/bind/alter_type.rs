@@ -1,11 +1,12 @@
-//! What follows from a new type or name of a column: its values are converted, and the
-//! constraints and stored texts that use it are checked and written again.
+//! What follows from a new type of a column: its values are converted, and the
+//! constraints and expressions that use it are checked and written again.
 
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Check, Column, ForeignKey, IndexKey, PrimaryKey, Sequence, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::Volatility;
 use pyql_expression::{coerce, evaluate, visit};
@@ -15,6 +16,7 @@ use pyql_types::{Type, Value};
 
 use super::constraint::comparable;
 use super::define::{Definer, TABLE_RELATION};
+use super::generated::generated_from;
 use super::sequence::set_sequence_type;
 use crate::statement::{ColumnFill, SchemaCheck};
 
@@ -31,8 +33,7 @@ impl Definer<'_> {
     ) -> Result<()> {
         self.expect_no_view_of(table, column)?;
         self.expect_no_trigger_of(table, column)?;
-        let place = table.position(column.id).unwrap_or_default();
-        if let Some(other) = self.generated_from(table, place)?.first() {
+        if let Some(other) = generated_from(table, column.id).next() {
             let message = "cannot alter type of a column used by a generated column";
             let detail = format!(
                 "Column \"{}\" is used by generated column \"{}\".",
@@ -128,78 +129,63 @@ impl Definer<'_> {
         source(self.replaced.get(&column)?, |_, _| true)
     }
 
-    /// Drops the checks and indexes whose texts over the column at `place` are others for
-    /// the table `new`. Returns the changes that add them again.
-    pub(super) fn restate(
-        &mut self,
-        old: &Arc<Table>,
-        place: usize,
-        new: &Arc<Table>,
-    ) -> Result<Vec<SchemaChange>> {
-        let table = old.id;
-        let mut before = Vec::new();
-        let mut after = Vec::new();
-        let restated = |text: &String| {
-            if self.mentions(text, old, place)? {
-                self.restated(text, old, new)
+    /// Replaces the checks and indexes whose expressions need other casts for a column's new type.
+    fn restate(&mut self, of: &Arc<Table>, column: ColumnId) -> Result<()> {
+        let table = of.id;
+        let mut drops = Vec::new();
+        let mut additions = Vec::new();
+        let restated = |sql: &StoredSql| {
+            if sql.uses_column(column) {
+                self.restated(sql, of)
             } else {
-                Ok(text.clone())
+                Ok(sql.clone())
             }
         };
-        for check in &old.checks {
-            let expression = restated(&check.expression)?;
-            if expression != check.expression {
-                before.push(SchemaChange::DropConstraint {
+        for old in &of.checks {
+            let check = Check {
+                expression: restated(&old.expression)?,
+                ..old.clone()
+            };
+            if check != *old {
+                drops.push(SchemaChange::DropConstraint {
                     table,
                     constraint: check.id,
                 });
-                after.push(SchemaChange::AddCheck {
-                    table,
-                    check: Check {
-                        expression,
-                        ..check.clone()
-                    },
-                });
+                additions.push(SchemaChange::AddCheck { table, check });
             }
         }
-        for earlier in &old.indexes {
-            let mut index = earlier.clone();
-            for key in &mut index.columns {
-                if let IndexKey::Expression(text, ty) = &mut key.key {
-                    (*ty, *text) = (self.stored(text, old)?.ty, restated(text)?);
+        for old in &of.indexes {
+            let mut index = old.clone();
+            for part in &mut index.columns {
+                if let IndexKey::Expression(sql, ty) = &mut part.key {
+                    *ty = self.stored(sql, of)?.ty;
                 }
             }
-            index.predicate = index.predicate.as_ref().map(restated).transpose()?;
-            if index != *earlier {
-                before.push(SchemaChange::DropIndex {
+            for sql in index.expressions_mut() {
+                *sql = restated(sql)?;
+            }
+            if index != *old {
+                drops.push(SchemaChange::DropIndex {
                     table,
                     index: index.id,
                 });
-                after.push(SchemaChange::AddIndex { table, index });
+                additions.push(SchemaChange::AddIndex { table, index });
             }
         }
-        for column in self.generated_from(old, place)? {
-            let set = |generated| SchemaChange::SetGenerated {
-                table,
-                column: column.id,
-                generated,
-            };
-            before.push(set(None));
-            after.push(set(column.generated.as_ref().map(restated).transpose()?));
-        }
-        before.into_iter().try_for_each(|it| self.change(it))?;
-        Ok(after)
+        drops
+            .into_iter()
+            .chain(additions)
+            .try_for_each(|change| self.change(change))
     }
 
     /// Checks the constraints of a table again after the values of a column have changed.
     pub(super) fn recheck(&mut self, id: TableId, column: &Column) -> Result<()> {
         let table = self.current(id)?;
-        let place = table.position(column.id).unwrap_or_default();
         if column.not_null {
             self.check_not_null(&table, column);
         }
         for check in table.checks.iter().filter(|it| !it.not_valid) {
-            if self.mentions(&check.expression, &table, place)? {
+            if check.expression.uses_column(column.id) {
                 let condition = self.stored(&check.expression, &table)?;
                 self.check_holds(&table, &condition, &check.name)?;
             }
@@ -215,8 +201,7 @@ impl Definer<'_> {
         {
             self.check_key(&table, columns, name)?;
         }
-        let again = self.restate(&table, place, &table)?;
-        again.into_iter().try_for_each(|it| self.change(it))
+        self.restate(&table, column.id)
     }
 
     /// Checks the foreign keys from and to the columns that the statement has converted.

@@ -8,7 +8,7 @@ use pyql_catalog::authors::Authors;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::group::FORMAT_AUTHORS;
 use pyql_catalog::rights::RightsChange;
-use pyql_catalog::routine::called_in;
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::function::Function;
 use pyql_types::id::{ObjectId, TableId};
 
@@ -104,7 +104,7 @@ impl Definer<'_> {
         let routine = self.schema.routines.get(&ObjectId(oid));
         let parameters = routine.into_iter().flat_map(|routine| &routine.parameters);
         let defaults = parameters.flat_map(|parameter| &parameter.default);
-        let in_defaults = defaults.flat_map(|text| called_in(text)).map(|id| id.0);
+        let in_defaults = defaults.flat_map(StoredSql::calls).map(|id| id.0);
         let mut sources: Vec<u32> = in_defaults.chain(parent.map(|parent| parent.0.0)).collect();
         let called: BTreeSet<ObjectId> = self.schema.called_by(oid).collect();
         if !called.is_empty() && !before.has_object(oid) {

@@ -1,29 +1,86 @@
-//! Drops the parts of tables and domains whose expressions call a function that is dropped, or
-//! name such an object.
+//! Drops the definitions whose expressions call or name an object that is dropped.
 
 use std::sync::Arc;
 
 use pyql_base::error::Result;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::routine::called_in;
 use pyql_catalog::schema::{IndexKey, Table};
+use pyql_catalog::stored_sql::{ObjectRef, StoredSql};
+use pyql_expression::deparse::identifier;
 use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::names::stored_name;
 use pyql_expression::visit;
 use pyql_parser::syntax::{Name, Place};
-use pyql_types::id::ObjectId;
 
 use super::define::Definer;
-use super::named_object::NamedObject;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Called<'a> {
     /// Any of its functions and operator classes.
     Extension(&'a str),
-    Routine(ObjectId),
-    Named(&'a NamedObject),
+    Object(ObjectRef),
 }
 
 impl Definer<'_> {
+    /// Drops what names a dropped object by a constant such as `'t'::regclass`. Without CASCADE,
+    /// that is an error.
+    pub(super) fn drop_constant_users(&mut self, cascade: bool) -> Result<()> {
+        for object in self.schema.named_by_constants() {
+            if self.schema.contains(object) {
+                continue;
+            }
+            let Some(what) = self.described_before(object) else {
+                continue;
+            };
+            let names_it = |sql: &StoredSql| sql.depends_on(object);
+            self.drop_views_using(&what, cascade, |view| names_it(&view.query))?;
+            let before = Arc::clone(&self.schema);
+            let mut dropped = self.drop_callers(Called::Object(object))?;
+            for table in before.triggers.keys() {
+                dropped.extend(
+                    self.drop_triggers(*table, |trigger| trigger.condition.iter().any(names_it))?,
+                );
+            }
+            for routine in before.routines.values() {
+                let mut defaults = routine
+                    .parameters
+                    .iter()
+                    .flat_map(|parameter| &parameter.default);
+                if defaults.any(names_it) {
+                    dropped.push(format!("function {}", self.shown_routine(routine)));
+                    self.remove_routine(routine)?;
+                }
+            }
+            self.report_dropped(&dropped, &what, cascade)?;
+        }
+        Ok(())
+    }
+
+    /// The kind and name that an object had before the statement, if it existed.
+    pub(super) fn described_before(&self, object: ObjectRef) -> Option<String> {
+        let before = self.binding.schema;
+        Some(match object {
+            ObjectRef::Relation(oid) => {
+                let relation = before.relation_with(oid)?;
+                format!(
+                    "{} {}",
+                    before.kind_of(oid),
+                    stored_name(*relation.namespace, relation.name)
+                )
+            }
+            ObjectRef::Type(oid) => format!("type {}", before.type_with(oid)?),
+            ObjectRef::Routine(id) => {
+                format!("function {}", self.shown_routine(before.routines.get(&id)?))
+            }
+            ObjectRef::Namespace(oid) => {
+                let namespace = before
+                    .namespaces()
+                    .find(|namespace| namespace.oid() == oid)?;
+                format!("schema {}", identifier(namespace.name()))
+            }
+        })
+    }
+
     /// Returns the descriptions of the dropped objects.
     pub(super) fn drop_callers(&mut self, called: Called<'_>) -> Result<Vec<String>> {
         let mut dropped = Vec::new();
@@ -82,13 +139,12 @@ impl Definer<'_> {
         Ok(())
     }
 
-    fn is_called(&self, called: Called<'_>, text: &str, table: &Arc<Table>) -> Result<bool> {
+    fn is_called(&self, called: Called<'_>, text: &StoredSql, table: &Arc<Table>) -> Result<bool> {
         Ok(match called {
             Called::Extension(name) => {
                 visit::any(&self.stored(text, table)?, &mut |part| calls(part, name))
             }
-            Called::Routine(id) => called_in(text).any(|it| it == id),
-            Called::Named(object) => object.is_in(text),
+            Called::Object(object) => text.depends_on(object),
         })
     }
 
@@ -98,7 +154,7 @@ impl Definer<'_> {
         called: Called<'_>,
         of: &Arc<Table>,
     ) -> Result<Vec<(String, SchemaChange)>> {
-        let uses = |text: &String| self.is_called(called, text, of);
+        let uses = |text: &StoredSql| self.is_called(called, text, of);
         let table = of.id;
         let shown = self.shown(of.namespace, &of.name);
         let mut users = Vec::new();

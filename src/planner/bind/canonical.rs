@@ -2,7 +2,7 @@
 //! columns their relations and literals their types, and `*` is expanded.
 //!
 //! The names are taken from another version of the schema than the one that the query was
-//! bound with, which is how views follow renamed objects.
+//! bound with, which is how views follow added columns and changed types.
 
 mod definition;
 mod expression;
@@ -14,9 +14,11 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::{Relation, Schema};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::shown;
 use pyql_expression::query::{Query as Bound, RelationId};
+use pyql_expression::stored::{self, resolve};
 use pyql_expression::visit;
 use pyql_parser::parse;
 use pyql_parser::syntax::{Expr, Name, Node, Place, Query};
@@ -26,7 +28,7 @@ use super::{Binder, Binding};
 
 /// A query with what it was resolved to. The views in it are bound like tables.
 pub(super) struct Analysed {
-    pub(super) text: String,
+    text: String,
     pub(super) syntax: Query,
     pub(super) bound: Bound,
     pub(super) notes: Box<Notes>,
@@ -59,7 +61,20 @@ impl Analysed {
         Analysed::by(Binder::new(binding, text, &[]), query.clone())
     }
 
-    pub(super) fn stored(text: &str, binding: &Binding<'_>) -> Result<Analysed> {
+    pub(super) fn stored(sql: &StoredSql, binding: &Binding<'_>) -> Result<Analysed> {
+        Analysed::parsed(&stored::text(sql, None, binding.schema), binding)
+    }
+
+    /// Returns the form in which a [canonical](Analysed::canonical) query is stored.
+    pub(super) fn resolved(
+        &self,
+        schema: &Arc<Schema>,
+        binding: &Binding<'_>,
+    ) -> Result<StoredSql> {
+        resolve::query(&self.text, &binding.context.over(schema))
+    }
+
+    fn parsed(text: &str, binding: &Binding<'_>) -> Result<Analysed> {
         let mut binder = Binder::new(binding, text, &[]);
         binder.stored = true;
         Analysed::by(binder, parse::parse_query(text)?)
@@ -113,7 +128,7 @@ impl Analysed {
         };
         let mut query = self.syntax.clone();
         rewriter.query(&mut query, names, true)?;
-        let result = Analysed::stored(&shown::stored_query(&query, binding.context)?, &binding)?;
+        let result = Analysed::parsed(&shown::stored_query(&query, binding.context)?, &binding)?;
         let [old, new] = [self, &result].map(|it| it.bound.columns.iter().map(|it| it.ty.oid()));
         if old.eq(new) {
             Ok(result)

@@ -243,7 +243,7 @@ impl Definer<'_> {
             id: self.object(),
             name,
             not_valid: false,
-            expression: self.text_of(expr, &condition, Some(table)),
+            expression: self.text_of(expr, &condition, Some(table))?,
         };
         Ok((check, condition))
     }

@@ -10,11 +10,13 @@ use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::properties::Properties;
 use pyql_catalog::schema::{CommentTarget, Namespace, Schema, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_catalog::temporary::OnCommit;
 use pyql_expression::deparse;
 use pyql_expression::expression::Expression;
 use pyql_expression::function::names;
 use pyql_expression::query::{OutputColumn, Query, RelationId};
+use pyql_expression::stored::resolve;
 use pyql_parser::parse;
 use pyql_parser::syntax::{Expr, Name, Place, Statement, TypeName};
 use pyql_types::Type;
@@ -165,10 +167,10 @@ impl Binder<'_> {
         definer.drop_routines_without_types(statement.cascades())?;
         definer.complete_partitions()?;
         definer.check_row_type_names()?;
-        definer.follow_objects(statement.cascades())?;
-        definer.rewrite_triggers()?;
-        definer.rewrite_views()?;
-        definer.rewrite_policies(statement.cascades())?;
+        definer.drop_constant_users(statement.cascades())?;
+        definer.verify_triggers()?;
+        definer.retype_views()?;
+        definer.retype_policies(statement.cascades())?;
         definer.count_cascades();
         definer.put_remarks()?;
         definer.record_authors()?;
@@ -299,15 +301,18 @@ impl<'a> Definer<'a> {
         deparse::expression(expression, &self.schema, table)
     }
 
+    /// Converts canonical text over the columns of a table to the form that is stored.
+    pub(super) fn resolved(&self, text: &str, table: Option<&Table>) -> Result<StoredSql> {
+        resolve::expression(text, table, &self.binding.context.over(&self.schema))
+    }
+
     /// Binds a stored expression over the columns of a table.
-    pub(super) fn stored(&self, text: &str, table: &Arc<Table>) -> Result<Expression> {
+    pub(super) fn stored(&self, sql: &StoredSql, table: &Arc<Table>) -> Result<Expression> {
         let binding = Binding {
             schema: &self.schema,
             ..self.binding
         };
-        let mut binder = Binder::new(&binding, text, &[]);
-        binder.stored = true;
-        binder.table_text(text, table, TABLE_RELATION)
+        Binder::new(&binding, "", &[]).table_text(sql, table, TABLE_RELATION)
     }
 
     /// Whether a column of the object that is being created may have this type.

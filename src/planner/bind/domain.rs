@@ -5,6 +5,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Column, CommentTarget, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_catalog::user_type::{DomainCheck, UserType};
 use pyql_expression::expression::{Expression, ExpressionKind, Guard};
 use pyql_expression::visit;
@@ -77,7 +78,7 @@ impl Definer<'_> {
         self.put_types(vec![new])
     }
 
-    fn domain_default(&self, domain: &UserType, expr: &Expr) -> Result<Option<String>> {
+    fn domain_default(&self, domain: &UserType, expr: &Expr) -> Result<Option<StoredSql>> {
         let column = Column {
             name: domain.defined.name.clone(),
             domain: None,
@@ -121,7 +122,7 @@ impl Definer<'_> {
         domain.checks.push(DomainCheck {
             id: self.object(),
             name,
-            expression: self.text_of(expr, &condition, Some(&table)),
+            expression: self.text_of(expr, &condition, Some(&table))?,
             not_valid,
         });
         Ok(())

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::routine::{Routine, called_in, pseudo_type_name};
+use pyql_catalog::routine::{Routine, pseudo_type_name};
+use pyql_catalog::stored_sql::{ObjectRef, StoredSql};
 use pyql_expression::function::resolve;
 use pyql_expression::function::routine_text::is_aggregate;
 use pyql_parser::syntax::{Path, RoutineKind, Signature};
@@ -110,9 +111,10 @@ impl Definer<'_> {
         if !self.schema.routines.contains_key(&routine.id) {
             return Ok(());
         }
-        let calls = |text: &String| called_in(text).any(|it| it == routine.id);
+        let object = ObjectRef::Routine(routine.id);
+        let calls = |sql: &StoredSql| sql.depends_on(object);
         self.drop_views_using("", true, |view| calls(&view.query))?;
-        let mut dropped = self.drop_callers(Called::Routine(routine.id))?;
+        let mut dropped = self.drop_callers(Called::Object(object))?;
         for table in self.schema.triggers.clone().keys() {
             dropped.extend(self.drop_triggers(*table, |it| {
                 it.routine == routine.id || it.condition.iter().any(calls)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pyql_base::error::{Result, StatementNotice};
 use pyql_catalog::change::SchemaChange;
-use pyql_parser::parse::casts;
+use pyql_catalog::stored_sql::{ObjectRef, StoredSql};
 use pyql_parser::syntax::{Drop, DropKind, Name, Place, TypeAction};
 use pyql_types::Type;
 use pyql_types::id::{ObjectId, TableId};
@@ -130,7 +130,7 @@ impl Definer<'_> {
             ));
         }
         for check in &user.checks {
-            if self.names_type(&check.expression, used)? {
+            if names_type(&check.expression, used) {
                 actions.push((
                     format!("constraint {}", check.name),
                     TypeAction::DropCheck {
@@ -141,7 +141,7 @@ impl Definer<'_> {
             }
         }
         if let Some(default) = &user.default
-            && self.names_type(default, used)?
+            && names_type(default, used)
         {
             actions.push((
                 format!("default value for type {}", self.shown_type(&ty)),
@@ -167,8 +167,8 @@ impl Definer<'_> {
             return Ok(());
         };
         for column in table.columns.iter().rev() {
-            let generated = column.generated.as_deref().unwrap_or_default();
-            if !column.declared().same_base(used) && !self.names_type(generated, used)? {
+            let is_computed = column.generated.iter().any(|sql| names_type(sql, used));
+            if !column.declared().same_base(used) && !is_computed {
                 continue;
             }
             let of = self.shown(table.namespace, &table.name);
@@ -206,7 +206,7 @@ impl Definer<'_> {
         let mut found = Vec::new();
         for column in &of.columns {
             if let Some(default) = &column.default
-                && self.names_type(default, ty)?
+                && names_type(default, ty)
             {
                 let what = format!("default value for column {} of table {name}", column.name);
                 found.push((
@@ -220,7 +220,7 @@ impl Definer<'_> {
             }
         }
         for check in &of.checks {
-            if self.names_type(&check.expression, ty)? {
+            if names_type(&check.expression, ty) {
                 found.push((
                     format!("constraint {} on table {name}", check.name),
                     SchemaChange::DropConstraint {
@@ -231,8 +231,7 @@ impl Definer<'_> {
             }
         }
         for index in &of.indexes {
-            let texts: Vec<&str> = index.texts().map(String::as_str).collect();
-            if self.names_type(&texts.join(", "), ty)? {
+            if index.expressions().any(|sql| names_type(sql, ty)) {
                 found.push((
                     format!("index {}", self.shown(of.namespace, &index.name)),
                     SchemaChange::DropIndex {
@@ -248,12 +247,11 @@ impl Definer<'_> {
         }
         Ok(())
     }
+}
 
-    /// Whether a stored text has a cast to the type, or to an array of it.
-    fn names_type(&self, text: &str, ty: &Type) -> Result<bool> {
-        let mut named = casts::find(text)?
-            .into_iter()
-            .filter_map(|it| self.schema.stored_type(&it.path));
-        Ok(named.any(|it| it.same_base(ty)))
-    }
+/// Whether a stored expression names a type, or an array of it.
+fn names_type(sql: &StoredSql, ty: &Type) -> bool {
+    [ty.oid(), ty.array_oid()]
+        .into_iter()
+        .any(|oid| sql.depends_on(ObjectRef::Type(oid)))
 }

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Column, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::{evaluate, visit};
 use pyql_parser::syntax::{ColumnConstraintKind, ColumnDefinition, Expr, Name, Place};
+use pyql_types::id::ColumnId;
 
 use super::define::Definer;
 use super::drop::has_dependents;
@@ -65,13 +67,13 @@ impl Definer<'_> {
         evaluate::is_immutable(&value)
     }
 
-    /// Checks the expression of a generated column, and returns its canonical text.
+    /// Checks the expression of a generated column, and returns its stored form.
     pub(super) fn generation_text(
         &self,
         expr: &Expr,
         table: &Arc<Table>,
         column: &Column,
-    ) -> Result<String> {
+    ) -> Result<StoredSql> {
         let value = self.binder(Some(table), Clause::Generated, |binder| {
             let value = binder.expression(expr)?;
             let used = binder.scopes.iter().flat_map(|scope| &scope.uses);
@@ -100,13 +102,13 @@ impl Definer<'_> {
                 None => binder.assigned(value, column, expr.place),
             }
         })?;
-        Ok(self.text_of(expr, &value, Some(table)))
+        self.text_of(expr, &value, Some(table))
     }
 
     /// Binds the value of a generated column.
     pub(super) fn generated_value(
         &self,
-        text: &str,
+        text: &StoredSql,
         table: &Arc<Table>,
         column: &Column,
     ) -> Result<Expression> {
@@ -114,32 +116,6 @@ impl Definer<'_> {
         self.binder(None, Clause::Generated, |binder| {
             binder.assigned(value, column, Place(0))
         })
-    }
-
-    /// The generated columns that are computed from the column at a position.
-    pub(super) fn generated_from<'t>(
-        &self,
-        table: &'t Arc<Table>,
-        place: usize,
-    ) -> Result<Vec<&'t Column>> {
-        let mut found = Vec::new();
-        for column in &table.columns {
-            if let Some(text) = &column.generated
-                && self.mentions(text, table, place)?
-            {
-                found.push(column);
-            }
-        }
-        Ok(found)
-    }
-
-    /// Whether a stored expression refers to the column at a position.
-    pub(super) fn mentions(&self, text: &str, table: &Arc<Table>, place: usize) -> Result<bool> {
-        let mut found = false;
-        visit::columns(&self.stored(text, table)?, &mut |_, column| {
-            found |= column == place
-        });
-        Ok(found)
     }
 
     /// Drops a column after the views and generated columns that use it. Without CASCADE,
@@ -151,7 +127,7 @@ impl Definer<'_> {
         if_exists: bool,
         cascade: bool,
     ) -> Result<()> {
-        if let Some((place, column)) = table.column_named(&name.text) {
+        if let Some((_, column)) = table.column_named(&name.text) {
             let of = self.shown(table.namespace, &table.name);
             let what = format!("column {} of table {of}", name.text);
             self.drop_views_using(&what, cascade, |view| view.uses_column(table, column.id))?;
@@ -162,7 +138,7 @@ impl Definer<'_> {
                     self.drop_defaults(&sequence, &going, &what, cascade)?;
                 }
             }
-            for generated in self.generated_from(table, place)? {
+            for generated in generated_from(table, column.id) {
                 let other = format!("column {} of table {of}", generated.name);
                 if !cascade {
                     return Err(has_dependents(
@@ -208,4 +184,10 @@ impl Definer<'_> {
         self.notices.push(StatementNotice::skipped(message));
         Ok(())
     }
+}
+
+/// The generated columns that are computed from a column.
+pub(super) fn generated_from(table: &Table, input: ColumnId) -> impl Iterator<Item = &Column> {
+    let columns = table.columns.iter();
+    columns.filter(move |column| column.generated.iter().any(|sql| sql.uses_column(input)))
 }

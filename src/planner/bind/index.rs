@@ -6,9 +6,10 @@ use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::index_method::IndexMethod;
 use pyql_catalog::properties::Collation;
-use pyql_catalog::routine::has_calls;
 use pyql_catalog::schema::{Index, IndexColumn, IndexKey, IndexOptions, Schema, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::stored;
 use pyql_expression::visit;
 use pyql_parser::parse;
 use pyql_parser::syntax::{CreateIndex, Expr, Name, Node, Path, SortItem};
@@ -115,7 +116,8 @@ impl Definer<'_> {
             predicate: filter
                 .as_ref()
                 .zip(create.filter.as_ref())
-                .map(|(filter, expr)| self.index_text(expr, filter, table)),
+                .map(|(filter, expr)| self.index_text(expr, filter, table))
+                .transpose()?,
             options: IndexOptions {
                 include,
                 method,
@@ -169,12 +171,12 @@ impl Definer<'_> {
     }
 
     /// The text as it was written, unless it has calls that were replaced.
-    fn index_text(&self, expr: &Expr, bound: &Expression, table: &Arc<Table>) -> String {
-        let text = self.text_of(expr, bound, Some(table));
-        if has_calls(&text) && !visit::any(bound, &mut |it| it.called_routine().is_some()) {
-            self.deparse(bound, Some(table))
+    fn index_text(&self, expr: &Expr, bound: &Expression, table: &Arc<Table>) -> Result<StoredSql> {
+        let sql = self.text_of(expr, bound, Some(table))?;
+        if sql.has_calls() && !visit::any(bound, &mut |it| it.called_routine().is_some()) {
+            self.resolved(&self.deparse(bound, Some(table)), Some(table))
         } else {
-            text
+            Ok(sql)
         }
     }
 
@@ -208,7 +210,7 @@ impl Definer<'_> {
                     Node::Collate { operand, .. } => operand,
                     _ => &item.by,
                 };
-                IndexKey::Expression(self.index_text(key, &bound, table), bound.ty.clone())
+                IndexKey::Expression(self.index_text(key, &bound, table)?, bound.ty.clone())
             }
         };
         let column = IndexColumn {
@@ -294,8 +296,9 @@ pub(super) fn key_names(table: &Table, index: &Index, schema: &Schema) -> String
     for column in &index.columns {
         let own = match &column.key {
             IndexKey::Column(id) => name(id).to_owned(),
-            IndexKey::Expression(text, _) => {
-                let own = parse::parse_expression(text).map(|it| name_of(&it));
+            IndexKey::Expression(sql, _) => {
+                let text = stored::text(sql, Some(table), schema);
+                let own = parse::parse_expression(&text).map(|it| name_of(&it));
                 own.ok().filter(|it| it != UNNAMED).map_or_else(
                     || "expr".to_owned(),
                     |it| schema.function_name(&it).to_owned(),

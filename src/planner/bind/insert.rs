@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use pyql_base::error::{Result, SqlState};
 use pyql_catalog::schema::{Index, IndexKey, PrimaryKey, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::coerce::Strength;
 use pyql_expression::evaluate::is_evaluable;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{
     Body, CommonTable, Distinct, OutputColumn, Query as Bound, RelationId,
 };
+use pyql_expression::stored;
 use pyql_expression::visit::is_volatile;
 use pyql_parser::syntax::{
     ConflictTarget, Expr, Insert, Name, Node, OnConflict, Overriding, Path, Place, Query, QueryBody,
@@ -436,10 +438,11 @@ impl Binder<'_> {
     /// `relation` here.
     pub(super) fn table_text(
         &self,
-        text: &str,
+        sql: &StoredSql,
         table: &Arc<Table>,
         relation: RelationId,
     ) -> Result<Expression> {
+        let text = &stored::text(sql, Some(table), self.binding.schema);
         let syntax = pyql_parser::parse::parse_expression(text)?;
         let mut inner = Binder::new(&self.binding, text, &[]);
         inner.stored = true;

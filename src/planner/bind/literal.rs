@@ -3,8 +3,10 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::coerce::Strength;
+use pyql_expression::evaluate::cast::cast;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::{names, registry};
+use pyql_expression::stored::object_kind;
 use pyql_parser::parse;
 use pyql_parser::syntax::Place;
 use pyql_types::{Numeric, Type, Value};
@@ -95,10 +97,11 @@ impl Binder<'_> {
             return Ok(None);
         };
         // A text that has a type, as in `nextval('s'::text)`, is looked up each time it is used.
-        if expression.ty != Type::Unknown
-            || !matches!(to, Type::Regclass | Type::Regtype | Type::Regnamespace)
-        {
+        if expression.ty != Type::Unknown || object_kind(to).is_none() {
             return Ok(None);
+        }
+        if !matches!(to, Type::Regclass | Type::Regtype | Type::Regnamespace) {
+            return self.defined_objects(text, to, place);
         }
         let oid = match (text.parse::<u32>(), to) {
             (Ok(oid), _) => oid,
@@ -115,6 +118,21 @@ impl Binder<'_> {
         };
         let value = Value::Int(i64::from(oid));
         Ok(Some(Expression::constant(value, to.clone())))
+    }
+
+    /// Binds a literal that names a routine, or an array of objects, if it is in a definition.
+    /// Other statements look the names up when they run.
+    fn defined_objects(&self, text: &str, to: &Type, place: Place) -> Result<Option<Expression>> {
+        if !self.stored && !self.as_written && self.notes.is_none() {
+            return Ok(None);
+        }
+        let context = self.binding.context.over(self.binding.schema);
+        match cast(Value::text(text), &Type::Text, to, true, &context) {
+            Ok(oids) => Ok(Some(Expression::constant(oids, to.clone()))),
+            // A restored definition may name something that was dropped.
+            Err(_) if self.stored => Ok(None),
+            Err(error) => Err(error.with_position(self.position(place))),
+        }
     }
 
     /// Finds the oid of the table, index or sequence that a text names.

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use pyql_base::error::Result;
 use pyql_catalog::schema::Table;
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::coerce::Strength;
 use pyql_expression::expression::Expression;
 use pyql_expression::query::RelationId;
+use pyql_expression::stored;
 use pyql_parser::parse;
 use pyql_parser::syntax::Place;
 use pyql_types::Type;
@@ -17,6 +19,19 @@ use super::{Binder, Binding};
 /// Binds a stored expression over the columns of one table, such as a check or
 /// an index key. Also returns the relation that its columns refer to.
 pub fn table_expression(
+    sql: &StoredSql,
+    table: &Arc<Table>,
+    binding: &Binding<'_>,
+) -> Result<(Expression, RelationId)> {
+    canonical_expression(
+        &stored::text(sql, Some(table), binding.schema),
+        table,
+        binding,
+    )
+}
+
+/// Like [`table_expression`], for canonical text with names, as in a log entry.
+pub fn canonical_expression(
     text: &str,
     table: &Arc<Table>,
     binding: &Binding<'_>,

@@ -315,13 +315,10 @@ impl Definer<'_> {
         if sequence.namespace != namespace && !sequence.hidden {
             self.expect_free(&sequence.name)?;
         }
-        self.redefine(
-            sequence,
-            Sequence {
-                namespace,
-                ..sequence.clone()
-            },
-        )
+        self.change(SchemaChange::AlterSequence(Sequence {
+            namespace,
+            ..sequence.clone()
+        }))
     }
 
     /// The sequences that move and are dropped with a table.

@@ -4,7 +4,6 @@
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::privilege::{Privileges, Role};
 use pyql_catalog::rights::{Condition, Policy};
-use pyql_catalog::routine::called_in;
 use pyql_parser::syntax::{Name, Path, PolicyAction, PolicyClauses};
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 
@@ -135,13 +134,13 @@ impl Definer<'_> {
         Ok(Condition {
             uses: query.notes.uses(),
             types: query.notes.user_types(&self.schema),
-            query: query.text,
+            query: query.resolved(&self.schema, &self.binding)?,
         })
     }
 
-    /// Writes the names that the statement has changed into the policies. Those that have lost
-    /// something are dropped by CASCADE, and are otherwise an error.
-    pub(super) fn rewrite_policies(&mut self, cascade: bool) -> Result<()> {
+    /// Adapts the policies to the columns and types that the statement has changed. Those that have
+    /// lost something are dropped by CASCADE, and are otherwise an error.
+    pub(super) fn retype_policies(&mut self, cascade: bool) -> Result<()> {
         for (oid, old) in &self.binding.schema.rights {
             if old.policies.is_empty() || !self.schema.has_object(*oid) {
                 continue;
@@ -174,7 +173,7 @@ impl Definer<'_> {
                     .chain(&mut policy.check)
                     .filter(|_| is_old)
                 {
-                    self.follow_names(condition, &shown)?;
+                    self.retype_condition(condition, &shown)?;
                 }
                 rights.policies.push(policy);
             }
@@ -200,9 +199,16 @@ impl Definer<'_> {
         let before = self.binding.schema;
         let after = &self.schema;
         let named = condition.uses.keys().chain(&condition.types).copied();
-        let mut objects = named.chain(called_in(&condition.query).map(|it| it.0));
+        let mut objects = named.chain(condition.query.calls().map(|id| id.0));
         if let Some(oid) = objects.find(|it| before.has_object(*it) && !after.has_object(*it)) {
             return Some(self.in_words(oid));
+        }
+        let mut dropped = condition
+            .query
+            .constants()
+            .filter(|object| !after.contains(*object));
+        if let Some(what) = dropped.find_map(|object| self.described_before(object)) {
+            return Some(what);
         }
         columns(condition).find_map(|(table, id)| {
             let name = &before.heading(table)?.column(id)?.name;
@@ -211,7 +217,7 @@ impl Definer<'_> {
         })
     }
 
-    fn follow_names(&self, condition: &mut Condition, shown: &str) -> Result<()> {
+    fn retype_condition(&self, condition: &mut Condition, shown: &str) -> Result<()> {
         let schemas = [self.binding.schema, &self.schema];
         for (table, id) in columns(condition) {
             let [old, new] = schemas.map(|it| it.heading(table)?.column(id));

@@ -1,15 +1,15 @@
-//! Replaces the definition of a type everywhere: in other types, columns and stored texts.
+//! Replaces the definition of a type everywhere: in other types, columns and constants.
 
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::{Column, Index, Schema, Table};
+use pyql_catalog::schema::{Column, Schema, Table};
+use pyql_catalog::stored_sql::{Fragment, StoredSql};
 use pyql_catalog::user_type::UserType;
 use pyql_expression::deparse::identifier;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::visit;
-use pyql_parser::parse::casts;
 use pyql_types::id::ObjectId;
 use pyql_types::settings::Io;
 use pyql_types::ty::Defined;
@@ -17,7 +17,10 @@ use pyql_types::{Type, cast, text};
 
 use super::define::Definer;
 
-/// A new definition, and the schema in which stored texts still mean the old one.
+/// Changes an expression, and returns whether that has made a difference.
+pub(super) type SqlEdit<'a> = &'a dyn Fn(&mut StoredSql) -> Result<bool>;
+
+/// A new definition, and the schema that has the old one.
 struct Redefinition<'a> {
     before: &'a Schema,
     new: &'a Arc<Defined>,
@@ -31,11 +34,11 @@ impl Definer<'_> {
             before: &before,
             new: &new.defined,
         };
-        let edit = |text: &mut String| redefinition.edit(text);
-        // Checks and indexes are absent while their texts do not match the types.
+        let edit = |sql: &mut StoredSql| redefinition.edit(sql);
+        // Checks and indexes are absent while their constants do not match the types.
         let mut afterwards = Vec::new();
         for table in before.tables.values() {
-            self.withdraw_texts(table, &edit, &mut afterwards)?;
+            self.withdraw_expressions(table, &edit, &mut afterwards)?;
         }
         for (table, column) in self.columns_with(new.id()) {
             let declared = column.declared().with_definition(&new.defined);
@@ -66,13 +69,8 @@ impl Definer<'_> {
             if let Type::Defined(defined) = user.ty().with_definition(&new.defined) {
                 user.defined = defined;
             }
-            for text in user
-                .checks
-                .iter_mut()
-                .map(|it| &mut it.expression)
-                .chain(&mut user.default)
-            {
-                redefinition.edit(text)?;
+            for sql in user.expressions_mut() {
+                edit(sql)?;
             }
             if user != **old {
                 types.push(user);
@@ -85,6 +83,94 @@ impl Definer<'_> {
         afterwards
             .into_iter()
             .try_for_each(|change| self.change(change))
+    }
+
+    /// Edits the defaults of parameters and the conditions of triggers.
+    fn edit_routines(&mut self, before: &Schema, edit: SqlEdit<'_>) -> Result<()> {
+        for old in before.routines.values() {
+            let mut routine = (**old).clone();
+            for sql in routine.parameters.iter_mut().flat_map(|it| &mut it.default) {
+                edit(sql)?;
+            }
+            self.put_routine(routine)?;
+        }
+        for table in before.triggers.keys() {
+            let mut triggers = self.triggers(*table);
+            for sql in triggers.iter_mut().flat_map(|it| &mut it.condition) {
+                edit(sql)?;
+            }
+            self.put_triggers(*table, triggers)?;
+        }
+        Ok(())
+    }
+
+    fn edit_view_defaults(&mut self, before: &Schema, edit: SqlEdit<'_>) -> Result<()> {
+        for view in before.view_headings() {
+            for column in &view.columns {
+                if let Some(mut sql) = column.default.clone()
+                    && edit(&mut sql)?
+                {
+                    self.put_default(view.id, column.id, Some(sql))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the checks and indexes whose expressions change, and collects the steps that bring the
+    /// new ones.
+    fn withdraw_expressions(
+        &mut self,
+        of: &Table,
+        edit: SqlEdit<'_>,
+        afterwards: &mut Vec<SchemaChange>,
+    ) -> Result<()> {
+        let table = of.id;
+        for column in &of.columns {
+            if let Some(mut sql) = column.generated.clone()
+                && edit(&mut sql)?
+            {
+                let set = |generated| SchemaChange::SetGenerated {
+                    table,
+                    column: column.id,
+                    generated,
+                };
+                self.change(set(None))?;
+                afterwards.push(set(Some(sql)));
+            }
+            if let Some(mut sql) = column.default.clone()
+                && edit(&mut sql)?
+            {
+                afterwards.push(SchemaChange::SetDefault {
+                    table,
+                    column: column.id,
+                    default: Some(sql),
+                });
+            }
+        }
+        for mut check in of.checks.iter().cloned() {
+            if edit(&mut check.expression)? {
+                self.change(SchemaChange::DropConstraint {
+                    table,
+                    constraint: check.id,
+                })?;
+                afterwards.push(SchemaChange::AddCheck { table, check });
+            }
+        }
+        for old in &of.indexes {
+            let mut index = old.clone();
+            for sql in index.expressions_mut() {
+                edit(sql)?;
+            }
+            if index != *old {
+                self.change(SchemaChange::DropIndex {
+                    table,
+                    index: index.id,
+                })?;
+                afterwards.push(SchemaChange::AddIndex { table, index });
+            }
+        }
+        Ok(())
     }
 
     /// The columns whose types contain this one.
@@ -103,7 +189,7 @@ impl Definer<'_> {
     /// Fails if a stored expression computes with values of a composite type. It might not be
     /// valid for other attributes.
     pub(super) fn expect_no_expressions(&self, user: &UserType) -> Result<()> {
-        let check = |text: &String, table: &Arc<Table>, assigned_to: &Type| {
+        let check = |text: &StoredSql, table: &Arc<Table>, assigned_to: &Type| {
             let uses = &mut |part: &Expression| {
                 let ty = match part.kind {
                     ExpressionKind::Record(_) => assigned_to,
@@ -130,7 +216,7 @@ impl Definer<'_> {
             }
             let checks = table.checks.iter().map(|it| &it.expression);
             checks
-                .chain(table.indexes.iter().flat_map(Index::texts))
+                .chain(table.indexes.iter().flat_map(|index| index.expressions()))
                 .try_for_each(|text| check(text, table, &Type::Unknown))?;
         }
         for domain in self.schema.types.values() {
@@ -149,34 +235,21 @@ impl Definer<'_> {
 }
 
 impl Redefinition<'_> {
-    /// Replaces the name and the constants of the type in a stored text. Returns whether the
-    /// text has changed.
-    fn edit(&self, stored: &mut String) -> Result<bool> {
-        let original = stored.clone();
+    /// Converts the constants of the type in an expression. Returns whether one has changed.
+    fn edit(&self, sql: &mut StoredSql) -> Result<bool> {
         let io = Io::stored();
-        for found in casts::find(&original)?.into_iter().rev() {
-            let Some(named) = self
-                .before
-                .stored_type(&found.path)
-                .filter(|it| it.contains(self.new.oid))
-            else {
-                continue;
-            };
-            stored.replace_range(found.range, &named.with_definition(self.new).to_string());
-            if let Some((constant, range)) = found.literal {
-                let old = if found.is_array {
-                    Type::Array(Box::new(named.clone())).base()
-                } else {
-                    named.base()
-                };
+        let converted = sql.try_edit(|fragment| -> Result<()> {
+            if let Fragment::Literal(oid, constant) = fragment
+                && let Some(old) = self.before.type_with(*oid)
+                && old.contains(self.new.oid)
+            {
+                let old = old.base();
                 let new = old.with_definition(self.new);
-                let value = cast::cast(&text::input(&constant, &old, io)?, &old, &new, false, io)?;
-                stored.replace_range(
-                    range,
-                    &format!("'{}'", text::to_text(&value, &new, io).replace('\'', "''")),
-                );
+                let value = cast::cast(&text::input(constant, &old, io)?, &old, &new, false, io)?;
+                *constant = text::to_text(&value, &new, io);
             }
-        }
-        Ok(*stored != original)
+            Ok(())
+        })?;
+        Ok(std::mem::replace(sql, converted) != *sql)
     }
 }

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::{Column, PrimaryKey, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::coerce::Strength;
 use pyql_expression::evaluate::is_evaluable;
 use pyql_expression::expression::Expression;
 use pyql_expression::query::{CommonTable, From, RelationId};
+use pyql_expression::stored;
 use pyql_expression::{coerce, visit};
 use pyql_parser::parse;
 use pyql_parser::syntax::{Name, Place, Target};
@@ -183,7 +185,8 @@ impl Binder<'_> {
     }
 
     /// Binds a stored expression without columns.
-    pub(super) fn stored_expression(&self, text: &str) -> Result<Expression> {
+    pub(super) fn stored_expression(&self, sql: &StoredSql) -> Result<Expression> {
+        let text = &stored::text(sql, None, self.binding.schema);
         let syntax = parse::parse_expression(text)?;
         let mut inner = Binder::new(&self.binding, text, &[]);
         inner.as_written = self.as_written;

@@ -149,11 +149,12 @@ impl Definer<'_> {
                 }
             })
         });
+        let default = default.map(|value| self.resolved(&self.deparse(&value?, None), None));
         Ok(Parameter {
             mode: definition.mode,
             name: definition.name.clone(),
             ty,
-            default: default.transpose()?.map(|it| self.deparse(&it, None)),
+            default: default.transpose()?,
         })
     }
 

@@ -230,7 +230,10 @@ impl<'a> Binder<'a> {
                 }
                 (_, Some(only)) => only,
                 (default, None) => {
-                    let default = self.stored_expression(default.as_deref().unwrap_or("NULL"))?;
+                    let default = match default {
+                        Some(sql) => self.stored_expression(sql)?,
+                        None => Expression::constant(Value::Null, Type::Unknown),
+                    };
                     self.coerce(default, &ty, Strength::Assignment, Place(0))?
                 }
             };

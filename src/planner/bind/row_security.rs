@@ -9,6 +9,7 @@ use pyql_catalog::rights::{Condition, Policy};
 use pyql_catalog::schema::Table;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{From, Query, RelationId};
+use pyql_expression::stored;
 use pyql_expression::visit;
 use pyql_parser::parse;
 use pyql_parser::syntax::FromItem;
@@ -253,7 +254,7 @@ impl<'a> Binder<'a> {
             .iter()
             .position(|it| it.0 == policy.id)
             .unwrap_or_else(|| {
-                self.text_bytes += policy.conditions().map(|it| it.query.len()).sum::<usize>();
+                self.text_bytes += policy.conditions().map(|it| it.query.size()).sum::<usize>();
                 used.push((policy.id, false));
                 used.len() - 1
             });
@@ -264,15 +265,17 @@ impl<'a> Binder<'a> {
             );
             return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
         }
-        let (from, expr) = parse::parse_condition(&condition.query)?;
+        let (from, expr) =
+            parse::parse_condition(&stored::text(&condition.query, None, self.binding.schema))?;
         let alias = match &from {
-            FromItem::Table { alias, .. } => alias.as_ref().map(|it| it.name.text.as_str()),
+            FromItem::Table { alias, .. } => alias.as_ref(),
             _ => None,
         };
-        let mut item = Item::table(table, relation, alias);
+        let mut item = Item::table(table, relation, alias.map(|alias| alias.name.text.as_str()));
+        self.rename_columns(&mut item, alias)?;
         // A policy may read columns that the user may not.
         item.columns.iter_mut().for_each(|it| it.origin = None);
-        let bound = self.apart(&condition.query, |binder| {
+        let bound = self.apart(|binder| {
             binder.scopes.push(Scope {
                 items: vec![item],
                 relations: vec![relation],
@@ -282,7 +285,7 @@ impl<'a> Binder<'a> {
             binder.condition(&expr, "POLICY")
         });
         self.checked.policies[at].1 = false;
-        bound.map_err(Error::without_position)
+        bound
     }
 
     /// Lets a query use indexes in spite of its barriers. `is_whole` if it is all of the statement.

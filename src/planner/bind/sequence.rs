@@ -5,8 +5,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Column, Namespace, Schema, Sequence, Table};
-use pyql_expression::function::names::stored_name;
-use pyql_parser::parse::literal;
+use pyql_catalog::stored_sql::ObjectRef;
 use pyql_parser::syntax::{Name, Path, SequenceOption};
 use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
@@ -111,40 +110,9 @@ impl Definer<'_> {
             sequence.name.clone_from(&name.text);
         }
         if sequence != *found {
-            self.redefine(&found, sequence)?;
+            self.change(SchemaChange::AlterSequence(sequence))?;
         }
         Ok(TAG)
-    }
-
-    /// Replaces the definition of a sequence. If it is renamed or moved, the defaults
-    /// that refer to it are changed as well.
-    pub(super) fn redefine(&mut self, before: &Sequence, sequence: Sequence) -> Result<()> {
-        let old = regclass_text(before);
-        let new = regclass_text(&sequence);
-        let mut defaults = Vec::new();
-        if old != new {
-            for table in self
-                .schema
-                .tables
-                .values()
-                .chain(self.schema.view_headings())
-            {
-                for column in &table.columns {
-                    let Some(text) = &column.default else {
-                        continue;
-                    };
-                    if text.contains(&old) {
-                        let default = Some(text.replace(&old, &new));
-                        defaults.push((table.id, column.id, default));
-                    }
-                }
-            }
-        }
-        self.change(SchemaChange::AlterSequence(sequence))?;
-        for (table, column, default) in defaults {
-            self.put_default(table, column, default)?;
-        }
-        Ok(())
     }
 
     pub(super) fn find_sequence(&self, path: &Path) -> Option<Arc<Sequence>> {
@@ -339,17 +307,6 @@ pub(super) fn new_sequence(id: ObjectId, namespace: Namespace, name: &str, ty: T
     }
 }
 
-/// Returns the default expression that takes the next value of a sequence.
-pub(super) fn next_value_text(sequence: &Sequence) -> String {
-    format!("nextval({})", regclass_text(sequence))
-}
-
-/// Returns the constant by which stored expressions refer to a sequence.
-fn regclass_text(sequence: &Sequence) -> String {
-    let name = literal(&stored_name(sequence.namespace, &sequence.name));
-    format!("{name}::regclass")
-}
-
 /// Sets the type. A limit that was the default of the old type becomes that of the new one.
 pub(super) fn set_sequence_type(sequence: &mut Sequence, ty: Type) {
     let before = limits(&sequence.ty);
@@ -413,17 +370,17 @@ fn check_bounds(sequence: &Sequence) -> Result<()> {
 
 /// Finds the columns whose default refers to a sequence, each with its position.
 pub(super) fn users_of(schema: &Schema, sequence: &Sequence) -> Vec<(Arc<Table>, usize)> {
-    let name = regclass_text(sequence);
+    let object = ObjectRef::Relation(sequence.id.0);
     let mut users = Vec::new();
     for table in schema
-        .tables_with_default(&name)
+        .tables_with_default(sequence.id.0)
         .chain(schema.view_headings())
     {
         for (place, column) in table.visible() {
             if column
                 .default
                 .as_ref()
-                .is_some_and(|text| text.contains(&name))
+                .is_some_and(|sql| sql.depends_on(object))
             {
                 users.push((table.clone(), place));
             }

@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::{
-    Check, Column, CommentTarget, Identity, IndexKey, PrimaryKey, Sequence, Table,
-};
+use pyql_catalog::schema::{Check, Column, CommentTarget, Identity, PrimaryKey, Sequence, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::coerce;
 use pyql_expression::coerce::Strength;
 use pyql_expression::query::Query;
@@ -21,7 +20,7 @@ use pyql_types::id::{ColumnId, ObjectId, TableId};
 
 use super::define::Definer;
 use super::scope::Clause;
-use super::sequence::{HIDDEN_KEY, new_sequence, next_value_text};
+use super::sequence::{HIDDEN_KEY, new_sequence};
 
 /// The maximum number of columns of a table, as in PostgreSQL.
 pub(super) const MAX_COLUMNS: usize = 1600;
@@ -96,6 +95,7 @@ impl Definer<'_> {
                 indexes: Vec::new(),
                 foreign_keys: Vec::new(),
                 checks: Vec::new(),
+                is_stored_by_id: false,
             }),
             sequences: Vec::new(),
             defaults: Vec::new(),
@@ -146,12 +146,12 @@ impl Definer<'_> {
         draft.edit().next_column += 1;
         if serial.is_some() {
             let sequence = self.own_sequence(draft, &column, &[])?;
-            column.default = Some(next_value_text(&sequence));
+            column.default = Some(StoredSql::next_value(sequence.id));
             draft.sequences.push(sequence);
         }
         if let Some(expr) = self.generation(definition, &draft.table, &column)? {
             // The text follows when all columns are known.
-            column.generated = Some(String::new());
+            column.generated = Some(StoredSql::default());
             draft.defaults.push((column.id, expr.clone()));
         }
         self.column_constraints(draft, &mut column, definition)?;
@@ -310,8 +310,8 @@ impl Definer<'_> {
         Ok(sequence)
     }
 
-    /// Returns the canonical text of a default, or `None` if it is NULL.
-    pub(super) fn default_text(&self, expr: &Expr, column: &Column) -> Result<Option<String>> {
+    /// Returns the stored form of a default, or `None` if it is NULL.
+    pub(super) fn default_text(&self, expr: &Expr, column: &Column) -> Result<Option<StoredSql>> {
         let value = self.binder(None, Clause::Default, |binder| {
             let value = binder.expression(expr).map_err(|error| {
                 match error.state() {
@@ -347,7 +347,7 @@ impl Definer<'_> {
         {
             return Ok(None);
         }
-        Ok(Some(self.text_of(expr, &value, None)))
+        self.text_of(expr, &value, None).map(Some)
     }
 
     /// Handles LIKE: copies the columns of another table, and the parts that
@@ -363,7 +363,7 @@ impl Definer<'_> {
             let position = pyql_parser::parse::position(self.text, place);
             return Err(self.unknown_relation(path).with_position(Some(position)));
         };
-        let mut renumbered: Vec<(ColumnId, ColumnId)> = Vec::new();
+        let first = draft.table.columns.len();
         for (_, original) in source.visible() {
             if draft.table.column_named(&original.name).is_some() {
                 return Err(Error::new(
@@ -382,7 +382,7 @@ impl Definer<'_> {
                 ..original.clone()
             };
             draft.edit().next_column += 1;
-            renumbered.push((original.id, column.id));
+
             let from = CommentTarget::Column(source.id, original.id);
             self.copy_remarks(
                 from,
@@ -413,11 +413,17 @@ impl Definer<'_> {
             }
             draft.edit().columns.push(column);
         }
+        // A generated column may use those that follow it.
+        for at in first..draft.table.columns.len() {
+            let generated = draft.table.columns[at].generated.as_ref();
+            let generated = generated.map(|sql| draft.table.expression_like(sql, &source));
+            draft.edit().columns[at].generated = generated;
+        }
         if options.contains(&LikeOption::Constraints) {
             self.like_checks(draft, &source, options);
         }
         if options.contains(&LikeOption::Indexes) {
-            self.like_indexes(draft, &source, &renumbered, options);
+            self.like_indexes(draft, &source, options);
         }
         Ok(())
     }
@@ -428,22 +434,18 @@ impl Definer<'_> {
             self.names().take_constraint(&check.name);
             let [from, to] = [check.id, id].map(CommentTarget::Constraint);
             self.copy_remarks(from, to, options);
+            let expression = draft.table.expression_like(&check.expression, source);
             // The new table has no rows that could violate it.
             draft.edit().checks.push(Check {
                 id,
+                expression,
                 not_valid: false,
                 ..check.clone()
             });
         }
     }
 
-    fn like_indexes(
-        &mut self,
-        draft: &mut Draft,
-        source: &Table,
-        renumbered: &[(ColumnId, ColumnId)],
-        options: &[LikeOption],
-    ) {
+    fn like_indexes(&mut self, draft: &mut Draft, source: &Table, options: &[LikeOption]) {
         if let PrimaryKey::Declared {
             id,
             columns,
@@ -476,18 +478,8 @@ impl Definer<'_> {
             });
         }
         for index in &source.indexes {
-            let mut copy = index.clone();
+            let mut copy = draft.table.index_like(index, source);
             copy.id = self.object();
-            let keys = copy.columns.iter_mut();
-            let keys = keys.filter_map(|column| match &mut column.key {
-                IndexKey::Column(id) => Some(id),
-                IndexKey::Expression(..) => None,
-            });
-            for id in keys.chain(&mut copy.options.include) {
-                if let Some((_, new)) = renumbered.iter().find(|(old, _)| old == id) {
-                    *id = *new;
-                }
-            }
             let [from, to] = [index.id, copy.id].map(CommentTarget::Relation);
             self.copy_remarks(from, to, options);
             draft.copied.push(copy);

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::rights::RightsChange;
-use pyql_catalog::routine::called_in;
-use pyql_catalog::schema::{IndexKey, Namespace, Schema, Table};
+use pyql_catalog::schema::{Namespace, Schema};
+use pyql_catalog::stored_sql::{ObjectRef, StoredSql};
 use pyql_catalog::temporary::{OnCommit, names_temporary};
 use pyql_types::Type;
 use pyql_types::id::{ObjectId, TEMPORARY_IDS, TableId};
@@ -97,12 +97,7 @@ fn depends_on_temporary(change: &SchemaChange, schema: &Schema) -> bool {
         SchemaChange::SetType { using, .. } if names_temporary(using) => return true,
         SchemaChange::PutTypes(types) => {
             return types.iter().any(|user| {
-                let mut texts = user
-                    .checks
-                    .iter()
-                    .map(|it| &it.expression)
-                    .chain(&user.default);
-                is_temporary_type(&user.ty()) || texts.any(|it| names_temporary(it))
+                is_temporary_type(&user.ty()) || user.expressions().any(uses_temporary)
             });
         }
         SchemaChange::PutView(view)
@@ -114,7 +109,7 @@ fn depends_on_temporary(change: &SchemaChange, schema: &Schema) -> bool {
         {
             return true;
         }
-        SchemaChange::PutView(view) if called_in(&view.query).any(|it| it.is_temporary()) => {
+        SchemaChange::PutView(view) if uses_temporary(&view.query) => {
             return true;
         }
         SchemaChange::PutView(view) => view.heading(),
@@ -133,15 +128,18 @@ fn depends_on_temporary(change: &SchemaChange, schema: &Schema) -> bool {
                     .parameters
                     .iter()
                     .flat_map(|it| &it.default)
-                    .any(|it| names_temporary(it));
+                    .any(uses_temporary);
         }
         SchemaChange::Rights(RightsChange::Put(_, rights)) => {
             let mut conditions = rights.policies.iter().flat_map(|it| it.conditions());
-            return conditions.any(|it| names_temporary(&it.query));
+            return conditions.any(|condition| {
+                uses_temporary(&condition.query)
+                    || condition.uses.keys().any(|oid| TEMPORARY_IDS.contains(oid))
+            });
         }
         SchemaChange::PutTriggers { triggers, .. } => {
             return triggers.iter().any(|it| {
-                it.routine.is_temporary() || it.condition.as_deref().is_some_and(names_temporary)
+                it.routine.is_temporary() || it.condition.as_ref().is_some_and(uses_temporary)
             });
         }
         other => other.table().and_then(|id| schema.table(id)),
@@ -151,7 +149,7 @@ fn depends_on_temporary(change: &SchemaChange, schema: &Schema) -> bool {
             .columns
             .iter()
             .any(|it| is_temporary_type(&it.ty) || is_temporary_type(it.declared()))
-            || expressions(table).any(|it| names_temporary(it))
+            || table.expressions().any(uses_temporary)
     })
 }
 
@@ -159,19 +157,8 @@ fn is_temporary_type(ty: &Type) -> bool {
     TEMPORARY_IDS.contains(&ty.oid()) || ty.parts().into_iter().any(is_temporary_type)
 }
 
-fn expressions(table: &Table) -> impl Iterator<Item = &String> {
-    let defaults = table
-        .columns
-        .iter()
-        .flat_map(|it| it.default.iter().chain(&it.generated));
-    let checks = table.checks.iter().map(|it| &it.expression);
-    let predicates = table.indexes.iter().flat_map(|it| &it.predicate);
-    let keys = table.indexes.iter().flat_map(|it| &it.columns);
-    let keys = keys.filter_map(|it| match &it.key {
-        IndexKey::Expression(text, _) => Some(text),
-        IndexKey::Column(_) => None,
-    });
-    defaults.chain(checks).chain(predicates).chain(keys)
+fn uses_temporary(sql: &StoredSql) -> bool {
+    sql.dependencies().any(ObjectRef::is_temporary)
 }
 
 fn invalid(message: &str) -> Error {

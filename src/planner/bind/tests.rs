@@ -253,20 +253,34 @@ fn stored_texts_are_canonical() {
         .schema
         .table_named(pyql_catalog::schema::Namespace::Public, "t")
         .unwrap();
-    let defaults: Vec<Option<&str>> = table.columns.iter().map(|c| c.default.as_deref()).collect();
+    let sequence = setup
+        .schema
+        .sequences_of(table.id)
+        .find(|sequence| !sequence.hidden)
+        .unwrap();
+    let text = |sql| pyql_expression::stored::text(sql, Some(table), &setup.schema);
+    let defaults: Vec<_> = table
+        .columns
+        .iter()
+        .map(|column| column.default.as_ref().map(text))
+        .collect();
     assert_eq!(
-        defaults,
+        defaults.iter().map(Option::as_deref).collect::<Vec<_>>(),
         [
             Some("(1 + 2)"),
             Some("'x'::character varying"),
             Some("5"),
-            Some("nextval('t_d_seq'::regclass)"),
+            Some(&*format!("nextval('{}'::regclass)", sequence.id)),
             None,
             Some("'-1.5'::numeric"),
             None,
         ]
     );
-    let checks: Vec<&str> = table.checks.iter().map(|c| c.expression.as_str()).collect();
+    let checks: Vec<_> = table
+        .checks
+        .iter()
+        .map(|check| text(&check.expression))
+        .collect();
     assert_eq!(
         checks,
         [
@@ -277,7 +291,10 @@ fn stored_texts_are_canonical() {
     let names: Vec<&str> = table.checks.iter().map(|c| c.name.as_str()).collect();
     assert_eq!(names, ["t_a_check", "t_e_check"]);
     assert_eq!(table.indexes[0].name, "t_lower_idx");
-    assert_eq!(table.indexes[0].predicate.as_deref(), Some("(a <> 3)"));
+    assert_eq!(
+        table.indexes[0].predicate.as_ref().map(text).as_deref(),
+        Some("(a <> 3)")
+    );
 }
 
 /// Everything that the parser accepts can be bound and printed on the stack of

@@ -7,9 +7,9 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::extension::MODDATETIME;
 use pyql_catalog::routine::TRIGGER;
 use pyql_catalog::schema::{Column, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_catalog::trigger::{BUILT_IN, Event, SET_TIME, Trigger};
 use pyql_expression::visit;
-use pyql_parser::parse;
 use pyql_parser::syntax::{
     CreateTrigger, Name, Path, RoutineKind, Signature, TriggerAction, Triggers,
 };
@@ -95,7 +95,11 @@ impl Definer<'_> {
         }
     }
 
-    fn condition_text(&self, create: &CreateTrigger, table: &Arc<Table>) -> Result<Option<String>> {
+    fn condition_text(
+        &self,
+        create: &CreateTrigger,
+        table: &Arc<Table>,
+    ) -> Result<Option<StoredSql>> {
         let Some((expr, written)) = &create.condition else {
             return Ok(None);
         };
@@ -129,7 +133,8 @@ impl Definer<'_> {
                 "a trigger's condition with both a whole row and a user's function",
             ));
         }
-        Ok(text.or_else(|| Some(written.clone())))
+        self.resolved(text.as_ref().unwrap_or(written), Some(table))
+            .map(Some)
     }
 
     pub(super) fn alter_trigger(
@@ -302,60 +307,32 @@ impl Definer<'_> {
             .collect()
     }
 
-    /// Writes the new names of columns into the conditions. Fails if one has lost its meaning.
-    pub(super) fn rewrite_triggers(&mut self) -> Result<()> {
+    /// Fails if the condition of a trigger has lost its meaning.
+    pub(super) fn verify_triggers(&self) -> Result<()> {
         let before = self.binding.schema;
         let has_new_objects =
             before.types != self.schema.types || before.extensions != self.schema.extensions;
+        let after = Binding {
+            schema: &self.schema,
+            ..self.binding
+        };
         for (id, old) in self.tables_with_triggers(has_new_objects) {
-            let old = &old;
-            let Some(new) = self
-                .schema
-                .heading(id)
-                .filter(|it| has_new_objects || *it != old)
-                .cloned()
-            else {
+            let heading = self.schema.heading(id);
+            let Some(new) = heading.filter(|new| has_new_objects || **new != old) else {
                 continue;
             };
-            let mut renamed = Table::clone(old);
-            let mut all = self.triggers(id);
-            for column in &mut renamed.columns {
-                column.name = new
-                    .column(column.id)
-                    .map_or(&column.name, |it| &it.name)
-                    .clone();
-            }
-            for trigger in &mut all {
-                let what = self.trigger_in_words(trigger, &new);
-                let Some(text) = &mut trigger.condition else {
-                    continue;
-                };
+            for trigger in self.schema.triggers_of(id) {
                 // One that was broken before must not keep others from changing the schema.
-                if trigger_condition(text, old, &self.binding).is_err() {
-                    continue;
-                }
-                if renamed.columns != old.columns {
-                    let mut binder = super::Binder::new(&self.binding, text, &[]);
-                    (binder.stored, binder.as_written) = (true, true);
-                    let bound = binder.over_old_and_new(&parse::parse_expression(text)?, old)?;
-                    *text =
-                        canonical(&bound, &renamed, &self.schema).unwrap_or_else(|| text.clone());
-                }
-                trigger_condition(
-                    text,
-                    &new,
-                    &Binding {
-                        schema: &self.schema,
-                        ..self.binding
-                    },
-                )
-                .map_err(|error| {
+                if let Some(sql) = &trigger.condition
+                    && let Err(error) = trigger_condition(sql, new, &after)
+                    && trigger_condition(sql, &old, &self.binding).is_ok()
+                {
+                    let what = self.trigger_in_words(trigger, new);
                     let message = format!("cannot make this change because {what} depends on it");
-                    Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
-                        .detail(error.message().to_owned())
-                })?;
+                    return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
+                        .detail(error.message().to_owned()));
+                }
             }
-            self.put_triggers(id, all)?;
         }
         Ok(())
     }

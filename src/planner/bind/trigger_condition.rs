@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::evaluate::is_evaluable;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::RelationId;
-use pyql_expression::{deparse, visit};
+use pyql_expression::{deparse, stored, visit};
 use pyql_parser::parse;
 use pyql_parser::syntax::Expr;
 
@@ -19,12 +20,13 @@ pub const NEW: RelationId = RelationId(1);
 
 const ROWS: [(RelationId, &str); 2] = [(OLD, "old"), (NEW, "new")];
 
-/// Binds the stored text of a condition.
+/// Binds a stored condition.
 pub fn trigger_condition(
-    text: &str,
+    sql: &StoredSql,
     table: &Arc<Table>,
     binding: &Binding<'_>,
 ) -> Result<Expression> {
+    let text = &stored::text(sql, Some(table), binding.schema);
     let mut binder = Binder::new(binding, text, &[]);
     binder.stored = true;
     binder.over_old_and_new(&parse::parse_expression(text)?, table)

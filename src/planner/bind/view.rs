@@ -15,7 +15,7 @@ use pyql_catalog::schema::{Table, View};
 use pyql_expression::coerce::Strength;
 use pyql_expression::expression::Expression;
 use pyql_expression::query::{From, Query, RelationId};
-use pyql_expression::visit;
+use pyql_expression::{stored, visit};
 use pyql_parser::parse;
 use pyql_parser::syntax::{FromItem, Name, Path, Place};
 use pyql_types::Type;
@@ -128,29 +128,23 @@ impl<'a> Binder<'a> {
     fn view_query(&mut self, view: &'a View) -> Result<Query> {
         if !self.views.contains(&view.id) {
             self.views.push(view.id);
-            self.text_bytes += view.query.len();
+            self.text_bytes += view.query.size();
         }
-        let query = parse::parse_query(&view.query)?;
+        let query = parse::parse_query(&stored::text(&view.query, None, self.binding.schema))?;
         self.inside_view(view, |binder| {
-            binder.apart(&view.query, |binder| binder.query(&query, true))
+            binder.apart(|binder| binder.query(&query, true))
         })
     }
 
     /// Binds stored text, which sees no names of the statement.
-    pub(super) fn apart<T>(
-        &mut self,
-        text: &'a str,
-        inner: impl FnOnce(&mut Self) -> Result<T>,
-    ) -> Result<T> {
+    pub(super) fn apart<T>(&mut self, inner: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         let names = (take(&mut self.scopes), take(&mut self.commons));
-        let source = (
-            replace(&mut self.text, text),
-            replace(&mut self.stored, true),
-        );
+        let source = (take(&mut self.text), replace(&mut self.stored, true));
         let bound = self.nested(inner);
         (self.scopes, self.commons) = names;
         (self.text, self.stored) = source;
-        bound
+        // The client does not have the text to which a position would refer.
+        bound.map_err(Error::without_position)
     }
 
     /// Fails if a path names a view of either kind. `message` gets the kind and the name.

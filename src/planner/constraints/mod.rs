@@ -18,13 +18,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use pyql_base::error::{Error, Result};
-use pyql_catalog::routine::has_calls;
 use pyql_catalog::schema::{Index, IndexKey, PrimaryKey, Schema, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::{RowScope, evaluate};
 use pyql_expression::expression::{Expression, Guard};
 use pyql_expression::pin::is_quick;
 use pyql_expression::query::{Query, RelationId};
+use pyql_expression::stored;
 use pyql_types::claim::{ClaimKey, PRIMARY_KEY};
 use pyql_types::id::ObjectId;
 use pyql_types::{Row, Type, Value, compare};
@@ -148,17 +149,10 @@ pub enum KeyPart {
 
 pub struct CompiledCheck {
     pub name: String,
-    /// The SQL text of the condition.
-    text: String,
+    sql: StoredSql,
     is_quick: bool,
     pub expression: Expression,
     pub relation: RelationId,
-}
-
-/// Whether an expression may contain names of objects as constants of types such
-/// as regclass, or calls of routines. These depend on the schema.
-fn names_objects(expression: &str) -> bool {
-    expression.contains("::reg") || has_calls(expression)
 }
 
 impl Rules {
@@ -181,15 +175,16 @@ impl Rules {
             rules.table.columns == table.columns && rules.context.schema.types == schema.types
         });
         let known = earlier.map_or(&[][..], |rules| &rules.checks);
-        let known: HashMap<&str, &Arc<CompiledCheck>> =
-            known.iter().map(|check| (&*check.text, check)).collect();
+        let known: HashMap<&StoredSql, &Arc<CompiledCheck>> =
+            known.iter().map(|check| (&check.sql, check)).collect();
         // As in PostgreSQL, the first one by name is reported if several fail.
         let mut by_name: Vec<_> = table.checks.iter().collect();
         by_name.sort_by(|one, other| one.name.cmp(&other.name));
         let checks = by_name.into_iter().map(|check| {
-            if let Some(known) = known.get(&*check.expression)
+            // A routine may have been replaced.
+            if let Some(known) = known.get(&check.expression)
                 && known.name == check.name
-                && !names_objects(&check.expression)
+                && !check.expression.has_calls()
             {
                 return Ok((*known).clone());
             }
@@ -197,7 +192,7 @@ impl Rules {
                 bind::table_expression(&check.expression, table, &binding)?;
             Ok(Arc::new(CompiledCheck {
                 name: check.name.clone(),
-                text: check.expression.clone(),
+                sql: check.expression.clone(),
                 is_quick: is_quick(&expression),
                 expression,
                 relation,
@@ -481,7 +476,8 @@ fn unique_of(index: &Index, table: &Arc<Table>, binding: &Binding<'_>) -> Result
             IndexKey::Expression(text, _) => {
                 let (expression, relation) = bind::table_expression(text, table, binding)?;
                 sides.push(over_lookup(&expression, relation)?);
-                parts.push(KeyPart::Expression(expression, relation, text.clone()));
+                let text = stored::text(text, Some(table), binding.schema);
+                parts.push(KeyPart::Expression(expression, relation, text));
             }
         }
     }

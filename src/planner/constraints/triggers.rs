@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
-use pyql_catalog::routine::{Routine, has_calls};
+use pyql_catalog::routine::Routine;
 use pyql_catalog::schema::Table;
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_catalog::trigger::{Event, Trigger};
 use pyql_expression::expression::Expression;
 use pyql_expression::visit;
@@ -39,7 +40,7 @@ impl Armed {
             let row_type = (table.row_type())
                 .filter(|_| routine.is_some() || trigger.calls_built_in())
                 .ok_or_else(|| Error::internal("a trigger without a function"))?;
-            let text = trigger.condition.as_deref();
+            let text = trigger.condition.as_ref();
             Ok(Arc::new(Armed {
                 trigger: trigger.clone(),
                 table: table.clone(),
@@ -49,7 +50,7 @@ impl Armed {
                 condition: text
                     .map(|it| bind::trigger_condition(it, table, binding))
                     .transpose()?,
-                condition_calls: text.is_some_and(has_calls),
+                condition_calls: text.is_some_and(StoredSql::has_calls),
                 watched: watched(trigger, table, binding)?,
             }))
         };

@@ -2,7 +2,7 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::evaluate::Total;
-use pyql_expression::function::routine_text;
+use pyql_expression::function::routine_name;
 use pyql_parser::call_stack::Entry;
 use pyql_parser::script::{Raise, Target, condition};
 use pyql_types::{Type, Value};
@@ -94,7 +94,7 @@ impl Script<'_> {
     fn printed_stack(&self, stack: &[Entry]) -> Value {
         let mut lines = Vec::new();
         for (routine, position) in stack {
-            let name = routine.and_then(|it| routine_text::name(it.0.into(), true, &self.context));
+            let name = routine.and_then(|it| routine_name::name(it.0.into(), true, &self.context));
             lines.extend(
                 position
                     .sql

@@ -48,10 +48,14 @@ impl Router {
             .table(id)
             .zip(binding.schema.partition_key(id));
         let (table, key) = found.ok_or_else(|| Error::internal("a partition without a parent"))?;
-        let labels: Vec<_> = key.parts.iter().map(|it| part_text(table, it)).collect();
+        let labels: Vec<_> = key
+            .parts
+            .iter()
+            .map(|part| part_text(table, part, binding.schema))
+            .collect();
         let parts = labels
             .iter()
-            .map(|text| Ok(bind::table_expression(text, over, binding)?.0));
+            .map(|text| Ok(bind::canonical_expression(text, over, binding)?.0));
         let mut listed = Vec::new();
         for (at, (_, bound)) in partitions.iter().enumerate() {
             if let Bound::List(values) = bound {

@@ -4,6 +4,7 @@
 //! `mods` has the form that MySQL prints, for every engine.
 
 use pyql_catalog::schema::{Action, Column, ForeignKey, IndexKey, PrimaryKey, Schema, Table};
+use pyql_expression::stored;
 use pyql_types::Type;
 use serde_json::{Map, Value as Json, json};
 
@@ -21,7 +22,7 @@ pub fn describe(schema: &Schema, table: &Table) -> Json {
             json!({
                 "name": column.name,
                 "type": type_name(&column.ty),
-                "mods": mods(table, column),
+                "mods": mods(schema, table, column),
             })
         })
         .collect();
@@ -59,7 +60,7 @@ fn declared_key(table: &Table) -> Vec<&str> {
     }
 }
 
-fn mods(table: &Table, column: &Column) -> String {
+fn mods(schema: &Schema, table: &Table, column: &Column) -> String {
     let mut words = Vec::new();
     if column.not_null {
         words.push("NOT NULL".to_owned());
@@ -67,7 +68,10 @@ fn mods(table: &Table, column: &Column) -> String {
     if is_generated(column) {
         words.push("AUTO_INCREMENT".to_owned());
     } else if let Some(default) = &column.default {
-        words.push(format!("DEFAULT {}", plain_default(default)));
+        words.push(format!(
+            "DEFAULT {}",
+            plain_default(&stored::text(default, None, schema))
+        ));
     } else if !column.not_null && !matches!(type_name(&column.ty), "str" | "blob") {
         words.push("DEFAULT NULL".to_owned());
     }

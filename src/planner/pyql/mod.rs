@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::{Column, Namespace, PrimaryKey, Schema, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_types::name::{public, quote};
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value};
@@ -324,8 +325,8 @@ fn key_condition(table: &Arc<Table>, key: &str, io: Io<'_>) -> Result<Condition>
 }
 
 fn is_generated(column: &Column) -> bool {
-    let counts = |default: &String| default.starts_with("nextval(");
-    column.identity.is_some() || column.default.as_ref().is_some_and(counts)
+    let sequence = column.default.as_ref().and_then(StoredSql::serial_sequence);
+    column.identity.is_some() || sequence.is_some()
 }
 
 fn column<'a>(table: &'a Table, name: &str) -> Result<&'a Column> {

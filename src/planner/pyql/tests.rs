@@ -35,6 +35,7 @@ fn test_table(id: u32, name: &str, columns: Vec<Column>) -> Table {
         indexes: Vec::new(),
         foreign_keys: Vec::new(),
         checks: Vec::new(),
+        is_stored_by_id: false,
     }
 }
 

@@ -102,6 +102,7 @@ mod tests {
             indexes: Vec::new(),
             foreign_keys: Vec::new(),
             checks: Vec::new(),
+            is_stored_by_id: false,
         };
         let array = |length, value| {
             Value::Array(Arc::new(Array {

@@ -67,7 +67,7 @@ impl DeferredUniques {
                 .collect();
             let sql = format!(
                 "SELECT 1 FROM {} WHERE {} LIMIT 1 OFFSET 1",
-                quote(&table.table.flat_name()),
+                quote(&table.table.storage_name()),
                 same.join(" AND ")
             );
             let parameters = params_from_iter(values.iter().map(values::encode));
@@ -93,11 +93,16 @@ fn check_all(database: &Database, table: &StoredTable, unique: &Unique) -> Done<
         let known: Vec<String> = columns.iter().map(|c| format!("{c} IS NOT NULL")).collect();
         format!("WHERE {}", known.join(" AND "))
     };
-    let all: Vec<String> = table.table.columns.iter().map(|c| quote(&c.name)).collect();
+    let all: Vec<String> = table
+        .table
+        .columns
+        .iter()
+        .map(|c| quote(&c.storage_name()))
+        .collect();
     let sql = format!(
         "SELECT {} FROM {} {nulls} GROUP BY {} HAVING count(*) > 1 LIMIT 1",
         all.join(", "),
-        quote(&table.table.flat_name()),
+        quote(&table.table.storage_name()),
         columns.join(", ")
     );
     let read = |row: &rusqlite::Row<'_>| Ok(crate::stored_row(row, &table.table));
@@ -113,7 +118,7 @@ fn check_all(database: &Database, table: &StoredTable, unique: &Unique) -> Done<
 
 fn columns(table: &StoredTable, unique: &Unique) -> Vec<String> {
     let places = unique.parts.iter().filter_map(|part| match part {
-        UniquePart::Column(place) => Some(quote(&table.table.columns[*place].name)),
+        UniquePart::Column(place) => Some(quote(&table.table.columns[*place].storage_name())),
         UniquePart::Expression(..) => None,
     });
     places.collect()

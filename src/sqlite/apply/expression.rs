@@ -13,7 +13,7 @@ use pyql_expression::context::{Context, constant_context};
 use pyql_expression::evaluate::{Scope, evaluate, is_immutable};
 use pyql_expression::expression::Expression;
 use pyql_expression::query::RelationId;
-use pyql_planner::bind::{Binding, table_expression};
+use pyql_planner::bind::{Binding, canonical_expression};
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value, cast};
 
@@ -36,7 +36,7 @@ impl TableExpression {
             system: &context.system,
             context: &context,
         };
-        let (expression, relation) = table_expression(text, table, &binding)?;
+        let (expression, relation) = canonical_expression(text, table, &binding)?;
         Ok(TableExpression {
             expression,
             relation,

@@ -129,7 +129,7 @@ pub(super) fn parent_places(parent: &Table, key: &ForeignKey) -> Vec<usize> {
 fn exists(database: &Database, table: &Table, places: &[usize], wanted: &[&Value]) -> Done<bool> {
     let sql = format!(
         "SELECT 1 FROM {} WHERE {}",
-        quote(&table.flat_name()),
+        quote(&table.storage_name()),
         conditions(table, places, 1)
     );
     let parameters = wanted.iter().map(|value| values::encode(value));

@@ -97,7 +97,7 @@ impl Partial {
                 columns: Vec::new(),
                 ..Table::clone(table)
             };
-            let create = create_table(table, &schema, &table.flat_name(), Some(&unfilled));
+            let create = create_table(table, &schema, &table.storage_name(), Some(&unfilled));
             connection.execute_batch(&create)?;
             for index in &table.indexes {
                 if let Some(sql) = create_index(table, index) {
@@ -272,7 +272,7 @@ impl Partial {
         let mut removed = Vec::new();
         let mut added = Vec::new();
         let names = pyql_executor::layout::all_names(&table.table);
-        let sql = format!("SELECT {names} FROM {}", quote(&table.table.flat_name()));
+        let sql = format!("SELECT {names} FROM {}", quote(&table.table.storage_name()));
         let mut statement = self.database.prepare(&sql)?;
         let mut rows = statement.query([])?;
         while let Some(row) = rows.next()? {

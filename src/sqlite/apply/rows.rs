@@ -135,7 +135,7 @@ impl Running<'_> {
         let mut rows = 0_u64;
         for id in tables {
             let table = self.table(*id)?;
-            let name = pyql_types::name::quote(&table.table.flat_name());
+            let name = pyql_types::name::quote(&table.table.storage_name());
             rows += self.database.execute(&format!("DELETE FROM {name}"), [])? as u64;
             if let Some((searches, _)) = self.tables.searches() {
                 rows += searches.empty(*id);

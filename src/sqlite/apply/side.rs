@@ -113,7 +113,7 @@ pub(crate) fn fill(
     let select = format!(
         "SELECT {} FROM {}",
         all_names(table),
-        quote(&table.flat_name())
+        quote(&table.storage_name())
     );
     let insert = format!(
         "INSERT INTO {} VALUES (?1, ?2)",

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pyql_base::error::Result;
-use pyql_catalog::routine::has_calls;
 use pyql_catalog::schema::{Check, ForeignKey, Index, IndexKey, PrimaryKey, Schema, Table};
 use pyql_executor::layout::{all_names, has_side_table, side_table_name};
+use pyql_expression::stored;
 use pyql_types::id::{ObjectId, TableId};
 use pyql_types::name::quote;
 
@@ -118,13 +118,18 @@ impl StoredTable {
     pub(super) fn new(table: &Arc<Table>, schema: &Arc<Schema>) -> Result<StoredTable> {
         let key = table.key_positions();
         let by_key = conditions(table, &key, 1);
-        let name = quote(&table.flat_name());
+        let name = quote(&table.storage_name());
         let columns = all_names(table);
         let places: Vec<String> = (1..=table.columns.len()).map(|n| format!("?{n}")).collect();
         let mut checks = Vec::new();
         // Only the leader has routines, a clock and settings, and it has evaluated such checks.
-        for check in table.checks.iter().filter(|it| !has_calls(&it.expression)) {
-            let condition = TableExpression::parse(&check.expression, table, schema)?;
+        for check in table
+            .checks
+            .iter()
+            .filter(|check| !check.expression.has_calls())
+        {
+            let text = stored::text(&check.expression, Some(table), schema);
+            let condition = TableExpression::parse(&text, table, schema)?;
             if condition.is_immutable() {
                 checks.push((check.clone(), condition));
             }
@@ -187,11 +192,17 @@ impl StoredTable {
         let set: Vec<String> = places
             .iter()
             .enumerate()
-            .map(|(n, place)| format!("{} = ?{}", quote(&self.table.columns[*place].name), n + 1))
+            .map(|(n, place)| {
+                format!(
+                    "{} = ?{}",
+                    quote(&self.table.columns[*place].storage_name()),
+                    n + 1
+                )
+            })
             .collect();
         let text: Arc<str> = Arc::from(format!(
             "UPDATE {} SET {} WHERE {}",
-            quote(&self.table.flat_name()),
+            quote(&self.table.storage_name()),
             set.join(", "),
             conditions(&self.table, &self.key, places.len() + 1),
         ));
@@ -226,7 +237,13 @@ pub(super) fn conditions(table: &Table, places: &[usize], first: usize) -> Strin
     let conditions: Vec<String> = places
         .iter()
         .enumerate()
-        .map(|(n, place)| format!("{} = ?{}", quote(&table.columns[*place].name), first + n))
+        .map(|(n, place)| {
+            format!(
+                "{} = ?{}",
+                quote(&table.columns[*place].storage_name()),
+                first + n
+            )
+        })
         .collect();
     conditions.join(" AND ")
 }
@@ -265,20 +282,24 @@ pub(super) fn unique(index: &Index, table: &Arc<Table>, schema: &Arc<Schema>) ->
                     pyql_base::error::Error::internal(format!("index {} has no column", index.name))
                 })?)
             }
-            IndexKey::Expression(text, _) => {
-                let expression = TableExpression::parse(text, table, schema)?;
-                UniquePart::Expression(Box::new(expression), text.clone())
+            IndexKey::Expression(sql, _) => {
+                let text = stored::text(sql, Some(table), schema);
+                let expression = TableExpression::parse(&text, table, schema)?;
+                UniquePart::Expression(Box::new(expression), text)
             }
         });
     }
-    let predicate = index.predicate.as_deref();
+    let predicate = index
+        .predicate
+        .as_ref()
+        .map(|sql| stored::text(sql, Some(table), schema));
     Ok(Unique {
         id: index.id,
         name: index.name.clone(),
         parts,
         nulls_not_distinct: index.nulls_not_distinct,
         predicate: predicate
-            .map(|text| TableExpression::parse(text, table, schema))
+            .map(|text| TableExpression::parse(&text, table, schema))
             .transpose()?,
         deferrable: index.options.deferrable,
         side_table: has_side_table(index).then(|| side_table_name(index.id)),

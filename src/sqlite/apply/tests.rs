@@ -48,6 +48,7 @@ fn table(id: TableId, name: &str, columns: Vec<Column>) -> Table {
         indexes: Vec::new(),
         foreign_keys: Vec::new(),
         checks: Vec::new(),
+        is_stored_by_id: false,
     }
 }
 

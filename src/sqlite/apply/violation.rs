@@ -142,7 +142,7 @@ fn is_taken(
         .collect();
     let mut sql = format!(
         "SELECT 1 FROM {} WHERE {}",
-        quote(&table.table.flat_name()),
+        quote(&table.table.storage_name()),
         conditions(&table.table, &places, 1)
     );
     let mut parameters: Vec<_> = found.iter().map(values::encode).collect();

@@ -2,6 +2,7 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::{Column, ForeignKey, IndexKey, Schema, Table};
+use pyql_expression::stored;
 use pyql_types::Type;
 use pyql_types::id::ColumnId;
 use pyql_types::name::quote;
@@ -18,7 +19,7 @@ pub(crate) fn create_table(name: &str, schema: &Schema) -> Result<String> {
     let key = table.primary_key().unwrap_or_default();
     let mut items = Vec::new();
     for (_, column) in table.visible() {
-        items.push(definition(column, &key)?);
+        items.push(definition(column, &key, schema)?);
     }
     let counted = table.visible().any(|(_, column)| column.identity.is_some());
     if !key.is_empty() && !counted {
@@ -42,7 +43,7 @@ pub(crate) fn create_table(name: &str, schema: &Schema) -> Result<String> {
     ))
 }
 
-fn definition(column: &Column, key: &[ColumnId]) -> Result<String> {
+fn definition(column: &Column, key: &[ColumnId], schema: &Schema) -> Result<String> {
     let name = quote(&column.name);
     let is_key = key == [column.id];
     if column.identity.is_some() {
@@ -74,7 +75,10 @@ fn definition(column: &Column, key: &[ColumnId]) -> Result<String> {
         text.push_str(" NOT NULL");
     }
     if let Some(default) = &column.default {
-        text.push_str(&format!(" DEFAULT {}", constant(default)));
+        text.push_str(&format!(
+            " DEFAULT {}",
+            constant(&stored::text(default, None, schema))
+        ));
     }
     Ok(text)
 }

@@ -3,6 +3,7 @@
 
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Index as TableIndex, IndexColumn, IndexKey, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_types::id::{ColumnId, Index, ObjectId, TableId, Term};
 use pyql_types::write::{Transaction, Write};
 use pyql_types::{Type, Value};
@@ -42,7 +43,7 @@ fn table() -> Table {
         unique: true,
         constraint: false,
         nulls_not_distinct: false,
-        predicate: Some("n IS NOT NULL".into()),
+        predicate: Some(StoredSql::verbatim("n IS NOT NULL")),
         options: Default::default(),
     });
     table

@@ -77,16 +77,12 @@ impl Step<'_> {
             SchemaChange::RenameTable { table, .. } | SchemaChange::SetNamespace { table, .. } => {
                 self.rename(*table)
             }
-            SchemaChange::RenameColumn {
-                table,
-                column,
-                name,
-            } => self.rename_column(*table, *column, name),
+            SchemaChange::RenameColumn { table, column, .. } => self.rename_column(*table, *column),
             SchemaChange::AddColumn {
                 table,
                 column,
                 fill,
-            } => self.add_column(*table, column, fill),
+            } => self.add_column(*table, column.id, fill),
             SchemaChange::SetType {
                 table,
                 column,
@@ -136,8 +132,9 @@ impl Step<'_> {
         }
     }
 
-    fn rename_column(&self, id: TableId, column: ColumnId, name: &str) -> Result<(), StorageError> {
+    fn rename_column(&self, id: TableId, column: ColumnId) -> Result<(), StorageError> {
         let table = self.table_before(id)?;
+        let name = &self.column_after(id, column)?.storage_name();
         if self.rename_if_small(id)? {
             return Ok(());
         }
@@ -150,14 +147,24 @@ impl Step<'_> {
         let column = names(table, &[column]);
         self.sql(&format!(
             "ALTER TABLE {} RENAME COLUMN {column} TO {}",
-            quote(&table.flat_name()),
+            quote(&table.storage_name()),
             quote(name)
         ))
     }
 
+    fn column_after(&self, id: TableId, column: ColumnId) -> Result<&Column, StorageError> {
+        let found = self.table_after(id)?.column(column);
+        found.ok_or_else(|| StorageError::failed(format!("table {id} has no column {}", column.0)))
+    }
+
     fn create(&self, id: TableId) -> Result<(), StorageError> {
         let table = self.table_after(id)?;
-        self.sql(&create_table(table, self.after, &table.flat_name(), None))?;
+        self.sql(&create_table(
+            table,
+            self.after,
+            &table.storage_name(),
+            None,
+        ))?;
         self.create_indexes(table)
     }
 
@@ -166,8 +173,8 @@ impl Step<'_> {
         if self.rename_if_small(id)? {
             return Ok(());
         }
-        let old = quote(&self.table_before(id)?.flat_name());
-        let new = quote(&self.table_after(id)?.flat_name());
+        let old = quote(&self.table_before(id)?.storage_name());
+        let new = quote(&self.table_after(id)?.storage_name());
         self.sql(&format!(
             "ALTER TABLE {old} RENAME TO {REBUILT}; ALTER TABLE {REBUILT} RENAME TO {new}"
         ))
@@ -178,7 +185,7 @@ impl Step<'_> {
         let old = self.table_before(id)?;
         let mut children = self.before.children_of(id);
         Ok(children.all(|(child, _)| child.id == id)
-            && self.replace_if_small(&old.flat_name(), &all_names(old), id)?)
+            && self.replace_if_small(&old.storage_name(), &all_names(old), id)?)
     }
 
     /// See [`Replacement`].
@@ -193,7 +200,7 @@ impl Step<'_> {
             from,
             sources,
             new,
-            create: &self.definition(new, &new.flat_name()),
+            create: &self.definition(new, &new.storage_name()),
         };
         replacement.run_if_small(self.database, self.after.tables.len())
     }
@@ -201,28 +208,33 @@ impl Step<'_> {
     fn drop_table(&self, id: TableId) -> Result<(), StorageError> {
         let table = self.table_before(id)?;
         self.drop_side_tables(table)?;
-        self.sql(&format!("DROP TABLE {}", quote(&table.flat_name())))
+        self.sql(&format!("DROP TABLE {}", quote(&table.storage_name())))
     }
 
     /// Adds a column with the same constant in all rows. The rows of a large
     /// table are not rewritten.
-    fn add_column(&self, id: TableId, column: &Column, fill: &Value) -> Result<(), StorageError> {
+    fn add_column(&self, id: TableId, column: ColumnId, fill: &Value) -> Result<(), StorageError> {
         let table = self.table_after(id)?;
+        let column = self.column_after(id, column)?;
         let sources = self.sources(id, fill)?;
-        if self.replace_if_small(&table.flat_name(), &sources, id)? {
+        if self.replace_if_small(&table.storage_name(), &sources, id)? {
             return Ok(());
         }
         if means_rowid(&column.name) {
             return self.rebuild_from(id, &sources);
         }
-        let mut definition = format!("{} {}", quote(&column.name), storage_type(&column.ty));
+        let mut definition = format!(
+            "{} {}",
+            quote(&column.storage_name()),
+            storage_type(&column.ty)
+        );
         if !fill.is_null() {
             let not_null = if column.not_null { " NOT NULL" } else { "" };
             definition.push_str(&format!("{not_null} DEFAULT {}", literal(fill)));
         }
         self.sql(&format!(
             "ALTER TABLE {} ADD COLUMN {definition}",
-            quote(&table.flat_name())
+            quote(&table.storage_name())
         ))
     }
 
@@ -246,7 +258,7 @@ impl Step<'_> {
         let own = "type = 'table' AND name = ?1";
         let select = format!("SELECT sql FROM sqlite_schema WHERE {own}");
         let mut sql: String =
-            connection.query_row(&select, [&table.flat_name()], |row| row.get(0))?;
+            connection.query_row(&select, [&table.storage_name()], |row| row.get(0))?;
         let end = sql
             .rfind(')')
             .ok_or_else(|| StorageError::failed("a table without columns"))?;
@@ -259,7 +271,7 @@ impl Step<'_> {
             connection.set_db_config(SQLITE_DBCONFIG_WRITABLE_SCHEMA, true)?;
             let update = format!("UPDATE sqlite_schema SET sql = ?2 WHERE {own}");
             self.database
-                .execute(&update, [&*table.flat_name(), &sql])?;
+                .execute(&update, [&*table.storage_name(), &sql])?;
             // With another version, all connections read the definitions again, and this one
             // once more after a rollback.
             self.sql(&format!(
@@ -289,7 +301,11 @@ impl Step<'_> {
             all_names(new),
             places.join(", ")
         );
-        let select = format!("SELECT {} FROM {}", all_names(old), quote(&old.flat_name()));
+        let select = format!(
+            "SELECT {} FROM {}",
+            all_names(old),
+            quote(&old.storage_name())
+        );
         let mut statement = self.database.connection().prepare(&select)?;
         let mut rows = statement.query([])?;
         while let Some(row) = rows.next()? {
@@ -315,7 +331,7 @@ impl Step<'_> {
         self.sql(&format!(
             "INSERT INTO {REBUILT} ({}) SELECT {sources} FROM {}",
             all_names(new),
-            quote(&old.flat_name())
+            quote(&old.storage_name())
         ))?;
         self.take_place(old, new)
     }
@@ -325,7 +341,7 @@ impl Step<'_> {
         let old = self.table_before(id)?;
         let new = self.table_after(id)?;
         let sources = new.columns.iter().map(|it| match old.column(it.id) {
-            Some(column) => quote(&column.name),
+            Some(column) => quote(&column.storage_name()),
             None => source_of_new(old, new, it, fill),
         });
         Ok(Vec::from_iter(sources).join(", "))
@@ -343,13 +359,13 @@ impl Step<'_> {
 
     fn take_place(&self, old: &Arc<Table>, new: &Arc<Table>) -> Result<(), StorageError> {
         self.drop_side_tables(old)?;
-        self.sql(&format!("DROP TABLE {}", quote(&old.flat_name())))?;
+        self.sql(&format!("DROP TABLE {}", quote(&old.storage_name())))?;
         if self.replace_if_small(REBUILT, &all_names(new), new.id)? {
             return (new.indexes.iter()).try_for_each(|it| self.create_side_table(new, it));
         }
         self.sql(&format!(
             "ALTER TABLE {REBUILT} RENAME TO {}",
-            quote(&new.flat_name())
+            quote(&new.storage_name())
         ))?;
         self.create_indexes(new)
     }

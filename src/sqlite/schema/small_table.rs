@@ -45,7 +45,7 @@ impl Replacement<'_> {
             return Ok(false);
         };
         database.run(&format!("DROP TABLE {}; {}", quote(self.from), self.create))?;
-        let name = quote(&self.new.flat_name());
+        let name = quote(&self.new.storage_name());
         let width = self.new.columns.len();
         let names = all_names(self.new);
         let places = vec!["?"; width].join(", ");

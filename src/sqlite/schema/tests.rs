@@ -5,6 +5,7 @@ use pyql_catalog::schema::{
     Action, Check, Column, ForeignKey, Index as TableIndex, IndexColumn, IndexKey, Namespace,
     PrimaryKey, Sequence, Table,
 };
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_types::encode::row_hash;
 use pyql_types::id::{
     Boot, ColumnId, Index, NodeId, ObjectId, SchemaVersion, TableId, Term, TransactionId,
@@ -44,6 +45,7 @@ fn create(id: TableId, name: &str) -> SchemaChange {
         indexes: Vec::new(),
         foreign_keys: Vec::new(),
         checks: Vec::new(),
+        is_stored_by_id: false,
     })
 }
 
@@ -449,14 +451,14 @@ fn unique_indexes_of_every_kind_refuse() {
         assert_eq!(file.insert(row(1, "Ann", "1")), "ok");
         assert_eq!(file.insert(row(2, "Bob", "-1")), "ok");
         let partial = TableIndex {
-            predicate: Some("amount > 0".to_owned()),
+            predicate: Some(StoredSql::verbatim("amount > 0")),
             ..index(202, IndexKey::Column(ColumnId(3)))
         };
         let nulls = TableIndex {
             nulls_not_distinct: true,
             ..index(203, IndexKey::Column(ColumnId(2)))
         };
-        let lower = IndexKey::Expression("lower(name)".to_owned(), Type::Text);
+        let lower = IndexKey::Expression(StoredSql::verbatim("lower(name)"), Type::Text);
         let add = |index| SchemaChange::AddIndex {
             table: TABLE,
             index,
@@ -562,7 +564,7 @@ fn checks_and_assignments_are_evaluated() {
             id: ObjectId(401),
             name: "t_amount_check".to_owned(),
             not_valid: false,
-            expression: "amount < 10".to_owned(),
+            expression: StoredSql::verbatim("amount < 10"),
         },
     }]);
     assert_eq!(

@@ -81,7 +81,7 @@ impl Layout {
     }
 
     pub(super) fn name(&self, place: usize) -> String {
-        quote(&self.table.columns[place].name)
+        quote(&self.table.columns[place].storage_name())
     }
 
     pub(super) fn has_key(&self) -> String {

@@ -29,6 +29,7 @@ fn table() -> Arc<Table> {
         indexes: Vec::new(),
         foreign_keys: Vec::new(),
         checks: Vec::new(),
+        is_stored_by_id: false,
     })
 }
 

@@ -13,7 +13,7 @@ pub(super) const GUARD: &str = "_pyql_guard";
 /// Creates the triggers that the tables lack.
 pub(crate) fn install(connection: &Connection, schema: &Schema) -> Result<(), StorageError> {
     for table in schema.tables.values() {
-        let name = table.flat_name();
+        let name = table.storage_name();
         for event in ["insert", "update", "delete"] {
             connection.execute_batch(&format!(
                 "CREATE TABLE IF NOT EXISTS {GUARD} AS SELECT true AS refuses; \

@@ -94,7 +94,7 @@ fn drop_tables(connection: &Connection) -> Result<(), StorageError> {
     let own: Vec<_> = schema
         .tables
         .values()
-        .map(|table| table.flat_name())
+        .map(|table| table.storage_name())
         .collect();
     let is_own = |name: &str| own.iter().any(|own| own.eq_ignore_ascii_case(name));
     for name in names(connection, &["index"])? {

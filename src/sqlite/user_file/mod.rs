@@ -58,7 +58,7 @@ pub fn describe(path: &Path) -> Result<(Option<ClusterId>, Vec<String>), Storage
     let found = load_replica(&connection)?;
     let (cluster, schema) = found.unzip();
     let own = schema.iter().flat_map(|schema| schema.tables.values());
-    let own: Vec<_> = own.map(|table| table.flat_name()).collect();
+    let own: Vec<_> = own.map(|table| table.storage_name()).collect();
     let all = names(&connection, &["table", "view"])?;
     let others = all.into_iter().filter(|name| {
         let is_own = own.iter().any(|own| own.eq_ignore_ascii_case(name));

@@ -8,8 +8,10 @@
 use std::sync::Arc;
 
 use pyql_base::error::Error;
-use pyql_catalog::schema::{Column, Identity, Index, IndexKey, Schema, Table};
+use pyql_catalog::schema::{Column, Identity, Index, IndexKey, Namespace, Schema, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_executor::layout::{all_names, key_columns, names as column_names};
+use pyql_expression::stored;
 use pyql_types::Type;
 use pyql_types::id::ObjectId;
 use pyql_types::name::quote;
@@ -57,9 +59,10 @@ impl Writer {
 fn convert(connection: &Connection, old: &Table, schema: &Schema) -> Result<(), StorageError> {
     let table = schema.table(old.id);
     let table = table.ok_or_else(|| StorageError::failed(format!("no table {}", old.name)))?;
-    let name = quote(&table.flat_name());
-    connection.execute_batch(&format!("ALTER TABLE {name} RENAME TO {OLD}"))?;
-    connection.execute_batch(&create_table(&table.flat_name(), schema).map_err(failed)?)?;
+    let name = quote(&table.storage_name());
+    let stored = quote(&old.storage_name());
+    connection.execute_batch(&format!("ALTER TABLE {stored} RENAME TO {OLD}"))?;
+    connection.execute_batch(&create_table(&table.storage_name(), schema).map_err(failed)?)?;
     let marks = vec!["?"; table.visible().count()].join(", ");
     let mut insert = connection.prepare(&format!("INSERT INTO {name} VALUES ({marks})"))?;
     let mut select = connection.prepare(&format!("SELECT {} FROM {OLD}", all_names(old)))?;
@@ -80,7 +83,7 @@ fn convert(connection: &Connection, old: &Table, schema: &Schema) -> Result<(), 
         let columns = index.columns.iter().map(|part| match part.key {
             IndexKey::Column(id) => {
                 let order = if part.descending { " DESC" } else { "" };
-                Some(format!("{}{order}", column_names(old, &[id])))
+                Some(format!("{}{order}", column_names(table, &[id])))
             }
             IndexKey::Expression(..) => None,
         });
@@ -108,6 +111,12 @@ fn ordinary_schema(connection: &Connection, schema: &Schema) -> Result<Schema, S
     let mut ordinary = schema.clone();
     for old in schema.tables.values() {
         let mut table = Table::clone(old);
+        // The names that pyql has made lose their first character, so that they are not reserved.
+        if old.is_stored_by_id {
+            table.name = free_name(connection, &old.storage_name()[1..])?;
+            table.namespace = Namespace::Public;
+            table.is_stored_by_id = false;
+        }
         table.indexes.retain(is_constraint);
         table
             .foreign_keys
@@ -118,7 +127,10 @@ fn ordinary_schema(connection: &Connection, schema: &Schema) -> Result<Schema, S
             column.hidden &= old.visible().next().is_some();
             let default = column.default.take();
             let is_key = key == [column.id] && column.ty.is_integer();
-            let is_numbered = default.as_ref().is_some_and(|it| it.contains("nextval("));
+            let is_numbered = default
+                .as_ref()
+                .and_then(StoredSql::serial_sequence)
+                .is_some();
             column.identity = match column.identity.take() {
                 Some(identity) if is_key => Some(identity),
                 None if is_key && is_numbered => Some(Identity {
@@ -127,7 +139,9 @@ fn ordinary_schema(connection: &Connection, schema: &Schema) -> Result<Schema, S
                 }),
                 _ => None,
             };
-            column.default = default.filter(|text| is_constant(text) && column.ty != Type::Bytea);
+            column.default = default.filter(|sql| {
+                is_constant(&stored::text(sql, None, schema)) && column.ty != Type::Bytea
+            });
             if matches!(
                 column.ty,
                 Type::Array(_) | Type::Defined(_) | Type::Packed(..)
@@ -137,6 +151,18 @@ fn ordinary_schema(connection: &Connection, schema: &Schema) -> Result<Schema, S
                 column.ty = Type::Text;
             }
         }
+        for column in table
+            .columns
+            .iter_mut()
+            .filter(|column| column.is_stored_by_id)
+        {
+            column.name = stored::unused_name(&column.storage_name()[1..], |name| {
+                old.columns
+                    .iter()
+                    .any(|other| other.name.eq_ignore_ascii_case(name))
+            });
+            column.is_stored_by_id = false;
+        }
         ordinary.tables.insert(table.id, Arc::new(table));
     }
     Ok(ordinary)
@@ -144,8 +170,8 @@ fn ordinary_schema(connection: &Connection, schema: &Schema) -> Result<Schema, S
 
 /// Whether SQLite's numbers can represent all values of a numeric column.
 fn fits(connection: &Connection, table: &Table, column: &Column) -> Result<bool, StorageError> {
-    let column = quote(&column.name);
-    let table = quote(&table.flat_name());
+    let column = quote(&column.storage_name());
+    let table = quote(&table.storage_name());
     let sql = format!("SELECT {column} FROM {table} WHERE {column} IS NOT NULL");
     let mut statement = connection.prepare(&sql)?;
     let mut rows = statement.query([])?;

@@ -24,9 +24,9 @@ pub(crate) fn make_room_for(
         let Some(table) = change.table().and_then(|id| after.table(id)) else {
             continue;
         };
-        let name = table.flat_name();
+        let name = table.storage_name();
         let mut own = schema.tables.values();
-        if !own.any(|table| table.flat_name().eq_ignore_ascii_case(&name)) {
+        if !own.any(|table| table.storage_name().eq_ignore_ascii_case(&name)) {
             make_room(connection, &name)?;
         }
     }

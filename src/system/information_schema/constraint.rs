@@ -6,6 +6,7 @@ use pyql_types::{Row, Value};
 
 use crate::object::Shown;
 use crate::relation::Rows;
+use crate::used_columns;
 use crate::value::yes_or_no;
 use crate::{CatalogView, object};
 
@@ -238,9 +239,8 @@ pub(crate) fn column_usage(view: &CatalogView) -> Rows {
             };
             columns.iter().for_each(|id| add(table, *id, key.name));
         }
-        let used = view.columns_of_checks(shown.table);
-        for (check, used) in shown.table.checks.iter().zip(used) {
-            for id in used {
+        for check in &shown.table.checks {
+            for id in used_columns(shown.table, &check.expression) {
                 add(shown.table, id, &check.name);
             }
         }

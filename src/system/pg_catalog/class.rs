@@ -8,13 +8,14 @@ use pyql_catalog::schema::{
 use pyql_catalog::user_type::UserType;
 use pyql_expression::function::oids;
 use pyql_expression::function::shown::CONVERTED;
+use pyql_expression::stored;
 use pyql_planner::bind;
 use pyql_types::id::TEMPORARY_IDS;
 use pyql_types::{Row, Type, Value};
 
 use crate::object::{Shown, ShownIndex};
 use crate::relation::Rows;
-use crate::value::{int2_vector, letter, list, oid, oid_vector, optional};
+use crate::value::{int2_vector, letter, list, oid, oid_vector};
 use crate::{CatalogView, access, object, pg_type};
 
 const HEAP: u32 = 2;
@@ -372,7 +373,8 @@ pub(super) fn defaults(view: &CatalogView) -> Rows {
     let mut rows = Vec::new();
     for shown in object::tables(view) {
         for column in shown.columns() {
-            if let Some(text) = column.default.as_ref().or(column.generated.as_ref()) {
+            if let Some(sql) = column.default.as_ref().or(column.generated.as_ref()) {
+                let text = &stored::text(sql, Some(shown.table), &view.schema);
                 rows.push(vec![
                     oid(oids::of_default(shown.table.id, column.id)),
                     oid(shown.oid()),
@@ -395,7 +397,7 @@ fn conversions(view: &CatalogView, table: &Table, column: &Column, text: &str) -
         .schema
         .heading(table.id)
         .filter(|_| text.starts_with('('));
-    let bound = table.and_then(|it| bind::table_expression(text, it, &binding).ok());
+    let bound = table.and_then(|it| bind::canonical_expression(text, it, &binding).ok());
     let to = column.declared();
     match bound.map(|it| it.0.ty) {
         Some(ty) if to.is_string() && to.modifier() >= 0 && !ty.same_base(to) => 2,
@@ -455,11 +457,9 @@ pub(crate) fn indexes(view: &CatalogView) -> Rows {
                 i64::from(column.descending) | (i64::from(column.nulls_first) << 1)
             };
             let expressions = index.columns.iter().filter_map(|column| match &column.key {
-                IndexKey::Expression(text, _) => Some(text.as_str()),
+                IndexKey::Expression(sql, _) => Some(sql),
                 IndexKey::Column(_) => None,
             });
-            let expressions: Vec<&str> = expressions.collect();
-            let expressions = (!expressions.is_empty()).then(|| expressions.join(", "));
             let width = |columns: usize| Value::Int(columns as i64);
             let keys = index.columns.len();
             let of_table = view.schema.relation_properties(shown.oid());
@@ -489,8 +489,8 @@ pub(crate) fn indexes(view: &CatalogView) -> Rows {
                         .map_or_else(|| pg_type::operator_class(&ty.base()), |it| it.oid)
                 })),
                 int2_vector(index.columns.iter().map(option)),
-                optional(expressions.as_deref()),
-                optional(index.predicate),
+                view.node_tree(expressions, Some(shown.table)),
+                view.node_tree(index.predicate, Some(shown.table)),
                 Value::Bool(of_table.clustered_on == Some(index.id)),
                 Value::Bool(of_table.replica_identity == Some(('i', Some(index.id)))),
             ]);

@@ -8,7 +8,8 @@ use super::class::numbers;
 use super::operator_class::Equalities;
 use crate::object::Shown;
 use crate::relation::Rows;
-use crate::value::{letter, list, oid, optional};
+use crate::used_columns;
+use crate::value::{letter, list, oid};
 use crate::{CatalogView, object};
 
 const COLUMNS: &[&str] = &[
@@ -66,13 +67,13 @@ pub(super) fn constraints(view: &CatalogView) -> Rows {
         }
         let keys = shown.table.foreign_keys.iter();
         rows.extend(keys.map(|key| foreign_key(view, shown, key, &equalities)));
-        let used = view.columns_of_checks(shown.table);
-        for (check, used) in shown.table.checks.iter().zip(used) {
+        for check in &shown.table.checks {
+            let used = used_columns(shown.table, &check.expression);
             let mut row = constraint(shown, check.id.0, &check.name, 'c');
             row[6] = Value::Bool(!check.not_valid);
             row[14] = Value::Bool(false);
             row[15] = numbers(used.iter().map(|id| id.0.into()));
-            row[17] = optional(Some(&check.expression));
+            row[17] = view.node_tree([&check.expression], Some(shown.table));
             rows.push(row);
         }
     }
@@ -85,7 +86,7 @@ pub(super) fn constraints(view: &CatalogView) -> Rows {
         for check in &domain.checks {
             let mut row = constraint(shown, check.id.0, &check.name, 'c');
             row[14] = Value::Bool(false);
-            row[17] = optional(Some(&check.expression));
+            row[17] = view.node_tree([&check.expression], Some(shown.table));
             row[6] = Value::Bool(!check.not_valid);
             row.push(oid(domain.defined.oid));
             rows.push(row);

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use pyql_catalog::extension::OWN_EXTENSION;
 use pyql_catalog::partition::KeyPart;
-use pyql_catalog::routine::{Language, called_in};
+use pyql_catalog::routine::Language;
 use pyql_catalog::schema::{FIRST_USER_OID, IndexKey, Namespace, Table};
-use pyql_expression::function::{names, oids};
+use pyql_catalog::stored_sql::{ObjectRef, StoredSql};
+use pyql_expression::function::oids;
 use pyql_expression::procedure::Procedure;
-use pyql_parser::parse::casts;
 use pyql_planner::bind;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::ty::Shape;
@@ -25,7 +25,7 @@ use super::partition::links;
 use crate::object::ShownIndex;
 use crate::relation::Rows;
 use crate::value::{letter, oid};
-use crate::{CatalogView, columns_in, object};
+use crate::{CatalogView, columns_in, object, used_columns};
 
 /// The oid of a catalog, that of an object in it, and the number of a column or 0.
 type Address = (u32, u32, u16);
@@ -139,31 +139,22 @@ impl Found<'_> {
         }
     }
 
-    /// The routines, types and relations that a stored expression names.
-    fn on_text(&mut self, of: Address, text: &str) {
-        called_in(text).for_each(|id| self.add(of, (FUNCTION, id.0, 0), NORMAL));
-        for cast in casts::find(text).unwrap_or_default() {
-            if let Some(ty) = self.view.schema.stored_type(&cast.path) {
-                self.on_type(
-                    of,
-                    if cast.is_array {
-                        ty.array_oid()
-                    } else {
-                        ty.oid()
-                    },
-                );
-            } else if let Some((name, _)) = cast.literal
-                && cast.path == ["regclass"]
-                && let Ok(Some(relation)) = names::stored_relation_oid(&name, &self.view.context)
-            {
-                self.add(of, (CLASS, relation, 0), NORMAL);
-            }
+    /// The objects that a stored expression names.
+    fn on_text(&mut self, of: Address, sql: &StoredSql) {
+        for object in sql.dependencies() {
+            let catalog = match object {
+                ObjectRef::Relation(_) => CLASS,
+                ObjectRef::Type(_) => TYPE,
+                ObjectRef::Routine(_) => FUNCTION,
+                ObjectRef::Namespace(_) => NAMESPACE,
+            };
+            self.add(of, (catalog, object.oid(), 0), NORMAL);
         }
     }
 
     /// The same for an expression over a table, and its columns.
-    fn on_expression(&mut self, of: Address, table: &Arc<Table>, text: &str, kind: char) {
-        self.on_columns(of, table.id.0, &self.view.used_columns(table, text), kind);
+    fn on_expression(&mut self, of: Address, table: &Arc<Table>, text: &StoredSql, kind: char) {
+        self.on_columns(of, table.id.0, &used_columns(table, text), kind);
         self.on_text(of, text);
     }
 
@@ -194,7 +185,7 @@ impl Found<'_> {
                 KeyPart::Expression(text, ty) => {
                     self.on_type(own, ty.oid());
                     self.on_text(own, text);
-                    self.view.used_columns(table, text)
+                    used_columns(table, text)
                 }
             };
             for column in columns {
@@ -206,7 +197,7 @@ impl Found<'_> {
     fn constraints(&mut self, table: &Arc<Table>) {
         for check in &table.checks {
             let own = (CONSTRAINT, check.id.0, 0);
-            let used = self.view.used_columns(table, &check.expression);
+            let used = used_columns(table, &check.expression);
             self.on_relation(own, table.id.0, &used, AUTOMATIC);
             self.on_columns(own, table.id.0, &used, NORMAL);
             self.on_text(own, &check.expression);

@@ -6,7 +6,7 @@ use pyql_catalog::schema::Schema;
 use pyql_types::id::ObjectId;
 
 use crate::relation::Rows;
-use crate::value::{int, int2_vector, letter, oid, oid_vector, optional};
+use crate::value::{int, int2_vector, letter, oid, oid_vector};
 use crate::{CatalogView, pg_type};
 
 pub(super) fn tables(view: &CatalogView) -> Rows {
@@ -29,8 +29,8 @@ pub(super) fn tables(view: &CatalogView) -> Rows {
         for part in &key.parts {
             numbers.push(match part {
                 KeyPart::Column(id) => i64::from(id.0),
-                KeyPart::Expression(text, _) => {
-                    expressions.push(text.as_str());
+                KeyPart::Expression(sql, _) => {
+                    expressions.push(sql);
                     0
                 }
             });
@@ -48,11 +48,7 @@ pub(super) fn tables(view: &CatalogView) -> Rows {
             int2_vector(numbers),
             oid_vector(classes),
             oid_vector(types.map(|ty| pg_type::described(ty).collation)),
-            optional(
-                (!expressions.is_empty())
-                    .then(|| expressions.join(", "))
-                    .as_deref(),
-            ),
+            view.node_tree(expressions, Some(table)),
         ])
     });
     Rows::new(COLUMNS, rows.collect())

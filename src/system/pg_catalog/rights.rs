@@ -4,6 +4,7 @@ use pyql_catalog::privilege::{Privileges, Role};
 use pyql_catalog::rights::{Condition, DefaultGrants, Policy};
 use pyql_catalog::schema::Table;
 use pyql_expression::function::{roles, shown};
+use pyql_expression::stored;
 use pyql_types::id::{ObjectId, TableId};
 use pyql_types::{Type, Value};
 
@@ -34,7 +35,9 @@ pub(crate) fn policies(view: &CatalogView) -> Rows {
         "polqual",
         "polwithcheck",
     ];
-    let stored = |it: &Option<Condition>| optional(it.as_ref().map(|it| it.query.as_str()));
+    let tree = |condition: &Option<Condition>| {
+        view.node_tree(condition.iter().map(|condition| &condition.query), None)
+    };
     let row = |(table, policy): (&Table, &Policy)| {
         vec![
             oid(policy.id.0),
@@ -46,8 +49,8 @@ pub(crate) fn policies(view: &CatalogView) -> Rows {
                 Type::Oid,
                 policy.roles.iter().map(|it| oid(roles::oid(*it))),
             ),
-            stored(&policy.using),
-            stored(&policy.check),
+            tree(&policy.using),
+            tree(&policy.check),
         ]
     };
     // psql lists them in the order in which they were created.
@@ -68,7 +71,13 @@ pub(crate) fn listed_policies(view: &CatalogView) -> Rows {
         "with_check",
     ];
     let printed = |condition: &Option<Condition>| {
-        let text = |it: &Condition| shown::policy_condition(&it.query, &view.context, false);
+        let text = |condition: &Condition| {
+            shown::policy_condition(
+                &stored::text(&condition.query, None, &view.schema),
+                &view.context,
+                false,
+            )
+        };
         optional(condition.as_ref().and_then(text).as_deref())
     };
     let name = |role: &Role| match role {

@@ -21,7 +21,10 @@ pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {
         .iter()
         .find(|it| it.mode == Mode::Variadic)
         .and_then(|it| view.schema.type_with(it.ty));
-    let defaults: Vec<&str> = all.iter().filter_map(|it| it.default.as_deref()).collect();
+    let defaults: Vec<_> = all
+        .iter()
+        .flat_map(|parameter| &parameter.default)
+        .collect();
     let settings = options.settings.iter().map(|(name, values)| {
         let values = values.iter().map(|it| {
             if name == "search_path" {
@@ -73,7 +76,7 @@ pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {
         Value::Bool(options.is_security_definer),
         Value::Bool(options.is_leakproof),
         int(defaults.len() as u64),
-        only_if(!defaults.is_empty(), Value::text(defaults.join(", "))),
+        view.node_tree(defaults, None),
         only_if(!options.settings.is_empty(), list(Type::Text, settings)),
         crate::access::object(view, routine.id.0),
     ]
@@ -118,7 +121,7 @@ pub(super) fn triggers(view: &CatalogView) -> Rows {
             int(it.arguments.len() as u64),
             int2_vector(it.columns.iter().map(|it| it.0.into())),
             Value::Bytes(arguments.into()),
-            optional(it.condition.as_deref()),
+            view.node_tree(&it.condition, Some(table)),
             Value::Bool(it.options.deferrable),
             Value::Bool(it.options.initially_deferred),
             optional(it.options.old_table.as_deref()),

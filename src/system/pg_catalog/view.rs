@@ -63,9 +63,9 @@ pub(super) fn rules(view: &CatalogView) -> Rows {
         .schema
         .views
         .values()
-        .map(|it| (it.rule.0, it.id.0, it.query.as_str()));
+        .map(|it| (it.rule.0, it.id.0, view.node_tree([&it.query], None)));
     let system = object::relations(view).filter(|it| it.is_system() && it.kind == 'v');
-    let system = system.map(|it| (it.oid() + RULE_OFFSET, it.oid(), "<>"));
+    let system = system.map(|it| (it.oid() + RULE_OFFSET, it.oid(), Value::text("<>")));
     let rows = own.chain(system).map(|(rule, of, query)| {
         vec![
             oid(rule),
@@ -75,7 +75,7 @@ pub(super) fn rules(view: &CatalogView) -> Rows {
             letter('O'),
             Value::Bool(true),
             Value::text("<>"),
-            Value::text(query),
+            query,
         ]
     });
     Rows::new(COLUMNS, rows.collect())

@@ -6,13 +6,14 @@ use pyql_parser::keywords::{JoinKind, LockStrength, LockWait, SetOperator};
 use pyql_parser::parse;
 use pyql_parser::syntax::{
     Alias, CommonBody, Cycle, Distinct, Expr, FromItem, GroupItem, JoinCondition, Name, Node,
-    Query, QueryBody, Sample, Search, Select, TypeName, With,
+    Place, Query, QueryBody, Sample, Search, Select, TypeName, With,
 };
 use pyql_types::id::TableId;
 
 use super::{Form, INDENT, Printer, quote_identifier};
 use crate::context::Context;
 use crate::function::names;
+use crate::stored;
 
 /// The indentation of a query inside another one.
 const LEVEL: usize = 8;
@@ -25,9 +26,45 @@ pub fn view_query(view: &View, context: &Context, pretty: bool, width: usize) ->
         width,
         ..Printer::of(Form::Query, context)
     };
-    let text =
-        parse::parse_query(&view.query).and_then(|query| printer.finish(|it| it.query(&query)));
-    text.unwrap_or_else(|_| view.query.clone()) + ";"
+    let text = stored::text(&view.query, None, &context.schema);
+    let heading = context.schema.heading(view.id);
+    let columns = heading.into_iter().flat_map(|heading| heading.visible());
+    let names: Vec<_> = columns.map(|(_, column)| column.name.clone()).collect();
+    let shown = parse::parse_query(&text).and_then(|mut query| {
+        name_outputs(&mut query, &names, true)?;
+        printer.finish(|printer| printer.query(&query))
+    });
+    shown.unwrap_or(text) + ";"
+}
+
+/// Gives the select lists of a query the current names of the view's columns. Of a set operation,
+/// only the first operand determines them, but PostgreSQL shows them in all.
+fn name_outputs(query: &mut Query, names: &[String], is_first: bool) -> Result<()> {
+    match &mut query.body {
+        QueryBody::Select(select) => {
+            for (target, name) in select.targets.iter_mut().zip(names) {
+                let is_implied = match &target.expr.node {
+                    Node::Column(path) => path.last().is_some_and(|own| own.text == *name),
+                    _ => target.alias.is_none() && name == "?column?",
+                };
+                target.alias = (!is_implied).then(|| Name {
+                    text: name.clone(),
+                    place: Place(0),
+                });
+            }
+        }
+        QueryBody::SetOperation { left, right, .. } => {
+            name_outputs(left, names, is_first)?;
+            name_outputs(right, names, false)?;
+        }
+        QueryBody::Values(_) => {
+            let mut numbered = names.iter().zip(1..);
+            if is_first && numbered.any(|(name, at)| *name != format!("column{at}")) {
+                stored::name_values(query, names)?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns the condition of a policy as the session's user sees it. `None` if the text is none.

@@ -397,6 +397,7 @@ impl Bench {
             indexes: Vec::new(),
             foreign_keys: Vec::new(),
             checks: Vec::new(),
+            is_stored_by_id: false,
         };
         let made = self.change(vec![SchemaChange::CreateTable(table)]).await;
         assert!(made.result.is_ok());

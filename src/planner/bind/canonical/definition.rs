@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use pyql_base::error::Result;
 use pyql_catalog::schema::{FIRST_USER_OID, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::coerce::Strength;
 use pyql_expression::expression::Expression;
 use pyql_expression::function::shown;
+use pyql_expression::stored;
 use pyql_parser::parse;
 use pyql_parser::syntax::Expr;
 use pyql_types::Type;
@@ -27,33 +29,42 @@ struct Noted {
 }
 
 impl Definer<'_> {
-    /// Returns the text to store for an expression of the statement, which was bound as `value`.
+    /// Returns the form to store for an expression of the statement, which was bound as `value`.
     pub(in crate::bind) fn text_of(
         &self,
         expr: &Expr,
         value: &Expression,
         table: Option<&Arc<Table>>,
-    ) -> String {
+    ) -> Result<StoredSql> {
         let noted = self.noted(expr.clone(), None, table, &value.ty);
         let text = noted.and_then(|it| self.canonical_text(&it, table));
-        text.ok()
-            .flatten()
-            .unwrap_or_else(|| self.deparse(value, table.map(Arc::as_ref)))
+        self.resolved_or(text, value, table)
     }
 
-    /// Returns a stored text over a table with the column names of `renamed`.
+    /// Returns a stored expression with the casts that the current types of the columns need.
     pub(in crate::bind) fn restated(
         &self,
-        text: &str,
+        sql: &StoredSql,
         table: &Arc<Table>,
-        renamed: &Arc<Table>,
-    ) -> Result<String> {
-        let noted = self.noted_text(text, Some(table))?;
-        let text = self.canonical_text(&noted, Some(renamed));
-        Ok(text
+    ) -> Result<StoredSql> {
+        let noted = self.noted_text(&stored::text(sql, Some(table), &self.schema), Some(table))?;
+        let text = self.canonical_text(&noted, Some(table));
+        self.resolved_or(text, &noted.bound, Some(table))
+    }
+
+    /// Resolves the text that keeps the written form, or else that of the plan.
+    fn resolved_or(
+        &self,
+        text: Result<Option<String>>,
+        value: &Expression,
+        table: Option<&Arc<Table>>,
+    ) -> Result<StoredSql> {
+        let table = table.map(Arc::as_ref);
+        let text = text
             .ok()
             .flatten()
-            .unwrap_or_else(|| self.deparse(&noted.bound, Some(renamed))))
+            .unwrap_or_else(|| self.deparse(value, table));
+        self.resolved(&text, table)
     }
 
     /// Returns `None` if the text would not give the same plan.

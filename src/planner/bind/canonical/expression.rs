@@ -150,7 +150,11 @@ impl<'a> Rewriter<'a> {
                 let current = self.binding.current_constant(constant)?;
                 parse::parse_expression(&deparse::expression(&current, self.binding.schema, None))
             }
-            None if constant.ty.is_reg() && !constant.is_null_constant() => {
+            // The name of a routine depends on the search path, so its oid is written.
+            None if constant.ty.is_reg()
+                && !matches!(constant.ty, Type::Regproc | Type::Regprocedure)
+                && !constant.is_null_constant() =>
+            {
                 self.cast(literal.clone(), &constant.ty)
             }
             None => {

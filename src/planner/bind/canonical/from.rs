@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 
 use pyql_base::error::Result;
-use pyql_parser::parse::MAX_IDENTIFIER_BYTES;
+use pyql_expression::stored::unused_name;
 use pyql_parser::syntax::{Alias, Expr, FromItem, JoinCondition, Name, Node, Place};
 use pyql_types::Type;
 
@@ -190,13 +190,7 @@ fn column_name(expr: &Expr) -> Option<&Name> {
 
 /// Takes a name, with a number at its end if it is in use.
 fn unused(wanted: &str, taken: &mut HashSet<String>) -> String {
-    let mut chosen = wanted.to_owned();
-    let mut number = 0;
-    while !taken.insert(chosen.clone()) {
-        number += 1;
-        let suffix = format!("_{number}");
-        let kept = wanted.floor_char_boundary(MAX_IDENTIFIER_BYTES - suffix.len());
-        chosen = format!("{}{suffix}", &wanted[..kept]);
-    }
+    let chosen = unused_name(wanted, |name| taken.contains(name));
+    taken.insert(chosen.clone());
     chosen
 }

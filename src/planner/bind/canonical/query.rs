@@ -1,10 +1,9 @@
 //! Rewrites queries, their select lists and their keys.
 
 use pyql_base::error::Result;
-use pyql_expression::deparse::identifier;
-use pyql_parser::parse;
+use pyql_expression::stored::name_values;
 use pyql_parser::syntax::{
-    CommonBody, Distinct, Expr, FromItem, GroupItem, Node, Query, QueryBody, Select, Target,
+    CommonBody, Distinct, Expr, GroupItem, Node, Query, QueryBody, Select, Target,
 };
 
 use super::{Rewriter, Style, name, node, unresolved};
@@ -112,7 +111,7 @@ impl Rewriter<'_> {
             .group_by
             .items
             .iter_mut()
-            .flat_map(group_keys)
+            .flat_map(GroupItem::keys_mut)
             .collect();
         if let Distinct::On(distinct) = &mut select.distinct {
             keys.extend(distinct);
@@ -189,30 +188,4 @@ impl Rewriter<'_> {
         };
         Ok(())
     }
-}
-
-fn group_keys(item: &mut GroupItem) -> Vec<&mut Expr> {
-    match item {
-        GroupItem::Keys(keys) => keys.iter_mut().collect(),
-        GroupItem::Rollup(lists) | GroupItem::Cube(lists) => lists.iter_mut().flatten().collect(),
-        GroupItem::Sets(items) => items.iter_mut().flat_map(group_keys).collect(),
-    }
-}
-
-/// Puts a SELECT around VALUES that gives names to the columns.
-fn name_values(values: &mut Query, names: &[String]) -> Result<()> {
-    const ALIAS: &str = "\"*VALUES*\"";
-    let list = names
-        .iter()
-        .zip(1..)
-        .map(|(name, at)| format!("{ALIAS}.column{at} AS {}", identifier(name)));
-    let list = list.collect::<Vec<_>>().join(", ");
-    let mut outer = parse::parse_query(&format!("SELECT {list} FROM (SELECT 1) {ALIAS}"))?;
-    if let QueryBody::Select(select) = &mut outer.body
-        && let [FromItem::Subquery { query, .. }] = select.from.as_mut_slice()
-    {
-        std::mem::swap(&mut **query, values);
-    }
-    *values = outer;
-    Ok(())
 }

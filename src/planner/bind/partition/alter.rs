@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::partition::KeyPart;
 use pyql_catalog::schema::{Column, CommentTarget, Table};
-use pyql_expression::function::partition_text::part_text;
 use pyql_parser::syntax::{AlterAction, Name, StorageAction, TableConstraintKind};
 use pyql_types::id::{ColumnId, TableId};
 
@@ -64,7 +64,7 @@ impl Definer<'_> {
             AlterAction::SetType { column, .. } => ("alter", &column.text),
             _ => return Ok(()),
         };
-        let Some((key, (place, _))) = self
+        let Some((key, (_, column))) = self
             .schema
             .partition_key(table.id)
             .zip(table.column_named(name))
@@ -72,7 +72,11 @@ impl Definer<'_> {
             return Ok(());
         };
         for part in &key.parts {
-            if self.mentions(&part_text(table, part), table, place)? {
+            let is_used = match part {
+                KeyPart::Column(id) => *id == column.id,
+                KeyPart::Expression(sql, _) => sql.uses_column(column.id),
+            };
+            if is_used {
                 return Err(invalid(format!(
                     "cannot {verb} column \"{name}\" because it is part of the partition key of relation \"{}\"",
                     table.name
@@ -148,6 +152,10 @@ impl Definer<'_> {
             table,
             Column {
                 id,
+                generated: model
+                    .generated
+                    .as_ref()
+                    .map(|sql| table.expression_like(sql, parent)),
                 ..model.clone()
             },
         )

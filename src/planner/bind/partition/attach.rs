@@ -1,6 +1,5 @@
 //! PARTITION OF, ATTACH and DETACH PARTITION, and partitions that go with their parent.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
@@ -8,7 +7,6 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::partition::Bound;
 use pyql_catalog::schema::{Check, Table};
 use pyql_expression::function::partition_text::condition_text;
-use pyql_expression::visit;
 use pyql_parser::syntax::{
     ColumnConstraintKind, ColumnDefinition, CreateTable, LikeOption, PartitionAction,
     PartitionBound, Path,
@@ -177,7 +175,8 @@ impl Definer<'_> {
             return Ok(());
         };
         for table in tables {
-            let condition = self.stored(&text, &self.current(table)?)?;
+            let own = self.current(table)?;
+            let condition = self.stored(&self.resolved(&text, Some(&own))?, &own)?;
             self.checks.push(SchemaCheck::Partition {
                 table,
                 relation: TABLE_RELATION,
@@ -233,17 +232,18 @@ impl Definer<'_> {
     fn keep_bound_as_check(&mut self, table: &Arc<Table>) -> Result<()> {
         let text = condition_text(&self.schema, table.id);
         // The condition of a hash partition further up would need that table for good.
-        let Some(expression) = text.filter(|it| !it.contains("satisfies_hash_partition(")) else {
+        let Some(text) = text.filter(|it| !it.contains("satisfies_hash_partition(")) else {
             return Ok(());
         };
-        let mut used = BTreeSet::new();
-        visit::columns(&self.stored(&expression, table)?, &mut |_, at| {
-            used.extend([at])
-        });
-        let column = used
-            .first()
-            .filter(|_| used.len() == 1)
-            .map_or("", |at| &table.columns[*at].name);
+        let expression = self.resolved(&text, Some(table))?;
+        let mut used = table
+            .columns
+            .iter()
+            .filter(|column| expression.uses_column(column.id));
+        let column = match (used.next(), used.next()) {
+            (Some(only), None) => only.name.as_str(),
+            _ => "",
+        };
         self.enter(table.namespace);
         let name = self.names().new_constraint(&table.name, column, "check");
         let check = Check {

@@ -124,7 +124,7 @@ impl Definer<'_> {
                 })?;
             if !coerce::can_coerce(&value.ty, ty, Strength::Assignment) {
                 let ty = ty.without_modifier();
-                let column = part_text(parent, part);
+                let column = part_text(parent, part, &self.schema);
                 let message =
                     format!("specified value cannot be cast to type {ty} for column \"{column}\"");
                 return Err(self.error(SqlState::DATATYPE_MISMATCH, start(expr), message));

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::{Index, IndexKey, IndexOptions, PrimaryKey, Table};
+use pyql_catalog::schema::{Index, IndexOptions, PrimaryKey, Table};
 use pyql_parser::syntax::Path;
-use pyql_types::id::{ColumnId, ObjectId, TableId};
+use pyql_types::id::{ObjectId, TableId};
 
 use super::alter::invalid;
 use crate::bind::constraint::plain_columns;
@@ -22,7 +22,7 @@ impl Definer<'_> {
         model: &Index,
         is_joining: bool,
     ) -> Result<ObjectId> {
-        let mut index = moved(model, parent, table);
+        let mut index = table.index_like(model, parent);
         let taken = self.schema.partitioning_of(table.id).inherited;
         // As in PostgreSQL, only a new index of the parent adopts one that some partitions lack.
         let is_free = |it: &Index| {
@@ -108,7 +108,7 @@ impl Definer<'_> {
                 format!("Index \"{}\" is attached to another index.", own.name),
             ),
             Some((above, _)) if above == parent.id => {
-                if serves(&own, &moved(&model, &parent, &table)) {
+                if serves(&own, &table.index_like(&model, &parent)) {
                     return self.edit_partitioning(table.id, |it| it.inherited.extend([(id, of)]));
                 } else {
                     (
@@ -164,25 +164,6 @@ pub(super) fn all_indexes(table: &Table) -> Vec<Index> {
 
 pub(super) fn index_with(table: &Table, id: ObjectId) -> Option<Index> {
     all_indexes(table).into_iter().find(|it| it.id == id)
-}
-
-/// The column of `to` that has the name of this one of `from`.
-pub(super) fn same_column(id: ColumnId, from: &Table, to: &Table) -> ColumnId {
-    let found = from.column(id).and_then(|it| to.column_named(&it.name));
-    found.map_or(id, |it| it.1.id)
-}
-
-/// An index of one table over the columns of another.
-fn moved(index: &Index, from: &Table, to: &Table) -> Index {
-    let mut index = index.clone();
-    let keys = index.columns.iter_mut().filter_map(|it| match &mut it.key {
-        IndexKey::Column(id) => Some(id),
-        IndexKey::Expression(..) => None,
-    });
-    for id in keys.chain(&mut index.options.include) {
-        *id = same_column(*id, from, to);
-    }
-    index
 }
 
 /// Whether an existing index does what a wanted one would do.

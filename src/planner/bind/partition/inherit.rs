@@ -12,7 +12,7 @@ use pyql_catalog::trigger::Trigger;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 
 use super::alter::{ALSO_IN_PARTITIONS, invalid};
-use super::index::{all_indexes, index_with, same_column};
+use super::index::{all_indexes, index_with};
 use crate::bind::constraint::constraint_names;
 use crate::bind::define::Definer;
 use crate::bind::naming::joined;
@@ -111,7 +111,12 @@ impl Definer<'_> {
             return Ok(());
         }
         for check in &parent.checks {
-            self.inherit_check(&self.current(id)?, check)?;
+            let table = self.current(id)?;
+            let model = Check {
+                expression: table.expression_like(&check.expression, &parent),
+                ..check.clone()
+            };
+            self.inherit_check(&table, &model)?;
         }
         for index in all_indexes(&parent) {
             if (is_joining || self.is_new(index.id)) && self.schema.heir(id, index.id).is_none() {
@@ -185,7 +190,7 @@ impl Definer<'_> {
         model: &ForeignKey,
     ) -> Result<ObjectId> {
         let moved =
-            |all: &[ColumnId]| Vec::from_iter(all.iter().map(|it| same_column(*it, parent, table)));
+            |all: &[ColumnId]| Vec::from_iter(all.iter().map(|it| table.column_like(*it, parent)));
         let wanted = ForeignKey {
             columns: moved(&model.columns),
             delete_columns: moved(&model.delete_columns),
@@ -283,8 +288,12 @@ impl Definer<'_> {
             columns: model
                 .columns
                 .iter()
-                .map(|it| same_column(*it, parent, table))
+                .map(|it| table.column_like(*it, parent))
                 .collect(),
+            condition: model
+                .condition
+                .as_ref()
+                .map(|sql| table.expression_like(sql, parent)),
             enabled: own
                 .as_ref()
                 .filter(|_| !is_switched)

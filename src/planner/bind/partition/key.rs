@@ -1,4 +1,4 @@
-//! PARTITION BY, and how keys and bounds follow renamed columns and changed types.
+//! PARTITION BY, and how keys and bounds follow changed types.
 
 use std::sync::Arc;
 
@@ -9,12 +9,12 @@ use pyql_expression::function::partition_hash::is_hashable;
 use pyql_expression::visit;
 use pyql_parser::syntax::{Node, PartitionBy, SortItem};
 use pyql_types::cast;
-use pyql_types::id::TableId;
 use pyql_types::settings::Io;
 use pyql_types::ty::Defined;
 
 use crate::bind::constraint::no_order;
 use crate::bind::define::Definer;
+use crate::bind::redefine_type::SqlEdit;
 
 /// The maximum number of parts of a key, as in PostgreSQL.
 const PARTS_MAX: usize = 32;
@@ -96,31 +96,12 @@ impl Definer<'_> {
         })
     }
 
-    /// Writes a new name of a column into the expressions of a table's key.
-    pub(super) fn rename_in_key(&mut self, id: TableId) -> Result<()> {
-        let key = self.schema.partition_key(id).cloned();
-        let new = self.current(id)?;
-        let Some((mut key, old)) = key.zip(self.binding.schema.table(id)) else {
-            return Ok(());
-        };
-        let mut columns = old.visible().zip(new.visible());
-        if !columns.any(|((_, old), (_, new))| old.id == new.id && old.name != new.name) {
-            return Ok(());
-        }
-        for part in &mut key.parts {
-            if let KeyPart::Expression(text, _) = part {
-                *text = self.restated(text, old, &new)?;
-            }
-        }
-        self.edit_partitioning(id, |it| it.key = Some(key))
-    }
-
-    /// Lets keys and bounds use the new definition of a type. `edit` does so for a stored text.
+    /// Lets keys and bounds use the new definition of a type. `edit` does so for an expression.
     pub(in crate::bind) fn edit_partitions(
         &mut self,
         before: &Schema,
         new: &Arc<Defined>,
-        edit: &dyn Fn(&mut String) -> Result<bool>,
+        edit: SqlEdit<'_>,
     ) -> Result<()> {
         for id in before.partitioning.keys() {
             let mut own = self.schema.partitioning_of(*id);

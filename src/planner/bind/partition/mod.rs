@@ -52,7 +52,6 @@ impl Definer<'_> {
         }
         self.replaced.clear();
         for table in self.changed_tables() {
-            self.rename_in_key(table)?;
             self.verify_keys(table)?;
         }
         for table in self.changed_tables() {

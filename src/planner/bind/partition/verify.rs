@@ -49,7 +49,7 @@ impl Definer<'_> {
                     .all(|it| it.key != IndexKey::Column(*column))
                 {
                     let name = &table.name;
-                    let column = part_text(&table, part);
+                    let column = part_text(&table, part, &self.schema);
                     return Err(error("unique constraint on partitioned table must include all partitioning columns")
                         .detail(format!("{kind} constraint on table \"{name}\" lacks column \"{column}\" which is part of the partition key.")));
                 }
@@ -89,7 +89,10 @@ impl Definer<'_> {
     }
 
     fn verify_part(&self, table: &Arc<Table>, part: &KeyPart) -> Result<()> {
-        let is_complete = self.stored(&part_text(table, part), table).is_ok_and(|value| {
+        let KeyPart::Expression(sql, _) = part else {
+            return Ok(());
+        };
+        let is_complete = self.stored(sql, table).is_ok_and(|value| {
             !visit::any(&value, &mut |it| {
                 matches!(&it.kind, ExpressionKind::Call { function, .. } if self.schema.namespace_of(function.extension).is_none())
             })
@@ -218,6 +221,10 @@ impl Definer<'_> {
         }
         for (_, model) in parent.visible() {
             let name = &model.name;
+            let generated = model
+                .generated
+                .as_ref()
+                .map(|sql| table.expression_like(sql, parent));
             return Err(mismatch(match table.column_named(name).map(|it| it.1) {
                 None => format!("child table is missing column \"{name}\""),
                 Some(own) if own.declared() != model.declared() => {
@@ -229,7 +236,7 @@ impl Definer<'_> {
                 Some(own) if model.generated.is_some() && own.generated.is_none() => {
                     format!("column \"{name}\" in child table must be a generated column")
                 }
-                Some(own) if own.generated != model.generated => {
+                Some(own) if own.generated != generated => {
                     format!(
                         "column \"{name}\" in child table has a conflicting generation expression"
                     )
@@ -277,9 +284,10 @@ impl Definer<'_> {
         for model in &parent.checks {
             let name = &model.name;
             let child = &table.name;
+            let expression = table.expression_like(&model.expression, parent);
             return Err(match table.checks.iter().find(|it| it.name == *name) {
                 None => mismatch(format!("child table is missing constraint \"{name}\"")),
-                Some(own) if own.expression != model.expression => mismatch(format!(
+                Some(own) if own.expression != expression => mismatch(format!(
                     "child table \"{child}\" has different definition for check constraint \"{name}\""
                 )),
                 Some(own) if own.not_valid && !model.not_valid => Error::new(

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Table, View, ViewKind};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_parser::syntax::{AlterAction, Name};
 use pyql_types::id::{ColumnId, TableId};
 
@@ -98,7 +99,7 @@ impl Definer<'_> {
         &mut self,
         table: TableId,
         column: ColumnId,
-        default: Option<String>,
+        default: Option<StoredSql>,
     ) -> Result<()> {
         let Some(mut view) = self.schema.views.get(&table).map(|it| View::clone(it)) else {
             return self.change(SchemaChange::SetDefault {

@@ -143,10 +143,10 @@ impl Definer<'_> {
         let uses = query.notes.uses();
         let attributes = query.notes.used_attributes();
         Ok(View {
-            names: heading
+            attribute_positions: heading
                 .id
                 .is_temporary()
-                .then(|| self.schema.names_of(&uses, &attributes)),
+                .then(|| self.schema.attribute_positions(&attributes)),
             id: heading.id,
             rule,
             kind,
@@ -156,7 +156,7 @@ impl Definer<'_> {
             keys: query.notes.keys(),
             attributes,
             base: base.map_err(|which| format!("Views {which} are not automatically updatable.")),
-            query: query.text,
+            query: query.resolved(&self.schema, &self.binding)?,
         })
     }
 

@@ -1,13 +1,14 @@
 //! DROP VIEW, and what happens to views when the objects in their queries change.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::routine::called_in;
 use pyql_catalog::schema::{Column, Table, View};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_parser::syntax::Drop;
-use pyql_types::id::{ObjectId, TableId};
+use pyql_types::id::TableId;
 use pyql_types::ty::Defined;
 
 use crate::bind::canonical::Analysed;
@@ -145,9 +146,9 @@ impl Definer<'_> {
         .detail(detail))
     }
 
-    /// Writes the names that the statement has changed into the queries of views. Fails if
-    /// it has taken away something that one needs.
-    pub(in crate::bind) fn rewrite_views(&mut self) -> Result<()> {
+    /// Adapts views to the columns and types that the statement has changed. Fails if it has taken
+    /// away something that one needs.
+    pub(in crate::bind) fn retype_views(&mut self) -> Result<()> {
         for old in self.binding.schema.views.values() {
             let view = self
                 .schema
@@ -191,22 +192,28 @@ impl Definer<'_> {
         Ok(())
     }
 
-    /// Whether the statement may have changed something of a relation that queries rely on.
+    /// Whether the statement has dropped a relation, or changed its key or which columns of which
+    /// types it has. Names do not count, since queries have ids.
     pub(in crate::bind) fn has_changed(&self, oid: u32) -> bool {
-        let [old, new] = [self.binding.schema, &self.schema].map(|schema| {
-            let heading = schema.heading(TableId(oid));
-            (
-                heading.map(|it| (&it.namespace, &it.name, &it.columns, &it.key)),
-                schema.sequences.get(&ObjectId(oid)),
-            )
+        let [old, new] =
+            [self.binding.schema, &self.schema].map(|schema| schema.heading(TableId(oid)));
+        let Some((old, new)) = old.zip(new) else {
+            return self.schema.relation_with(oid).is_none();
+        };
+        let [old_columns, new_columns] = [old, new].map(|table| {
+            table
+                .columns
+                .iter()
+                .map(|own| (own.id, own.declared(), &own.ty))
         });
-        old != new || old == (None, None)
+        !Arc::ptr_eq(old, new) && (old.key != new.key || !old_columns.eq(new_columns))
     }
 
-    /// Whether the statement has changed the result type of a routine that a stored text calls.
-    pub(in crate::bind) fn has_other_results(&self, text: &str) -> bool {
+    /// Whether the statement has changed the result type of a routine that a query calls.
+    pub(in crate::bind) fn has_other_results(&self, query: &StoredSql) -> bool {
         let before = self.binding.schema;
-        called_in(text)
+        query
+            .calls()
             .filter_map(|id| before.routines.get(&id))
             .any(|it| before.type_with(it.result) != self.schema.type_with(it.result))
     }

@@ -9,6 +9,7 @@ use pyql_catalog::trigger::Event;
 use pyql_expression::evaluate::is_evaluable;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::RelationId;
+use pyql_expression::stored;
 use pyql_parser::parse;
 use pyql_parser::syntax::{FromItem, Name, Path, QueryBody, Select};
 
@@ -82,7 +83,8 @@ impl Binder<'_> {
                     .detail(reason.clone()),
             );
         }
-        if let QueryBody::Select(select) = parse::parse_query(&view.query)?.body
+        let text = stored::text(&view.query, None, self.binding.schema);
+        if let QueryBody::Select(select) = parse::parse_query(&text)?.body
             && let [
                 FromItem::Table {
                     path,
@@ -101,7 +103,7 @@ impl Binder<'_> {
                 binder.put_over(&mut written, (view, heading), &select, item)?;
                 Ok(written)
             };
-            let mut written = self.inside_view(view, |it| it.apart(&view.query, bind))?;
+            let mut written = self.inside_view(view, |it| it.apart(bind))?;
             let barrier = view
                 .has_option("security_barrier")
                 .then_some(written.conditions.len());

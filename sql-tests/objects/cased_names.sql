@@ -1,0 +1,42 @@
+-- Names that differ only by case, which SQLite and MySQL cannot tell apart.
+CREATE TABLE t (a int PRIMARY KEY, "A" int UNIQUE, "_PYQL_key" text, CONSTRAINT c CHECK (a > 0), CONSTRAINT "C" CHECK ("A" < 100));
+CREATE TABLE "T" (id serial PRIMARY KEY, "Id" int REFERENCES t ("A") ON UPDATE CASCADE, "ID" text);
+CREATE SCHEMA s;
+CREATE TABLE s.t (n int);
+CREATE TABLE "s.t" (n int, "N" int, "_PYQL_KEY" int);
+CREATE INDEX i ON t ("A", a);
+CREATE UNIQUE INDEX "I" ON "T" ("Id", lower("ID"));
+INSERT INTO t VALUES (1, 10, 'x'), (2, 20, 'y');
+INSERT INTO t VALUES (3, 10);
+INSERT INTO t VALUES (3, 100);
+INSERT INTO "T" ("Id", "ID") VALUES (10, 'p'), (20, 'q');
+INSERT INTO "T" ("Id") VALUES (1);
+INSERT INTO s.t VALUES (1);
+INSERT INTO "s.t" VALUES (2, 3, 4);
+UPDATE t SET "A" = "A" + a WHERE a = 1;
+SELECT * FROM t JOIN "T" ON "A" = "Id" ORDER BY a;
+SELECT * FROM s.t, "s.t";
+BEGIN;
+ALTER TABLE "T" ADD "iD" int DEFAULT 7;
+UPDATE "T" SET "iD" = "Id" + id WHERE "ID" = 'p';
+CREATE TABLE "S.T" AS SELECT a, "A" FROM t;
+SELECT * FROM "T", "S.T" ORDER BY id, a;
+COMMIT;
+-- The names are exchanged, and then no longer alike.
+ALTER TABLE t RENAME a TO b;
+ALTER TABLE t RENAME "A" TO a;
+ALTER TABLE t RENAME b TO "A";
+ALTER TABLE t ALTER "A" TYPE bigint;
+ALTER TABLE t RENAME TO u;
+ALTER TABLE "T" RENAME TO t;
+ALTER TABLE u RENAME TO "T";
+ALTER TABLE t DROP "Id", ALTER "iD" SET NOT NULL;
+ALTER TABLE "s.t" SET SCHEMA s;
+DELETE FROM "T" WHERE "A" = 2;
+SELECT * FROM "T", t ORDER BY id;
+CREATE VIEW v AS SELECT a, "A" FROM "T";
+UPDATE v SET a = a + "A" RETURNING *;
+CREATE TEMPORARY TABLE own (x int PRIMARY KEY, "X" int);
+INSERT INTO own VALUES (1, 2);
+SELECT "X", x FROM own WHERE "X" = 2;
+\d "T"

@@ -1,0 +1,391 @@
+//! Replaces the names in canonical text by ids.
+//!
+//! No binder is needed, since canonical text is explicit: the relations of a query have their
+//! schemas, their aliases hide no others, and columns are qualified. A name that means no object
+//! of a user stays text.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use pyql_base::error::Result;
+use pyql_catalog::routine::stored_id;
+use pyql_catalog::schema::{FIRST_USER_OID, Table};
+use pyql_catalog::stored_sql::{Fragment, RangeEntry, StoredSql};
+use pyql_parser::parse;
+use pyql_parser::syntax::{
+    Alias, CommonBody, Distinct, Expr, FromItem, GroupItem, JoinCondition, Name, Node, Place,
+    Query, QueryBody, Select, Target, TypeName,
+};
+use pyql_types::id::{ColumnId, TableId};
+use pyql_types::settings::Io;
+use pyql_types::{Type, Value};
+
+use super::object_kind;
+use crate::context::Context;
+use crate::evaluate::cast::{cast, read_reg};
+use crate::function::names;
+
+/// Converts an expression over the columns of `table`, for the schema of `context`.
+pub fn expression(text: &str, table: Option<&Table>, context: &Context) -> Result<StoredSql> {
+    let mut resolver = NameResolver::new(text, table, context);
+    resolver.expression(&mut parse::parse_expression(text)?)?;
+    Ok(resolver.finish())
+}
+
+/// Converts the query of a view or a policy, for the schema of `context`.
+pub fn query(text: &str, context: &Context) -> Result<StoredSql> {
+    let mut resolver = NameResolver::new(text, None, context);
+    resolver.query(&mut parse::parse_query(text)?)?;
+    Ok(resolver.finish())
+}
+
+struct NameResolver<'a> {
+    text: &'a str,
+    table: Option<&'a Table>,
+    context: &'a Context,
+    /// By the first byte of the text that they replace: the end of that text, and the fragments.
+    replacements: BTreeMap<usize, (usize, Vec<Fragment>)>,
+    range_table: Vec<RangeEntry>,
+    /// The positions in the range table of the items of the current query and those around it.
+    visible: Vec<usize>,
+    /// The aliases that stand for whole rows.
+    whole_rows: Vec<String>,
+}
+
+impl<'a> NameResolver<'a> {
+    fn new(text: &'a str, table: Option<&'a Table>, context: &'a Context) -> NameResolver<'a> {
+        NameResolver {
+            text,
+            table,
+            context,
+            replacements: BTreeMap::new(),
+            range_table: Vec::new(),
+            visible: Vec::new(),
+            whole_rows: Vec::new(),
+        }
+    }
+
+    fn finish(mut self) -> StoredSql {
+        for at in 0..self.range_table.len() {
+            let Some(heading) = self.heading(at) else {
+                continue;
+            };
+            let entry = &mut self.range_table[at];
+            entry.unqualified.extend_from_slice(&self.whole_rows);
+            let columns = heading.visible().map(|(_, column)| column);
+            let pinned = columns.filter(|column| entry.unqualified.contains(&column.name));
+            entry.pinned = pinned.map(|own| (own.id, own.name.clone())).collect();
+        }
+        let mut fragments = Vec::new();
+        let mut done = 0;
+        for (start, (end, replacement)) in self.replacements {
+            let between = self.text.get(done..start).unwrap_or_default();
+            fragments.push(Fragment::Text(between.to_owned()));
+            fragments.extend(replacement);
+            done = end;
+        }
+        fragments.push(Fragment::Text(self.text[done..].to_owned()));
+        StoredSql::new(fragments, self.range_table)
+    }
+
+    fn replace(&mut self, bytes: Range<usize>, fragments: Vec<Fragment>) {
+        self.replacements
+            .insert(bytes.start, (bytes.end, fragments));
+    }
+
+    /// Replaces a name, or a path of several.
+    fn replace_path(&mut self, place: Place, names: usize, fragment: Fragment) -> Result<()> {
+        self.replace(self.path_bytes(place, names)?, vec![fragment]);
+        Ok(())
+    }
+
+    fn path_bytes(&self, place: Place, names: usize) -> Result<Range<usize>> {
+        parse::token_bytes(self.text, place, 2 * names - 1)
+    }
+
+    fn expression(&mut self, expr: &mut Expr) -> Result<()> {
+        match &expr.node {
+            Node::Column(path) => self.column(path)?,
+            Node::Star(path) => path.iter().try_for_each(|name| self.qualifier(name))?,
+            Node::Cast { operand, ty } => self.cast(operand, ty)?,
+            Node::Call(call) => {
+                if let Some(name) = call.name.last()
+                    && let Some(id) = stored_id(&name.text)
+                {
+                    self.replace_path(name.place, 1, Fragment::Routine(id))?;
+                }
+            }
+            _ => {}
+        }
+        self.expressions(expr.operands_mut())?;
+        expr.subquery_mut()
+            .map_or(Ok(()), |query| self.query(query))
+    }
+
+    fn expressions<'e>(&mut self, all: impl IntoIterator<Item = &'e mut Expr>) -> Result<()> {
+        all.into_iter().try_for_each(|expr| self.expression(expr))
+    }
+
+    fn column(&mut self, path: &[Name]) -> Result<()> {
+        if let Some((table, name)) = self.table.zip(path.last())
+            && let Some((_, column)) = table.column_named(&name.text)
+        {
+            return self.replace_path(name.place, 1, Fragment::Column(column.id));
+        }
+        match path {
+            [row] if !self.whole_rows.contains(&row.text) => self.whole_rows.push(row.text.clone()),
+            [qualifier, name] => {
+                self.qualifier(qualifier)?;
+                if let Some((at, id)) = self.range_column(path) {
+                    self.replace_path(name.place, 1, Fragment::RangeColumn(at, id))?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn qualifier(&mut self, name: &Name) -> Result<()> {
+        match self.range_named(name) {
+            Some(at) => self.replace_path(name.place, 1, Fragment::RangeAlias(at)),
+            None => Ok(()),
+        }
+    }
+
+    /// Finds the relation of a user that an alias stands for.
+    fn range_named(&self, alias: &Name) -> Option<usize> {
+        let mut visible = self.visible.iter().rev().copied();
+        let at = visible.find(|at| self.range_table[*at].alias == alias.text)?;
+        self.range_table[at].relation.map(|_| at)
+    }
+
+    fn range_column(&self, path: &[Name]) -> Option<(usize, ColumnId)> {
+        let [qualifier, name] = path else {
+            return None;
+        };
+        let at = self.range_named(qualifier)?;
+        Some((at, self.heading(at)?.column_named(&name.text)?.1.id))
+    }
+
+    fn heading(&self, at: usize) -> Option<&'a Table> {
+        let id = TableId(self.range_table[at].relation?);
+        Some(&**self.context.schema.heading(id)?)
+    }
+
+    fn cast(&mut self, operand: &Expr, name: &TypeName) -> Result<()> {
+        let defined = self.type_name(name)?;
+        let Node::String(value) = &operand.node else {
+            return Ok(());
+        };
+        let fragments = match defined {
+            Some(oid) => Some(vec![Fragment::Literal(oid, value.clone())]),
+            None => self.object_constant(value, name),
+        };
+        if let Some(fragments) = fragments {
+            self.replace(parse::token_bytes(self.text, operand.place, 1)?, fragments);
+        }
+        Ok(())
+    }
+
+    /// Replaces the name of a user's type, and returns the oid of that type or of its array.
+    fn type_name(&mut self, name: &TypeName) -> Result<Option<u32>> {
+        let oid = self.type_oid(name);
+        if let Some(oid) = oid {
+            self.replace_path(name.place, name.path.len(), Fragment::Type(oid))?;
+        }
+        Ok(oid)
+    }
+
+    fn type_oid(&self, name: &TypeName) -> Option<u32> {
+        match self.context.schema.stored_type(&name.path)? {
+            Type::Array(_) => None,
+            ty if name.dimensions > 0 => Some(ty.array_oid()),
+            ty => Some(ty.oid()),
+        }
+    }
+
+    /// Returns a literal with oids for a constant such as `'t'::regclass`, if it names an object
+    /// of a user.
+    fn object_constant(&self, written: &str, name: &TypeName) -> Option<Vec<Fragment>> {
+        let element = Type::named(name.path.last()?)?;
+        let kind = object_kind(&element)?;
+        let context = self.context;
+        // Single relations and types have names for which the search path must not count.
+        let oids = if name.dimensions > 0 {
+            let ty = Type::Array(Box::new(element));
+            let array = cast(Value::text(written), &Type::Text, &ty, true, context).ok()?;
+            pyql_types::text::to_text(&array, &ty, Io::stored())
+        } else if written.parse::<u32>().is_ok() {
+            written.to_owned()
+        } else if element == Type::Regclass {
+            (names::stored_relation_oid(written, context).ok()??).to_string()
+        } else if element == Type::Regtype {
+            (self.type_oid(&parse::parse_type(written).ok()?)?).to_string()
+        } else {
+            (read_reg(written, &element, context).ok()?).to_string()
+        };
+        // The bounds of an array are numbers, too.
+        let (bounds, list) = oids.split_at(oids.find('{').unwrap_or(0));
+        let mut fragments = vec![Fragment::Text(format!("'{bounds}"))];
+        for item in list.split_inclusive(|next: char| !next.is_ascii_digit()) {
+            let digits = item.trim_end_matches(|last: char| !last.is_ascii_digit());
+            let oid = digits
+                .parse::<u32>()
+                .ok()
+                .filter(|oid| *oid >= FIRST_USER_OID);
+            match oid.map(kind).filter(|to| context.schema.contains(*to)) {
+                Some(object) => {
+                    let rest = Fragment::Text(item[digits.len()..].to_owned());
+                    fragments.extend([Fragment::Oid(object), rest]);
+                }
+                None => fragments.push(Fragment::Text(item.to_owned())),
+            }
+        }
+        fragments.push(Fragment::Text("'".to_owned()));
+        let mut all = fragments.iter();
+        (all.any(|fragment| matches!(fragment, Fragment::Oid(_)))).then_some(fragments)
+    }
+
+    fn query(&mut self, query: &mut Query) -> Result<()> {
+        let outer = self.visible.len();
+        for common in query.with.iter_mut().flat_map(|with| &mut with.tables) {
+            if let CommonBody::Query(query) = &mut common.body {
+                self.query(query)?;
+            }
+            self.expressions(common.cycle.iter_mut().flat_map(|cycle| &mut cycle.values))?;
+        }
+        match &mut query.body {
+            QueryBody::Select(select) => self.select(select)?,
+            QueryBody::Values(rows) => self.expressions(rows.iter_mut().flatten())?,
+            QueryBody::SetOperation { left, right, .. } => {
+                self.query(left)?;
+                self.query(right)?;
+            }
+        }
+        self.expressions(query.order_by.iter_mut().map(|item| &mut item.by))?;
+        self.expressions(query.limit.iter_mut().chain(&mut query.offset))?;
+        let mut locked = query.locks.iter().flat_map(|lock| &lock.of).flatten();
+        locked.try_for_each(|name| self.qualifier(name))?;
+        self.visible.truncate(outer);
+        Ok(())
+    }
+
+    fn select(&mut self, select: &mut Select) -> Result<()> {
+        for item in &mut select.from {
+            self.item(item, &[])?;
+        }
+        for target in &mut select.targets {
+            self.label(target)?;
+            self.expression(&mut target.expr)?;
+        }
+        if let Distinct::On(keys) = &mut select.distinct {
+            self.expressions(keys)?;
+        }
+        for (_, window) in &mut select.windows {
+            self.expressions(window.operands_mut())?;
+        }
+        let groups = select.group_by.items.iter_mut();
+        self.expressions(groups.flat_map(GroupItem::keys_mut))?;
+        self.expressions(select.filter.iter_mut().chain(&mut select.having))
+    }
+
+    /// Lets a column in a select list keep the name that it has there.
+    fn label(&mut self, target: &Target) -> Result<()> {
+        if let Node::Column(path) = &target.expr.node
+            && let Some(((at, id), column)) = self.range_column(path).zip(path.last())
+        {
+            let label = target.alias.as_ref().unwrap_or(column);
+            let start = self.path_bytes(column.place, 1)?.end;
+            let end = self.path_bytes(label.place, 1)?.end;
+            let fragment = Fragment::Label(at, id, label.text.clone());
+            self.replace(start..end, vec![fragment]);
+        }
+        Ok(())
+    }
+
+    /// `using` has the names in the USING clauses of the joins around the item.
+    fn item(&mut self, item: &mut FromItem, using: &[String]) -> Result<()> {
+        let alias = match item {
+            FromItem::Join {
+                left,
+                right,
+                condition,
+                ..
+            } => {
+                let mut using = using.to_vec();
+                if let JoinCondition::Using(names, _) = condition {
+                    using.extend(names.iter().map(|name| name.text.clone()));
+                }
+                self.item(left, &using)?;
+                self.item(right, &using)?;
+                return match condition {
+                    JoinCondition::On(on) => self.expression(on),
+                    _ => Ok(()),
+                };
+            }
+            FromItem::Table {
+                path,
+                alias,
+                sample,
+                ..
+            } => {
+                if let Some(sample) = sample {
+                    self.expressions(sample.arguments.iter_mut().chain(&mut sample.seed))?;
+                }
+                return self.relation(path, alias.as_ref(), using);
+            }
+            FromItem::Subquery { query, alias, .. } => {
+                self.query(query)?;
+                alias
+            }
+            FromItem::Function {
+                call, more, alias, ..
+            } => {
+                self.expressions(more.iter_mut().chain([call]))?;
+                alias
+            }
+        };
+        if let Some(alias) = alias {
+            for name in &alias.types {
+                self.type_name(name)?;
+            }
+            self.add_range(RangeEntry {
+                alias: alias.name.text.clone(),
+                ..RangeEntry::default()
+            });
+        }
+        Ok(())
+    }
+
+    fn relation(&mut self, path: &[Name], alias: Option<&Alias>, using: &[String]) -> Result<()> {
+        let Some(own) = alias.map(|alias| &alias.name).or(path.last()) else {
+            return Ok(());
+        };
+        let mut entry = RangeEntry {
+            alias: own.text.clone(),
+            is_aliased: alias.is_some(),
+            ..RangeEntry::default()
+        };
+        let schema = &self.context.schema;
+        if let [first, name] = path
+            && let Some(namespace) = schema.namespace_named(&first.text)
+            && let Some(relation) = schema.relation_named(namespace, &name.text)
+        {
+            if alias.is_some_and(|alias| !alias.columns.is_empty()) {
+                self.replace_path(first.place, 2, Fragment::Relation(relation.oid))?;
+            } else {
+                entry.relation = Some(relation.oid);
+                entry.unqualified = using.to_vec();
+                let bytes = first.place.0 as usize..self.path_bytes(own.place, 1)?.end;
+                self.replace(bytes, vec![Fragment::Range(self.range_table.len())]);
+            }
+        }
+        self.add_range(entry);
+        Ok(())
+    }
+
+    fn add_range(&mut self, entry: RangeEntry) {
+        self.visible.push(self.range_table.len());
+        self.range_table.push(entry);
+    }
+}
