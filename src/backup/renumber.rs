@@ -162,6 +162,10 @@ impl Renumbering {
         for ty in parameters.chain([&mut routine.result]).chain(state) {
             *ty = self.oid(*ty);
         }
+        for statement in routine.statements_mut() {
+            self.dependencies(&mut statement.uses, &mut statement.types);
+            statement.keys = statement.keys.iter().map(|id| self.object(*id)).collect();
+        }
         routine
     }
 

@@ -17,6 +17,8 @@ pub enum SqlKind<'a> {
     Expression(Option<&'a Table>),
     /// The query of a view or a policy.
     Query,
+    /// A query or a write in the body of a routine.
+    Statement,
 }
 
 impl Schema {
@@ -78,6 +80,8 @@ impl Schema {
             let parameters = routine.parameters.iter_mut();
             let mut defaults = parameters.flat_map(|parameter| &mut parameter.default);
             defaults.try_for_each(|sql| replace(sql, SqlKind::Expression(None)))?;
+            (routine.statements_mut())
+                .try_for_each(|statement| replace(&mut statement.sql, SqlKind::Statement))?;
         }
         for (id, partitioning) in &mut schema.partitioning {
             let key = Arc::make_mut(partitioning).key.iter_mut();

@@ -1,8 +1,10 @@
 //! The functions that users define. They are called routines here, to tell them from the
 //! built-in ones. Nodes run them; the databases of replicas never get them.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use pyql_types::Type;
-use pyql_types::id::ObjectId;
+use pyql_types::id::{ColumnId, ObjectId};
 use serde::{Deserialize, Serialize};
 
 use super::namespace::Namespace;
@@ -35,8 +37,10 @@ pub struct Routine {
     pub result: u32,
     pub returns_set: bool,
     pub language: Language,
-    /// As it was written. Its names are looked up when it runs.
+    /// A body in quotes, whose names are looked up when it runs. Empty if there is a `sql_body`.
     pub body: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sql_body: Option<StandardBody>,
     pub options: Options,
     pub comment: Option<String>,
     /// An aggregate has this instead of a language and a body.
@@ -45,6 +49,28 @@ pub struct Routine {
     /// Whether only CALL runs it. Its `result` is that of a function with the same parameters.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_procedure: bool,
+}
+
+/// A body in the SQL standard's form, RETURN or BEGIN ATOMIC. Like the query of a view, it is
+/// bound when it is created.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StandardBody {
+    /// Whether it was written as RETURN, which is stored as a SELECT of that value.
+    pub is_return: bool,
+    pub statements: Vec<BodyStatement>,
+}
+
+/// A query or a write in a [`StandardBody`], with what it depends on.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct BodyStatement {
+    /// It refers to the parameters of the routine as `$1` and so on.
+    pub sql: StoredSql,
+    /// The oids of the relations that it names, with the columns that it reads or assigns.
+    pub uses: BTreeMap<u32, BTreeSet<ColumnId>>,
+    /// The oids of the users' types in it.
+    pub types: BTreeSet<u32>,
+    /// The constraints that GROUP BY relies on or ON CONFLICT names.
+    pub keys: BTreeSet<ObjectId>,
 }
 
 /// How an aggregate computes its result.
@@ -121,6 +147,26 @@ impl Routine {
 
     pub fn outputs(&self) -> impl Iterator<Item = &Parameter> + Clone {
         self.parameters.iter().filter(|it| it.mode.is_output())
+    }
+
+    /// The statements of its [`StandardBody`], if it has one.
+    pub fn statements(&self) -> &[BodyStatement] {
+        self.sql_body.as_ref().map_or(&[], |body| &body.statements)
+    }
+
+    pub fn statements_mut(&mut self) -> impl Iterator<Item = &mut BodyStatement> {
+        self.sql_body
+            .iter_mut()
+            .flat_map(|body| &mut body.statements)
+    }
+
+    /// The approximate length of its body in bytes.
+    pub fn body_size(&self) -> usize {
+        let sizes = self
+            .statements()
+            .iter()
+            .map(|statement| statement.sql.size());
+        self.body.len() + sizes.sum::<usize>()
     }
 
     /// The parameters for which a call has arguments.

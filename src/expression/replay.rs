@@ -314,6 +314,7 @@ mod tests {
             comment: None,
             aggregate: None,
             is_procedure: false,
+            sql_body: None,
         };
         Invocation {
             routine: Arc::new(routine),

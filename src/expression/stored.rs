@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use std::fmt::Write;
 
 use pyql_base::error::Result;
-use pyql_catalog::routine;
+use pyql_catalog::routine::{self, Routine};
 use pyql_catalog::schema::{Namespace, Schema, Table};
 use pyql_catalog::stored_sql::{Fragment, ObjectRef, RangeEntry, StoredSql};
 use pyql_parser::parse::{self, MAX_IDENTIFIER_BYTES, literal};
@@ -46,7 +46,7 @@ pub fn text(sql: &StoredSql, table: Option<&Table>, schema: &Schema) -> String {
             Fragment::Relation(oid) => push_path(&mut out, path_of(*oid, schema)),
             Fragment::Range(at) => ranges.get(*at).into_iter().for_each(|to| to.push(&mut out)),
             Fragment::RangeAlias(at) => {
-                out.push_str(&identifier(ranges.get(*at).map_or(DROPPED, |to| to.alias)));
+                out.push_str(&identifier(ranges.get(*at).map_or(DROPPED, |to| &to.alias)));
             }
             Fragment::RangeColumn(at, id) => out.push_str(&identifier(&column_of(*at, *id))),
             Fragment::Label(at, id, label) => {
@@ -57,6 +57,15 @@ pub fn text(sql: &StoredSql, table: Option<&Table>, schema: &Schema) -> String {
         }
     }
     out
+}
+
+/// Returns the body of a routine as the text that runs.
+pub fn body<'a>(routine: &'a Routine, schema: &Schema) -> Cow<'a, str> {
+    if routine.sql_body.is_none() {
+        return routine.body.as_str().into();
+    }
+    let statements = routine.statements().iter();
+    (statements.map(|statement| text(&statement.sql, None, schema) + ";")).collect()
 }
 
 /// How the oids in a constant of this type refer to objects, if it is `regclass`, an array of it
@@ -109,7 +118,7 @@ struct NamedRange<'a> {
     entry: &'a RangeEntry,
     path: Option<RelationPath<'a>>,
     heading: Option<&'a Table>,
-    alias: &'a str,
+    alias: Cow<'a, str>,
 }
 
 fn named_ranges<'a>(entries: &'a [RangeEntry], schema: &'a Schema) -> Vec<NamedRange<'a>> {
@@ -117,7 +126,7 @@ fn named_ranges<'a>(entries: &'a [RangeEntry], schema: &'a Schema) -> Vec<NamedR
         entry,
         path: entry.relation.and_then(|oid| path_of(oid, schema)),
         heading: (entry.relation).and_then(|oid| Some(&**schema.heading(TableId(oid))?)),
-        alias: &entry.alias,
+        alias: entry.alias.as_str().into(),
     });
     let mut ranges: Vec<_> = named.collect();
     for at in 0..ranges.len() {
@@ -126,20 +135,37 @@ fn named_ranges<'a>(entries: &'a [RangeEntry], schema: &'a Schema) -> Vec<NamedR
         else {
             continue;
         };
-        // A renamed relation keeps its old name as an alias if the new one could hide another
-        // item, or if the old one stands for its whole row.
-        let is_taken = ranges.iter().any(|other| {
+        // A renamed relation keeps its old name as an alias if that stands for its whole row, or if
+        // the new one could hide an item that cannot give way.
+        let clashes = |other: &NamedRange<'_>| {
             let is_same = other.entry.relation == entry.relation && !other.entry.is_aliased;
             other.entry.alias == name || other.alias == name && !is_same
-        });
-        if !is_taken && !entry.unqualified.contains(&entry.alias) {
-            ranges[at].alias = name;
+        };
+        let clashing = Vec::from_iter((0..ranges.len()).filter(|other| clashes(&ranges[*other])));
+        let gives_way = |other: &usize| *other > at && ranges[*other].can_change_alias();
+        if !ranges[at].can_change_alias() || !clashing.iter().all(gives_way) {
+            continue;
+        }
+        ranges[at].alias = name.into();
+        // As in PostgreSQL, the later of two items gets a number.
+        for other in clashing {
+            let is_taken = |alias: &str| {
+                let mut all = ranges.iter();
+                all.any(|range| range.alias == alias || range.entry.alias == alias)
+            };
+            ranges[other].alias = unused_name(name, is_taken).into();
         }
     }
     ranges
 }
 
 impl<'a> NamedRange<'a> {
+    /// Whether the user has not chosen its alias, and all mentions of that are fragments.
+    fn can_change_alias(&self) -> bool {
+        let entry = self.entry;
+        entry.relation.is_some() && !entry.is_aliased && !entry.unqualified.contains(&entry.alias)
+    }
+
     /// The name that a column has in the query.
     fn column(&self, id: ColumnId) -> Cow<'a, str> {
         let entry = self.entry;
@@ -165,7 +191,7 @@ impl<'a> NamedRange<'a> {
         let is_listed = columns().any(|(_, own)| self.column(own.id) != own.name.as_str());
         let has_own_name = self.path.is_some_and(|(_, name)| name == self.alias);
         if is_listed || self.entry.is_aliased || !has_own_name {
-            let _ = write!(out, " {}", identifier(self.alias));
+            let _ = write!(out, " {}", identifier(&self.alias));
         }
         if is_listed {
             let names = columns().map(|(_, own)| identifier(&self.column(own.id)));

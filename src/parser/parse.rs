@@ -111,6 +111,11 @@ pub fn parse_query(text: &str) -> Result<Query> {
     alone(text, |parser| parser.query())
 }
 
+/// Parses a statement in the stored body of a routine.
+pub fn parse_statement(text: &str) -> Result<Statement> {
+    alone(text, |parser| parser.statement())
+}
+
 /// Parses the name of a type, as in a `regtype` literal.
 pub fn parse_type(text: &str) -> Result<TypeName> {
     alone(text, |parser| parser.type_name())

@@ -21,6 +21,9 @@ pub enum Conflict {
     Error,
     Variable,
     Column,
+    /// No such name occurs, since the statement is stored text that was bound before. It refers to
+    /// parameters by their numbers, and to all else regardless of the search path.
+    Bound,
 }
 
 /// DECLARE … BEGIN … EXCEPTION … END.

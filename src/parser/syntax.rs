@@ -42,8 +42,8 @@ pub use rights::{
     Grant, Objects, Owned, PolicyAction, PolicyClauses, RightsStatement, TableRights,
 };
 pub use routine::{
-    CreateAggregate, CreateRoutine, CreateTrigger, ParameterDefinition, RoutineAction, RoutineKind,
-    RoutineOption, RoutineStatement, Signature, TriggerAction, Triggers, WrittenType,
+    BodyForm, CreateAggregate, CreateRoutine, CreateTrigger, ParameterDefinition, RoutineAction,
+    RoutineKind, RoutineOption, RoutineStatement, Signature, TriggerAction, Triggers, WrittenType,
 };
 pub use sequence::SequenceOption;
 pub use storage::{ColumnStorage, StorageAction, TableOptions};

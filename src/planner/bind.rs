@@ -82,6 +82,7 @@ mod select;
 mod sequence;
 mod sequence_row;
 mod set_call;
+mod standard_body;
 mod storage_parameter;
 
 mod subquery;

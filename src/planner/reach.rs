@@ -103,7 +103,7 @@ impl Reach {
             uses.add_statement(&format!("SELECT {}", stored::text(default, None, schema)));
         }
         // The error is reported when it runs.
-        let Ok(body) = parse_body(routine) else {
+        let Ok(body) = parse_body(routine, &stored::body(routine, schema)) else {
             return;
         };
         body.block.defaults().for_each(|it| uses.add_statement(it));

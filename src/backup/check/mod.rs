@@ -89,6 +89,7 @@ fn with_resolved_names(schema: Schema) -> Result<Schema> {
         SqlKind::Expression(table) => {
             resolve::expression(&stored::text(sql, table, &schema), table, &context)
         }
+        SqlKind::Statement => resolve::statement(&stored::text(sql, None, &schema), &context),
         SqlKind::Query => resolve::query(&stored::text(sql, None, &schema), &context),
     })
 }

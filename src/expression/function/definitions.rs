@@ -79,8 +79,10 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         |call, a| arguments(call, &a[0], false),
     )
     .stable(),
-    scalar("pg_get_function_sqlbody", "oid -> text", |_, _| {
-        Ok(Value::Null)
+    scalar("pg_get_function_sqlbody", "oid -> text", |call, a| {
+        let routine = call.context.schema.routine_with(int(&a[0])?);
+        let body = routine.and_then(|routine| shown::sql_body(routine, call.context));
+        Ok(body.map_or(Value::Null, Value::text))
     })
     .stable(),
 ]];

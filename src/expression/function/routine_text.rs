@@ -145,6 +145,9 @@ fn definition(routine: &Routine, context: &Context) -> String {
             values.join(", ")
         );
     }
+    if let Some(body) = shown::sql_body(routine, context) {
+        return format!("{text}{body}\n");
+    }
     let mut quote = format!("${}", routine.word());
     while routine.body.contains(&quote) {
         quote.push('x');

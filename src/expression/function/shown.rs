@@ -9,6 +9,7 @@ mod clause;
 mod constant;
 mod operator;
 mod query;
+mod statement;
 
 use pyql_catalog::schema::Table;
 use pyql_catalog::stored_sql::StoredSql;
@@ -23,6 +24,7 @@ use crate::context::Context;
 use crate::stored;
 
 pub use query::{policy_condition, stored_expression, stored_query, view_query};
+pub use statement::{sql_body, stored_statement};
 
 /// The indentation of the branches of CASE.
 const INDENT: usize = 4;
@@ -69,15 +71,8 @@ pub fn expression(stored: &str, table: Option<&Table>, context: &Context, pretty
     };
     let mut printer = Printer {
         table,
-        context,
         pretty,
-        out: String::new(),
-        indent: 0,
-        failed: false,
-        form: Form::Expression,
-        commons: Vec::new(),
-        sources: Vec::new(),
-        width: 0,
+        ..Printer::of(Form::Expression, context)
     };
     let casts = (stored.len() - stored.trim_start_matches(CONVERTED).len()) / CONVERTED.len();
     let depth = casts * usize::from(pretty && !is_simple(&expr, Around::Other));
@@ -138,6 +133,8 @@ struct Printer<'a> {
     sources: Vec<(String, &'a Table)>,
     /// The length of a line up to which it gets more items of a list.
     width: usize,
+    /// How the body of a routine refers to each input.
+    parameters: Vec<String>,
 }
 
 impl Printer<'_> {
@@ -270,6 +267,11 @@ impl Printer<'_> {
                 } else {
                     distinct(self)
                 }
+            }
+            Node::Default => self.push("DEFAULT"),
+            Node::Parameter(number) => {
+                let name = self.parameters.get((*number as usize).wrapping_sub(1));
+                self.push(&name.cloned().unwrap_or_else(|| format!("${number}")));
             }
             Node::NullIf(left, right) => {
                 self.push("NULLIF(");

@@ -4,6 +4,8 @@
 //! schemas, their aliases hide no others, and columns are qualified. A name that means no object
 //! of a user stays text.
 
+mod write;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -14,7 +16,7 @@ use pyql_catalog::stored_sql::{Fragment, RangeEntry, StoredSql};
 use pyql_parser::parse;
 use pyql_parser::syntax::{
     Alias, CommonBody, Distinct, Expr, FromItem, GroupItem, JoinCondition, Name, Node, Place,
-    Query, QueryBody, Select, Target, TypeName,
+    Query, QueryBody, Select, Target, TypeName, With,
 };
 use pyql_types::id::{ColumnId, TableId};
 use pyql_types::settings::Io;
@@ -36,6 +38,13 @@ pub fn expression(text: &str, table: Option<&Table>, context: &Context) -> Resul
 pub fn query(text: &str, context: &Context) -> Result<StoredSql> {
     let mut resolver = NameResolver::new(text, None, context);
     resolver.query(&mut parse::parse_query(text)?)?;
+    Ok(resolver.finish())
+}
+
+/// Converts a statement in the body of a routine, for the schema of `context`.
+pub fn statement(text: &str, context: &Context) -> Result<StoredSql> {
+    let mut resolver = NameResolver::new(text, None, context);
+    resolver.statement(&mut parse::parse_statement(text)?)?;
     Ok(resolver.finish())
 }
 
@@ -246,14 +255,20 @@ impl<'a> NameResolver<'a> {
         (all.any(|fragment| matches!(fragment, Fragment::Oid(_)))).then_some(fragments)
     }
 
-    fn query(&mut self, query: &mut Query) -> Result<()> {
-        let outer = self.visible.len();
-        for common in query.with.iter_mut().flat_map(|with| &mut with.tables) {
-            if let CommonBody::Query(query) = &mut common.body {
-                self.query(query)?;
+    fn with(&mut self, with: &mut Option<With>) -> Result<()> {
+        for common in with.iter_mut().flat_map(|with| &mut with.tables) {
+            match &mut common.body {
+                CommonBody::Query(query) => self.query(query)?,
+                CommonBody::Writes(statement) => self.statement(statement)?,
             }
             self.expressions(common.cycle.iter_mut().flat_map(|cycle| &mut cycle.values))?;
         }
+        Ok(())
+    }
+
+    fn query(&mut self, query: &mut Query) -> Result<()> {
+        let outer = self.visible.len();
+        self.with(&mut query.with)?;
         match &mut query.body {
             QueryBody::Select(select) => self.select(select)?,
             QueryBody::Values(rows) => self.expressions(rows.iter_mut().flatten())?,
@@ -274,10 +289,7 @@ impl<'a> NameResolver<'a> {
         for item in &mut select.from {
             self.item(item, &[])?;
         }
-        for target in &mut select.targets {
-            self.label(target)?;
-            self.expression(&mut target.expr)?;
-        }
+        self.targets(&mut select.targets)?;
         if let Distinct::On(keys) = &mut select.distinct {
             self.expressions(keys)?;
         }
@@ -287,6 +299,13 @@ impl<'a> NameResolver<'a> {
         let groups = select.group_by.items.iter_mut();
         self.expressions(groups.flat_map(GroupItem::keys_mut))?;
         self.expressions(select.filter.iter_mut().chain(&mut select.having))
+    }
+
+    fn targets(&mut self, targets: &mut [Target]) -> Result<()> {
+        targets.iter_mut().try_for_each(|target| {
+            self.label(target)?;
+            self.expression(&mut target.expr)
+        })
     }
 
     /// Lets a column in a select list keep the name that it has there.

@@ -168,7 +168,7 @@ impl Temporary {
             .apply(std::slice::from_ref(change))?;
         let columns: usize = schema.tables.values().map(|it| it.columns.len()).sum();
         let queries: usize = schema.views.values().map(|it| it.query.size()).sum();
-        let bodies: usize = schema.routines.values().map(|it| it.body.len()).sum();
+        let bodies: usize = schema.routines.values().map(|it| it.body_size()).sum();
         let others = schema.types.len() + schema.routines.len() + schema.all_triggers().count();
         let bytes =
             (schema.relations().count() + others + columns) * DEFINITION_BYTES + queries + bodies;

@@ -7,7 +7,7 @@ use super::Parser;
 use super::lexer::Token;
 use crate::command::SettingValue;
 use crate::syntax::{
-    CreateRoutine, ParameterDefinition, RoutineAction, RoutineKind, RoutineOption,
+    BodyForm, CreateRoutine, ParameterDefinition, RoutineAction, RoutineKind, RoutineOption,
     RoutineStatement, Signature, Statement, WrittenType,
 };
 
@@ -27,7 +27,7 @@ impl Parser<'_> {
             returns_set: false,
             language: None,
             body: None,
-            is_unquoted: false,
+            form: BodyForm::Quoted,
             options: Vec::new(),
         };
         if is_procedure && self.is_keyword("returns") {
@@ -74,12 +74,12 @@ impl Parser<'_> {
                 self.expression()?;
                 self.expect_end()?;
                 create.language.get_or_insert_with(|| "sql".to_owned());
-                create.is_unquoted = true;
+                create.form = BodyForm::Return;
                 create.body.replace(body).is_some()
             }
             Some("begin") => {
                 create.language.get_or_insert_with(|| "sql".to_owned());
-                create.is_unquoted = true;
+                create.form = BodyForm::Atomic;
                 create.body.replace(self.atomic_body()?).is_some()
             }
             Some(word) => {

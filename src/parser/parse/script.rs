@@ -21,14 +21,14 @@ use crate::syntax::Statement;
 
 pub use validate::validate;
 
-/// Parses the body of a routine. One in SQL becomes a block that returns the rows of its last
-/// statement.
-pub fn parse_body(routine: &Routine) -> Result<Body> {
+/// Parses `text`, the body of a routine. One in SQL becomes a block that returns the rows of its
+/// last statement.
+pub fn parse_body(routine: &Routine, text: &str) -> Result<Body> {
     if routine.language == Language::PlPgSql {
-        let body = alone(&routine.body, |it| it.script()).map_err(Error::without_position)?;
+        let body = alone(text, |it| it.script()).map_err(Error::without_position)?;
         return returns::check(&body.block, Some(routine)).map(|()| body);
     }
-    let statements = parse(&routine.body).map_err(Error::without_position)?;
+    let statements = parse(text).map_err(Error::without_position)?;
     let mut steps: Vec<_> = statements
         .into_iter()
         .map(|it| Step::Perform(it.text))
@@ -44,10 +44,11 @@ pub fn parse_body(routine: &Routine) -> Result<Body> {
         steps,
         handlers: Vec::new(),
     };
-    Ok(Body {
-        block,
-        conflict: Conflict::Column,
-    })
+    let conflict = match routine.sql_body {
+        Some(_) => Conflict::Bound,
+        None => Conflict::Column,
+    };
+    Ok(Body { block, conflict })
 }
 
 impl<'a> Parser<'a> {

@@ -5,7 +5,13 @@ use super::{AlterAction, RightsStatement, RoutineStatement, Statement};
 impl Statement {
     /// Whether it drops something with CASCADE.
     pub fn cascades(&self) -> bool {
-        let drops = |it: &AlterAction| matches!(it, AlterAction::DropColumn { cascade: true, .. });
+        let drops = |action: &AlterAction| {
+            matches!(
+                action,
+                AlterAction::DropColumn { cascade: true, .. }
+                    | AlterAction::DropConstraint { cascade: true, .. }
+            )
+        };
         match self {
             Statement::Drop(it) => it.cascade,
             Statement::AlterTable(it) => it.actions.iter().any(drops),

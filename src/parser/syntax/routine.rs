@@ -34,9 +34,16 @@ pub struct CreateRoutine {
     pub returns_set: bool,
     pub language: Option<String>,
     pub body: Option<String>,
-    /// Whether the body is written as RETURN or BEGIN ATOMIC, not as a string.
-    pub is_unquoted: bool,
+    pub form: BodyForm,
     pub options: Vec<RoutineOption>,
+}
+
+/// How the body of a routine is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BodyForm {
+    Quoted,
+    Return,
+    Atomic,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -114,6 +114,17 @@ pub enum Step {
     Slice(Option<Box<Expr>>, Option<Box<Expr>>),
 }
 
+impl Step {
+    pub fn subscripts_mut(&mut self) -> impl Iterator<Item = &mut Expr> {
+        let bounds = match self {
+            Step::Field(_) => [None, None],
+            Step::Index(index) => [Some(&mut **index), None],
+            Step::Slice(lower, upper) => [lower.as_deref_mut(), upper.as_deref_mut()],
+        };
+        bounds.into_iter().flatten()
+    }
+}
+
 #[derive(Clone, Debug, PartialEq)]
 pub struct Copy {
     pub source: CopySource,

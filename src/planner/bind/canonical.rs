@@ -8,6 +8,8 @@ mod definition;
 mod expression;
 mod from;
 mod query;
+pub(super) mod statement;
+mod write;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -119,15 +121,8 @@ impl Analysed {
     }
 
     fn rewritten(&self, names: &[String], binding: Binding<'_>, style: Style) -> Result<Analysed> {
-        let mut rewriter = Rewriter {
-            notes: &self.notes,
-            binding,
-            style,
-            relations: HashMap::new(),
-            aliases: HashSet::new(),
-        };
         let mut query = self.syntax.clone();
-        rewriter.query(&mut query, names, true)?;
+        Rewriter::new(&self.notes, binding, style).query(&mut query, names, true)?;
         let result = Analysed::parsed(&shown::stored_query(&query, binding.context)?, &binding)?;
         let [old, new] = [self, &result].map(|it| it.bound.columns.iter().map(|it| it.ty.oid()));
         if old.eq(new) {
@@ -149,6 +144,16 @@ impl Analysed {
 }
 
 impl<'a> Rewriter<'a> {
+    fn new(notes: &'a Notes, binding: Binding<'a>, style: Style) -> Rewriter<'a> {
+        Rewriter {
+            notes,
+            binding,
+            style,
+            relations: HashMap::new(),
+            aliases: HashSet::new(),
+        }
+    }
+
     fn relation(&self, oid: u32) -> Option<Relation<'a>> {
         let Binding { schema, system, .. } = self.binding;
         schema

@@ -168,6 +168,7 @@ impl Binder<'_> {
         definer.complete_partitions()?;
         definer.check_row_type_names()?;
         definer.drop_constant_users(statement.cascades())?;
+        definer.follow_bodies(statement.cascades())?;
         definer.verify_triggers()?;
         definer.retype_views()?;
         definer.retype_policies(statement.cascades())?;

@@ -5,7 +5,7 @@ use pyql_catalog::routine::{Language, Routine};
 use pyql_expression::coerce::{Strength, can_coerce};
 use pyql_expression::evaluate::is_evaluable;
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::{evaluate, visit};
+use pyql_expression::{evaluate, stored, visit};
 use pyql_parser::parse;
 use pyql_parser::syntax::{Place, Statement};
 use pyql_types::{Type, Value};
@@ -41,7 +41,8 @@ impl Binder<'_> {
             && !result.is_record()
             && *result != Type::Void
             && arguments.iter().all(is_plain);
-        let [parsed] = &parse::parse(is_possible.then_some(&routine.body)?).ok()?[..] else {
+        let text = is_possible.then(|| stored::body(routine, self.binding.schema))?;
+        let [parsed] = &parse::parse(&text).ok()?[..] else {
             return None;
         };
         let Statement::Query(query) = &parsed.statement else {
@@ -57,6 +58,7 @@ impl Binder<'_> {
         let mut binder = Binder::new(&self.binding, &parsed.text, &types);
         (binder.variables, binder.as_written, binder.inlined) =
             (Some(names.into()), self.as_written, self.inlined + 1);
+        binder.stored = routine.sql_body.is_some();
         let query = binder.query(query, true).ok()?;
         self.checked
             .code

@@ -252,7 +252,9 @@ impl Binder<'_> {
             }
         }
         if insert.parts.iter().any(|it| !it.is_empty()) {
-            self.assemble_parts(insert, table, &targets, &mut bound, &places)?;
+            self.unnoted(|binder| {
+                binder.assemble_parts(insert, table, &targets, &mut bound, &places)
+            })?;
         }
         let mut columns = Vec::with_capacity(table.columns.len());
         for place in 0..table.columns.len() {
@@ -291,7 +293,11 @@ impl Binder<'_> {
                 Some(self.arbiters(columns, filter.as_ref(), written, conflict.target_place)?)
             }
             ConflictTarget::Constraint(name) => {
-                Some(vec![(named_arbiter(table, name)?, truth(true))])
+                let id = named_arbiter(table, name)?;
+                if let Some(notes) = &mut self.notes {
+                    notes.arbiters.insert(name.place, id);
+                }
+                Some(vec![(id, truth(true))])
             }
         };
         let Some((set, filter)) = &conflict.update else {
@@ -387,7 +393,8 @@ impl Binder<'_> {
             let condition = self.infers(index, table, &ids, &expressions, filter.as_ref())?;
             found.extend(condition.map(|it| (index.id, it)));
         }
-        if found.is_empty() {
+        // A dump creates routines before the indexes that their bodies need.
+        if found.is_empty() && self.notes.is_none() {
             return Err(PlannedConflict::no_arbiter());
         }
         Ok(found)

@@ -35,7 +35,7 @@ impl Binder<'_> {
     /// Binds `$n`, with its type if that is already known.
     pub(super) fn parameter(&mut self, number: u32, place: Place) -> Result<Expression> {
         // The parameters of a script's statement are known only by name.
-        if let Some(variable) = self.variable(&[&format!("${number}")]) {
+        if let Some(variable) = self.numbered_variable(number) {
             return Ok(variable);
         }
         let Some(index) = (number as usize)

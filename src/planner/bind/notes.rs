@@ -10,7 +10,7 @@ use pyql_catalog::schema::{FIRST_USER_OID, PrimaryKey, Schema, Table};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::RelationId;
 use pyql_expression::visit;
-use pyql_parser::syntax::{Expr, FromItem, Node, Place};
+use pyql_parser::syntax::{Expr, FromItem, Name, Node, Place};
 use pyql_types::id::{ColumnId, ObjectId};
 use pyql_types::ty::Defined;
 use pyql_types::{Type, Value};
@@ -49,7 +49,12 @@ pub(super) struct Notes {
     pub(super) whole_rows: BTreeMap<Place, RelationId>,
     /// The columns that USING and NATURAL compare, by the place of the name or the join.
     pub(super) compared: BTreeMap<Place, Vec<[Expression; 2]>>,
+    /// The relation that a statement writes to has the place of its alias, or else of its name.
     pub(super) items: BTreeMap<Place, NotedItem>,
+    /// The constraints that ON CONFLICT names.
+    pub(super) arbiters: BTreeMap<Place, ObjectId>,
+    /// What stands in stored text for each variable, if the text is the body of a routine.
+    pub(super) variables: Vec<Expr>,
 }
 
 /// An item of FROM other than a join.
@@ -77,6 +82,11 @@ pub(super) fn place_of(item: &FromItem) -> Place {
         FromItem::Function { call, .. } => call.place,
         FromItem::Subquery { place, .. } | FromItem::Join { place, .. } => *place,
     }
+}
+
+/// The key in [`Notes::items`] of the relation that a statement writes to.
+pub(super) fn target_place(path: &[Name], alias: Option<&Name>) -> Place {
+    alias.or(path.first()).map_or(Place(0), |name| name.place)
 }
 
 impl Notes {
@@ -174,7 +184,7 @@ impl Notes {
         attributes
     }
 
-    /// The primary keys that the query relies on.
+    /// The primary keys that the query relies on, and the constraints that a write names.
     pub(super) fn keys(&self) -> BTreeSet<ObjectId> {
         let items = self
             .items
@@ -184,7 +194,7 @@ impl Notes {
             PrimaryKey::Declared { id, .. } => Some(id),
             _ => None,
         });
-        keys.collect()
+        keys.chain(self.arbiters.values().copied()).collect()
     }
 
     /// The oids of the users' types in the query.

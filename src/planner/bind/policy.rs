@@ -2,14 +2,20 @@
 //! conditions change.
 
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
+use std::collections::{BTreeMap, BTreeSet};
+
 use pyql_catalog::privilege::{Privileges, Role};
 use pyql_catalog::rights::{Condition, Policy};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_parser::syntax::{Name, Path, PolicyAction, PolicyClauses};
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 
 use super::canonical::Analysed;
 use super::define::Definer;
 use super::drop::has_dependents;
+
+/// The oids of the relations that a definition names, with the columns that it uses.
+type UsedColumns = BTreeMap<u32, BTreeSet<ColumnId>>;
 
 impl Definer<'_> {
     pub(super) fn policy(
@@ -153,7 +159,7 @@ impl Definer<'_> {
                 match policy
                     .conditions()
                     .filter(|_| is_old)
-                    .find_map(|it| self.lost(it))
+                    .find_map(|it| self.lost(&it.query, &it.uses, &it.types))
                 {
                     Some(_) if cascade => {
                         self.notices.push(StatementNotice::Cascade(shown.clone()));
@@ -194,47 +200,63 @@ impl Definer<'_> {
         }
     }
 
-    /// Something that a condition uses and that the statement has dropped.
-    fn lost(&self, condition: &Condition) -> Option<String> {
+    /// Something that a definition uses and that the statement has dropped.
+    pub(super) fn lost(
+        &self,
+        sql: &StoredSql,
+        uses: &UsedColumns,
+        types: &BTreeSet<u32>,
+    ) -> Option<String> {
         let before = self.binding.schema;
         let after = &self.schema;
-        let named = condition.uses.keys().chain(&condition.types).copied();
-        let mut objects = named.chain(condition.query.calls().map(|id| id.0));
+        let named = uses.keys().chain(types).copied();
+        let mut objects = named.chain(sql.calls().map(|id| id.0));
         if let Some(oid) = objects.find(|it| before.has_object(*it) && !after.has_object(*it)) {
             return Some(self.in_words(oid));
         }
-        let mut dropped = condition
-            .query
-            .constants()
-            .filter(|object| !after.contains(*object));
+        let mut dropped = sql.constants().filter(|object| !after.contains(*object));
         if let Some(what) = dropped.find_map(|object| self.described_before(object)) {
             return Some(what);
         }
-        columns(condition).find_map(|(table, id)| {
+        columns(uses).find_map(|(table, id)| {
             let name = &before.heading(table)?.column(id)?.name;
             let is_lost = after.heading(table)?.column(id).is_none();
             is_lost.then(|| format!("column {name} of {}", self.in_words(table.0)))
         })
     }
 
+    /// The name of a column that a definition uses and whose type the statement has changed.
+    pub(super) fn retyped_column(&self, uses: &UsedColumns) -> Option<&str> {
+        columns(uses).find_map(|(table, id)| {
+            let old = self.binding.schema.heading(table)?.column(id)?;
+            let new = self.schema.heading(table)?.column(id)?;
+            let is_same = (old.ty.oid(), old.ty.modifier()) == (new.ty.oid(), new.ty.modifier());
+            (!is_same).then_some(old.name.as_str())
+        })
+    }
+
+    /// Whether the statement has changed a relation, a type or a routine so that a definition must
+    /// be bound again.
+    pub(super) fn is_outdated(
+        &self,
+        sql: &StoredSql,
+        uses: &UsedColumns,
+        types: &BTreeSet<u32>,
+    ) -> bool {
+        let before = self.binding.schema;
+        uses.keys().any(|oid| self.has_changed(*oid))
+            || (types.iter()).any(|oid| before.type_with(*oid) != self.schema.type_with(*oid))
+            || self.has_other_results(sql)
+            || before.extensions != self.schema.extensions
+    }
+
     fn retype_condition(&self, condition: &mut Condition, shown: &str) -> Result<()> {
-        let schemas = [self.binding.schema, &self.schema];
-        for (table, id) in columns(condition) {
-            let [old, new] = schemas.map(|it| it.heading(table)?.column(id));
-            if let Some((old, new)) = old.zip(new)
-                && (old.ty.oid(), old.ty.modifier()) != (new.ty.oid(), new.ty.modifier())
-            {
-                let message = "cannot alter type of a column used in a policy definition";
-                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-                    .detail(format!("{shown} depends on column \"{}\"", old.name)));
-            }
+        if let Some(column) = self.retyped_column(&condition.uses) {
+            let message = "cannot alter type of a column used in a policy definition";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+                .detail(format!("{shown} depends on column \"{column}\"")));
         }
-        let is_same = |oid: &u32| schemas[0].type_with(*oid) == schemas[1].type_with(*oid);
-        if condition.uses.keys().any(|it| self.has_changed(*it))
-            || !condition.types.iter().all(is_same)
-            || self.has_other_results(&condition.query)
-            || schemas[0].extensions != schemas[1].extensions
-        {
+        if self.is_outdated(&condition.query, &condition.uses, &condition.types) {
             let query = Analysed::stored(&condition.query, &self.binding)?;
             *condition = self.stored_condition(&query).map_err(|error| {
                 let message = format!("cannot make this change because {shown} depends on it");
@@ -246,7 +268,6 @@ impl Definer<'_> {
     }
 }
 
-fn columns(condition: &Condition) -> impl Iterator<Item = (TableId, ColumnId)> {
-    let uses = condition.uses.iter();
-    uses.flat_map(|(table, columns)| columns.iter().map(|it| (TableId(*table), *it)))
+fn columns(uses: &UsedColumns) -> impl Iterator<Item = (TableId, ColumnId)> {
+    (uses.iter()).flat_map(|(table, columns)| columns.iter().map(|id| (TableId(*table), *id)))
 }

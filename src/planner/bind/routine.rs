@@ -12,7 +12,7 @@ use pyql_expression::coerce::Strength;
 use pyql_expression::function::routine_text::is_aggregate;
 use pyql_expression::function::{names, type_names};
 use pyql_parser::syntax::{
-    CreateRoutine, Name, ParameterDefinition, RoutineAction, RoutineKind, RoutineOption,
+    BodyForm, CreateRoutine, Name, ParameterDefinition, RoutineAction, RoutineKind, RoutineOption,
     RoutineStatement, Signature, WrittenType,
 };
 use pyql_types::Type;
@@ -20,7 +20,6 @@ use pyql_types::id::ObjectId;
 
 use super::define::Definer;
 use super::dotted;
-use super::routine_body::check_unquoted;
 use super::scope::Clause;
 
 /// The maximum number of parameters, as in PostgreSQL.
@@ -91,16 +90,18 @@ impl Definer<'_> {
                 .body
                 .clone()
                 .ok_or_else(|| invalid("no function body specified"))?,
+            sql_body: None,
             options: Options::usual(create.returns_set),
             comment: None,
             aggregate: None,
             is_procedure: create.is_procedure,
         };
         check_heading(&routine)?;
-        if create.is_unquoted {
-            check_unquoted(&routine)?;
-        }
         self.apply_options(&mut routine, &create.options)?;
+        if create.form != BodyForm::Quoted {
+            self.bind_body(&mut routine, create.form == BodyForm::Return)?;
+            return self.add_routine(&mut routine, create.or_replace);
+        }
         self.add_routine(&mut routine, create.or_replace)?;
         self.check_body(&routine)
     }
@@ -266,9 +267,7 @@ impl Definer<'_> {
     /// Fails if the value in a SET clause is invalid. A dump may name what it creates later.
     fn check_setting(&self, name: &str, values: &[String]) -> Result<()> {
         let variables = &self.binding.context.variables;
-        let is_checked = variables
-            .get("check_function_bodies")
-            .is_none_or(|it| it != "off");
+        let is_checked = self.checks_bodies();
         match variables.check(name, values) {
             Err(error) if is_checked && error.state() == SqlState::INVALID_PARAMETER_VALUE => {
                 Err(error)
@@ -489,7 +488,7 @@ pub(super) fn check_heading(routine: &Routine) -> Result<()> {
             format!("functions cannot have more than {PARAMETERS_MAX} arguments"),
         ));
     }
-    if routine.body.len() > BODY_BYTES_MAX || all.len() > 16 * PARAMETERS_MAX {
+    if routine.body_size() > BODY_BYTES_MAX || all.len() > 16 * PARAMETERS_MAX {
         return Err(Error::new(
             SqlState::PROGRAM_LIMIT_EXCEEDED,
             "the function is too large",

@@ -1,8 +1,8 @@
-//! Checks the body of a new routine, as far as PostgreSQL does: the syntax of PL/pgSQL, and the
-//! names and the result of SQL.
+//! Checks the quoted body of a new routine, as far as PostgreSQL does: the syntax of PL/pgSQL, and
+//! the names and the result of SQL.
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::routine::{Language, Routine, pseudo_type_name};
+use pyql_catalog::routine::{Language, Routine};
 use pyql_expression::coerce::{Strength, can_coerce};
 use pyql_expression::function::names::type_name;
 use pyql_expression::query::OutputColumn;
@@ -19,14 +19,10 @@ use super::variable::plan_in_script;
 impl Definer<'_> {
     pub(super) fn check_body(&self, routine: &Routine) -> Result<()> {
         let context = &self.binding.context.over(&self.schema);
-        if context
-            .variables
-            .get("check_function_bodies")
-            .is_some_and(|it| it == "off")
-        {
+        if !self.checks_bodies() {
             return Ok(());
         }
-        let body = parse_body(routine)?;
+        let body = parse_body(routine, &routine.body)?;
         if routine.language == Language::PlPgSql {
             let is_row = |oid| self.schema.type_with(oid).is_some_and(|it| it.is_record());
             let parameters = routine.parameters.iter();
@@ -70,39 +66,25 @@ impl Definer<'_> {
                 _ => Vec::new(),
             };
         }
-        mismatch(&columns, &result).map_or(Ok(()), |detail| {
-            let message = format!(
-                "return type mismatch in function declared to return {}",
-                type_name(&result)
-            );
-            Err(Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message).detail(detail))
-        })
+        check_result(&columns, &result)
+    }
+
+    /// Whether `check_function_bodies` is on. A dump turns it off.
+    pub(super) fn checks_bodies(&self) -> bool {
+        let setting = self.binding.context.variables.get("check_function_bodies");
+        setting.is_none_or(|value| value != "off")
     }
 }
 
-/// Checks a body that is written as RETURN or BEGIN ATOMIC.
-pub(super) fn check_unquoted(routine: &Routine) -> Result<()> {
-    use Statement::{Delete, Insert, Merge, Query, Update};
-    let refused = |message| Err(Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message));
-    if routine.language != Language::Sql {
-        return refused("inline SQL function body only valid for language SQL");
-    }
-    if routine.inputs().any(|it| pseudo_type_name(it.ty).is_some()) {
-        return refused(
-            "SQL function with unquoted function body cannot have polymorphic arguments",
+/// Fails unless the columns of the last statement of a body can be its result.
+pub(super) fn check_result(columns: &[OutputColumn], result: &Type) -> Result<()> {
+    mismatch(columns, result).map_or(Ok(()), |detail| {
+        let message = format!(
+            "return type mismatch in function declared to return {}",
+            type_name(result)
         );
-    }
-    for parsed in parse::parse(&routine.body).map_err(Error::without_position)? {
-        if !matches!(
-            parsed.statement,
-            Query(_) | Insert(_) | Update(_) | Delete(_) | Merge(_)
-        ) {
-            return Err(Error::unsupported(
-                "a statement in BEGIN ATOMIC that is no query or write",
-            ));
-        }
-    }
-    Ok(())
+        Err(Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message).detail(detail))
+    })
 }
 
 /// Why the columns of the last statement cannot be the result.

@@ -124,6 +124,10 @@ impl<'a> Binder<'a> {
         written: &Written,
         commands: &[Privileges],
     ) -> Result<Option<From>> {
+        // A definition has neither policies nor the queries of views in it.
+        if self.notes.is_some() {
+            return Ok(None);
+        }
         let table = &written.table;
         let opened = &written.levels[0].opened;
         let ends: Vec<usize> = written.levels.iter().filter_map(|it| it.barrier).collect();

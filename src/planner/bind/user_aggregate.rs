@@ -60,6 +60,7 @@ impl Definer<'_> {
             comment: None,
             aggregate: None,
             is_procedure: false,
+            sql_body: None,
         };
         if routine
             .parameters

@@ -37,6 +37,7 @@ pub fn plan_in_script(
     let types: Vec<_> = variables.iter().map(|it| Some(it.ty.clone())).collect();
     let mut binder = Binder::new(binding, &parsed.text, &types);
     binder.variables = Some(variables.clone());
+    binder.stored = (variables.first()).is_some_and(|named| named.conflict == Conflict::Bound);
     let (statement, columns) = binder.statement(&parsed.statement)?;
     binder.finish(statement, columns)
 }
@@ -51,6 +52,14 @@ impl Binding<'_> {
 impl Binder<'_> {
     /// Binds a name in an expression. One that is both a column and a variable is an error.
     pub(super) fn column_or_variable(&mut self, path: &Path, place: Place) -> Result<Expression> {
+        let value = self.named_value(path, place)?;
+        if let (Some(notes), ExpressionKind::Parameter(_)) = (&mut self.notes, &value.kind) {
+            notes.columns.insert(place, value.clone());
+        }
+        Ok(value)
+    }
+
+    fn named_value(&mut self, path: &Path, place: Place) -> Result<Expression> {
         let column = match self.column(path, place) {
             Err(error) if error.state() == SqlState::UNDEFINED_COLUMN => {
                 self.computed_column(path, place)?.ok_or(error)
@@ -198,10 +207,16 @@ impl Binder<'_> {
     }
 
     pub(super) fn variable(&self, names: &[&str]) -> Option<Expression> {
-        let at = self
-            .visible_variables()
-            .iter()
-            .position(|it| it.path == names)?;
+        self.variable_among(self.visible_variables(), names)
+    }
+
+    /// Finds `$1` and the like. Of stored texts, only the body of the running routine has them.
+    pub(super) fn numbered_variable(&self, number: u32) -> Option<Expression> {
+        self.variable_among(self.variables.as_deref()?, &[&format!("${number}")])
+    }
+
+    fn variable_among(&self, variables: &[Named], names: &[&str]) -> Option<Expression> {
+        let at = variables.iter().position(|named| named.path == names)?;
         Some(Expression {
             kind: ExpressionKind::Parameter(at),
             ty: self.parameters.get(at)?.clone()?,

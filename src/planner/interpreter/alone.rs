@@ -10,6 +10,7 @@ use futures::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
 use pyql_base::limits::spend;
+use pyql_catalog::schema::Schema;
 use pyql_expression::context::{Context, Routines};
 use pyql_expression::invocation::{Invocation, too_deep};
 use pyql_parser::call_stack::Frame;
@@ -49,20 +50,20 @@ type Key = (ObjectId, Option<TableId>);
 struct Alone(Arc<Context>);
 
 impl Programs {
-    pub fn get(&self, invocation: &Invocation) -> Result<Arc<Program>> {
+    pub fn get(&self, invocation: &Invocation, schema: &Arc<Schema>) -> Result<Arc<Program>> {
         let routine = &invocation.routine;
         let key = (routine.id, invocation.firing.as_ref().map(|it| it.table.id));
         let mut programs = self.0.lock();
         if let Some(known) = programs
             .get(&key)
-            .filter(|it| Arc::ptr_eq(&it.routine, routine))
+            .filter(|program| program.is_for(routine, schema))
         {
             return Ok(known.clone());
         }
         if programs.len() >= PROGRAMS_MAX {
             programs.clear();
         }
-        let program = Arc::new(Program::of(routine)?);
+        let program = Arc::new(Program::of(routine, schema)?);
         programs.insert(key, program.clone());
         Ok(program)
     }
@@ -71,7 +72,7 @@ impl Programs {
 impl Routines for Programs {
     fn run(&self, invocation: &Invocation, outer: &Context) -> Result<Value> {
         step(outer)?;
-        let program = self.get(invocation)?;
+        let program = self.get(invocation, &outer.schema)?;
         let mut context = outer.over(&outer.schema);
         context.calling.trigger_depth += u32::from(invocation.firing.is_some());
         let caller = context.calling.frame.take();

@@ -8,6 +8,7 @@ use pyql_base::error::Result;
 use pyql_catalog::routine::Routine;
 use pyql_catalog::schema::Schema;
 use pyql_expression::context::Context;
+use pyql_expression::stored;
 use pyql_parser::parse::parse_body;
 use pyql_parser::script::{Body, Named};
 use pyql_types::settings::Settings;
@@ -19,6 +20,8 @@ const KEPT_NAMES_MAX: usize = 1 << 18;
 
 pub struct Program {
     pub(super) routine: Arc<Routine>,
+    /// The schema whose names are in the text of a [`Routine::sql_body`].
+    schema: Weak<Schema>,
     pub(super) body: Body,
     pub(super) plans: Plans,
     /// Whether it may use TG_OP and its relatives, which are otherwise not declared.
@@ -37,13 +40,19 @@ struct Planned {
 }
 
 impl Program {
-    pub(super) fn of(routine: &Arc<Routine>) -> Result<Program> {
+    pub(super) fn of(routine: &Arc<Routine>, schema: &Arc<Schema>) -> Result<Program> {
         Ok(Program {
             routine: routine.clone(),
-            body: parse_body(routine)?,
+            schema: Arc::downgrade(schema),
+            body: parse_body(routine, &stored::body(routine, schema))?,
             plans: Plans::default(),
             asks_trigger: routine.body.to_ascii_lowercase().contains("tg_"),
         })
+    }
+
+    pub(super) fn is_for(&self, routine: &Arc<Routine>, schema: &Arc<Schema>) -> bool {
+        Arc::ptr_eq(&self.routine, routine)
+            && (routine.sql_body.is_none() || self.schema.as_ptr() == Arc::as_ptr(schema))
     }
 }
 

@@ -216,12 +216,12 @@ impl Session {
                 )?;
                 outside.push((name, before, env.settings.after_commit(name)));
             }
-            let parse = || env.calls.programs().get(invocation);
+            let schema = env.schema()?;
+            let parse = || env.calls.programs().get(invocation, &schema);
             let program = env
                 .control
                 .limits()
-                .run_on(invocation.routine.body.len(), parse)?;
-            let schema = env.schema()?;
+                .run_on(invocation.routine.body_size(), parse)?;
             let owner = |object| env.identity.actor().roles.owning(schema.owner_of(object));
             let definer = invocation.definer().map(owner);
             let mut session = OwnerScope::enter(&mut *authored, definer);

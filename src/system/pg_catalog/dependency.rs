@@ -376,6 +376,16 @@ impl Found<'_> {
                 .for_each(|it| self.add(own, (FUNCTION, it.0, 0), NORMAL));
             let defaults = routine.parameters.iter().flat_map(|it| &it.default);
             defaults.for_each(|it| self.on_text(own, it));
+            for statement in routine.statements() {
+                self.on_text(own, &statement.sql);
+                for (relation, columns) in &statement.uses {
+                    self.on_relation(own, *relation, columns, NORMAL);
+                }
+                statement.types.iter().for_each(|ty| self.on_type(own, *ty));
+                for key in &statement.keys {
+                    self.add(own, (CONSTRAINT, key.0, 0), NORMAL);
+                }
+            }
             if routine.language == Language::PlPgSql {
                 self.add(own, (LANGUAGE, routine.language.oid(), 0), NORMAL);
             }

@@ -38,6 +38,7 @@ const COLUMNS: &[&str] = &[
     "proargdefaults",
     "proconfig",
     "proacl",
+    "prosqlbody",
 ];
 
 struct Described<'a> {

@@ -3,6 +3,7 @@
 use pyql_catalog::routine::{Mode, Routine};
 use pyql_expression::function::names::INTERNAL_LANGUAGE;
 use pyql_expression::function::string::quote_identifier;
+use pyql_expression::stored;
 use pyql_types::{Row, Type, Value};
 
 use super::catalog_oid::{FUNCTION, POLICY, TRIGGER};
@@ -42,6 +43,9 @@ pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {
         Mode::Variadic => 'v',
         Mode::Table => 't',
     });
+    let names = all
+        .iter()
+        .map(|parameter| Value::text(parameter.name.as_str()));
     let language = match routine.aggregate {
         Some(_) => INTERNAL_LANGUAGE,
         None => routine.language.oid(),
@@ -66,19 +70,17 @@ pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {
         Value::text(routine.body.as_str()),
         only_if(has_modes, list(Type::Oid, all.iter().map(|it| oid(it.ty)))),
         only_if(has_modes, list(Type::InternalChar, modes.map(letter))),
-        only_if(
-            has_names,
-            list(
-                Type::Text,
-                all.iter().map(|it| Value::text(it.name.as_str())),
-            ),
-        ),
+        only_if(has_names, list(Type::Text, names)),
         Value::Bool(options.is_security_definer),
         Value::Bool(options.is_leakproof),
         int(defaults.len() as u64),
         view.node_tree(defaults, None),
         only_if(!options.settings.is_empty(), list(Type::Text, settings)),
         crate::access::object(view, routine.id.0),
+        only_if(
+            routine.sql_body.is_some(),
+            Value::text(stored::body(routine, &view.schema).into_owned()),
+        ),
     ]
 }
 

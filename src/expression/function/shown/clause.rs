@@ -132,7 +132,7 @@ impl Printer<'_> {
     fn subscripted(&mut self, operand: &Expr) {
         let is_bare = matches!(
             operand.node,
-            Node::Column(_) | Node::Subscript { .. } | Node::Field { .. }
+            Node::Column(_) | Node::Parameter(_) | Node::Subscript { .. } | Node::Field { .. }
         );
         self.enclosed(!is_bare, |it| it.expression(operand));
         self.push("[");

@@ -6,7 +6,7 @@ use pyql_parser::keywords::{JoinKind, LockStrength, LockWait, SetOperator};
 use pyql_parser::parse;
 use pyql_parser::syntax::{
     Alias, CommonBody, Cycle, Distinct, Expr, FromItem, GroupItem, JoinCondition, Name, Node,
-    Place, Query, QueryBody, Sample, Search, Select, TypeName, With,
+    Place, Query, QueryBody, Sample, Search, Select, Target, TypeName, With,
 };
 use pyql_types::id::TableId;
 
@@ -16,7 +16,7 @@ use crate::function::names;
 use crate::stored;
 
 /// The indentation of a query inside another one.
-const LEVEL: usize = 8;
+pub(super) const LEVEL: usize = 8;
 
 /// Returns the query of a view as the session's user sees it. Lines get further columns
 /// and relations as long as they are no longer than `width`.
@@ -90,7 +90,7 @@ pub fn stored_expression(expr: &Expr, context: &Context) -> Result<String> {
 }
 
 impl<'a> Printer<'a> {
-    fn of(form: Form, context: &'a Context) -> Printer<'a> {
+    pub(super) fn of(form: Form, context: &'a Context) -> Printer<'a> {
         Printer {
             table: None,
             context,
@@ -102,10 +102,11 @@ impl<'a> Printer<'a> {
             commons: Vec::new(),
             sources: Vec::new(),
             width: 0,
+            parameters: Vec::new(),
         }
     }
 
-    fn finish(mut self, print: impl FnOnce(&mut Self)) -> Result<String> {
+    pub(super) fn finish(mut self, print: impl FnOnce(&mut Self)) -> Result<String> {
         print(&mut self);
         if self.failed {
             Err(Error::unsupported("a view with this query"))
@@ -120,21 +121,21 @@ impl<'a> Printer<'a> {
     }
 
     /// Begins a line at the left edge of the current query.
-    fn clause(&mut self, text: &str) {
+    pub(super) fn clause(&mut self, text: &str) {
         let inside = self.indent;
         self.indent = inside.saturating_sub(LEVEL);
         self.line(text);
         self.indent = inside;
     }
 
-    fn optional(&mut self, text: &str, expr: Option<&Expr>) {
+    pub(super) fn optional(&mut self, text: &str, expr: Option<&Expr>) {
         if let Some(expr) = expr {
             self.clause(text);
             self.expression(expr);
         }
     }
 
-    fn query(&mut self, query: &Query) {
+    pub(super) fn query(&mut self, query: &Query) {
         let indent = self.indent;
         let commons = self.commons.len();
         let sources = self.sources.len();
@@ -187,31 +188,35 @@ impl<'a> Printer<'a> {
         self.sources.truncate(sources);
     }
 
-    fn note_sources(&mut self, item: &FromItem) {
+    pub(super) fn note_sources(&mut self, item: &FromItem) {
         match item {
             FromItem::Join { left, right, .. } => {
                 [left, right].iter().for_each(|it| self.note_sources(it))
             }
             FromItem::Table { path, alias, .. } => {
-                let schema = &self.context.schema;
-                let parts = path.iter().map(|it| quote_identifier(&it.text));
-                let oid =
-                    names::stored_relation_oid(&parts.collect::<Vec<_>>().join("."), self.context);
-                let heading = oid
-                    .ok()
-                    .flatten()
-                    .and_then(|oid| schema.heading(TableId(oid)));
-                let name = alias.as_ref().map(|it| &it.name).or(path.last());
-                self.sources.extend(
-                    name.zip(heading)
-                        .map(|(name, it)| (name.text.clone(), &**it)),
-                );
+                self.note_source(path, alias.as_ref().map(|alias| &alias.name));
             }
             FromItem::Subquery { .. } | FromItem::Function { .. } => {}
         }
     }
 
-    fn with(&mut self, with: &With) {
+    pub(super) fn note_source(&mut self, path: &[Name], alias: Option<&Name>) {
+        let schema = &self.context.schema;
+        let parts: Vec<_> = path
+            .iter()
+            .map(|name| quote_identifier(&name.text))
+            .collect();
+        let oid = names::stored_relation_oid(&parts.join("."), self.context);
+        let heading = oid
+            .ok()
+            .flatten()
+            .and_then(|oid| schema.heading(TableId(oid)));
+        let named = alias.or(path.last()).zip(heading);
+        self.sources
+            .extend(named.map(|(name, table)| (name.text.clone(), &**table)));
+    }
+
+    pub(super) fn with(&mut self, with: &With) {
         self.commons
             .extend(with.tables.iter().map(|it| it.name.text.clone()));
         self.indent += LEVEL;
@@ -231,7 +236,7 @@ impl<'a> Printer<'a> {
             it.line("");
             match &common.body {
                 CommonBody::Query(query) => it.query(query),
-                CommonBody::Writes(_) => it.failed = true,
+                CommonBody::Writes(statement) => it.statement(statement),
             }
             it.line(")");
             common.search.iter().for_each(|search| it.search(search));
@@ -326,13 +331,7 @@ impl<'a> Printer<'a> {
                 self.push(") ");
             }
         }
-        self.wrapped(&select.targets, |it, target| {
-            it.expression(&target.expr);
-            if let Some(alias) = &target.alias {
-                it.push(" AS ");
-                it.name(alias);
-            }
-        });
+        self.wrapped(&select.targets, Self::target);
         if !select.from.is_empty() {
             self.clause("   FROM ");
             self.wrapped(&select.from, Self::item);
@@ -360,8 +359,16 @@ impl<'a> Printer<'a> {
         }
     }
 
+    pub(super) fn target(&mut self, target: &Target) {
+        self.expression(&target.expr);
+        if let Some(alias) = &target.alias {
+            self.push(" AS ");
+            self.name(alias);
+        }
+    }
+
     /// Prints a list, and begins a line for each item that does not fit.
-    fn wrapped<T>(&mut self, items: &[T], mut each: impl FnMut(&mut Self, &T)) {
+    pub(super) fn wrapped<T>(&mut self, items: &[T], mut each: impl FnMut(&mut Self, &T)) {
         for (at, item) in items.iter().enumerate() {
             self.push(if at > 0 { ", " } else { "" });
             let before = std::mem::take(&mut self.out);
@@ -399,16 +406,13 @@ impl<'a> Printer<'a> {
         });
     }
 
-    fn item(&mut self, item: &FromItem) {
+    pub(super) fn item(&mut self, item: &FromItem) {
         let alias = match item {
             FromItem::Table {
                 path, only, alias, ..
             } => {
                 self.push(if *only { "ONLY " } else { "" });
-                match path.as_slice() {
-                    [schema, name] if self.finds(schema, name) => self.name(name),
-                    _ => self.separated(path, ".", Self::name),
-                }
+                self.relation(path);
                 alias
             }
             FromItem::Subquery {
@@ -460,6 +464,13 @@ impl<'a> Printer<'a> {
         } = item
         {
             self.sample(sample);
+        }
+    }
+
+    pub(super) fn relation(&mut self, path: &[Name]) {
+        match path {
+            [schema, name] if self.finds(schema, name) => self.name(name),
+            _ => self.separated(path, ".", Self::name),
         }
     }
 
@@ -533,7 +544,7 @@ impl<'a> Printer<'a> {
     }
 }
 
-fn has_clauses(query: &Query) -> bool {
+pub(super) fn has_clauses(query: &Query) -> bool {
     query.with.is_some()
         || !query.order_by.is_empty()
         || query.limit.is_some()

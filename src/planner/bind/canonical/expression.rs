@@ -5,7 +5,7 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::{Parameter, names, registry};
 use pyql_expression::{deparse, visit};
 use pyql_parser::parse;
-use pyql_parser::syntax::{Call, Expr, LikeOperator, Node, Quantified, Target, TypeName};
+use pyql_parser::syntax::{Call, Expr, LikeOperator, Name, Node, Quantified, Target, TypeName};
 use pyql_types::{Type, Value};
 
 use super::{Rewriter, Style, binary, name, node, unresolved};
@@ -40,6 +40,10 @@ impl<'a> Rewriter<'a> {
                     return Ok(());
                 }
             }
+            Node::Field {
+                operand,
+                field: Some(field),
+            } => self.rename_field(operand, field)?,
             Node::Row(items) => {
                 for expr in std::mem::take(items) {
                     items.extend(
@@ -76,6 +80,19 @@ impl<'a> Rewriter<'a> {
             Style::Complete => self.complete(expr, own, is_varchar),
             _ => Ok(()),
         }
+    }
+
+    /// Gives the field of a composite value the name that it has now.
+    fn rename_field(&self, operand: &Expr, field: &mut Name) -> Result<()> {
+        if let Some(Type::Defined(old)) = self.type_of(operand)
+            && let Some((number, ..)) = old.attributes().find(|(_, name, _)| *name == field.text)
+            && let Some(Type::Defined(new)) = self.binding.schema.type_with(old.oid)
+        {
+            let mut attributes = new.attributes();
+            let current = attributes.find(|(other, ..)| *other == number);
+            *field = name(current.ok_or_else(unresolved)?.1);
+        }
+        Ok(())
     }
 
     /// Returns an operand with a cast, unless it has the type anyway.
@@ -163,7 +180,7 @@ impl<'a> Rewriter<'a> {
         }
     }
 
-    /// Returns a reference to a column, which USING may have merged from several.
+    /// Returns a reference to a variable, or to a column, which USING may have merged from several.
     pub(super) fn column(&self, value: &Expression) -> Result<Expr> {
         match &value.kind {
             ExpressionKind::Column { relation, column } => {
@@ -172,6 +189,12 @@ impl<'a> Rewriter<'a> {
                 let path = [alias, column].into_iter().filter(|it| !it.is_empty());
                 Ok(node(Node::Column(path.map(|it| name(it)).collect())))
             }
+            ExpressionKind::Parameter(at) => self
+                .notes
+                .variables
+                .get(*at)
+                .cloned()
+                .ok_or_else(unresolved),
             ExpressionKind::Cast { operand, .. } => self.cast(self.column(operand)?, &value.ty),
             ExpressionKind::Coalesce(sides) => {
                 let sides = sides.iter().map(|side| self.column(side));

@@ -3,7 +3,7 @@
 use pyql_base::error::Result;
 use pyql_expression::stored::name_values;
 use pyql_parser::syntax::{
-    CommonBody, Distinct, Expr, GroupItem, Node, Query, QueryBody, Select, Target,
+    CommonBody, Distinct, Expr, GroupItem, Node, Query, QueryBody, Select, Target, With,
 };
 
 use super::{Rewriter, Style, name, node, unresolved};
@@ -28,13 +28,7 @@ impl Rewriter<'_> {
                 .iter_mut()
                 .try_for_each(|item| self.name_item(item, &mut aliases))?;
         }
-        for common in query.with.iter_mut().flat_map(|with| &mut with.tables) {
-            if let CommonBody::Query(query) = &mut common.body {
-                self.query(query, &[], true)?;
-            }
-            let mut marks = common.cycle.iter_mut().flat_map(|it| &mut it.values);
-            marks.try_for_each(|it| self.expression(it))?;
-        }
+        self.with(&mut query.with)?;
         let outputs: Outputs = match &mut query.body {
             QueryBody::Select(select) => self.select(select, names, is_named)?,
             QueryBody::Values(rows) => {
@@ -79,26 +73,49 @@ impl Rewriter<'_> {
         Ok(outputs)
     }
 
-    fn select(&mut self, select: &mut Select, names: &[String], is_named: bool) -> Result<Outputs> {
-        select
-            .from
-            .iter_mut()
-            .try_for_each(|item| self.item(item))?;
+    pub(super) fn with(&mut self, with: &mut Option<With>) -> Result<()> {
+        for common in with.iter_mut().flat_map(|with| &mut with.tables) {
+            match &mut common.body {
+                CommonBody::Query(query) => self.query(query, &[], true).map(drop)?,
+                CommonBody::Writes(statement) => self.statement(statement, true)?,
+            }
+            let mut marks = common.cycle.iter_mut().flat_map(|cycle| &mut cycle.values);
+            marks.try_for_each(|mark| self.expression(mark))?;
+        }
+        Ok(())
+    }
+
+    /// Rewrites a select list, and renames its first columns.
+    pub(super) fn targets(
+        &mut self,
+        targets: &mut Vec<Target>,
+        names: &[String],
+        is_named: bool,
+    ) -> Result<Outputs> {
         let mut outputs = Outputs::new();
-        for target in std::mem::take(&mut select.targets) {
+        for target in std::mem::take(targets) {
             for (old, expr) in self.target(target)? {
                 let new = names.get(outputs.len()).unwrap_or(&old);
                 let is_implied = match &expr.node {
                     Node::Column(path) => path.last().is_some_and(|it| it.text == *new),
                     _ => !is_named && new == UNNAMED,
                 };
-                select.targets.push(Target {
+                targets.push(Target {
                     expr: expr.clone(),
                     alias: (!is_implied).then(|| name(new)),
                 });
                 outputs.push((old, Some(expr)));
             }
         }
+        Ok(outputs)
+    }
+
+    fn select(&mut self, select: &mut Select, names: &[String], is_named: bool) -> Result<Outputs> {
+        select
+            .from
+            .iter_mut()
+            .try_for_each(|item| self.item(item))?;
+        let outputs = self.targets(&mut select.targets, names, is_named)?;
         let windows = select
             .windows
             .iter_mut()

@@ -16,6 +16,7 @@ use pyql_parser::syntax::{FromItem, Name, Path, QueryBody, Select};
 use crate::bind::arbiter::truth;
 use crate::bind::checked::Level;
 use crate::bind::expression::boolean;
+use crate::bind::notes::{NotedItem, target_place};
 use crate::bind::scope::{Item, ItemColumn, Scope};
 use crate::bind::{Binder, MAX_DEPTH, too_complex};
 use crate::memory_table;
@@ -57,6 +58,9 @@ impl Binder<'_> {
         relation: RelationId,
         verb: &'static str,
     ) -> Result<Written> {
+        if self.notes.is_some() {
+            return self.noted_target(path, alias, relation, verb);
+        }
         let alias = alias.map(|it| it.text.as_str());
         let Some((view, heading)) = self.find_view(path)? else {
             let table = self.changeable_table(path)?;
@@ -113,6 +117,41 @@ impl Binder<'_> {
             return Ok(written);
         }
         Err(Error::internal("a simple view without a table"))
+    }
+
+    /// Finds what a statement in a definition writes to. A view stays the target, since how it is
+    /// written to is decided when the statement runs.
+    fn noted_target(
+        &mut self,
+        path: &Path,
+        alias: Option<&Name>,
+        relation: RelationId,
+        verb: &'static str,
+    ) -> Result<Written> {
+        let table = match self.find_view(path)? {
+            Some((_, heading)) => heading.clone(),
+            None => self
+                .changeable_table(path)
+                .map(|table| self.with_partitions(table))?,
+        };
+        let named = (relation, alias.map(|name| name.text.as_str()));
+        let written = self.written_directly(table.clone(), named, verb);
+        let columns = table.columns.iter();
+        let noted = NotedItem {
+            relation,
+            oid: Some(table.id.0),
+            alias: written.item.alias.clone(),
+            columns: columns
+                .map(|column| (column.name.clone(), column.ty.clone()))
+                .collect(),
+            table: Some(table),
+            is_lateral: false,
+            composites: Vec::new(),
+        };
+        // The actions of a MERGE repeat its target.
+        let items = &mut self.notes.get_or_insert_default().items;
+        items.entry(target_place(path, alias)).or_insert(noted);
+        Ok(written)
     }
 
     fn written_directly(
