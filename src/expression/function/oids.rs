@@ -7,7 +7,7 @@
 //! the signature and, if this system does not implement the function, its
 //! result type.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::LazyLock;
 
 use pyql_types::id::{ColumnId, TableId};
@@ -25,6 +25,8 @@ struct Oids {
     /// Each list is in ascending order.
     by_name: HashMap<String, Vec<u32>>,
     support: Vec<TypeFunction>,
+    /// See [`omits_defaults`].
+    shortened: HashSet<u32>,
     functions: HashMap<i64, FunctionRef>,
     /// The function of each operator.
     operators: HashMap<i64, FunctionRef>,
@@ -42,6 +44,12 @@ pub struct TypeFunction {
 pub fn of(function: &Function) -> u32 {
     let found = OIDS.by_signature.get(&function.signature());
     found.map_or(0, |(oid, _)| *oid)
+}
+
+/// Whether a function is only a way to call one of PostgreSQL's without its last arguments, which
+/// have defaults. The catalogs do not list it.
+pub fn omits_defaults(function: &Function) -> bool {
+    OIDS.shortened.contains(&of(function))
 }
 
 /// Returns the oid of the operator that calls a function.
@@ -107,6 +115,7 @@ impl Oids {
             by_oid: BTreeMap::new(),
             by_name: HashMap::new(),
             support: Vec::new(),
+            shortened: HashSet::new(),
             functions: HashMap::new(),
             operators: HashMap::new(),
         };
@@ -129,9 +138,30 @@ impl Oids {
                 oids.operators.insert(operator.into(), function);
             }
         }
+        // PostgreSQL's functions come first, since they have the lower oids.
         for (oid, signature) in &oids.by_oid {
-            let name = named_in(signature).to_owned();
-            oids.by_name.entry(name).or_default().push(*oid);
+            let named = oids
+                .by_name
+                .entry(named_in(signature).to_owned())
+                .or_default();
+            let is_longer = |other: &u32| {
+                let rest = oids.by_oid[other].strip_prefix(signature.trim_end_matches(')'));
+                *other < FIRST_OWN
+                    && rest.is_some_and(|rest| rest.starts_with(',') || signature.ends_with("()"))
+            };
+            let is_plain = |function: &FunctionRef| {
+                function.operator.is_none()
+                    && !function.is_aggregate()
+                    && !function.is_ordered_set()
+            };
+            if *oid >= FIRST_OWN
+                && named.iter().any(is_longer)
+                && oids.functions.get(&i64::from(*oid)).is_some_and(is_plain)
+            {
+                oids.shortened.insert(*oid);
+            } else {
+                named.push(*oid);
+            }
         }
         oids
     }

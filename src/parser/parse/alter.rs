@@ -253,6 +253,13 @@ impl Parser<'_> {
             vec![AlterAction::Partition(PartitionAction::AttachIndex(
                 self.path()?,
             ))]
+        } else if self.take_keyword("alter") {
+            // No statistics are gathered for the expressions of an index.
+            self.take_keyword("column");
+            self.expression()?;
+            self.expect_keywords(&["set", "statistics"])?;
+            self.expression()?;
+            vec![AlterAction::Nothing]
         } else {
             self.list(Self::alter_action)?
         };

@@ -511,28 +511,25 @@ impl Definer<'_> {
         })?;
 
         let default = self.converted_default(&column, &ty)?;
-        // This condition is always true, but checking it converts the value of
-        // every row. It fails if a value cannot be converted.
         let original = self.in_original(&value, table)?;
-        let null = |negated| Expression {
-            kind: ExpressionKind::IsNull {
-                operand: Box::new(original.clone()),
-                negated,
-            },
-            ty: Type::Bool,
-        };
-        self.checks.push(SchemaCheck::Holds {
-            table: table.id,
-            relation: TABLE_RELATION,
-            condition: Expression {
+        // A volatile value is computed only once, when the column is filled.
+        if !pyql_expression::visit::is_volatile(&original) {
+            // This condition is always true, but checking it converts the value of every row. It
+            // fails if a value cannot be converted.
+            let is_null = |operand, negated| Expression {
                 kind: ExpressionKind::IsNull {
-                    operand: Box::new(null(false)),
-                    negated: true,
+                    operand: Box::new(operand),
+                    negated,
                 },
                 ty: Type::Bool,
-            },
-            constraint: String::new(),
-        });
+            };
+            self.checks.push(SchemaCheck::Holds {
+                table: table.id,
+                relation: TABLE_RELATION,
+                condition: is_null(is_null(original.clone(), false), true),
+                constraint: String::new(),
+            });
+        }
         self.replaced
             .insert(column.id, super::typed_value::unchecked(&original));
         if default.is_some() {

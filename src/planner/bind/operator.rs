@@ -78,13 +78,25 @@ impl Binder<'_> {
                     kind: right_kind,
                     ty: right.ty,
                 };
-                let types = [left.ty.clone(), right.ty.clone()];
-                let resolved = self
-                    .visible_operator(symbol, &types)
-                    .map_err(|error| error.with_position(self.position(place)))?;
-                self.call_at(resolved, vec![left, right], places)
+                self.apply_to_values(symbol, left, right, places, place)
             }
         }
+    }
+
+    /// Like `apply_at`, but rows are single values, in which NULL equals NULL and sorts last.
+    fn apply_to_values(
+        &mut self,
+        symbol: &str,
+        left: Expression,
+        right: Expression,
+        places: &[Place],
+        place: Place,
+    ) -> Result<Expression> {
+        let types = [left.ty.clone(), right.ty.clone()];
+        let resolved = self
+            .visible_operator(symbol, &types)
+            .map_err(|error| error.with_position(self.position(place)))?;
+        self.call_at(resolved, vec![left, right], places)
     }
 
     /// Compares two rows column by column.
@@ -116,12 +128,13 @@ impl Binder<'_> {
         if is_ordered && !is_stored && left.iter().chain(&right).any(visit::is_volatile) {
             return self.compare_rows_once(symbol, left, right, place);
         }
+        let places = [place, place];
         let mut pairs: Vec<(Expression, Expression)> = left.into_iter().zip(right).collect();
         match symbol {
             "=" | "<>" => {
                 let each = pairs
                     .into_iter()
-                    .map(|(left, right)| self.apply(symbol, left, right, place));
+                    .map(|(left, right)| self.apply_to_values(symbol, left, right, &places, place));
                 let each = each.collect::<Result<Vec<_>>>()?;
                 Ok(boolean(if symbol == "=" {
                     ExpressionKind::And(each)
@@ -134,12 +147,12 @@ impl Binder<'_> {
                     return self.unsupported("an empty row", place);
                 };
                 let strict = &symbol[..1];
-                let mut result = self.apply(symbol, left, right, place)?;
+                let mut result = self.apply_to_values(symbol, left, right, &places, place)?;
                 while let Some((left, right)) = pairs.pop() {
                     let first = self.copy_of(&left)?;
                     let second = self.copy_of(&right)?;
-                    let less = self.apply(strict, first, second, place)?;
-                    let equal = self.apply("=", left, right, place)?;
+                    let less = self.apply_to_values(strict, first, second, &places, place)?;
+                    let equal = self.apply_to_values("=", left, right, &places, place)?;
                     let tie = boolean(ExpressionKind::And(vec![equal, result]));
                     result = boolean(ExpressionKind::Or(vec![less, tie]));
                 }

@@ -54,7 +54,7 @@ struct Described<'a> {
 
 pub(crate) fn functions(view: &CatalogView) -> Rows {
     let own = registry::all()
-        .filter(|it| it.is_listed() && !registry::spreads_operator(it))
+        .filter(|it| it.is_listed() && !registry::spreads_operator(it) && !oids::omits_defaults(it))
         .filter_map(|it| {
             let namespace = view.schema.namespace_of(it.extension)?;
             Some(described(&it, namespace, Types::of(&it, &view.schema)))

@@ -346,6 +346,10 @@ fn by_columns(left: Expr, symbol: &str, right: Expr) -> Expr {
     let (Node::Row(one), Node::Row(other), "=" | "<>") = (&left.node, &right.node, symbol) else {
         return binary(left, symbol, right);
     };
+    // Rows within rows are compared as values, unlike rows by themselves.
+    if one.iter().any(|item| matches!(item.node, Node::Row(_))) {
+        return binary(left, symbol, right);
+    }
     let each = one
         .iter()
         .zip(other)
