@@ -157,6 +157,8 @@ pub fn needs_tls() -> Response {
 fn status(error: &Error) -> StatusCode {
     match error.state() {
         SqlState::UNDEFINED_TABLE | SqlState::INVALID_CATALOG_NAME => StatusCode::NOT_FOUND,
+        // Unlike the rest of its class, a limit that an admin has set does not pass with time.
+        SqlState::CONFIGURATION_LIMIT_EXCEEDED => StatusCode::FORBIDDEN,
         _ => StatusCode::from_u16(error.kind().http_status())
             .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
     }

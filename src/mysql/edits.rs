@@ -68,9 +68,15 @@ pub(super) async fn watch(session: &mut Session, table: &str, id: u32) -> Result
     let number = session.runtime.random_u64();
     let table = quote(table);
     // Each session has its own mark, so that editors never wait for each other.
-    let triggers = ["insert", "update", "delete"].map(|event| {
+    // An INSERT is refused before the server misses a default, of which replicas have none.
+    let events = [
+        ("BEFORE", "insert"),
+        ("AFTER", "update"),
+        ("AFTER", "delete"),
+    ];
+    let triggers = events.map(|(timing, event)| {
         format!(
-            "CREATE TRIGGER _pyql_{event}_{number:016x} AFTER {event} ON {table} FOR EACH ROW \
+            "CREATE TRIGGER _pyql_{event}_{number:016x} {timing} {event} ON {table} FOR EACH ROW \
          IF @pyql_writer IS NULL THEN \
          INSERT IGNORE INTO _pyql_edits (editor, table_id) VALUES (connection_id(), {id}); END IF"
         )

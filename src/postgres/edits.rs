@@ -64,10 +64,11 @@ pub(super) const FORGET: &str = "DELETE FROM pyql.edits";
 /// The condition that there is no mark.
 pub(super) const NONE: &str = "NOT EXISTS (SELECT FROM pyql.edits)";
 
-/// The statement that adds the trigger to a table.
+/// The statement that adds the trigger to a table. It fires before constraints are checked, which
+/// most direct INSERTs would violate, since replicas have no defaults.
 pub(super) fn create_trigger(table: &Table) -> String {
     format!(
-        "CREATE TRIGGER _pyql_edit AFTER INSERT OR UPDATE OR DELETE OR TRUNCATE ON {} \
+        "CREATE TRIGGER _pyql_edit BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON {} \
          WHEN (current_setting('pyql.writer', true) IS DISTINCT FROM 'on') \
          EXECUTE FUNCTION pyql.note_edit()",
         table.qualified()
