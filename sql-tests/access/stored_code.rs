@@ -4,7 +4,9 @@
 use super::Checks;
 
 /// The acts, each with the SQLSTATE that refuses it. `{pid}` is a session of the admin.
-const ACTS: [(&str, &str); 23] = [
+const ACTS: [(&str, &str); 25] = [
+    ("SET SESSION AUTHORIZATION eve", "42501"),
+    ("SET ROLE eve", "42501"),
     ("SET log_statement = none", "42501"),
     ("ALTER USER admin PASSWORD 'x1234567'", "42501"),
     ("ALTER USER eve SUPERUSER", "42501"),
@@ -127,6 +129,8 @@ impl Checks<'_> {
             self.routes_run_no_act(&console, &act, state).await;
         }
         self.expect(&admin, "SELECT promote('ann')", "").await;
+        // Once Eve has a domain with a default, every INSERT counts her among its authors.
+        self.stored_code_outlives_its_call().await;
         for (trap, way, state) in DEPUTIES {
             self.expect(&eve, &trap.replace("{pid}", &process), "")
                 .await;
@@ -146,6 +150,33 @@ impl Checks<'_> {
         self.expect(&admin, "SELECT act()", "").await;
         self.stored_code_sees_little().await;
         self.stored_code_left_behind().await;
+    }
+
+    /// Eve's code fires the admin's deferred trigger, and reads the admin's cursors.
+    async fn stored_code_outlives_its_call(&mut self) {
+        let admin = self.client("admin", "shop").await;
+        let eve = self.client("eve", "shop").await;
+        let signup = "CREATE TABLE signup (a int);
+            CREATE FUNCTION enrol() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN ALTER USER ann NOBYPASSRLS; RETURN NULL; END';
+            CREATE CONSTRAINT TRIGGER t AFTER INSERT ON signup INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION enrol()";
+        self.expect(&admin, signup, "").await;
+        self.expect(&admin, "BEGIN; INSERT INTO signup VALUES (1); COMMIT", "")
+            .await;
+        self.expect(
+            &eve,
+            &function("sign()", "INSERT INTO signup VALUES (2)"),
+            "",
+        )
+        .await;
+        self.expect(&admin, "BEGIN; SELECT sign(); COMMIT", "42501")
+            .await;
+        let peek = "DECLARE c refcursor := 'c'; r record; BEGIN FETCH c INTO r; END";
+        self.expect(&eve, &function("peek()", peek), "").await;
+        for (relation, state) in [("pg_roles", "42501"), ("signup", "")] {
+            let fetch = format!("BEGIN; DECLARE c CURSOR FOR TABLE {relation}; SELECT peek()");
+            self.expect(&admin, &fetch, state).await;
+            self.expect(&admin, "ROLLBACK", "").await;
+        }
     }
 
     async fn stored_code_sees_little(&mut self) {

@@ -13,8 +13,10 @@ mod rows;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use pyql_auth::rights::is_admin;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::Limits;
+use pyql_catalog::authors::Authors;
 use pyql_catalog::schema::Table;
 use pyql_endpoint::RowStream;
 use pyql_expression::context::Context;
@@ -67,6 +69,8 @@ struct Cursor {
     /// The DECLARE statement, or the query if a script has opened it.
     source: String,
     rows: CursorRows,
+    /// The authors of the stored code that has opened it. It has only rows that they may see.
+    authors: Authors,
     /// Where the rows have the keys of their tables, after the columns of `plan`.
     keys: Vec<LockedKey>,
     binary: bool,
@@ -143,6 +147,7 @@ impl Cursors {
         };
         let mut cursor = Cursor {
             rows: CursorRows::new(rows, plan.columns.len(), keep, self.budget.clone()),
+            authors: env.identity.authors().clone(),
             keys,
             plan,
             source: declared.source.to_owned(),
@@ -173,6 +178,7 @@ impl Cursors {
     ) -> Result<Reply> {
         let token = env.control.token();
         let cursor = self.open.get_mut(name).ok_or_else(|| no_cursor(name))?;
+        cursor.check_authors(env)?;
         let rows = &mut cursor.rows;
         let width = cursor.plan.columns.len();
         let (passed, taken) = match count {
@@ -298,6 +304,20 @@ impl Cursors {
 }
 
 impl Cursor {
+    /// Fails with 42501 if the cursor may have rows about other data clusters or users that an
+    /// author of the running code could not have read.
+    fn check_authors(&self, env: &Environment) -> Result<()> {
+        if !self.plan.system && !self.plan.needs_session {
+            return Ok(());
+        }
+        let catalog = env.dispatch.catalog();
+        catalog.check_authors(env.identity.authors(), |author| {
+            let mut openers = self.authors.iter().chain(self.plan.authors.iter());
+            let is_own = author.id == env.identity.user().id;
+            is_own || is_admin(author) || openers.any(|id| id == author.id)
+        })
+    }
+
     async fn hold(&mut self, token: &CancellationToken) -> Result<()> {
         self.rows.take_in(token).await?;
         self.held = true;

@@ -59,7 +59,10 @@ impl Caller for Session {
     fn defer(&mut self, invocation: Invocation) -> Result<()> {
         let env = &mut self.env;
         env.identity.check_unrestricted("fire deferred trigger")?;
-        let bytes = env.block.deferred.add(invocation);
+        let bytes = env
+            .block
+            .deferred
+            .add(invocation, env.identity.authors().clone());
         env.control.limits().check_gathered(bytes)
     }
 

@@ -12,6 +12,7 @@ use pyql_types::id::TableId;
 use super::Session;
 use super::running::borrow_transaction;
 use crate::environment::Environment;
+use crate::identity::AuthorScope;
 use crate::reply::{Reply, done};
 use crate::settings::statements::set_default_modes;
 use crate::transaction::constraint::deferrable_keys;
@@ -193,7 +194,9 @@ impl Session {
     async fn call_deferred(&mut self, all: bool) -> Result<()> {
         let mut next = 0;
         let deferral = (!all).then(|| self.env.block.deferral().clone());
-        while let Some((at, invocation)) = self.env.block.deferred.take(next, deferral.as_ref()) {
+        while let Some((at, invocation, authors)) =
+            self.env.block.deferred.take(next, deferral.as_ref())
+        {
             next = at + 1;
             let schema = self.env.schema()?;
             let exists = |firing: &Firing| {
@@ -204,7 +207,9 @@ impl Session {
                 self.env.control.check_cancel()?;
                 self.env.enter_transaction();
                 let mut transaction = borrow_transaction(&mut self.env)?;
-                let called = Caller::call(self, &mut transaction, &invocation).await;
+                let mut session = AuthorScope::enter(&mut *self, &authors);
+                let called = Caller::call(&mut *session, &mut transaction, &invocation).await;
+                drop(session);
                 self.env.block.put_transaction(*transaction);
                 self.env.log_sequences_at_commit();
                 called?;

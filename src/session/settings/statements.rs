@@ -1,5 +1,6 @@
 //! SET, SET TRANSACTION and SHOW.
 
+use pyql_auth::rights::is_admin;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::context::Variables;
 use pyql_expression::evaluate::{NoScope, evaluate};
@@ -10,7 +11,7 @@ use pyql_types::{Type, Value};
 
 use super::SetScope;
 use super::value::{boolean, on_or_off};
-use super::variables::SessionVariables;
+use super::variables::{AUTHORIZATION, ROLE, SessionVariables};
 use crate::environment::Environment;
 
 /// Converts the value of a SET statement to text. Returns `None` for DEFAULT.
@@ -54,6 +55,13 @@ pub(crate) fn set(
     }
     let catalog = env.dispatch.catalog();
     env.identity.check_setting(&catalog, &lower, value)?;
+    // Otherwise an author could come to own what the session creates later.
+    if lower == AUTHORIZATION || lower == ROLE && !is_local {
+        let user = env.identity.user().id;
+        catalog.check_authors(env.identity.authors(), |author| {
+            author.id == user || is_admin(author)
+        })?;
+    }
     let scope = match (env.block.is_open(), is_local) {
         (false, false) => SetScope::Session,
         (false, true) => SetScope::Statement,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::authors::Authors;
 use pyql_dispatch::evaluate::DeferredMark;
 use pyql_expression::invocation::Invocation;
 use pyql_leader::deferral::Deferral;
@@ -19,6 +20,8 @@ pub(crate) struct DeferredCalls {
 
 struct Call {
     invocation: Arc<Invocation>,
+    /// The authors of the stored code whose statement has fired the trigger.
+    authors: Authors,
     is_made: bool,
     /// The approximate size of this call and those before it.
     total_bytes: usize,
@@ -26,13 +29,14 @@ struct Call {
 
 impl DeferredCalls {
     /// Adds a call. Returns the approximate size of all calls.
-    pub(crate) fn add(&mut self, invocation: Invocation) -> usize {
+    pub(crate) fn add(&mut self, invocation: Invocation, authors: Authors) -> usize {
         let rows = invocation.firing.iter().flat_map(|it| [&it.old, &it.new]);
         let bytes: usize = rows.map(|it| row_bytes(std::slice::from_ref(it))).sum();
         let before = self.calls.last().map_or(0, |it| it.total_bytes);
         let total_bytes = before + size_of::<Invocation>() + bytes;
         self.calls.push(Call {
             invocation: Arc::new(invocation),
+            authors,
             is_made: false,
             total_bytes,
         });
@@ -75,7 +79,7 @@ impl DeferredCalls {
         &mut self,
         from: usize,
         deferral: Option<&Deferral>,
-    ) -> Option<(usize, Arc<Invocation>)> {
+    ) -> Option<(usize, Arc<Invocation>, Authors)> {
         let is_due = |call: &Call| {
             let firing = call.invocation.firing.as_ref().zip(deferral);
             !call.is_made
@@ -84,7 +88,8 @@ impl DeferredCalls {
         let at = from + self.calls.get(from..)?.iter().position(is_due)?;
         self.calls[at].is_made = true;
         self.made.push(at);
-        Some((at, self.calls[at].invocation.clone()))
+        let call = &self.calls[at];
+        Some((at, call.invocation.clone(), call.authors.clone()))
     }
 
     pub(crate) fn mark(&self) -> DeferredMark {
