@@ -83,6 +83,7 @@ impl Checks<'_> {
         let leave = "BEGIN; LOCK t IN ACCESS SHARE MODE; PREPARE TRANSACTION 'left'";
         self.expect(&app, leave, "").await;
         self.expect(&ann, "INSERT INTO t VALUES (1)", "").await;
+        self.expect(&ann, "ALTER TABLE t ADD b int", "").await;
         self.expect(&ann, "ROLLBACK PREPARED 'left'", "").await;
     }
 }

@@ -4,6 +4,7 @@
 //! holds these claims, so that nothing can make the commit fail. The commit logs the rows again, in the
 //! transaction that ends the prepared one. Replicas know nothing of all this.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
@@ -48,7 +49,7 @@ pub async fn prepare(
     let writes = transaction
         .take_writes_to_prepare()?
         .ok_or_else(too_large)?;
-    let claims = cluster.claims.detach(transaction.owner);
+    let claims = lasting_claims(&cluster, transaction.owner)?;
     let bytes = pieces::size_of(&writes) + claims.len() * CLAIM_BYTES;
     if bytes > BYTES_MAX {
         return Err(too_large());
@@ -79,6 +80,22 @@ pub async fn prepare(
         Vec::new(),
     )
     .await
+}
+
+/// Returns the claims that a prepared transaction keeps, and releases those of LOCK IN ACCESS SHARE
+/// MODE. The commit does not need them, and a user who may only read could block DDL for ever.
+fn lasting_claims(cluster: &DataCluster, owner: Owner) -> Result<Vec<(ClaimKey, Mode)>> {
+    let schema = cluster.definition()?.schema.clone();
+    let tables: HashSet<_> = schema
+        .tables
+        .keys()
+        .map(|id| ClaimKey::table(*id))
+        .collect();
+    let claims = cluster.claims.detach(owner).into_iter();
+    let (released, kept): (Vec<_>, Vec<_>) =
+        claims.partition(|(key, mode)| *mode == Mode::KeyShare && tables.contains(key));
+    cluster.claims.release_some(owner, &released);
+    Ok(kept)
 }
 
 /// Every node keeps prepared transactions in memory, so together they may be only as large as

@@ -254,7 +254,8 @@ impl Session {
         // LOCK is no query, so the isolation level can still change after it.
         self.env.open_transaction();
         let mode = match mode {
-            LockMode::AccessShare | LockMode::RowShare => Mode::RowShare,
+            LockMode::AccessShare => Mode::KeyShare,
+            LockMode::RowShare => Mode::RowShare,
             LockMode::RowExclusive => Mode::Intent,
             LockMode::Share => Mode::Share,
             LockMode::Exclusive => Mode::ForUpdate,
