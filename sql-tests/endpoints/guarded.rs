@@ -191,10 +191,13 @@ async fn direct_writes_to_servers_are_refused() {
         run(&place.client("shop").await, LATER).await;
         place.is_in_sync("shop").await.expect("it is filled");
         let special = match engine {
-            Engine::Postgres => "TRUNCATE t",
-            Engine::Mysql => "UPDATE IGNORE t SET id = 4",
+            Engine::Postgres => ["TRUNCATE t", "INSERT INTO t DEFAULT VALUES"],
+            Engine::Mysql => [
+                "UPDATE IGNORE t SET id = 4",
+                "SET sql_mode = STRICT_ALL_TABLES; INSERT INTO t () VALUES ()",
+            ],
         };
-        for write in WRITES.into_iter().chain([special]) {
+        for write in WRITES.into_iter().chain(special) {
             let error = place.directly("shop", write).await.expect_err(write);
             assert!(
                 error.contains("write to database shop of pyql at"),
