@@ -134,7 +134,37 @@ impl Checks<'_> {
         }
         self.expect(&eve, "UPDATE wide SET c = c || 'x' WHERE id = 2", "")
             .await;
+        self.costs(&eve).await;
         self.admin("DROP DATABASE d3 WITH (FORCE)").await;
+    }
+
+    /// Replicas are left only what is cheap, with all constraints and assignments counted together.
+    async fn costs(&mut self, eve: &Client) {
+        let squares = ["CHECK (x * x / x > 0)"; 20].join(", ");
+        for (checks, set, is_point) in [
+            ("CHECK (x >= 0)", "x = x + 1, t = t || 'a', n = n * 2", true),
+            ("CHECK (t IN ('a', 'b'))", "n = n + 1", true),
+            ("CHECK (t = ANY (ARRAY['a', 'b']))", "n = n + 1", true),
+            ("CHECK (ARRAY[a, a] IS NOT NULL)", "n = 1", false),
+            ("CHECK (ROW(t, t)::text <> '')", "n = 1", false),
+            ("CHECK (t || t <> '')", "n = 1", false),
+            (&squares, "n = 1", false),
+            ("CHECK (n > 0)", "c = c::char(4000000)", false),
+            ("CHECK (n > 0)", "t = t::numeric::text", false),
+            ("CHECK (n > 0)", "a = a::char(9)[]", false),
+        ] {
+            let create = format!(
+                "DROP TABLE IF EXISTS costly;
+                 CREATE TABLE costly (id int PRIMARY KEY, n int, x numeric, t text, c bpchar, a text[], {checks})"
+            );
+            self.expect(eve, &create, "").await;
+            let explain = format!("EXPLAIN UPDATE costly SET {set} WHERE id = 1");
+            let lines = eve.query(&explain, &[]).await.expect("it is explained");
+            let says = |line: &tokio_postgres::Row| line.get::<_, &str>(0).contains("Point write");
+            if lines.iter().any(says) != is_point {
+                self.wrong.push(format!("{checks:.40}: {explain}"));
+            }
+        }
     }
 
     /// A table of 1.5 MB, with room for a few times as much.

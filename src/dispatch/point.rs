@@ -11,6 +11,7 @@ use std::sync::Arc;
 use pyql_base::error::Result;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::temporary::names_temporary;
+use pyql_expression::apply_cost::{self, COST_MAX};
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::{Total, evaluate, evaluate_all, is_evaluable, is_immutable};
 use pyql_expression::expression::{Expression, ExpressionKind};
@@ -35,6 +36,10 @@ use super::evaluate::{Done, Relations, row_of_values};
 
 /// The maximum number of rows of an INSERT that is run as a point write.
 const POINT_ROWS_MAX: usize = 1000;
+
+/// With less room on storage than this, an UPDATE that computes a value of variable length is
+/// evaluated, so that its growth is exact.
+const ROOM_MIN_BYTES: u64 = 1 << 20;
 
 /// A point write that can be sent to the sequencer.
 pub(crate) struct PointWrite {
@@ -247,6 +252,7 @@ impl Caller<'_> {
         let mut set = Vec::with_capacity(update.set.len());
         let mut total = Total::default();
         let mut growth = 0;
+        let mut cost = rules.checks_cost;
         for (place, expression) in &update.set {
             if rules.guards.iter().any(|(guarded, _)| guarded == place) {
                 return Ok(None);
@@ -263,8 +269,12 @@ impl Caller<'_> {
                     Assigned::Constant(value)
                 }
                 _ if expression.ty.element().shape().is_some() => return Ok(None),
-                _ if !pin::adds_only_parameters(&pinned.expression, *place) => return Ok(None),
+                _ if !self.knows_growth(&pinned.expression, *place) => return Ok(None),
                 _ => {
+                    cost += apply_cost::cost(&pinned.expression);
+                    if cost > COST_MAX {
+                        return Ok(None);
+                    }
                     let row = Some((&*update.table, update.relation));
                     let text = deparse::expression(&pinned.expression, self.schema, row);
                     if self.schema.extends.is_some() && names_temporary(&text) {
@@ -298,6 +308,14 @@ impl Caller<'_> {
         }))
     }
 
+    /// Whether the parameters of an assignment tell well enough what it adds to the row. A cast or
+    /// a sum may add a little more, which matters when the owner's limit on storage is near.
+    fn knows_growth(&self, value: &Expression, position: usize) -> bool {
+        let room = || self.cluster.sequencer.storage.room();
+        pin::adds_only_parameters(value, position)
+            && (value.ty.has_fixed_size() || room().is_none_or(|room| room >= ROOM_MIN_BYTES))
+    }
+
     /// Returns the values of the primary key if the UPDATE or DELETE specifies
     /// all of them.
     fn key(&self, statement: &Statement, rules: &Rules) -> Result<Option<Vec<Value>>> {
@@ -323,7 +341,7 @@ impl Caller<'_> {
 fn replicas_can_check(update: &Update, rules: &Rules) -> bool {
     let mut assigned = update.set.iter().map(|(place, _)| *place);
     !assigned.any(|place| concerns_key(rules, place) || rules.generated.involves(place))
-        && rules.has_quick_checks
+        && rules.checks_cost <= COST_MAX
         && rules.checks.iter().all(|it| is_immutable(&it.expression))
 }
 

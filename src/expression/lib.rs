@@ -5,6 +5,7 @@
 //! time, the settings and the schema. This crate never resolves the names of a statement, and knows
 //! no engine.
 
+pub mod apply_cost;
 pub mod coerce;
 pub mod context;
 pub mod deparse;

@@ -22,9 +22,8 @@ pub struct Pinned {
 
 /// Pins an evaluable expression.
 ///
-/// Returns `None` if a volatile function takes a column as an argument, if the
-/// row determines whether a volatile function is called, or if the remaining
-/// expression may take long. Replicas evaluate it while all writes wait.
+/// Returns `None` if a volatile function takes a column as an argument, or if the
+/// row determines whether a volatile function is called.
 pub fn pin(
     expression: &Expression,
     parameters: &[Value],
@@ -49,50 +48,8 @@ pub fn pin(
         parameters,
         context,
     )?;
-    let kept = complete && is_immutable(expression) && is_quick(expression);
+    let kept = complete && is_immutable(expression);
     Ok(kept.then_some(pinned))
-}
-
-/// The maximum number of calls with values of variable length in an expression
-/// that counts as quick.
-const LENGTHY_CALLS_MAX: usize = 16;
-
-/// Whether the time and memory to evaluate an expression are roughly
-/// proportional to the size of its row.
-pub fn is_quick(expression: &Expression) -> bool {
-    let mut lengthy = 0;
-    walk::all(expression, &mut |part| {
-        let (linear, types): (bool, Vec<&Type>) = match &part.kind {
-            ExpressionKind::Call {
-                function,
-                arguments,
-            } => {
-                let linear = function.operator.is_some_and(|it| LINEAR.contains(&it));
-                (linear, arguments.iter().map(|it| &it.ty).collect())
-            }
-            ExpressionKind::Cast { operand, .. } => {
-                (keeps_size(&operand.ty, &part.ty), vec![&operand.ty])
-            }
-            ExpressionKind::Checked { .. } => return false,
-            _ => return true,
-        };
-        if part.ty.has_fixed_size() && types.into_iter().all(Type::has_fixed_size) {
-            return true;
-        }
-        lengthy += 1;
-        linear && lengthy <= LENGTHY_CALLS_MAX
-    })
-}
-
-/// Whether a cast cannot multiply the size of its operand. Printing an array or a record doubles
-/// each quote, so nested casts of these grow exponentially.
-fn keeps_size(from: &Type, to: &Type) -> bool {
-    let are_both = |is: fn(&Type) -> bool| is(from) && is(to);
-    from.same_base(to)
-        || from.has_fixed_size()
-        || to.has_fixed_size()
-        || to.is_number()
-        || are_both(Type::is_string)
 }
 
 /// Whether assigning a pinned expression to the column at `position` makes a row larger by no more
@@ -106,12 +63,6 @@ pub fn adds_only_parameters(expression: &Expression, position: usize) -> bool {
         _ => true,
     })
 }
-
-/// Operators whose running time and result size are at most proportional to the
-/// size of their operands.
-const LINEAR: [&str; 12] = [
-    "+", "-", "*", "/", "%", "||", "=", "<>", "<", "<=", ">", ">=",
-];
 
 /// Replaces the parts that do not depend on the row. Returns false if the row
 /// determines whether a volatile function is called.

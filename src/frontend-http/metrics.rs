@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering;
 
 use axum::extract::State;
 use pyql_base::error::Kind;
+use pyql_base::metrics::Metrics;
 use pyql_dispatch::Dispatch;
 use pyql_manager::{Manager, Quorum};
-use pyql_base::metrics::Metrics;
 
 use super::Http;
 

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use pyql_catalog::routine::{Routine, stored_id, stored_name};
 use pyql_catalog::schema::{Action, Schema};
-use pyql_expression::function::{Intrinsic, Volatility, registry};
 use pyql_catalog::stored_sql::StoredSql;
+use pyql_expression::function::{Intrinsic, Volatility, registry};
 use pyql_expression::stored;
 use pyql_parser::parse::parse_body;
 use pyql_parser::parse::uses::Uses;

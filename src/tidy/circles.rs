@@ -41,16 +41,6 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
                 "expression/function/user_aggregate.rs",
                 "expression/function/registry.rs",
             ),
-            (
-            ),
-            (
-            ),
-            (
-            ),
-            (
-            ),
-            (
-            ),
         ],
     ),
     (

@@ -20,10 +20,10 @@ use std::sync::atomic::AtomicBool;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::schema::{Index, IndexKey, PrimaryKey, Schema, Table};
 use pyql_catalog::stored_sql::StoredSql;
+use pyql_expression::apply_cost;
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::{RowScope, evaluate};
 use pyql_expression::expression::{Expression, Guard};
-use pyql_expression::pin::is_quick;
 use pyql_expression::query::{Query, RelationId};
 use pyql_expression::stored;
 use pyql_types::claim::{ClaimKey, PRIMARY_KEY};
@@ -51,9 +51,8 @@ pub struct Rules {
     /// [`PRIMARY_KEY`].
     pub uniques: Vec<Unique>,
     pub checks: Vec<Arc<CompiledCheck>>,
-    /// Whether the CHECK constraints are cheap enough for replicas to evaluate
-    /// while all other writes wait.
-    pub has_quick_checks: bool,
+    /// The [`apply_cost`] of all CHECK constraints.
+    pub checks_cost: usize,
     /// Whether checks or generated columns call routines that need the session.
     pub needs_session: bool,
     pub generated: Generated,
@@ -150,7 +149,7 @@ pub enum KeyPart {
 pub struct CompiledCheck {
     pub name: String,
     sql: StoredSql,
-    is_quick: bool,
+    cost: usize,
     pub expression: Expression,
     pub relation: RelationId,
 }
@@ -193,7 +192,7 @@ impl Rules {
             Ok(Arc::new(CompiledCheck {
                 name: check.name.clone(),
                 sql: check.expression.clone(),
-                is_quick: is_quick(&expression),
+                cost: apply_cost::cost(&expression),
                 expression,
                 relation,
             }))
@@ -209,7 +208,7 @@ impl Rules {
         let checks = checks.collect::<Result<Vec<_>>>()?;
         Ok(Rules {
             needs_session: Reach::of_constraints(table.id, schema).needs_session,
-            has_quick_checks: checks.iter().all(|check| check.is_quick),
+            checks_cost: checks.iter().map(|check| check.cost).sum(),
             table: table.clone(),
             key: table.key_positions(),
             uniques: uniques(table, &binding)?,
