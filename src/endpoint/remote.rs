@@ -11,13 +11,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use pyql_base::error::Result;
-use pyql_base::limits::NodeLimits;
+use pyql_base::limits::{Limits, NodeLimits};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Counters, EngineKind, Program};
 use pyql_executor::dialect::{Overlaid, render};
 use pyql_executor::read::cancelled;
 use pyql_expression::query::Query;
+use pyql_sqlite::transfer::CopyBounds;
 use pyql_sqlite::{copy, untrusted};
 use pyql_types::difference::{Difference, Written};
 use pyql_types::id::{
@@ -85,6 +86,7 @@ pub struct Remote {
     revoked: Notify,
     /// Where copies from the process are stored until another replica has read them.
     directory: PathBuf,
+    limits: Arc<NodeLimits>,
     /// The copy that was last sent to the process, by its path here.
     sent: Mutex<Option<(PathBuf, CopyHead)>>,
     /// The rows that the replica keeps; `None` until it was asked.
@@ -117,6 +119,7 @@ impl Remote {
             engine,
             runtime: runtime.clone(),
             directory,
+            limits: limits.clone(),
             sent: Mutex::default(),
             kept: Mutex::default(),
         }
@@ -298,17 +301,28 @@ impl Remote {
         }
         let target = path.to_owned();
         let applied = head.index;
+        // The indexes are built here, and may be much larger than the rows.
+        let bounds = CopyBounds {
+            bytes_max: expected.bytes_max.min(self.room()),
+            limits: Limits::shared(&self.limits),
+        };
         let rewritten = self.runtime.blocking(move || {
-            let rewritten = untrusted::rewrite(&received, &target, &expected.schema, applied);
+            let schema = &expected.schema;
+            let rewritten = untrusted::rewrite(&received, &target, schema, applied, bounds);
             copy::discard(&received);
             rewritten.map(|()| expected.schema)
         });
         rewritten.await.map_err(|error| refused(&error.to_string()))
     }
 
-    fn check_room(&self, bytes: u64) -> Result<(), Fault> {
+    /// The bytes that a copy may take of the disk.
+    fn room(&self) -> u64 {
         let free = self.runtime.disk().available(&self.directory);
-        if free.is_some_and(|free| bytes > free.saturating_sub(COPY_LEAVES)) {
+        free.map_or(u64::MAX, |free| free.saturating_sub(COPY_LEAVES))
+    }
+
+    fn check_room(&self, bytes: u64) -> Result<(), Fault> {
+        if bytes > self.room() {
             return Err(Fault::Failed("the disk has no room for a copy".to_owned()));
         }
         Ok(())

@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use pyql_base::limits::Limits;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_executor::layout::{create_index, create_side_table, create_table, has_side_table};
 use pyql_executor::sizes::FileSize;
@@ -34,17 +35,32 @@ pub fn copy_out(
 ) -> Result<(LogPosition, Arc<Schema>), StorageError> {
     let source = Source::open(path)?;
     let standing = (source.standing, Arc::clone(&source.schema));
-    rebuild(source, target, tell).map(|()| standing)
+    rebuild(source, target, None, tell).map(|()| standing)
+}
+
+/// What a copy may take if no node has seen its rows before.
+pub struct CopyBounds {
+    /// The maximum size of the new file with its indexes.
+    pub bytes_max: u64,
+    /// The limits for computing the keys of unique indexes.
+    pub limits: Limits,
 }
 
 /// Writes the rows and outcomes of a source to a new file, and builds its indexes.
 pub(super) fn rebuild(
     mut source: Source,
     target: &Path,
+    bounds: Option<CopyBounds>,
     tell: &dyn Fn(u64, u64),
 ) -> Result<(), StorageError> {
     let schema = Arc::clone(&source.schema);
     let mut builder = Builder::create(target, &source.standing, &schema)?;
+    if let Some(CopyBounds { bytes_max, limits }) = bounds {
+        let pages = (bytes_max / PAGE_BYTES as u64).clamp(1, i32::MAX as u64);
+        let connection = builder.database.connection();
+        connection.pragma_update(None, "max_page_count", pages as i64)?;
+        builder.limits = Some(limits);
+    }
     let mut rows = 0;
     let of_rows = source.count(&schema)?;
     for table in schema.tables.values() {
@@ -76,6 +92,7 @@ pub(super) fn rebuild(
 pub struct Builder {
     database: Database,
     schema: Arc<Schema>,
+    limits: Option<Limits>,
 }
 
 impl Builder {
@@ -104,6 +121,7 @@ impl Builder {
         Ok(Builder {
             database,
             schema: Arc::clone(schema),
+            limits: None,
         })
     }
 
@@ -141,7 +159,8 @@ impl Builder {
                 }
                 if has_side_table(index) {
                     self.database.run(&create_side_table(index.id))?;
-                    fill_side_table(&self.database, table, &self.schema, index)?;
+                    let limits = self.limits.as_ref();
+                    fill_side_table(&self.database, table, &self.schema, index, limits)?;
                 }
             }
         }
@@ -217,9 +236,16 @@ impl Source {
         let sql = "SELECT log_index, outcomes FROM _pyql_outcomes \
                    WHERE log_index > ?1 ORDER BY log_index LIMIT 256";
         let mut statement = self.connection.prepare_cached(sql)?;
-        let rows = statement.query_map([after.0 as i64], |row| {
-            Ok((Index(row.get::<_, i64>(0)? as u64), row.get(1)?))
-        })?;
-        Ok(rows.collect::<Result<_, _>>()?)
+        let mut rows = statement.query([after.0 as i64])?;
+        let mut page = Vec::new();
+        let mut bytes = 0;
+        while bytes < READ_BYTES
+            && let Some(row) = rows.next()?
+        {
+            let outcomes: Vec<u8> = row.get(1)?;
+            bytes += outcomes.len();
+            page.push((Index(row.get::<_, i64>(0)? as u64), outcomes));
+        }
+        Ok(page)
     }
 }

@@ -18,7 +18,7 @@ use rusqlite::config::DbConfig;
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, OpenFlags};
 
-use super::transfer::{Source, rebuild};
+use super::transfer::{CopyBounds, Source, rebuild};
 use super::{StorageError, position};
 
 /// The maximum size of a stored row. Arrays are stored as hexadecimal text, so this is a multiple
@@ -43,12 +43,13 @@ const GENERATED: &str = "SELECT EXISTS (
 const LARGEST_RECORD: &str = "SELECT coalesce(max(mx_payload), 0) FROM dbstat WHERE name NOT IN ('_pyql_schema', '_pyql_schema_changes')";
 
 /// Writes the contents of the file `received` to `target`, which must not exist. Fails unless it is
-/// a sound file with the tables of `schema` after the entry `applied`.
+/// a sound file with the tables of `schema` after the entry `applied`, and stays within `bounds`.
 pub fn rewrite(
     received: &Path,
     target: &Path,
     schema: &Arc<Schema>,
     applied: Index,
+    bounds: CopyBounds,
 ) -> Result<(), StorageError> {
     let connection = open(received, schema)?;
     check_structure(&connection)?;
@@ -61,7 +62,7 @@ pub fn rewrite(
         standing,
         schema: schema.clone(),
     };
-    rebuild(source, target, &|_, _| {})
+    rebuild(source, target, Some(bounds), &|_, _| {})
 }
 
 /// Opens the file so that nothing in it runs, and loads its definitions.
@@ -140,7 +141,11 @@ mod tests {
         let forger = Connection::open(&received).unwrap();
         forger.execute_batch(forgery).unwrap();
         drop(forger);
-        rewrite(&received, &target, &schema, Index(7))?;
+        let bounds = CopyBounds {
+            bytes_max: 1 << 20,
+            limits: Default::default(),
+        };
+        rewrite(&received, &target, &schema, Index(7), bounds)?;
         let source = Source::open(&target)?;
         assert_eq!(source.schema, schema);
         let others = "SELECT count(*) FROM sqlite_schema WHERE name = 'other'";
@@ -175,6 +180,7 @@ mod tests {
             "DROP TABLE t; CREATE TABLE t (id, n); INSERT INTO t VALUES (1, 'text')",
             "DROP TABLE t; CREATE TABLE t (id, n); INSERT INTO t VALUES (1, 1), (1, 2)",
             "DROP TABLE t",
+            "INSERT INTO _pyql_outcomes VALUES (1, zeroblob(2000000))",
             "UPDATE _pyql_position SET applied = 8",
             "INSERT INTO _pyql_outcomes VALUES (1, zeroblob(70000000))",
             "CREATE TABLE other (a); PRAGMA writable_schema = ON;

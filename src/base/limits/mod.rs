@@ -230,6 +230,15 @@ impl Limits {
         }
     }
 
+    /// The limits for computing a unique key of so many parts at once.
+    pub fn for_key_of(&self, parts: usize) -> Limits {
+        let of_part = self.for_keys();
+        Limits {
+            checks_max: of_part.checks_max.saturating_mul(parts),
+            ..of_part
+        }
+    }
+
     /// Sets `work_mem` and `temp_file_limit`, in bytes. `None` means no limit.
     pub fn set(&self, statement_bytes: usize, temporary_bytes: Option<u64>) {
         let statement_bytes = statement_bytes.max(STATEMENT_BYTES_MIN);

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
+use pyql_base::limits::Limits;
 use pyql_catalog::schema::{Index, Schema, Table};
 use pyql_executor::layout::{all_names, has_side_table, side_table_name};
 use pyql_types::Value;
@@ -101,15 +102,25 @@ impl SideEntries {
     }
 }
 
-/// Fills a side table with the entries of all existing rows.
+/// Fills a side table with the entries of all existing rows. Rows that no node has seen before
+/// need `limits`, which then bound the work for each.
 pub(crate) fn fill(
     database: &Database,
     table: &Arc<Table>,
     schema: &Arc<Schema>,
     index: &Index,
+    limits: Option<&Limits>,
 ) -> Result<(), StorageError> {
     let failed = |error: Error| StorageError::failed(error.to_string());
     let entries = SideEntries::new(index, table, schema).map_err(failed)?;
+    // The condition of a partial index counts as one more part.
+    let parts = entries.unique.parts.len() + 1;
+    let limits = limits.map(|limits| Arc::new(limits.for_key_of(parts)));
+    let entry_of = |row: &[Value]| {
+        let scope = limits.as_ref().map(|limits| limits.enter(None));
+        let entry = entries.of(row);
+        scope.and_then(|scope| scope.ended()).map_or(entry, Err)
+    };
     let select = format!(
         "SELECT {} FROM {}",
         all_names(table),
@@ -123,7 +134,7 @@ pub(crate) fn fill(
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         let row = stored_row(row, table).map_err(failed)?;
-        if let Some((entry, owner)) = entries.of(&row).map_err(failed)? {
+        if let Some((entry, owner)) = entry_of(&row).map_err(failed)? {
             database.execute(&insert, params![entry, owner])?;
         }
     }

@@ -387,7 +387,7 @@ impl Step<'_> {
     fn create_side_table(&self, table: &Arc<Table>, index: &Index) -> Result<(), StorageError> {
         if has_side_table(index) {
             self.sql(&create_side_table(index.id))?;
-            fill_side_table(self.database, table, self.after, index)?;
+            fill_side_table(self.database, table, self.after, index, None)?;
         }
         Ok(())
     }
