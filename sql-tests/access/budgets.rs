@@ -107,8 +107,11 @@ impl Checks<'_> {
             "CREATE TABLE wide (id int PRIMARY KEY, c text, {});
              INSERT INTO wide (id, c) VALUES (1, repeat('\"', 1000000)), (2, repeat('x', 5000000));
              CREATE TABLE checked (id int PRIMARY KEY, n int CHECK (repeat('x', n) <> ''));
-             INSERT INTO checked VALUES (1, 1)",
-            columns("text")
+             INSERT INTO checked VALUES (1, 1);
+             CREATE TABLE stacked (id int PRIMARY KEY, a int[], n int, CHECK (n = 0 OR ARRAY[{}] IS NOT NULL));
+             INSERT INTO stacked VALUES (1, array_fill(1, ARRAY[100000]), 0)",
+            columns("text"),
+            ["a"; 3000].join(", ")
         );
         self.expect(&eve, &create, "").await;
         let nested = format!("{}c{}", "ARRAY[".repeat(10), "]::text".repeat(10));
@@ -119,6 +122,7 @@ impl Checks<'_> {
             "UPDATE wide SET c = c || repeat('x', 4000000) WHERE id = 2",
             "UPDATE wide SET c0 = repeat('x', 4000000) WHERE id = 2",
             "UPDATE checked SET n = 1000000000 WHERE id = 1",
+            "UPDATE stacked SET n = 1 WHERE id = 1",
             "ALTER TABLE wide ALTER c TYPE text USING repeat(c, 200)",
         ] {
             let state = eve
@@ -216,6 +220,12 @@ impl Checks<'_> {
         let copied = tool.run("restore --from here --cluster copy");
         assert!(copied.is_err_and(|said| said.contains("storage_bytes_per_user")));
         self.admin("DROP DATABASE grows WITH (FORCE)").await;
+        // A data cluster has its limit from the first statement on.
+        self.admin("CREATE DATABASE fresh OWNER ida").await;
+        let ida = self.client("ida", "fresh").await;
+        let large = "CREATE TABLE t AS SELECT repeat('x', 1000000) FROM generate_series(1, 7)";
+        self.expect(&ida, large, "53400").await;
+        self.admin("DROP DATABASE fresh WITH (FORCE)").await;
     }
 
     async fn storage(&mut self) {

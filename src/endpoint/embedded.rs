@@ -20,7 +20,7 @@ mod writer_thread;
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -100,6 +100,8 @@ pub struct Embedded {
     reads: Arc<Reads>,
     writer: SharedWorker<WriterThread, Job>,
     checkpoints: Worker<()>,
+    /// What the last checkpoint had to leave in the write-ahead log.
+    retained_bytes: Arc<AtomicU64>,
     checkpointer: Arc<Mutex<Option<Checkpointer>>>,
     background: Background,
     kept: Arc<Kept>,
@@ -142,18 +144,13 @@ impl Embedded {
             jobs.into_iter().for_each(|job| writer.serve(job));
             Next::JobOrTimeout(checks.pause(CHECK_PERIOD))
         });
-        let durable_gate = Arc::clone(&gate);
-        let shared = Arc::clone(&checkpointer);
-        let disk = runtime.disk();
-        let place = path.clone();
+        let checkpoint = checkpoint_job(runtime, &path, &gate, &checkpointer);
         let fetched = Arc::clone(&reads);
+        let retained_bytes = Arc::new(AtomicU64::new(0));
+        let retained = Arc::clone(&retained_bytes);
         let checkpoints = runtime.worker("replica-checkpoint", move |_: Vec<()>| {
             fetched.forget_idle();
-            let free = disk.available(&place);
-            let short = free.is_some_and(|free| free < DISK_SHORT);
-            if let Some(checkpointer) = shared.lock().as_mut() {
-                checkpoint(&durable_gate, checkpointer, short);
-            }
+            retained.store(checkpoint(), Ordering::Relaxed);
             Next::JobOrTimeout(syncs.pause(DURABLE_PERIOD))
         });
         let kept = Arc::new(Kept::open(&path));
@@ -167,6 +164,7 @@ impl Embedded {
             reads,
             writer: writer.map_err(started)?,
             checkpoints: checkpoints.map_err(started)?,
+            retained_bytes,
             checkpointer,
             kept,
             idle,
@@ -242,6 +240,27 @@ impl Embedded {
         } else {
             self.writer.send(job)
         }
+    }
+}
+
+/// Returns a function that runs [`checkpoint`] on a replica's file, and returns the bytes that open
+/// snapshots retain in its write-ahead log.
+fn checkpoint_job(
+    runtime: &Runtime,
+    path: &Path,
+    gate: &Arc<Gate>,
+    checkpointer: &Arc<Mutex<Option<Checkpointer>>>,
+) -> impl Fn() -> u64 + use<> {
+    let disk = runtime.disk();
+    let path = path.to_owned();
+    let gate = Arc::clone(gate);
+    let shared = Arc::clone(checkpointer);
+    move || {
+        let short = disk.available(&path).is_some_and(|free| free < DISK_SHORT);
+        shared.lock().as_mut().map_or(0, |checkpointer| {
+            checkpoint(&gate, checkpointer, short);
+            checkpointer.retained_bytes()
+        })
     }
 }
 
@@ -408,6 +427,10 @@ impl Endpoint for Embedded {
             index: snapshot.applied,
             stream: answer.into(),
         })
+    }
+
+    fn retained_bytes(&self) -> u64 {
+        self.retained_bytes.load(Ordering::Relaxed)
     }
 
     fn measure(&self, schema: &Schema, stored: Stored) -> Option<pyql_base::error::Result<Size>> {

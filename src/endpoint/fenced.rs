@@ -130,6 +130,10 @@ impl Endpoint for Fenced {
         self.replica.kept()
     }
 
+    fn retained_bytes(&self) -> u64 {
+        self.replica.retained_bytes()
+    }
+
     fn measure(&self, schema: &Schema, stored: Stored) -> Option<Result<Size>> {
         self.replica.measure(schema, stored)
     }

@@ -167,6 +167,12 @@ pub trait Endpoint: Send + Sync {
         Vec::new()
     }
 
+    /// The bytes of changes that are kept on disk only because older snapshots are still open. It
+    /// is 0 unless the replica is in this process.
+    fn retained_bytes(&self) -> u64 {
+        0
+    }
+
     /// Measures a table or index on the calling thread. `None` unless the replica is in this process.
     fn measure(&self, _: &Schema, _: Stored) -> Option<Result<Size>> {
         None

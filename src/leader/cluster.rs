@@ -173,13 +173,21 @@ impl DataCluster {
     pub async fn measure_storage(self: &Arc<Self>, definition: &Cluster) {
         let storage = &self.sequencer.storage;
         let mut measured = storage.measured();
+        // This is read first, so that a commit in between counts twice rather than not at all.
+        let prepared = self
+            .log
+            .with_signals(self.id, |signals| signals.prepared.all());
+        let prepared_bytes = prepared.iter().map(|transaction| transaction.growth).sum();
+        // A replica that came into sync may have another file.
+        let synced = definition.replicas.values().map(|replica| replica.since);
+        let last_change = synced.fold(definition.last_write, Ord::max);
         let is_unwritten = definition.last_write <= definition.created_at;
         storage.await_measurement(if is_unwritten {
             measured.at
         } else {
             definition.last_write
         });
-        if !is_unwritten && definition.last_write > measured.at {
+        if !is_unwritten && last_change > measured.at {
             let at = self.replicas.stable();
             let own = self.clone();
             let sizes = move || {
@@ -191,11 +199,9 @@ impl DataCluster {
             let is_stored_here = replicas.any(|replica| replica.place == here);
             match self.runtime.blocking(sizes).await {
                 [Ok(Some(file)), Ok(Some(free))] => {
-                    measured = Measurement {
-                        at,
-                        file_bytes: file.bytes,
-                        free_bytes: free.bytes,
-                    };
+                    measured.at = at;
+                    measured.file_bytes = file.bytes;
+                    measured.free_bytes = free.bytes;
                 }
                 // The leader keeps no replica, so the rows take none of its disk.
                 [Ok(None), _] if !is_stored_here => measured.at = at,
@@ -203,7 +209,14 @@ impl DataCluster {
                 _ => {}
             }
         }
-        storage.record(measured);
+        let members = definition.replicas.keys();
+        let members = members.filter_map(|id| self.replicas.member(*id));
+        let retained = members.map(|member| member.endpoint.retained_bytes());
+        storage.record(Measurement {
+            prepared_bytes,
+            retained_bytes: retained.max().unwrap_or(0),
+            ..measured
+        });
     }
 
     /// Whether this is the system cluster, which shows system relations and has

@@ -38,6 +38,10 @@ pub struct Measurement {
     pub file_bytes: u64,
     /// The part of the file that is free pages.
     pub free_bytes: u64,
+    /// What prepared transactions will add to the file.
+    pub prepared_bytes: u64,
+    /// The part of the write-ahead log that open snapshots keep from being reused.
+    pub retained_bytes: u64,
 }
 
 /// The storage of one data cluster.
@@ -62,7 +66,14 @@ struct State {
 impl State {
     /// Files never shrink, so deleted rows make room only in their own data cluster.
     fn free_bytes(&self) -> u64 {
-        self.measured.free_bytes.saturating_sub(self.unmeasured)
+        self.measured
+            .free_bytes
+            .saturating_sub(self.pending_bytes())
+    }
+
+    /// The estimated bytes of admitted transactions that are not in the measured file.
+    fn pending_bytes(&self) -> u64 {
+        self.unmeasured + self.measured.prepared_bytes
     }
 }
 
@@ -74,8 +85,9 @@ impl Storage {
     /// The bytes of the file once the admitted transactions are applied.
     pub fn used(&self) -> u64 {
         let state = self.state.lock();
-        let beyond_free = state.unmeasured.saturating_sub(state.measured.free_bytes);
-        state.measured.file_bytes.saturating_add(beyond_free)
+        let measured = &state.measured;
+        let beyond_free = state.pending_bytes().saturating_sub(measured.free_bytes);
+        measured.file_bytes + measured.retained_bytes + beyond_free
     }
 
     /// Called before a measurement, with the last entry that has changed the data cluster.
@@ -92,6 +104,10 @@ impl Storage {
         if let Some((_, included)) = state.awaited.take_if(|(entry, _)| *entry <= measured.at) {
             state.unmeasured -= included;
         }
+    }
+
+    pub fn allowance(&self) -> Option<Arc<Allowance>> {
+        self.state.lock().allowance.clone()
     }
 
     pub fn allow(&self, allowance: Option<Arc<Allowance>>) {
@@ -133,6 +149,12 @@ impl Storage {
         let Some(allowance) = &state.allowance else {
             return Ok(());
         };
+        // Even a write that adds nothing to the file makes the write-ahead log longer.
+        if state.measured.retained_bytes > 0 && allowance.left.load(Ordering::Relaxed) == 0 {
+            let detail = "An open transaction or cursor keeps old versions of rows on disk.";
+            let hint = "End it; pg_stat_activity shows the sessions.";
+            return Err(allowance.exceeded().detail(detail).hint(hint));
+        }
         let beyond_free = bytes.saturating_sub(state.free_bytes());
         let subtract = |left: u64| left.checked_sub(beyond_free);
         let taken = (allowance.left).fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
@@ -155,6 +177,32 @@ mod tests {
             at: Index(at),
             file_bytes,
             free_bytes,
+            ..Measurement::default()
+        }
+    }
+
+    #[test]
+    fn prepared_transactions_take_free_pages_and_then_the_allowance() {
+        let storage = Storage::default();
+        storage.record(Measurement {
+            prepared_bytes: 3000,
+            ..measured(1, 5000, 1000)
+        });
+        assert_eq!(storage.used(), 7000);
+        storage.allow(Some(Allowance::new(7500, storage.used())));
+        assert!(!insert(&storage));
+    }
+
+    #[test]
+    fn no_write_is_admitted_while_snapshots_retain_more_than_the_limit() {
+        let storage = Storage::default();
+        for (retained_bytes, is_admitted) in [(500, true), (2000, false), (0, true)] {
+            storage.record(Measurement {
+                retained_bytes,
+                ..measured(1, 5000, 0)
+            });
+            storage.allow(Some(Allowance::new(6000, storage.used())));
+            assert_eq!(storage.take(0).is_ok(), is_admitted);
         }
     }
 

@@ -70,6 +70,7 @@ pub async fn prepare(
             .map(|(key, mode)| (key.0, *mode as u16))
             .collect(),
         bytes,
+        growth: transaction.growth,
     });
     cluster.prepared.add(name, transaction.owner)?;
     let owner = transaction.keep_claims();

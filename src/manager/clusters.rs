@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use dashmap::DashMap;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::budget::Limit;
 use pyql_catalog::{Cluster, Place, Replica, SYSTEM_NAMES, User};
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::refused::{ambiguous, no_access};
 use pyql_leader::replica::Replicas;
 use pyql_leader::replica::lease::LEASE_MAX;
+use pyql_leader::storage::Allowance;
 use pyql_leader::{logged_locks, two_phase};
 use pyql_log::command::Command;
 use pyql_types::id::ClusterId;
@@ -158,8 +160,21 @@ impl OpenClusters {
         let cluster = self.data_cluster(definition, replicas);
         logged_locks::restore(&cluster);
         two_phase::restore(&cluster);
+        let allowance = self.first_allowance(definition);
+        cluster.sequencer.storage.allow(allowance);
         self.by_id.insert(definition.id, cluster);
         Ok(())
+    }
+
+    /// The room of a data cluster until it is measured: what the others of its owner have left.
+    fn first_allowance(&self, definition: &Cluster) -> Option<Arc<Allowance>> {
+        let catalog = self.group.catalog();
+        let disk = self.group.log.disk_bytes().map(|[_, total]| total);
+        let limit = catalog.limit(Limit::StorageBytesPerUser, definition.owner, disk)?;
+        let mut others = catalog.counted(Limit::StorageBytesPerUser, definition.owner);
+        let shared =
+            others.find_map(|other| self.get(other.id).ok()?.sequencer.storage.allowance());
+        Some(shared.unwrap_or_else(|| Allowance::new(limit, 0)))
     }
 
     /// Opens the endpoints of replicas that have none yet, all or none of them.

@@ -78,6 +78,13 @@ impl Checkpointer {
         self.move_pages()
     }
 
+    /// The bytes by which the log is longer than usual. Right after a checkpoint, these are what
+    /// open snapshots keep from being moved into the file.
+    pub fn retained_bytes(&self) -> u64 {
+        let unmoved = self.watch.log_pages().saturating_sub(self.moved_pages);
+        unmoved.saturating_sub(threshold(CHECKPOINT_PAGES)) * self.watch.frame_bytes
+    }
+
     /// Moves the pages that no reader still needs in the log.
     fn move_pages(&mut self) -> Result<(), StorageError> {
         let connection = &self.connection;

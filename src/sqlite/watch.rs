@@ -35,7 +35,7 @@ pub struct Watch {
     /// Whether the writer must truncate the write-ahead log.
     cut_requested: AtomicBool,
     /// The size of each page in the log, including its header.
-    frame_bytes: u64,
+    pub(super) frame_bytes: u64,
     seen: Mutex<Seen>,
     /// The connections whose snapshots end before a commit or checkpoint.
     readers: OnceLock<Arc<Connections>>,

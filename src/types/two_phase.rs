@@ -22,6 +22,9 @@ pub struct PreparedTransaction {
     pub claims: Vec<(u128, u16)>,
     /// The approximate size of all this.
     pub bytes: usize,
+    /// The estimated bytes that its commit adds to a replica.
+    #[serde(default)]
+    pub growth: u64,
 }
 
 /// What a transaction in the log does to a prepared one.

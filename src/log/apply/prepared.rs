@@ -76,6 +76,7 @@ mod tests {
             writes: Vec::new(),
             claims: Vec::new(),
             bytes: 0,
+            growth: 0,
         }));
         let mut all = Prepared::default();
         let finish = Step::Finish("one".to_owned());
