@@ -115,6 +115,12 @@ impl Sandbox {
         drop(old);
     }
 
+    /// Starts the program again, from now on after another shell command.
+    pub(crate) fn restart_after(&mut self, shell: &str) {
+        shell.clone_into(&mut self.shell);
+        self.restart();
+    }
+
     /// Stops the program with SIGTERM. Returns whether it exited cleanly.
     pub(crate) fn terminate(&mut self) -> bool {
         let pid = self.child.id().to_string();

@@ -18,7 +18,6 @@ mod stage;
 
 use std::cell::Cell;
 use std::io::Write;
-use std::path::PathBuf;
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -87,15 +86,8 @@ fn a_selection() {
 
 #[test]
 #[ignore = "long; runs with ./test all"]
-fn upgrade_from_the_previous_version() {
-    match previous_program() {
-        Some(_) => run(Fault::Upgrade, Members::Stay, 1),
-        None => crate::left_out("the upgrade, because PYQL_PREVIOUS names no program"),
-    }
-}
-
-fn previous_program() -> Option<PathBuf> {
-    std::env::var_os("PYQL_PREVIOUS").map(PathBuf::from)
+fn rolling_upgrade() {
+    run(Fault::Upgrade, Members::Stay, 1);
 }
 
 /// Prints a line even if the test passes.
@@ -130,7 +122,7 @@ fn run(fault: Fault, members: Members, rounds: usize) {
 }
 
 async fn under_load(fault: Fault, members: Members, rounds: usize) -> Vec<String> {
-    let stage = Stage::new(previous_program().filter(|_| fault == Fault::Upgrade));
+    let stage = Stage::new();
     if fault == Fault::PowerLoss
         && let Err(error) = stage::NODES.into_iter().try_for_each(power::format)
     {
@@ -139,7 +131,7 @@ async fn under_load(fault: Fault, members: Members, rounds: usize) -> Vec<String
         ));
         return Vec::new();
     }
-    let load = Load::new(fault != Fault::Upgrade);
+    let load = Load::new();
     let mut nemesis = Nemesis::prepare(fault, &stage, &load)
         .await
         .expect("the group starts");

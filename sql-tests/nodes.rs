@@ -12,6 +12,7 @@ pub(crate) mod reads;
 mod recovery;
 pub(crate) mod repeats;
 pub(crate) mod signals;
+mod upgrades;
 
 use std::process::Command;
 use std::time::{Duration, Instant};

@@ -181,14 +181,6 @@ pub(crate) async fn data_are_private(directory: &Path) -> Vec<String> {
         }
     }
     std::fs::set_permissions(&data, Permissions::from_mode(0o700)).expect("it is ours");
-    let path = data.join("format");
-    let format = std::fs::read(&path).expect("the node has noted its format");
-    std::fs::write(&path, "1000").expect("it is ours");
-    let (failed, said) = start(&data, &[]);
-    if !failed || !said.contains("have format 1000") {
-        wrong.push(format!("a later format: ended {failed}, said {said}"));
-    }
-    std::fs::write(&path, format).expect("it is ours");
     sandbox.restart();
     wrong
 }

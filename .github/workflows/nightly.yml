@@ -23,9 +23,6 @@ jobs:
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4
-        with:
-          # The test of upgrades builds the previous release.
-          fetch-depth: 0
       - name: Start a Docker engine
         run: |
           git config --global --add safe.directory "$PWD"

@@ -91,14 +91,6 @@ groups:
         annotations:
           summary: "Replica {{ $labels.replica }} has differed three times and is no longer repaired."
           description: "See pyql.differences, remove the cause, and ask for a repair."
-      - alert: PyqlReplicaUnencrypted
-        expr: pyql_replicas_unencrypted > 0
-        for: 1h
-        labels:
-          severity: warning
-        annotations:
-          summary: "A joined database is called without TLS."
-          description: "Upgrade its pyql rest and let it join again."
       - alert: PyqlLongTransaction
         expr: pyql_oldest_transaction_seconds > 900
         for: 1m

@@ -1,11 +1,14 @@
 //! Databases that join and leave a data cluster by CALL.
 
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio_postgres::Client;
 
 use super::alone::consists_of;
 use super::files::{address, ask, value};
+use super::proxy::Proxy;
 use super::{Place, answer, becomes, check, run};
 use crate::cluster;
 
@@ -63,13 +66,14 @@ impl Served {
         }
     }
 
-    /// Uses the token that earlier versions issued. Nodes then call without TLS, so that a
-    /// proxy can tell one call from another.
-    pub(super) fn use_earlier_token(&mut self, place: &Place, name: &str) {
-        let key = std::fs::read(place.directory.path().join(name).join("token_key"));
-        let service = pyql_types::id::UserId(uuid::Uuid::nil());
-        self.token = pyql_auth::token::service_token(&key.expect("it has a key"), service)
-            .expect("it is signed");
+    /// Lets the nodes call it through a proxy that decrypts their calls.
+    pub(super) async fn intercept(&mut self, place: &Place, name: &str) -> Arc<Proxy> {
+        let secret = std::fs::read(place.directory.path().join(name).join("token_key"));
+        let address: SocketAddr = self.address.parse().expect("it is an address");
+        let proxy =
+            Proxy::decrypting(address.port(), &secret.expect("it has a key"), &self.token).await;
+        self.address = format!("127.0.0.1:{}", proxy.port);
+        proxy
     }
 
     /// The statement that makes the database a replica.

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Instant;
 
 use pyql_auth::token;
+use pyql_catalog::group::Format;
 use pyql_peer::joining::tls_client;
 use pyql_peer::keys::{Caller, Expected, Key};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -67,7 +68,7 @@ async fn without_tls() -> u16 {
     port
 }
 
-/// The status for an empty call without TLS: 400 if the caller is accepted.
+/// The status for an empty call without TLS.
 async fn plain_call(port: u16, token: &str) -> u16 {
     let request = http().post(format!("http://127.0.0.1:{port}/replica"));
     let answer = request
@@ -83,10 +84,15 @@ fn holder_of(token: Option<&str>) -> reqwest::Client {
     tls_client(REACH_MAX, Expected::Anybody, keys).expect("a client")
 }
 
-/// Like [`plain_call`] with TLS; `None` if the handshake fails.
+/// The status for an empty call with TLS: 400 if the caller is accepted, and `None` if the
+/// handshake fails.
 async fn call_by(client: &reqwest::Client, port: u16) -> Option<u16> {
     let request = client.post(format!("https://127.0.0.1:{port}/replica"));
-    let answer = request.send().await.ok()?;
+    let answer = request
+        .header("pyql-format", Format::OLDEST.0)
+        .send()
+        .await
+        .ok()?;
     let status = answer.status().as_u16();
     // The connection is used again once the answer is read.
     answer.bytes().await.ok().map(|_| status)
@@ -115,28 +121,18 @@ async fn calls_are_hidden_and_strangers_refused() {
     let token = served.token.clone();
     let proxy = recorder(direct).await;
     served.address = format!("127.0.0.1:{}", proxy.port);
-    let write_and_read = async |id: u32| {
-        consists_of(&client, "sqlite in_sync").await;
-        run(&client, &format!("INSERT INTO t VALUES ({id}, '{ROW}')")).await;
-        assert_eq!(
-            answer(&client, &format!("SELECT v FROM t WHERE id = {id}")).await,
-            ROW
-        );
-    };
+    assert_eq!(plain_call(proxy.port, &token).await, 403);
+    assert_eq!(
+        saw(&proxy, [&token]),
+        [true],
+        "the proxy finds what is not encrypted"
+    );
 
-    // As before an upgrade. This also shows that the proxy would find the texts.
-    served.use_earlier_token(&place, "own");
     run(&client, "CREATE TABLE t (id int PRIMARY KEY, v text)").await;
     run(&client, &served.call(", embedded => false")).await;
-    becomes(&client, "SELECT encrypted FROM pyql.replicas", "f").await;
-    write_and_read(1).await;
-    assert_eq!(saw(&proxy, [ROW, &served.token]), [true; 2]);
-    assert_eq!(plain_call(direct, &token).await, 400);
-
-    served.token.clone_from(&token);
-    run(&client, &served.call("")).await;
-    becomes(&client, "SELECT encrypted FROM pyql.replicas", "t").await;
-    write_and_read(2).await;
+    consists_of(&client, "sqlite in_sync").await;
+    run(&client, &format!("INSERT INTO t VALUES (1, '{ROW}')")).await;
+    assert_eq!(answer(&client, "SELECT v FROM t WHERE id = 1").await, ROW);
     assert_eq!(saw(&proxy, [ROW, &token]), [false; 2]);
 
     let other = Served::start(&place, &file(&place, "other"), "other").await;
@@ -208,7 +204,7 @@ async fn the_token_only_introduces_the_nodes() {
         join(first, &served).await;
     }
 
-    let endpoint = "SELECT endpoint FROM pyql.replicas WHERE encrypted";
+    let endpoint = "SELECT endpoint FROM pyql.replicas ORDER BY id DESC LIMIT 1";
     let endpoint = answer(first, endpoint).await;
     run(first, &format!("CALL pyql.remove('{endpoint}')")).await;
     token_becomes(&served, true).await;
@@ -218,6 +214,33 @@ async fn the_token_only_introduces_the_nodes() {
     drop(served);
     std::fs::remove_file(data.join("pairing_key")).expect("it exists");
     join(first, &start().await).await;
+}
+
+#[tokio::test]
+async fn agents_and_nodes_refuse_version_0_2_of_each_other() {
+    let place = Place::start().await;
+    run(&place.client("pyql").await, "CREATE DATABASE shop").await;
+    let client = place.client("shop").await;
+    let mut served = Served::start(&place, &file(&place, "own"), "own").await;
+
+    let old_node =
+        holder_of(Some(&served.token)).post(format!("https://{}/replica", served.address));
+    let refusal = old_node.send().await.expect("it answers");
+    assert_eq!(refusal.status(), 426);
+    assert!(
+        refusal
+            .text()
+            .await
+            .expect("it is text")
+            .contains("pyql 0.1 or 0.2")
+    );
+
+    let proxy = served.intercept(&place, "own").await;
+    proxy.hides_format.store(true, SeqCst);
+    let refusal = format!("{:?}", client.batch_execute(&served.call("")).await);
+    assert!(refusal.contains("it runs pyql 0.1 or 0.2"), "{refusal}");
+    proxy.hides_format.store(false, SeqCst);
+    run(&client, &served.call("")).await;
 }
 
 #[tokio::test]

@@ -2,7 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use pyql_base::msgpack;
+use pyql_catalog::group::Format;
+use pyql_peer::keys::Key;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -25,17 +29,29 @@ async fn with_ann() -> (Place, tokio_postgres::Client) {
     (place, ann)
 }
 
-/// The address of a server that answers every request with these bytes.
+/// The secret from which hostile agents derive their key.
+const SECRET: [u8; 32] = [7; 32];
+
+/// The address of a hostile agent that answers every request with these bytes.
 async fn answering(body: Vec<u8>) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
     let listener = listener.expect("a free port");
     let address = listener.local_addr().expect("it is bound").to_string();
-    let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", body.len());
+    let acceptor = Key::of_server(&SECRET).and_then(|key| key.acceptor(None));
+    let acceptor = acceptor.expect("a key can be derived");
+    let head = format!(
+        "HTTP/1.1 200 OK\r\npyql-format: {}\r\ncontent-length: {}\r\n\r\n",
+        Format::OLDEST,
+        body.len()
+    );
     let response = [head.into_bytes(), body].concat();
     tokio::spawn(async move {
-        while let Ok((mut stream, _)) = listener.accept().await {
+        while let Ok((stream, _)) = listener.accept().await
+            && let Ok(mut stream) = acceptor.accept(stream).await
+        {
             let _ = stream.read(&mut [0; 8192]).await;
             let _ = stream.write_all(&response).await;
+            let _ = stream.flush().await;
             let _ = stream.read_to_end(&mut Vec::new()).await;
         }
     });
@@ -44,7 +60,11 @@ async fn answering(body: Vec<u8>) -> String {
 
 /// The error of a join, without its address.
 async fn refusal(client: &tokio_postgres::Client, address: &str) -> String {
-    let call = format!("CALL pyql.join('{address}', 'x')");
+    let public = Key::of_server(&SECRET)
+        .expect("a key can be derived")
+        .public();
+    let claims = URL_SAFE_NO_PAD.encode(json!({"tls": public}).to_string());
+    let call = format!("CALL pyql.join('{address}', 'x.{claims}.x')");
     let error = client.batch_execute(&call).await.expect_err(&call);
     let error = error.as_db_error().expect("the node answers");
     error.message().replace(address, "")
@@ -255,4 +275,56 @@ async fn a_join_without_tables_in_public_is_refused() {
         "{report}"
     );
     super::doctor::doctor(&Engine::Postgres.url(place.port(), "away"), 1);
+}
+
+#[tokio::test]
+async fn databases_that_version_0_2_has_joined_are_refused() {
+    const REFUSAL: &str = "a replica of pyql 0.1 or 0.2";
+    for (engine, table) in [
+        (Engine::Postgres, "pyql.position"),
+        (Engine::Mysql, "_pyql_position"),
+    ] {
+        let place = Place::with(engine).await;
+        run(&place.client("pyql").await, "CREATE DATABASE shop").await;
+        let agent = place
+            .join_new(engine, "shop", "shop", &[])
+            .await
+            .expect("it joins");
+        place.is_in_sync("shop").await.expect("it is filled");
+        drop(agent);
+        let downgrade = format!("UPDATE {table} SET layout = 1");
+        place
+            .directly("shop", &downgrade)
+            .await
+            .expect("it has the table");
+        let position = format!("SELECT layout, applied FROM {table}");
+        let before = place.directly("shop", &position).await;
+        let said = place.join("shop", &["--replace"]).await.err();
+        assert!(
+            said.as_ref().is_some_and(|said| said.contains(REFUSAL)),
+            "{said:?}"
+        );
+        assert_eq!(place.directly("shop", &position).await, before);
+    }
+
+    let place = Place::start().await;
+    run(&place.client("pyql").await, "CREATE DATABASE shop").await;
+    let url = format!("sqlite:{}", place.file("shop").display());
+    let agent = place
+        .join_at(&url, "shop", "shop", &[])
+        .await
+        .expect("it joins");
+    place.is_in_sync("shop").await.expect("it is filled");
+    drop(agent);
+    drop(place.create_file("shop", "UPDATE _pyql_position SET layout = 2"));
+    let before = std::fs::read(place.file("shop")).expect("it exists");
+    let said = place
+        .join_at(&url, "shop", "shop", &["--replace"])
+        .await
+        .err();
+    assert!(
+        said.as_ref().is_some_and(|said| said.contains(REFUSAL)),
+        "{said:?}"
+    );
+    assert!(std::fs::read(place.file("shop")).expect("it exists") == before);
 }

@@ -1,6 +1,5 @@
 //! Faults of the networks before and behind the program, while clients write.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Instant;
@@ -20,15 +19,6 @@ pub(super) struct Proxied {
 
 /// Lets a new database join over SQL, with its tables.
 pub(super) async fn found(place: &Place, cluster: &str, embedded: bool) -> Proxied {
-    found_with(place, cluster, embedded, |_| {}).await
-}
-
-async fn found_with(
-    place: &Place,
-    cluster: &str,
-    embedded: bool,
-    prepare: impl FnOnce(&mut Served),
-) -> Proxied {
     create(place, cluster).await;
     run(
         &place.client("pyql").await,
@@ -38,10 +28,7 @@ async fn found_with(
     let behind = Proxy::to(place.port_of(place.engine)).await;
     let database = place.engine.url(behind.port, cluster);
     let mut served = Served::start(place, &database, cluster).await;
-    prepare(&mut served);
-    let address: SocketAddr = served.address.parse().expect("it is an address");
-    let before = Proxy::to(address.port()).await;
-    served.address = format!("127.0.0.1:{}", before.port);
+    let before = served.intercept(place, cluster).await;
     let client = place.client(cluster).await;
     run(&client, &served.call(&format!(", embedded => {embedded}"))).await;
     let of_node = if embedded { "sqlite in_sync " } else { "" };
@@ -92,10 +79,7 @@ async fn silent_server(place: &Place) -> Vec<String> {
 
 /// The only replica applies entries, and its answers do not arrive.
 async fn lost_answers(place: &Place) -> Vec<String> {
-    let proxied = found_with(place, "lost", false, |it| {
-        it.use_earlier_token(place, "lost")
-    })
-    .await;
+    let proxied = found(place, "lost", false).await;
     let load = Load::start(place, "lost", 0).await;
     let began = Instant::now();
     for _ in 0..5 {

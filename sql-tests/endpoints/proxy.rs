@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use pyql_peer::keys::{Caller, Expected, Key};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 #[derive(Default)]
 pub(super) struct Proxy {
@@ -31,21 +33,42 @@ pub(super) struct Proxy {
     pub(super) recorded: parking_lot::Mutex<Option<Vec<u8>>>,
     /// Unless it is 0, new connections go to this port instead.
     pub(super) diverted: AtomicU16,
+    /// While it is set, answers do not tell the agent's format, like those of version 0.2.
+    pub(super) hides_format: AtomicBool,
+    /// With these it ends TLS on both sides, so that it can tell one call from another.
+    tls: Option<(TlsAcceptor, TlsConnector)>,
 }
 
 impl Proxy {
     /// Passes connections on to a port until the test ends.
     pub(super) async fn to(target: u16) -> Arc<Proxy> {
+        Proxy::start(target, None).await
+    }
+
+    /// Poses as the agent that has signed `token` with `secret`, and decrypts the calls to it.
+    pub(super) async fn decrypting(target: u16, secret: &[u8], token: &str) -> Arc<Proxy> {
+        let acceptor = Key::of_server(secret).and_then(|key| key.acceptor(None));
+        let client = Caller::new(token, None).and_then(|keys| Expected::Anybody.client(Some(keys)));
+        let connector = Arc::new(client.expect("a key can be derived")).into();
+        Proxy::start(
+            target,
+            Some((acceptor.expect("a key can be derived"), connector)),
+        )
+        .await
+    }
+
+    async fn start(target: u16, tls: Option<(TlsAcceptor, TlsConnector)>) -> Arc<Proxy> {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let port = listener.local_addr().expect("it is bound").port();
         let proxy = Arc::new(Proxy {
             port,
+            tls,
             ..Proxy::default()
         });
         let serving = proxy.clone();
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(serving.clone().pass(client, target));
+                tokio::spawn(serving.clone().connect(client, target));
             }
         });
         proxy
@@ -59,14 +82,28 @@ impl Proxy {
         self.stall.lock().take_if(is_next).is_some()
     }
 
-    async fn pass(self: Arc<Self>, mut client: TcpStream, target: u16) -> std::io::Result<()> {
-        let silences = self.silences.load(SeqCst);
+    async fn connect(self: Arc<Self>, client: TcpStream, target: u16) -> std::io::Result<()> {
         let target = match self.diverted.load(SeqCst) {
             0 => target,
             other => other,
         };
-        let mut server = TcpStream::connect(("127.0.0.1", target)).await?;
+        let server = TcpStream::connect(("127.0.0.1", target)).await?;
         client.set_nodelay(true).and(server.set_nodelay(true))?;
+        let Some((acceptor, connector)) = &self.tls else {
+            return self.pass(client, server).await;
+        };
+        let name = "agent".try_into().expect("it is a valid name");
+        let (client, server) =
+            tokio::try_join!(acceptor.accept(client), connector.connect(name, server))?;
+        self.pass(client, server).await
+    }
+
+    async fn pass(
+        &self,
+        mut client: impl AsyncRead + AsyncWrite + Unpin,
+        mut server: impl AsyncRead + AsyncWrite + Unpin,
+    ) -> std::io::Result<()> {
+        let silences = self.silences.load(SeqCst);
         let mut up = vec![0; 1 << 16];
         let mut down = vec![0; 1 << 16];
         let mut has_rows = false;
@@ -94,7 +131,10 @@ impl Proxy {
                 }
                 has_rows |= up[..length].windows(5).any(|it| it == b"Batch");
                 tokio::time::sleep(Duration::from_millis(self.delay.load(SeqCst))).await;
+                // An agent that is paired with the nodes would refuse the proxy.
+                hide_header(&mut up[..length], "pyql-pairing-key");
                 server.write_all(&up[..length]).await?;
+                server.flush().await?;
                 let is_last =
                     |(left, _): &mut (u64, _)| std::mem::replace(left, left.saturating_sub(1)) == 0;
                 let last = self.countdown.lock().take_if(is_last);
@@ -111,7 +151,18 @@ impl Proxy {
                 return Ok(());
             }
             self.answered_bytes.fetch_add(length as u64, SeqCst);
+            if self.hides_format.load(SeqCst) {
+                hide_header(&mut down[..length], "pyql-format");
+            }
             client.write_all(&down[..length]).await?;
+            client.flush().await?;
         }
+    }
+}
+
+/// Gives an HTTP header a name that nobody knows.
+fn hide_header(bytes: &mut [u8], name: &str) {
+    if let Some(start) = memchr::memmem::find(bytes, name.as_bytes()) {
+        bytes[start] = b'x';
     }
 }

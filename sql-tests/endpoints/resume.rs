@@ -1,7 +1,6 @@
 //! The node and the program are killed while a database brings tables to a data cluster
 //! that is in use.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -90,10 +89,7 @@ pub(crate) async fn joins_resume() -> Vec<String> {
 async fn serve(place: &Place, name: &str) -> (Served, Arc<Proxy>) {
     let database = format!("postgres://test@127.0.0.1:{}/{name}", place.port());
     let mut served = Served::start(place, &database, name).await;
-    served.use_earlier_token(place, name);
-    let address: SocketAddr = served.address.parse().expect("it is an address");
-    let proxy = Proxy::to(address.port()).await;
-    served.address = format!("127.0.0.1:{}", proxy.port);
+    let proxy = served.intercept(place, name).await;
     (served, proxy)
 }
 

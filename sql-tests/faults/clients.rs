@@ -63,8 +63,8 @@ impl Client {
                 match work {
                     Work::Reads | Work::Writes | Work::Rest => self.register(work).await,
                     Work::Transactions => self.transaction().await,
-                    Work::Repeats if self.load.is_one_version => self.insert_repeatedly().await,
-                    Work::Inserts | Work::Repeats => self.insert_once().await,
+                    Work::Repeats => self.insert_repeatedly().await,
+                    Work::Inserts => self.insert_once().await,
                 }
             };
             match timeout(ANSWER_MAX, call).await {

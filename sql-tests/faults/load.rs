@@ -48,8 +48,6 @@ pub(super) const WORKS: [Work; 6] = [
 ];
 
 pub(super) struct Load {
-    /// Earlier versions may lack request ids, and say 57P01 while a write is under way.
-    pub(super) is_one_version: bool,
     pub(super) seen: Mutex<Seen>,
     values: AtomicI64,
     started: Instant,
@@ -91,9 +89,8 @@ pub(super) fn numbers(text: &str) -> Vec<i64> {
 }
 
 impl Load {
-    pub(super) fn new(is_one_version: bool) -> Arc<Load> {
+    pub(super) fn new() -> Arc<Load> {
         Arc::new(Load {
-            is_one_version,
             seen: Mutex::default(),
             values: 1.into(),
             started: Instant::now(),
@@ -120,7 +117,6 @@ impl Load {
     pub(super) fn told<T>(&self, answer: &Result<T, Failure>) -> Told {
         match answer {
             Ok(_) => Told::Done,
-            Err(failure) if failure.code == "57P01" && !self.is_one_version => Told::Unknown,
             Err(failure) => failure.told(),
         }
     }

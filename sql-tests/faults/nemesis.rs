@@ -44,7 +44,7 @@ impl Fault {
     /// The errors that clients may get.
     pub(super) fn errors(self) -> &'static [&'static str] {
         match self {
-            Fault::RollingRestart => &["40001", "40P01", "57P01", "57P03", CLOSED],
+            Fault::RollingRestart | Fault::Upgrade => &["40001", "40P01", "57P01", "57P03", CLOSED],
             Fault::FullDisk => &["40001", "40P01", "57P01", "57P03", CLOSED, "08007", "53100"],
             _ => &["40001", "40P01", "57P01", "57P03", CLOSED, "08007"],
         }
@@ -99,8 +99,13 @@ impl<'a> Nemesis<'a> {
         if fault == Fault::ClockJumps {
             NODES.into_iter().for_each(|node| stage::set_clock(node, 0));
         }
+        if fault == Fault::Upgrade {
+            stage.release.set(stage::Release::Previous);
+        }
         stage.found().await?;
-        stage.previous.take();
+        if fault == Fault::Upgrade {
+            stage.release.set(stage::Release::Next);
+        }
         if fault == Fault::HiddenEndpoint {
             stage.move_to_endpoint().await?;
         }

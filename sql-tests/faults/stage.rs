@@ -20,9 +20,18 @@ pub(super) const NODES: [usize; 3] = [0, 1, 2];
 pub(super) const GUEST: usize = 3;
 pub(super) const ENDPOINT: usize = 4;
 
+#[derive(Clone, Copy)]
+pub(super) enum Release {
+    /// The program in `PYQL_PREVIOUS`, or else the one under test.
+    Previous,
+    UnderTest,
+    /// The program under test, which acts as if it knew the next format.
+    Next,
+}
+
 pub(super) struct Stage {
-    /// The program that is started instead of the one under test.
-    pub(super) previous: RefCell<Option<PathBuf>>,
+    /// The release that is started from now on.
+    pub(super) release: Cell<Release>,
     running: RefCell<BTreeMap<usize, Child>>,
     has_endpoint: Cell<bool>,
     log: File,
@@ -73,14 +82,14 @@ pub(super) async fn leader_among(nodes: &[usize]) -> Result<usize, String> {
 }
 
 impl Stage {
-    pub(super) fn new(previous: Option<PathBuf>) -> Stage {
+    pub(super) fn new() -> Stage {
         let mount = |host| {
             std::fs::create_dir(disk(host)).expect("it is new");
             Mounted::new(&disk(host)).expect("a disk can be mounted")
         };
         let log = File::create(log_path()).expect("a log can be made");
         Stage {
-            previous: previous.into(),
+            release: Release::UnderTest.into(),
             running: RefCell::default(),
             has_endpoint: false.into(),
             log,
@@ -140,13 +149,16 @@ impl Stage {
             ]);
         }
         let (output, input) = std::io::pipe().expect("a pipe can be made");
+        let mut program = env!("CARGO_BIN_EXE_pyql").into();
+        match self.release.get() {
+            Release::Previous => program = std::env::var_os("PYQL_PREVIOUS").unwrap_or(program),
+            Release::UnderTest => {}
+            Release::Next => {
+                command.env("PYQL_TEST_NEXT_FORMAT", "1");
+            }
+        }
         let child = command
-            .arg(
-                self.previous
-                    .borrow()
-                    .clone()
-                    .unwrap_or(env!("CARGO_BIN_EXE_pyql").into()),
-            )
+            .arg(program)
             .args(flags.split_whitespace())
             .args(["--http", &format!("{}:{HTTP}", address(host)), "--data"])
             .arg(disk(host).join("data"))

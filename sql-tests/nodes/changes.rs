@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::repeats::answer;
@@ -65,7 +64,7 @@ pub(super) async fn shows(node: &Sandbox, sql: &str, expected: &str) {
 }
 
 /// A client writes during the work. No write may fail, and each must be there once.
-async fn under_load(client: tokio_postgres::Client, work: impl Future<Output = ()>) {
+pub(super) async fn under_load(client: tokio_postgres::Client, work: impl Future<Output = ()>) {
     assert_eq!(
         values(&client, "CREATE TABLE numbers (number int)").await,
         ""
@@ -208,14 +207,12 @@ async fn nodes_are_removed_under_load() {
 #[ignore = "long; runs with ./test all"]
 async fn learners_serve_and_are_promoted() {
     let mut group = Group::start(1).await;
-    for (format, expected) in [(1, 400), (1000, 200)] {
-        let absent = json!({"name": "absent", "address": "127.0.0.1:1", "replicas": 1,
-            "peer": {"address": "127.0.0.1:1", "certificate": "AAAA"},
-            "version": {"release": "other", "format": format}});
-        let asking = http().post(format!("{}/cluster/pyql/join", group.nodes[0].url()));
-        let sent = asking.basic_auth("admin", Some(PASSWORD)).json(&absent);
-        assert_eq!(sent.send().await.expect("it answers").status(), expected);
-    }
+    assert_eq!(
+        super::upgrades::register_absent(&group.nodes[0], 1000)
+            .await
+            .0,
+        200
+    );
     for id in 3..=6 {
         group
             .nodes

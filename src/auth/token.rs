@@ -20,8 +20,7 @@ use super::signature;
 
 /// The lifetime of a user token.
 pub const USER_TOKEN_SECONDS: f64 = 3600.0;
-/// The lifetime of a join token unless another one is asked for, and of one that the catalog
-/// does not list.
+/// The lifetime of a join token unless another one is asked for.
 pub const JOIN_TOKEN_SECONDS: u32 = 30 * 86_400;
 /// The length of a signing key in bytes.
 pub const KEY_BYTES: usize = 32;
@@ -74,6 +73,18 @@ struct Claims {
     jti: Option<Uuid>,
 }
 
+impl Claims {
+    fn new(id: UserId, expiration: Value) -> Claims {
+        Claims {
+            id: id.to_string(),
+            expiration,
+            create_time: None,
+            tls: None,
+            jti: None,
+        }
+    }
+}
+
 /// The key for the tokens of a user with this password, and for those of the
 /// user's service account.
 pub fn key_of(cluster_key: &[u8], verifier: &ScramVerifier) -> [u8; KEY_BYTES] {
@@ -110,30 +121,23 @@ pub fn with_public_key(key: &[u8], token: &str, public: String) -> Option<String
 /// Creates a token that is valid for an hour from `now` (Unix time in seconds).
 pub fn user_token(key: &[u8], id: UserId, now: f64) -> Option<String> {
     let expiration = serde_json::Number::from_f64(now + USER_TOKEN_SECONDS)?;
-    sign(key, id, Value::Number(expiration), None)
+    encode(key, &Claims::new(id, Value::Number(expiration)))
 }
 
-/// Creates a token that only permits joining endpoints, on behalf of a service
-/// account.
-pub fn join_token(key: &[u8], service: UserId, now: f64) -> Option<String> {
-    sign(key, service, Value::from("join"), Some(now))
-}
-
-/// Creates a join token that is valid as long as the catalog lists it under `id`.
-pub fn listed_join_token(key: &[u8], service: UserId, now: f64, id: Uuid) -> Option<String> {
-    let claims = claims_of(&join_token(key, service, now)?)?;
-    encode(
-        key,
-        &Claims {
-            jti: Some(id),
-            ..claims
-        },
-    )
+/// Creates a token that only permits joining endpoints, on behalf of a service account. It is valid
+/// as long as the catalog lists it under `id`.
+pub fn join_token(key: &[u8], service: UserId, now: f64, id: Uuid) -> Option<String> {
+    let claims = Claims {
+        create_time: Some(now),
+        jti: Some(id),
+        ..Claims::new(service, Value::from("join"))
+    };
+    encode(key, &claims)
 }
 
 /// Creates a token that does not expire.
 pub fn service_token(key: &[u8], id: UserId) -> Option<String> {
-    sign(key, id, Value::from("never"), None)
+    encode(key, &Claims::new(id, Value::from("never")))
 }
 
 /// Verifies the signature and expiration of a token.
@@ -156,13 +160,7 @@ pub fn check(key: &[u8], token: &str, now: f64) -> Result<Checked, TokenError> {
                 return Err(TokenError::Expired);
             }
         }
-        Value::String(word) if word == "join" => {
-            let end = data.claims.create_time.unwrap_or(0.0) + f64::from(JOIN_TOKEN_SECONDS);
-            if data.claims.jti.is_none() && end <= now {
-                return Err(TokenError::Expired);
-            }
-            Purpose::Join
-        }
+        Value::String(word) if word == "join" && data.claims.jti.is_some() => Purpose::Join,
         Value::String(word) if word == "never" => Purpose::Use,
         _ => return Err(TokenError::Invalid),
     };
@@ -170,17 +168,6 @@ pub fn check(key: &[u8], token: &str, now: f64) -> Result<Checked, TokenError> {
         id: UserId(id),
         purpose,
     })
-}
-
-fn sign(key: &[u8], id: UserId, expiration: Value, create_time: Option<f64>) -> Option<String> {
-    let claims = Claims {
-        id: id.to_string(),
-        expiration,
-        create_time,
-        tls: None,
-        jti: None,
-    };
-    encode(key, &claims)
 }
 
 fn encode(key: &[u8], claims: &Claims) -> Option<String> {
@@ -213,12 +200,11 @@ mod tests {
         assert_eq!(check(KEY, &token, NOW + 3599.0), Ok(good));
         assert_eq!(check(KEY, &token, NOW + 3600.0), Err(TokenError::Expired));
         assert_eq!(check(b"other", &token, NOW), Err(TokenError::Invalid));
-        let join = join_token(KEY, user(), NOW).unwrap();
+        let join = join_token(KEY, user(), NOW, Uuid::nil()).unwrap();
         assert_eq!(
             check(KEY, &join, NOW + 1e6).map(|token| token.purpose),
             Ok(Purpose::Join)
         );
-        assert_eq!(check(KEY, &join, NOW + 1e7), Err(TokenError::Expired));
         let never = service_token(KEY, user()).unwrap();
         assert_eq!(check(KEY, &never, NOW + 1e9), Ok(good));
     }
@@ -259,6 +245,10 @@ mod tests {
                 Err(TokenError::Invalid),
             ),
             (json!({"id": id}), Err(TokenError::Invalid)),
+            (
+                json!({"id": id, "expiration": "join"}),
+                Err(TokenError::Invalid),
+            ),
             (
                 json!({"id": 5, "expiration": "never"}),
                 Err(TokenError::Invalid),

@@ -25,6 +25,7 @@ use flate2::write::DeflateEncoder;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::msgpack;
 use pyql_catalog::Counters;
+use pyql_catalog::group::Format;
 use pyql_catalog::privilege::Privileges;
 use pyql_catalog::schema::Schema;
 use pyql_types::datetime::UNIX_EPOCH;
@@ -75,8 +76,9 @@ pub struct Part<'a> {
 /// What a backup is of.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Head {
-    /// The format of the nodes that made it; see [`pyql_catalog::group`].
-    pub format: u32,
+    /// The format of the nodes that made it. Unlike other data, it may be older than
+    /// [`Format::OLDEST`].
+    pub format: Format,
     pub group: Uuid,
     /// The number of recoveries of the group.
     pub epoch: u64,

@@ -65,7 +65,6 @@ impl History {
             voided: BTreeSet::new(),
         };
         let mut is_past = false;
-        let mut lacks_time = false;
         scan(log, head.index, log.state().applied, |entry| {
             if let Some(Command::Void {
                 index, transaction, ..
@@ -74,19 +73,12 @@ impl History {
                 history.voided.insert((*index, *transaction));
             }
             if !is_past && counters(entry, head.cluster).is_some() {
-                lacks_time |= entry.time.is_none();
                 is_past = entry.time.is_some_and(|it| it > at);
                 history.end = if is_past { history.end } else { entry.index };
             }
         })
         .await?;
-        if lacks_time {
-            Err(unreachable(
-                "an earlier version has logged writes without their time",
-            ))
-        } else {
-            Ok(history)
-        }
+        Ok(history)
     }
 
     /// What a replica applies of an entry.

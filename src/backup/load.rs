@@ -12,14 +12,13 @@ use pyql_catalog::change::SchemaStep;
 use pyql_catalog::defaults::Sessions;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{Cluster, Counter, EngineKind, ReplicaState};
-use pyql_dispatch::evaluate::format::check_format;
 use pyql_expression::context::constant_context;
 use pyql_leader::claim::{ClaimKey, Contended, Mode};
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::order::{Content, Order};
 use pyql_leader::pieces::{ENTRY_BYTES_MAX, abandon, log_piece};
 use pyql_leader::transaction::{OpenTransaction, ReadState, WaitLimits};
-use pyql_log::command::{PieceList, SchemaEntry};
+use pyql_log::command::{Command, PieceList, SchemaEntry};
 use pyql_manager::restoring::restoring_name;
 use pyql_parser::command::Isolation;
 use pyql_session::checked_default;
@@ -146,11 +145,7 @@ async fn set_defaults(job: &Job, id: ClusterId, definitions: &Definitions) -> Re
                     cluster,
                     user: None,
                 };
-                let command = job
-                    .dispatch
-                    .manager()?
-                    .admin
-                    .default_change(sessions, change)?;
+                let command = Command::Defaults(sessions, change);
                 job.dispatch.group.agree(command).await?;
             }
             Err(error) => notes.push(format!(
@@ -188,7 +183,7 @@ async fn replace(
     claim(ClaimKey::schema()).await?;
     let old = cluster.definition()?.schema.clone();
     let ids = Renumbering::new(schema, &old)?;
-    let mut entry = entry(job, &cluster, &old, &ids.schema(schema))?;
+    let mut entry = entry(&cluster, &old, &ids.schema(schema))?;
     let growth = growth(job, &cluster, staged).await?;
     let of = cluster.ids.next();
     let prepared = async {
@@ -240,7 +235,7 @@ async fn replace(
 
 /// The bytes that a restore adds to a data cluster. Fails with 53400 if its owner lacks the room.
 async fn growth(job: &Job, cluster: &DataCluster, staged: &Staged) -> Result<u64> {
-    // A new data cluster has no allowance yet.
+    // The last measurement may be a second old.
     job.dispatch.manager()?.budgets.measure_storage().await;
     let storage = &cluster.sequencer.storage;
     // The new tables take the pages of the old ones.
@@ -251,7 +246,7 @@ async fn growth(job: &Job, cluster: &DataCluster, staged: &Staged) -> Result<u64
 }
 
 /// The entry that turns one schema into another, without its pieces.
-fn entry(job: &Job, cluster: &DataCluster, old: &Schema, new: &Schema) -> Result<SchemaEntry> {
+fn entry(cluster: &DataCluster, old: &Schema, new: &Schema) -> Result<SchemaEntry> {
     if !old.arrivals.is_empty() {
         let message = "cannot restore in place while a database brings tables";
         let hint = "Wait for the join. If it was interrupted, pyql.remove ends it.";
@@ -272,8 +267,8 @@ fn entry(job: &Job, cluster: &DataCluster, old: &Schema, new: &Schema) -> Result
         settled: None,
         receipts: Vec::new(),
     };
-    let changes = entry.all_changes();
-    check_format(&changes, &old.apply(&changes)?, &job.dispatch.catalog())?;
+    // Changes that do not apply are refused before any rows are loaded.
+    old.apply(&entry.all_changes())?;
     Ok(entry)
 }
 

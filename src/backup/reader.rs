@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::group::Version;
+use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
 use uuid::Uuid;
 
@@ -25,7 +25,7 @@ impl Reader {
     /// Begins with the first part.
     pub fn new(part: &Part<'_>, system: Arc<Schema>) -> Result<Reader> {
         let head = part.head()?;
-        if head.format > Version::current().format {
+        if head.format > Format::own() {
             let message = "the backup was made by a later version of pyql";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }

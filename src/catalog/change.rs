@@ -119,7 +119,6 @@ pub enum SchemaChange {
         id: ObjectId,
         name: String,
         columns: Vec<ColumnId>,
-        #[serde(default)]
         include: Vec<ColumnId>,
     },
     AddIndex {
@@ -175,7 +174,6 @@ pub enum SchemaChange {
     /// Sets what only the catalogs say about an object.
     Comment {
         on: CommentTarget,
-        #[serde(rename = "text")]
         remark: Remark,
     },
     /// Creates or changes an extension; `None` drops it.
@@ -205,9 +203,8 @@ pub enum SchemaChange {
     },
 }
 
-/// It has no tag, because older logs have only the text.
+/// What [`SchemaChange::Comment`] sets.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(untagged)]
 pub enum Remark {
     /// The text of COMMENT ON; `None` removes it.
     Text(Option<String>),
@@ -272,34 +269,5 @@ impl SchemaChange {
             | SchemaChange::Extension { .. }
             | SchemaChange::Comment { .. } => None,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::properties::Collation;
-    use pyql_base::msgpack;
-
-    fn read_back(written: &impl Serialize) -> SchemaChange {
-        msgpack::decode(&msgpack::encode(written).unwrap()).unwrap()
-    }
-
-    #[test]
-    fn comments_of_older_logs_are_read() {
-        let comment = |remark| SchemaChange::Comment {
-            on: CommentTarget::Database,
-            remark,
-        };
-        for text in [None, Some("a".to_owned())] {
-            let old = serde_json::json!({"Comment": {"on": "Database", "text": text}});
-            assert_eq!(read_back(&old), comment(Remark::Text(text)));
-        }
-        let new = comment(Remark::Properties(Properties {
-            replica_identity: Some(('i', Some(ObjectId(1)))),
-            collation: Some(Collation::C),
-            ..Properties::default()
-        }));
-        assert_eq!(read_back(&new), new);
     }
 }

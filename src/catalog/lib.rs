@@ -58,6 +58,7 @@ use pyql_types::id::{
 };
 use serde::{Deserialize, Serialize};
 
+use group::{Format, Version};
 use schema::Schema;
 use shared_map::SharedMap;
 
@@ -81,20 +82,15 @@ pub struct Catalog {
     pub system_cluster: Option<ClusterId>,
     pub next_replica: u64,
     /// The nodes that were removed. Their ids and certificates are refused.
-    #[serde(default)]
     pub removed: Arc<Vec<KnownNode>>,
     /// The last recovery from the loss of a majority.
-    #[serde(default)]
     pub epoch: Option<group::Epoch>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub defaults: Arc<Vec<defaults::Defaults>>,
-    #[serde(default)]
     pub joins: Arc<joins::Joins>,
     /// What the plain names of data clusters mean to users, the oldest first.
-    #[serde(default)]
     pub names: Arc<Vec<NameBinding>>,
     /// The limits that admins have set.
-    #[serde(default)]
     pub limits: Arc<Vec<budget::Setting>>,
 }
 
@@ -114,27 +110,19 @@ pub struct Node {
     /// The host and port at which REST clients reach it.
     pub address: String,
     /// How other nodes reach it. `None` if it works alone.
-    #[serde(default)]
     pub peer: Option<PeerAddress>,
     /// The number of replicas of each data cluster that it keeps in its process.
-    #[serde(default)]
     pub replicas: u32,
-    /// The memory in bytes that its process may use; 0 if it has not told.
-    #[serde(default)]
+    /// The memory in bytes that its process may use.
     pub memory: u64,
     /// The index of the entry with these addresses.
-    #[serde(default)]
     pub since: Index,
     /// The boot of its sequencer that the log recorded last.
     pub boot: Option<Boot>,
-    /// `None` for programs that tell no version.
-    #[serde(default)]
-    pub version: Option<group::Version>,
+    pub version: Version,
     /// Whether its removal has begun, which cannot be undone.
-    #[serde(default)]
     pub is_leaving: bool,
     /// A node that has joined under the address of this one.
-    #[serde(default)]
     pub successor: Option<NodeId>,
 }
 
@@ -232,7 +220,6 @@ pub struct Cluster {
     pub replicas: BTreeMap<ReplicaId, Replica>,
     /// Whether it lives on joined databases alone: nodes keep no replicas of it, once
     /// a database has one in sync.
-    #[serde(default)]
     pub no_embedded: bool,
     /// The chain on which the in-sync replicas last agreed.
     pub settled: Option<Settled>,
@@ -241,18 +228,14 @@ pub struct Cluster {
     pub voids: BTreeMap<Index, Vec<TransactionId>>,
     /// For each void, from the voided entry to the entry with the void, in the order of the
     /// latter. They outlast the floor, since a replica may be away for any time.
-    #[serde(default)]
     pub void_spans: Vec<Range<Index>>,
     /// How to revert the last schema change if no replica is able to apply it.
-    #[serde(default)]
     pub undo: Option<SchemaUndo>,
     /// Schema versions that were reverted. Writes planned against them have no
     /// effect.
-    #[serde(default)]
     pub voided_versions: Vec<SchemaVersion>,
     /// The index of the entry that created the data cluster. Its replicas start
     /// after it.
-    #[serde(rename = "born")]
     pub created_at: Index,
     /// The index of the last entry with writes or schema changes of this data
     /// cluster.
@@ -310,7 +293,6 @@ pub struct Replica {
     pub since: Index,
     /// The times of recently lost votes, in microseconds since 1970. Three
     /// within an hour bar the replica.
-    #[serde(default)]
     pub lost_votes_at: Vec<i64>,
     /// Why it is not in sync, as text for the operator.
     pub reason: Option<String>,
@@ -458,31 +440,24 @@ impl Catalog {
         }
     }
 
-    /// Whether all nodes have a version that knows a format.
-    pub fn all_nodes_know(&self, format: u32) -> bool {
-        self.nodes
-            .values()
-            .all(|it| group::Version::knows(it.version.as_ref(), format))
+    /// The newest format that all nodes know, and that the data may therefore use.
+    pub fn common_format(&self) -> Format {
+        let formats = self.nodes.values().map(|node| node.version.format);
+        formats.min().unwrap_or(Format::OLDEST)
     }
 
-    /// The latest format that all nodes know, and that the data may therefore use.
-    pub fn common_format(&self) -> u32 {
-        let versions = self.nodes.values().map(|it| it.version.as_ref());
-        let formats = versions.map(|it| it.map_or(0, |it| it.format));
-        formats.min().unwrap_or(0)
-    }
-
-    /// Fails if a node has a version that does not know the format of a feature.
-    pub fn expect_format(&self, format: u32, feature: &str) -> Result<()> {
+    /// Fails with 55000 if a node does not know a format.
+    pub fn require_format(&self, format: Format) -> Result<()> {
         let mut nodes = self.nodes.values();
-        let older = nodes.find(|it| !group::Version::knows(it.version.as_ref(), format));
-        older.map_or(Ok(()), |node| {
-            let message = format!("{feature} can be used once all nodes are upgraded");
-            Err(
-                Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                    .detail(format!("Node {} has an earlier version.", node.id)),
-            )
-        })
+        let Some(older) = nodes.find(|node| node.version.format < format) else {
+            return Ok(());
+        };
+        let message = "this feature can be used once all nodes are upgraded";
+        let detail = format!(
+            "It needs format {format}, but node {} knows only format {}.",
+            older.id, older.version.format
+        );
+        Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).detail(detail))
     }
 
     /// The nodes that others can reach.

@@ -16,7 +16,7 @@ pub const PREDEFINED: [(&str, UserId); 2] = [
     ("pg_write_all_data", WRITE_ALL),
 ];
 
-/// The default is what users had before there were roles.
+/// The attributes and memberships of a role. By default it can log in and is a member of nothing.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RoleOptions {

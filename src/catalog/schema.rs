@@ -43,30 +43,21 @@ pub struct Schema {
     #[serde(skip)]
     pub extends: Option<(Arc<Schema>, SchemaVersion)>,
     /// The namespaces that users have created, other than `public`.
-    #[serde(default)]
     pub created_namespaces: BTreeSet<Namespace>,
-    #[serde(default)]
     pub is_public_dropped: bool,
     pub tables: Indexed<Table>,
-    #[serde(default)]
     pub views: BTreeMap<TableId, Arc<View>>,
     pub sequences: Indexed<Sequence>,
     /// The tables after DISABLE TRIGGER ALL. Foreign keys from and to them are deferred.
-    #[serde(default)]
     pub disabled_triggers: BTreeSet<TableId>,
-    #[serde(default)]
     pub types: BTreeMap<ObjectId, Arc<UserType>>,
     /// The texts of COMMENT ON.
-    #[serde(default)]
     pub comments: SharedMap<CommentTarget, String>,
     /// The properties of the objects that have other than the default ones.
-    #[serde(default)]
     pub properties: SharedMap<CommentTarget, Properties>,
     /// The unfinished joins of databases that bring tables, by the databases' uuids.
-    #[serde(default)]
     pub arrivals: BTreeMap<uuid::Uuid, Arrival>,
     /// The extensions that users have created, by name.
-    #[serde(default)]
     pub extensions: BTreeMap<String, Extension>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub routines: BTreeMap<ObjectId, Arc<Routine>>,
@@ -161,7 +152,6 @@ pub struct View {
     /// The oids of the users' types in the query.
     pub types: BTreeSet<u32>,
     /// The fields that it selects of composite types: the oid of the type, and their number.
-    #[serde(default)]
     pub attributes: BTreeSet<(u32, u16)>,
     /// The primary keys because of which it may select columns that it does not group by.
     pub keys: BTreeSet<ObjectId>,
@@ -199,7 +189,6 @@ pub enum PrimaryKey {
         columns: Vec<ColumnId>,
         /// The columns of INCLUDE, which are shown in the catalogs and have no
         /// other effect.
-        #[serde(default)]
         include: Vec<ColumnId>,
     },
     /// The hidden int8 column with this id, which is last in the row and is
@@ -224,7 +213,6 @@ pub struct Column {
     pub identity: Option<Identity>,
     /// The expression of a generated column. The leader computes its values, so engines store
     /// them like any others.
-    #[serde(default)]
     pub generated: Option<StoredSql>,
     /// The domain, or array of a domain, with which it was declared. `ty` is its base.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -254,7 +242,6 @@ pub struct Index {
     pub nulls_not_distinct: bool,
     /// The condition of a partial index.
     pub predicate: Option<StoredSql>,
-    #[serde(default)]
     pub options: IndexOptions,
 }
 
@@ -270,13 +257,10 @@ pub struct IndexOptions {
     /// The columns of INCLUDE, which are shown in the catalogs and have no
     /// other effect.
     pub include: Vec<ColumnId>,
-    #[serde(default)]
     pub method: IndexMethod,
     /// For each column its operator class, unless that is the default. May be empty.
-    #[serde(default)]
     pub classes: Vec<Option<ChosenClass>>,
     /// For each column the collation that it names. May be empty.
-    #[serde(default)]
     pub collations: Vec<Option<Collation>>,
     /// For each column its operator, if this is an exclusion constraint. Only the leader enforces it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -354,7 +338,6 @@ pub struct ForeignKey {
     pub on_update: Action,
     pub match_full: bool,
     /// Whether it was added as NOT VALID and not validated since. Older rows may lack a parent.
-    #[serde(default)]
     pub not_valid: bool,
     pub deferrable: bool,
     pub initially_deferred: bool,
@@ -391,7 +374,6 @@ pub struct Check {
     /// The condition over the table's columns.
     pub expression: StoredSql,
     /// Whether older rows may violate it.
-    #[serde(default)]
     pub not_valid: bool,
 }
 
@@ -399,7 +381,6 @@ pub struct Check {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Sequence {
     pub id: ObjectId,
-    #[serde(default)]
     pub namespace: Namespace,
     pub name: String,
     pub ty: Type,

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use pyql_base::msgpack;
-use pyql_catalog::group::{FORMAT_FOLLOWER_READS, Version};
 use pyql_expression::monitor::Interrupt;
 use pyql_leader::claim::Owner;
 use pyql_leader::statistics::Event;
@@ -72,9 +71,7 @@ impl Dispatch {
 
     async fn ask_about_reads(&self, node: NodeId, request: &Request) -> Option<Report> {
         let peers = self.group.parts.peers.as_ref()?;
-        let catalog = self.group.catalog();
-        let version = catalog.nodes.get(&node)?.version.as_ref();
-        if !Version::knows(version, FORMAT_FOLLOWER_READS) || self.group.log.is_quiet(node) {
+        if !self.group.catalog().nodes.contains_key(&node) || self.group.log.is_quiet(node) {
             return None;
         }
         let call = peers.call(node, READS, msgpack::encode(request).ok()?);

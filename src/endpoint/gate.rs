@@ -137,8 +137,8 @@ impl Gate {
         self.check_term(Some(term))
     }
 
-    /// Fails if a later leader has called since the one that has asked for some work. Leaders of
-    /// earlier versions name no term.
+    /// Fails if a later leader has called since the one that has asked for some work. Work
+    /// without a term is never refused.
     pub(super) fn check_term(&self, term: Option<Term>) -> Result<(), Fault> {
         let highest = Term(self.term.load(Ordering::Acquire));
         if term.is_some_and(|term| term < highest) {
@@ -222,7 +222,7 @@ impl Gate {
         let until = grant.asked.0.saturating_add(for_time);
         let revoked = self.revoked.lock();
         // The database may have gone back since the leader last heard of its position.
-        let is_own = grant.incarnation.is_none_or(|it| it == self.incarnation());
+        let is_own = grant.incarnation == self.incarnation();
         #[cfg(any(test, feature = "testing"))]
         let is_own = is_own || pyql_base::runtime::Rule::Incarnation.is_off();
         // The lease was requested before the last call of `revoke`.

@@ -338,11 +338,9 @@ pub struct Grant {
     pub opening: Index,
     /// How far the leader had applied the log. The replica's node must have applied
     /// as much to answer its clients, so that it knows the users and their rights.
-    #[serde(default)]
     pub log: Index,
-    /// The incarnation that may use it. Leaders of earlier versions name none.
-    #[serde(default)]
-    pub incarnation: Option<Incarnation>,
+    /// The incarnation that may use it.
+    pub incarnation: Incarnation,
 }
 
 /// A time of a replica's own monotonic clock, which only this replica can
@@ -359,7 +357,6 @@ pub struct Applied {
     /// The request for the next lease.
     pub asks: Stamp,
     /// Whether no strong read has needed its lease since the last delivery.
-    #[serde(default)]
     pub is_unread: bool,
 }
 

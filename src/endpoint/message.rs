@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pyql_base::msgpack;
-use pyql_catalog::group::Version;
+use pyql_catalog::group::{Format, Version};
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Counters, EngineKind};
 use pyql_log::command::{Batch, SchemaEntry};
@@ -21,6 +21,7 @@ use pyql_types::fetch::{Found, Outdated, Wanted};
 use pyql_types::id::{
     ClusterId, Incarnation, Index, ReplicaId, SchemaVersion, TableId, Term, TransactionId,
 };
+use reqwest::header::HeaderValue;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -33,8 +34,15 @@ use super::{
 /// beside a database.
 pub const PATH: &str = "/replica";
 
-/// The header by which a node tells a program that all nodes call it with TLS.
-pub const TLS_ONLY: &str = "pyql-tls-only";
+/// The header in which nodes and agents tell each other their [`Format`]. Versions 0.1 and 0.2 send
+/// none.
+pub const FORMAT_HEADER: &str = "pyql-format";
+
+/// Whether the value of [`FORMAT_HEADER`] names a format with which this version works.
+pub fn is_supported_format(value: Option<&HeaderValue>) -> bool {
+    let number = value.and_then(|value| value.to_str().ok()?.parse().ok());
+    number.is_some_and(|number| Format(number) >= Format::OLDEST)
+}
 
 /// The header with the public key that pairs a program: it accepts no other from then on.
 pub const PAIRING_KEY: &str = "pyql-pairing-key";
@@ -48,15 +56,11 @@ pub struct Call {
     pub cluster: ClusterId,
     pub replica: ReplicaId,
     /// The uuid of the database that a program must serve, if it is known.
-    #[serde(default)]
     pub database: Option<uuid::Uuid>,
     pub request: Request,
     /// Set if the leader may ask for its [`Request::Progress`].
-    #[serde(default)]
     pub id: Option<CallId>,
-    /// The term of the leader. `None` from earlier versions, and for a database that is no
-    /// replica of the caller's group.
-    #[serde(default)]
+    /// The term of the leader. `None` for a database that is no replica of the caller's group.
     pub term: Option<Term>,
 }
 
@@ -152,7 +156,6 @@ pub struct Order {
     pub entries: Vec<OrderedEntry>,
     pub grant: Option<Grant>,
     pub stable: Index,
-    #[serde(default)]
     pub attempt: Option<Attempt>,
 }
 
@@ -272,20 +275,15 @@ pub struct Description {
     /// Identifies the database for ever.
     pub database: uuid::Uuid,
     /// Identifies the program until it ends.
-    #[serde(default)]
     pub process: uuid::Uuid,
     /// The data cluster whose rows it has.
     pub cluster: Option<ClusterId>,
     /// The tables of other programs.
     pub tables: Vec<String>,
-    /// `None` from programs of earlier versions.
-    #[serde(default)]
-    pub machine: Option<Machine>,
+    pub machine: Machine,
     /// The bytes that the database needs for each of these tables, with its indexes.
-    #[serde(default)]
     pub sizes: BTreeMap<String, u64>,
     /// Whether it cannot refuse the writes of other programs, and its owner has not accepted that.
-    #[serde(default)]
     pub is_unguarded: bool,
 }
 
@@ -343,10 +341,8 @@ pub struct SeedTables {
     /// What a data cluster cannot have, each with a reason and advice.
     pub refusals: Vec<String>,
     /// What the data cluster ignores or does in another way.
-    #[serde(default)]
     pub notes: Vec<String>,
     /// Statements that create the extensions and types that the data cluster lacks.
-    #[serde(default)]
     pub types: Vec<String>,
     /// Statements to run before the rows are copied.
     pub before: Vec<String>,
@@ -356,7 +352,6 @@ pub struct SeedTables {
     /// The position of each sequence: its name, `last_value` and `is_called`.
     pub positions: Vec<(String, i64, bool)>,
     /// An estimate of the rows of all tables.
-    #[serde(default)]
     pub rows: Option<u64>,
 }
 

@@ -280,11 +280,11 @@ impl Program {
             process: self.process,
             cluster,
             tables,
-            machine: Some(Machine {
+            machine: Machine {
                 version: Version::current(),
                 time: self.runtime.unix_micros(),
                 disk: self.runtime.disk().space(&self.directory),
-            }),
+            },
         }))
     }
 

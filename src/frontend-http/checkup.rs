@@ -46,7 +46,6 @@ pub struct Checkup {
     pub time: i64,
     pub nodes: Vec<Examined>,
     /// The programs beside databases.
-    #[serde(default)]
     pub programs: Vec<ExaminedProgram>,
 }
 
@@ -55,7 +54,7 @@ pub struct ExaminedProgram {
     pub address: String,
     /// Why it has not described its database.
     pub failure: Option<String>,
-    /// `None` also if its version is too old to tell.
+    /// `None` after a failure.
     pub machine: Option<Machine>,
     /// See [`Examined::clock`].
     pub clock: Option<[i64; 2]>,
@@ -67,9 +66,9 @@ pub struct Examined {
     pub address: String,
     pub is_voter: bool,
     /// The version with which it has last registered.
-    pub version: Option<Version>,
+    pub version: Version,
     pub answers: bool,
-    /// `None` also if it answers but does not tell, as nodes of earlier versions do.
+    /// `None` also if it answers but refuses the request.
     pub vitals: Option<Vitals>,
     /// By how many microseconds its clock is ahead of that of the node that was asked, at least and
     /// at most.
@@ -86,7 +85,6 @@ pub struct Vitals {
     pub disk: Option<[u64; 2]>,
     pub refuses_writes: bool,
     /// Whether it was started from an older copy of its directory, and has no vote.
-    #[serde(default)]
     pub is_rolled_back: bool,
     /// When the certificate for clients ends; `None` if it was generated.
     pub certificate_ends: Option<i64>,
@@ -151,7 +149,7 @@ async fn examine_program(http: &Http, cluster: ClusterId, program: &Program) -> 
     let sent = runtime.unix_micros();
     let asked = pyql_manager::ask_program(&http.dispatch.group, cluster, program.clone());
     let (machine, failure) = match runtime.timeout(ANSWER_MAX, asked).await {
-        Ok(Ok(description)) => (description.machine, None),
+        Ok(Ok(description)) => (Some(description.machine), None),
         Ok(Err(fault)) => (None, Some(fault.to_string())),
         Err(_) => (None, Some("no answer in time".to_owned())),
     };

@@ -69,7 +69,6 @@ impl Front {
     pub fn is_call(path: &str) -> bool {
         [
             peer::LOG,
-            peer::NODE,
             peer::ROSTER,
             peer::LEAVE,
             peer::OUTCOME,

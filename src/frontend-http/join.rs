@@ -316,11 +316,7 @@ async fn join_node(http: &Http, caller: &Caller, body: &Body) -> Result<Response
     })?;
     let sent = body.json_or_error()?;
     // During an upgrade, a node of another version may tell more than this one knows.
-    if record
-        .version
-        .as_ref()
-        .is_none_or(|version| *version == Version::current())
-    {
+    if record.version == Version::current() {
         check_all_read(&sent, &json!(record)).map_err(|error| Failure::request(&error))?;
     }
     let admitted = http.manager()?.nodes.admit(&record).await;

@@ -202,12 +202,6 @@ fn lag(page: &mut Page, dispatch: &Dispatch, manager: &Manager) {
         "Replicas that may answer strong reads",
         leases.count(),
     );
-    let plain = replicas.iter().filter(|it| it.encrypted == Some(false));
-    page.gauge(
-        "replicas_unencrypted",
-        "Replicas that are called without TLS",
-        plain.count(),
-    );
     let stalled = clusters.iter().filter(|it| it.replicas.is_stalled());
     page.gauge(
         "clusters_stalled",

@@ -15,7 +15,6 @@ use hyper::Request;
 use hyper::body::{Frame, Incoming};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_dispatch::serving::Serving;
-use pyql_log::Opening;
 use pyql_peer as peer;
 use pyql_session::Client;
 use pyql_types::id::{Index, NodeId};
@@ -186,27 +185,21 @@ async fn send_until_answered(
     let runtime = &serving.parts().runtime;
     let path: Vec<&str> = parts.uri.path().split('/').collect();
     let only_reads = parts.method == Method::GET;
-    let creates = matches!(
+    let has_receipt = matches!(
         path[..],
         ["", "cluster", _, "create"]
-            | ["", "cluster", _, "table", "create"]
+            | ["", "cluster", _, "table", _]
+            | ["", "cluster", _, "table", _, _]
             | ["", "auth", _, "register"]
     );
-    let has_receipt = creates
-        || matches!(
-            path[..],
-            ["", "cluster", _, "table", _] | ["", "cluster", _, "table", _, _]
-        );
     let mut deadline = None;
     while deadline.is_none_or(|it| runtime.now() < it) {
         let leader = serving.known_leader().await?;
         let opening = log.state().opening;
         attempt.opening = attempt.opening.max(opening.map_or(Index(0), |it| it.index));
         // Only a later opening keeps a lost attempt out of the log.
-        let is_settled = |lost| {
-            let knows = |it: Opening| it.logs_receipts && (it.logs_catalog_receipts || !creates);
-            opening.is_some_and(|it| it.index > lost && it.node == leader && knows(it))
-        };
+        let is_settled =
+            |lost| opening.is_some_and(|newest| newest.index > lost && newest.node == leader);
         if attempt.lost.is_none_or(is_settled) {
             let mut request = Request::from_parts(parts.clone(), peer::body(body.to_vec()));
             let text = serde_json::to_string(attempt)

@@ -22,7 +22,7 @@ use uuid::Uuid;
 use super::credentials::{credentials, wrong_password};
 use super::error::Failure;
 use super::quorum::quorum_json;
-use super::relay::{Attempt, lost};
+use super::relay::Attempt;
 use super::{Http, audit, now};
 
 /// The headers in which a client may name a write, so that a repetition is applied once.
@@ -176,9 +176,6 @@ impl FromRequestParts<Arc<Http>> for Creation {
             let found = log.session_receipt(attempt.key, attempt.since);
             if found.map_err(|error| Failure::read(&error))?.is_some() {
                 return Ok(Creation::Done);
-            }
-            if !log.has_catalog_receipts_after(attempt.since) {
-                return Err(Failure::read(&lost()));
             }
         }
         Ok(Creation::Due(Some(Relayed {

@@ -12,7 +12,6 @@ use pyql_auth::password::{MAX_PASSWORD_BYTES, MIN_PASSWORD_CHARACTERS};
 use pyql_auth::{rights, token};
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::UserKind;
-use pyql_catalog::group::{FORMAT_JOINS, FORMAT_TLS};
 use pyql_catalog::joins::{JoinChange, JoinToken};
 use pyql_peer::keys::Key;
 use pyql_planner::pyql::Json;
@@ -149,17 +148,12 @@ struct TokenScope {
     seconds: Option<u32>,
 }
 
-/// Lists a new join token in the catalog, and returns its id. `None` if it has no limits and
-/// some nodes are too old to keep such a list.
+/// Lists a new join token in the catalog, and returns its id.
 async fn list_token(
     http: &Http,
     caller: &Caller,
     scope: TokenScope,
-) -> Result<Option<uuid::Uuid>, Failure> {
-    let is_limited = scope.cluster.is_some() || scope.seconds.is_some();
-    if !is_limited && !http.dispatch.catalog().all_nodes_know(FORMAT_JOINS) {
-        return Ok(None);
-    }
+) -> Result<uuid::Uuid, Failure> {
     let seconds = scope.seconds.unwrap_or(token::JOIN_TOKEN_SECONDS);
     if !(1..=JOIN_TOKEN_SECONDS_MAX).contains(&seconds) {
         let text = format!("seconds must be between 1 and {JOIN_TOKEN_SECONDS_MAX}");
@@ -191,7 +185,7 @@ async fn list_token(
         .change_joins(JoinChange::AddToken(id, token))
         .await;
     listed.map_err(|error| Failure::request(&error))?;
-    Ok(Some(id))
+    Ok(id)
 }
 
 async fn join_token(State(http): State<Arc<Http>>, caller: Caller) -> Result<Response, Failure> {
@@ -220,17 +214,11 @@ async fn issue_join_token(
             Failure::error(StatusCode::BAD_REQUEST, "the user has no service account")
         })?;
     let key = signing_key(&http, &caller)?;
-    let mut token = match list_token(&http, &caller, scope).await? {
-        Some(id) => token::listed_join_token(&key, service, now(), id),
-        None => token::join_token(&key, service, now()),
-    };
+    let id = list_token(&http, &caller, scope).await?;
+    let mut token = token::join_token(&key, service, now(), id);
     let catalog = http.dispatch.catalog();
     // Its holder then insists on TLS, at whichever node.
-    if let Some(secret) = catalog
-        .token_key
-        .as_ref()
-        .filter(|_| catalog.all_nodes_know(FORMAT_TLS))
-    {
+    if let Some(secret) = &catalog.token_key {
         token = token.and_then(|it| {
             token::with_public_key(&key, &it, Key::of_server(&secret.0).ok()?.public())
         });

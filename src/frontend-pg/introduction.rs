@@ -74,8 +74,7 @@ pub(super) struct News {
     /// The entry of the log up to which all replicas have applied it. Without this, a read
     /// after a write would wait for the leader's next message to the replica.
     pub(super) stable: Index,
-    /// `None` between requests, and from leaders whose sessions cannot be resumed.
-    #[serde(default)]
+    /// `None` between requests.
     pub(super) progress: Option<Progress>,
     /// Up to which turn the notifications were sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -166,10 +165,8 @@ pub(super) struct Resumption {
     pub(super) heard: Option<Turn>,
     /// Whether they must not run again. The first one is then answered if it was committed, and the
     /// session ends.
-    #[serde(default)]
     pub(super) only_answers: bool,
     /// Whether it only asks if the session has committed anything after `since`.
-    #[serde(default)]
     pub(super) asks_about_ahead: bool,
 }
 
@@ -179,22 +176,14 @@ pub(super) struct Introduction {
     /// The certificate (DER) that the client was shown. `None` without TLS.
     pub(super) certificate: Option<ByteBuf>,
     /// The client's node, if it answers reads itself.
-    #[serde(default)]
     pub(super) reader: Option<NodeId>,
     /// Whether the connection is for a cancel request that concerns a read of the node
     /// that receives it.
-    #[serde(default)]
     pub(super) cancels_read: bool,
     /// A random number that names the session at every leader.
-    #[serde(default)]
     pub(super) session: Option<u64>,
-    #[serde(default)]
     pub(super) resumes: bool,
-    #[serde(default)]
     pub(super) client: Client,
-    /// Whether the client's node knows [`Ahead`].
-    #[serde(default)]
-    pub(super) takes_answers_ahead: bool,
 }
 
 impl Introduction {

@@ -51,8 +51,6 @@ use pyql_frontend::Limits;
 use pyql_frontend::waiting::Place;
 use pyql_peer::multiplex::Stream;
 use tokio::net::{TcpListener, TcpStream};
-use tokio_rustls::server::TlsStream;
-use tokio_util::either::Either;
 
 use client_socket::ClientSocket;
 use error::Stop;
@@ -113,25 +111,15 @@ impl Server {
     }
 
     /// Serves a client of another node, which has opened this connection.
-    pub async fn relayed(
-        self: Arc<Self>,
-        stream: Either<Stream, Box<TlsStream<TcpStream>>>,
-        peer: SocketAddr,
-    ) {
+    pub async fn relayed(self: Arc<Self>, stream: Stream, peer: SocketAddr) {
         let place = self.relayed_logins.place(peer.ip()).await;
-        let client = match &stream {
-            Either::Left(shared) => ClientSocket::watching(None, shared.watch_end()),
-            Either::Right(own) => ClientSocket::of(own.get_ref().0),
-        };
-        let delivery = match &stream {
-            Either::Left(shared) => Some(shared.delivery()),
-            Either::Right(_) => None,
-        };
+        let client = ClientSocket::watching(None, stream.watch_end());
+        let delivery = stream.delivery();
         let mut wire = Wire::new(Box::new(stream));
+        wire.delivery = Some(delivery);
         let introduced = async {
             let packet = wire.startup_packet().await?;
             let introduction = Introduction::decode(&packet)?;
-            wire.delivery = delivery.filter(|_| introduction.takes_answers_ahead);
             let dispatch = self
                 .serving
                 .dispatch()

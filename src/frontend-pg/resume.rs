@@ -112,7 +112,7 @@ async fn tell_outcome(connection: &mut Connection, dispatch: &Dispatch, since: I
         Ok(Recalled::Nothing) => NOT_COMMITTED,
         // The next leader may know more.
         Err(_) if dispatch.group.check_term().is_err() => return false,
-        Ok(Recalled::NoRows) | Err(_) => LEADS,
+        Err(_) => LEADS,
     };
     connection.wire.out.push(outcome);
     connection.wire.flush().await.is_ok() && outcome == COMMITTED

@@ -289,7 +289,6 @@ impl Protection {
             certificate,
             reader: Some(server.serving.parts().log.node()),
             session: Some(rand::random()),
-            takes_answers_ahead: true,
             client: Client {
                 address: client.addresses().map(|it| it.0),
                 server: client.addresses().map(|it| it.1),

@@ -7,7 +7,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::budget::Limit;
 use pyql_catalog::change::{SchemaChange, SchemaStep};
 use pyql_catalog::defaults::{DefaultChange, Sessions};
-use pyql_catalog::group::Version;
+use pyql_catalog::group::{Format, Version};
 use pyql_catalog::joins::JoinChange;
 use pyql_catalog::role::{Attributes, RoleChange, RoleOptions};
 use pyql_catalog::{
@@ -22,6 +22,10 @@ use pyql_types::receipt::{Receipt, Relayed};
 use pyql_types::write::{Transaction, Write};
 use serde::{Deserialize, Serialize};
 
+/// The name of a data cluster whose creation stands for a feature of [`Format::SIMULATED`] in debug
+/// builds.
+const SIMULATED_FEATURE: &str = "next_format";
+
 /// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
@@ -30,12 +34,6 @@ pub enum Command {
     Opened {
         node: NodeId,
         boot: Boot,
-        /// `false` for versions that know no receipts.
-        #[serde(default)]
-        logs_receipts: bool,
-        /// `false` for versions that log none for changes of users and data clusters.
-        #[serde(default)]
-        logs_catalog_receipts: bool,
     },
     /// A command that has no effect once a later sequencer has started than the
     /// one that proposed it, which started with the entry `opening`.
@@ -45,7 +43,7 @@ pub enum Command {
         /// The request of another node's client for which it changes the catalog.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         request: Option<Relayed>,
-        /// When it was proposed, in microseconds since 1970. Earlier versions ignore it.
+        /// When it was proposed, in microseconds since 1970.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         time: Option<i64>,
     },
@@ -73,7 +71,6 @@ pub enum Command {
         incarnation: Option<Incarnation>,
         /// When it lost a vote, in microseconds since 1970; `None` if it did
         /// not.
-        #[serde(default)]
         lost_vote_at: Option<i64>,
         reason: Option<String>,
     },
@@ -82,14 +79,10 @@ pub enum Command {
         id: NodeId,
         name: String,
         address: String,
-        #[serde(default)]
         peer: Option<PeerAddress>,
-        #[serde(default)]
         replicas: u32,
-        #[serde(default)]
         memory: u64,
-        #[serde(default)]
-        version: Option<Version>,
+        version: Version,
     },
     /// Begins the removal of a node: its replicas no longer become in sync.
     DismissNode(NodeId),
@@ -118,7 +111,6 @@ pub enum Command {
         id: UserId,
         verifier: Option<ScramVerifier>,
         /// Takes the password away: nobody can log in as this user any more.
-        #[serde(default)]
         without_password: bool,
         kind: Option<UserKind>,
         #[serde(default, skip_serializing_if = "Attributes::is_empty")]
@@ -193,6 +185,19 @@ pub enum Command {
 }
 
 impl Command {
+    /// The oldest format that can read and apply the command. The log refuses to propose it while a
+    /// node has an older one.
+    pub fn format(&self) -> Format {
+        match self {
+            Command::CreateCluster { name, .. }
+                if cfg!(debug_assertions) && name == SIMULATED_FEATURE =>
+            {
+                Format::SIMULATED
+            }
+            _ => Format::OLDEST,
+        }
+    }
+
     /// Whether the command stores data of clients. The others keep the cluster
     /// running.
     pub fn brings_data(&self) -> bool {
@@ -261,7 +266,6 @@ pub struct SchemaEntry {
     pub writes: Vec<Write>,
     /// Later schema changes and writes of the transaction, in order. The whole
     /// entry creates one schema version.
-    #[serde(default)]
     pub then: Vec<SchemaStep>,
     /// The pieces that apply before `writes`, followed by those of `then`.
     pub pieces: Option<PieceList>,

@@ -49,6 +49,7 @@ use openraft::error::{ClientWriteError, RaftError};
 use openraft::{BasicNode, Raft};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::{Instant, Runtime, TaskSet};
+use pyql_catalog::group::Format;
 use pyql_types::id::{Boot, ClusterId, Index, NodeId, Term, TransactionId};
 use pyql_types::piece::Pieces;
 use pyql_types::receipt::Relayed;
@@ -131,8 +132,8 @@ pub struct LogEntry {
     pub term: Term,
     /// `None` for entries of Raft itself.
     pub command: Option<Arc<Command>>,
-    /// When a sequencer proposed it, by its clock, in microseconds since 1970. Earlier
-    /// versions do not tell.
+    /// When a sequencer proposed it, by its clock, in microseconds since 1970. `None` if no
+    /// sequencer has proposed it.
     pub time: Option<i64>,
     /// The transactions of the entry that have no effect: repetitions, refused
     /// ones and, as far as known when the entry was read, voided ones.
@@ -178,6 +179,9 @@ impl Log {
         request: Option<Relayed>,
     ) -> Result<Proposed> {
         self.check_tenure()?;
+        if command.format() > Format::OLDEST {
+            self.state().catalog.require_format(command.format())?;
+        }
         let time = Some(self.runtime.unix_micros());
         let proposal = Proposal::new(command, self.opening(), request, time);
         let proposal = proposal.map_err(|error| Error::internal(error.to_string()))?;
@@ -249,12 +253,6 @@ impl Log {
         self.machine
             .with_receipts(|it| it.of_session(session, since))
             .ok_or_else(|| outcome_unknown("the log does not remember the request"))
-    }
-
-    /// Whether every request for which the catalog was changed after an entry has a receipt.
-    pub fn has_catalog_receipts_after(&self, since: Index) -> bool {
-        self.machine
-            .with_receipts(|it| it.cover_catalog_after(since))
     }
 
     /// The index of the last entry applied here, as it changes. The state is

@@ -72,7 +72,6 @@ struct Envelope {
     /// The target's boot; `None` until the sender knows it.
     boot: Option<Boot>,
     request: Request,
-    #[serde(default)]
     report: Option<Report>,
 }
 
@@ -107,7 +106,6 @@ struct Reply {
     since_support: Option<Duration>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_full_disk: bool,
-    #[serde(default)]
     report: Option<Report>,
 }
 

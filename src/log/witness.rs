@@ -100,7 +100,7 @@ impl Witness {
         }
     }
 
-    /// Takes note of a node's report, which earlier versions do not send. Returns whether the two
+    /// Takes note of a node's report, which only members of the group get. Returns whether the two
     /// nodes may work together: neither is rolled back.
     pub(super) fn hear(&self, node: u64, report: Option<Report>) -> bool {
         let mut state = self.state.lock();

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::defaults::{DefaultChange, Sessions};
-use pyql_catalog::group::{FORMAT_DEFAULTS, FORMAT_PREDEFINED_ROLES, FORMAT_RIGHTS};
-use pyql_catalog::role::{Attributes, RoleChange, RoleOptions};
+use pyql_catalog::role::RoleOptions;
 use pyql_catalog::{Place, ScramVerifier, UserKind};
 
 use pyql_log::command::Command;
@@ -54,7 +52,7 @@ impl CatalogAdmin {
         self.group.agree_for(command, request).await.map(|()| id)
     }
 
-    /// The command for the same, with attributes and memberships.
+    /// The command that creates a user with attributes and memberships.
     pub fn role_creation(
         &self,
         id: UserId,
@@ -64,11 +62,6 @@ impl CatalogAdmin {
         options: RoleOptions,
     ) -> Result<Command> {
         check_user_name(name)?;
-        if !options.is_default() {
-            self.group
-                .catalog()
-                .expect_format(FORMAT_RIGHTS, "roles and privileges")?;
-        }
         Ok(Command::CreateUser {
             id,
             service: UserId(self.group.runtime.random_uuid()),
@@ -86,9 +79,6 @@ impl CatalogAdmin {
         if exists() {
             return Ok(());
         }
-        self.group
-            .catalog()
-            .expect_format(FORMAT_PREDEFINED_ROLES, "predefined roles")?;
         let command = Command::CreateUser {
             id,
             service: UserId(self.group.runtime.random_uuid()),
@@ -103,45 +93,6 @@ impl CatalogAdmin {
         };
         let created = self.group.agree(command).await;
         if exists() { Ok(()) } else { created }
-    }
-
-    /// The command that changes a user's password or kind. A verifier of `Some(None)` removes
-    /// the password, so that the user can no longer log in.
-    pub fn user_change(
-        &self,
-        id: UserId,
-        verifier: Option<Option<ScramVerifier>>,
-        kind: Option<UserKind>,
-        attributes: Attributes,
-    ) -> Result<Command> {
-        if !RoleOptions::default().with(attributes).is_default() {
-            self.group
-                .catalog()
-                .expect_format(FORMAT_RIGHTS, "roles and privileges")?;
-        }
-        Ok(Command::AlterUser {
-            id,
-            without_password: verifier == Some(None),
-            verifier: verifier.flatten(),
-            kind,
-            attributes,
-        })
-    }
-
-    /// The command that grants or revokes roles, or privileges on a data cluster.
-    pub fn role_change(&self, change: RoleChange) -> Result<Command> {
-        self.group
-            .catalog()
-            .expect_format(FORMAT_RIGHTS, "roles and privileges")?;
-        Ok(Command::Roles(change))
-    }
-
-    /// The command that changes the settings with which sessions start.
-    pub fn default_change(&self, of: Sessions, change: DefaultChange) -> Result<Command> {
-        self.group
-            .catalog()
-            .expect_format(FORMAT_DEFAULTS, "settings of roles and databases")?;
-        Ok(Command::Defaults(of, change))
     }
 
     /// Creates a data cluster with embedded replicas on this node. Fails with

@@ -7,7 +7,6 @@ use std::time::Duration;
 use pyql_base::error::Result;
 use pyql_catalog::Catalog;
 use pyql_catalog::budget::Limit;
-use pyql_catalog::group::FORMAT_BUDGETS;
 use pyql_leader::storage::Allowance;
 use pyql_log::command::Command;
 use pyql_log::encoded_size;
@@ -48,9 +47,6 @@ impl Budgets {
         user: Option<UserId>,
         value: Option<u64>,
     ) -> Result<()> {
-        self.group
-            .catalog()
-            .expect_format(FORMAT_BUDGETS, "limits")?;
         self.group
             .agree(Command::SetLimit { limit, user, value })
             .await?;

@@ -87,13 +87,12 @@ pub(super) fn to_program(
 ) -> Result<Remote> {
     let engine = program.engine;
     let log = group.log.clone();
-    let all_know = Box::new(move |program: &Program, format| {
+    let has_joined = Box::new(move |program: &Program| {
         // Until a join is complete, the catalog may have an earlier token.
         let has_it = |it: &Replica| matches!(&it.place, Place::Remote(known) if known == program);
         log.with_state(|state| {
             let cluster = state.catalog.cluster(id.0);
-            state.catalog.all_nodes_know(format)
-                && cluster.is_some_and(|it| it.replicas.values().any(has_it))
+            cluster.is_some_and(|it| it.replicas.values().any(has_it))
         })
     });
     let secret = group.catalog().token_key.clone();
@@ -106,7 +105,7 @@ pub(super) fn to_program(
         database,
         &group.parts.space.limits,
         secret,
-        all_know,
+        has_joined,
         admits,
     );
     let line = line.map_err(|fault| Error::internal(fault.to_string()))?;

@@ -71,15 +71,7 @@ impl GroupHandle {
         let node = parts.log.node();
         let boot = parts.log.boot();
         parts.log.confirm_election().await?;
-        let opened = parts
-            .log
-            .propose(Command::Opened {
-                node,
-                boot,
-                logs_receipts: true,
-                logs_catalog_receipts: true,
-            })
-            .await?;
+        let opened = parts.log.propose(Command::Opened { node, boot }).await?;
         let log = Arc::new(parts.log.under(opened.index));
         if log.own_term() > opened.term {
             return Err(Error::unavailable("this node no longer leads"));

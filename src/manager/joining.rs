@@ -5,11 +5,9 @@ use std::time::Duration;
 
 use dashmap::{DashMap, Entry};
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::group::FORMAT_JOINS;
 use pyql_catalog::joins::JoinChange;
 use pyql_catalog::{Cluster, Counters, EngineKind, Place, Program, Replica};
-use pyql_endpoint::line::{CONNECT_MAX, Detour, Line, ProgramLine, is_address};
-use pyql_endpoint::line::{CONNECT_MAX, PAIRED_ELSEWHERE, is_address};
+use pyql_endpoint::line::{CONNECT_MAX, is_address};
 use pyql_endpoint::message::Description;
 use pyql_endpoint::{Endpoint, Fault};
 use pyql_log::command::Command;
@@ -129,7 +127,7 @@ impl JoinManager {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let place = format!("database {} of pyql at {host}", cluster.name);
         let remote = to_program(&self.group, program.clone(), None, (cluster.id, NO_REPLICA))?;
-        // Programs of earlier versions do not know this request.
+        // The text only improves an error message, so the join does not depend on it.
         if let Err(fault) = remote.set_write_to(place).await {
             tracing::warn!(%fault, "a database was not told where other programs must write");
         }
@@ -138,9 +136,6 @@ impl JoinManager {
 
     /// Changes the rules or the tokens for joins.
     pub async fn change_joins(&self, change: JoinChange) -> Result<()> {
-        self.group
-            .catalog()
-            .expect_format(FORMAT_JOINS, "rules and limited tokens for joins")?;
         self.group.agree(Command::Joins(change)).await
     }
 

@@ -1,8 +1,8 @@
 //! Admits nodes to the group, and records what changes about them.
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::group::{FORMAT_REMOVAL, Version};
-use pyql_catalog::{KnownNode, Node, PeerAddress};
+use pyql_catalog::group::{Format, MIGRATION_HINT, Version};
+use pyql_catalog::{Catalog, KnownNode, Node, PeerAddress};
 use pyql_log::command::Command;
 use pyql_types::id::NodeId;
 use serde::{Deserialize, Serialize};
@@ -20,11 +20,11 @@ pub struct NodeRecord {
     pub peer: Option<PeerAddress>,
     /// The number of replicas of each data cluster that it keeps in its process.
     pub replicas: u32,
-    /// The memory in bytes that its process may use.
+    /// The memory in bytes that its process may use. The default lets the record of version 0.1 be
+    /// read, so that its refusal can name the reason.
     #[serde(default)]
     pub memory: u64,
-    #[serde(default)]
-    pub version: Option<Version>,
+    pub version: Version,
 }
 
 /// The answer to a node that was admitted.
@@ -34,6 +34,9 @@ pub struct Admission {
     pub group: uuid::Uuid,
     /// The nodes of the group.
     pub nodes: Vec<KnownNode>,
+    /// The format that all of them know. Versions 0.1 and 0.2 tell none.
+    #[serde(default)]
+    pub format: Format,
 }
 
 impl NodeRecord {
@@ -43,8 +46,7 @@ impl NodeRecord {
         self.address == node.address
             && self.peer == node.peer
             && self.replicas == node.replicas
-            // A leader of an earlier version does not record it.
-            && (self.memory == node.memory || node.memory == 0)
+            && self.memory == node.memory
             && self.version == node.version
     }
 }
@@ -113,15 +115,7 @@ impl NodeManager {
                 old.id
             )));
         }
-        let has_removals = catalog.epoch.is_some()
-            || !catalog.removed.is_empty()
-            || catalog.nodes.values().any(|it| it.is_leaving);
-        let needed = catalog
-            .common_format()
-            .max(if has_removals { FORMAT_REMOVAL } else { 0 });
-        if needed > 0 && !Version::knows(record.version.as_ref(), needed) {
-            return Err(refused("this version is too old for the log of the group"));
-        }
+        check_version(&record.version, &catalog)?;
         // A request to join does not prove that its sender has the key.
         let id = match nodes.find(certificate) {
             Some(known) if record.is_current(known) || sender == Some(known.id) => known.id,
@@ -133,6 +127,24 @@ impl NodeManager {
             id,
             group: self.group.log.group(),
             nodes: self.group.catalog().reachable(),
+            format: catalog.common_format(),
         })
     }
+}
+
+/// Fails if a node with this version could not read what the group may have logged.
+fn check_version(version: &Version, catalog: &Catalog) -> Result<()> {
+    let Version { release, format } = version;
+    let needed = catalog.common_format();
+    if *format >= needed {
+        return Ok(());
+    }
+    let mut message = format!(
+        "pyql {release} is too old for this group: it knows format {format}, but the log has format {needed}"
+    );
+    if *format < Format::OLDEST {
+        // Nodes of these versions print no hints.
+        message = format!("{message}. {MIGRATION_HINT}");
+    }
+    Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
 }

@@ -3,10 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use pyql_catalog::schema::Arrival;
-use pyql_catalog::{Cluster, Place, Replica, ReplicaState};
+use pyql_catalog::{Cluster, Replica, ReplicaState};
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::replica::lease::LEASE;
-use pyql_peer::keys::Expected;
 use pyql_system::ReplicaView;
 
 use super::Manager;
@@ -71,10 +70,6 @@ impl Manager {
                 replica.state.name()
             },
             lease_seconds: lease.map(|it| it.as_secs_f64()),
-            encrypted: match &replica.place {
-                Place::Remote(program) => Some(Expected::issuer_of(&program.token).is_some()),
-                Place::Embedded(_) => None,
-            },
             applied: reached,
             durable: position.as_ref().map_or(0, |position| position.durable.0),
             behind: definition.last_write.0.saturating_sub(last_known),

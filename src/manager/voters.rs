@@ -10,7 +10,6 @@ use std::time::Duration;
 use futures::future::select_ok;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::Place;
-use pyql_catalog::group::{FORMAT_REMOVAL, Version};
 use pyql_log::command::Command;
 use pyql_types::id::NodeId;
 
@@ -68,16 +67,6 @@ impl NodeManager {
             return Err(Error::new(
                 SqlState::UNDEFINED_OBJECT,
                 format!("node {id} does not exist"),
-            ));
-        }
-        let mut readers = catalog
-            .nodes
-            .values()
-            .filter(|it| it.id != id || !missing.contains_key(&id));
-        if let Some(old) = readers.find(|it| !Version::knows(it.version.as_ref(), FORMAT_REMOVAL)) {
-            return Err(needed(
-                id,
-                &format!("node {} must be upgraded first", old.id),
             ));
         }
         let stays = |place: &Place| *place != Place::Embedded(id) && !catalog.is_leaving(place);

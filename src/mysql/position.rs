@@ -6,16 +6,13 @@ use std::sync::Arc;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::{Outcomes, Result};
 use pyql_sqlite::StorageError;
-use pyql_sqlite::position::{LogPosition, pack, unpack};
+use pyql_sqlite::position::{LAYOUT, LogPosition, check_layout, pack, unpack};
 use pyql_types::id::{ClusterId, Index, SchemaVersion, TableId, Term};
 
 use super::edits;
 use super::native::Literal;
 use super::rows::Inserts;
 use super::session::{Record, Session};
-
-/// The version of the layout of all tables.
-const LAYOUT: u32 = 1;
 
 /// The names and definitions of pyql's own tables.
 pub(super) const TABLES: [(&str, &str); 6] = [
@@ -128,13 +125,18 @@ pub(super) async fn prepare(session: &mut Session, born: Index) -> Result<()> {
          VALUES (0, {LAYOUT}, {}, 0, '', 0); SELECT layout FROM _pyql_position",
         born.0
     );
-    match session.value(&sql).await? {
-        Some(LAYOUT) => Ok(()),
-        None => Err(missing("position")),
-        Some(other) => Err(StorageError::failed(format!(
-            "the database has layout {other}, this version reads {LAYOUT}"
-        ))),
-    }
+    check_layout(
+        session
+            .value(&sql)
+            .await?
+            .ok_or_else(|| missing("position"))?,
+    )
+}
+
+/// Fails if another version has made the tables.
+pub(super) async fn check_stored_layout(session: &mut Session) -> Result<()> {
+    let layout = session.value("SELECT layout FROM _pyql_position").await?;
+    layout.map_or(Ok(()), check_layout)
 }
 
 pub(super) async fn store(session: &mut Session, position: &LogPosition) -> Result<()> {

@@ -90,6 +90,7 @@ pub async fn replica(session: &mut Session) -> Result<Option<(ClusterId, Arc<Sch
     if !has("_pyql_position") {
         return Ok(None);
     }
+    position::check_stored_layout(session).await?;
     // The program must start, so that a damaged replica can be repaired.
     let schema = if has("_pyql_schema") {
         unless_damaged(position::load_schema(session).await)?

@@ -14,7 +14,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::Runtime;
 use pyql_base::tls::client::Roots;
-use pyql_catalog::group::Version;
+use pyql_catalog::group::{Format, MIGRATION_HINT, Version};
 use pyql_catalog::{Node, SYSTEM_CLUSTER};
 use pyql_endpoint::directory::keep;
 use pyql_log::{Call, Transport, no_transport};
@@ -73,7 +73,7 @@ impl Membership {
                 peer: None,
                 replicas: config.replicas,
                 memory: NodeLimits::new(config.memory_bytes, &config.data).process_bytes as u64,
-                version: Some(Version::current()),
+                version: Version::current(),
             },
             peers: None,
             pod: None,
@@ -96,8 +96,9 @@ impl Membership {
         let here = peers.own(advertised(group, peer)?);
         membership.record.peer = Some(here);
         if is_new
-            && let Some(Admission { id, group, nodes }) =
-                membership.enter(group, listener, runtime).await?
+            && let Some(Admission {
+                id, group, nodes, ..
+            }) = membership.enter(group, listener, runtime).await?
         {
             kept.insert(Kept {
                 id,
@@ -268,6 +269,17 @@ async fn join(
         attempts_max,
     };
     let answer = joining::ask(&request, runtime).await?;
-    serde_json::from_slice(&answer)
-        .map_err(|error| Error::unavailable(format!("{url} does not admit this node: {error}")))
+    let admission: Admission = serde_json::from_slice(&answer)
+        .map_err(|error| Error::unavailable(format!("{url} does not admit this node: {error}")))?;
+    if admission.format < Format::OLDEST {
+        let message =
+            format!("the group at {url} runs pyql 0.1 or 0.2, which this version cannot join");
+        let detail = format!(
+            "It has registered this node. Undo that with CALL pyql.remove_node({}).",
+            admission.id
+        );
+        let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
+        return Err(error.detail(detail).hint(MIGRATION_HINT));
+    }
+    Ok(admission)
 }

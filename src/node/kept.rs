@@ -26,7 +26,6 @@ pub(super) struct Kept {
     pub(super) id: NodeId,
     pub(super) group: uuid::Uuid,
     pub(super) nodes: Vec<KnownNode>,
-    #[serde(default)]
     pub(super) removed: BTreeSet<NodeId>,
 }
 

@@ -52,7 +52,7 @@ use crate::peer_port as peer;
 
 use config::refused_certificate;
 pub use config::{GroupConfig, Joining, NodeConfig};
-use directory::{check_citext, open_directory, raise_format};
+use directory::{open_directory, raise_format};
 use group::Membership;
 use places::Places;
 
@@ -105,10 +105,6 @@ impl Node {
             Arc::new(Membership::find(config, runtime, (&http_listener, http), peer).await?);
         let log = open_log(config, runtime, &membership).await;
         let log = log.map_err(|error| membership.refuse_log(runtime, error))?;
-        if let Err(error) = check_citext(&log.state().catalog, log.node()) {
-            log.shutdown().await;
-            return Err(error);
-        }
         membership.learn(&log.state().catalog);
         let tasks = TaskSet::new(runtime);
         let clients = TaskSet::new(runtime);

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use pyql_catalog::Catalog;
+use pyql_catalog::group::Format;
 use pyql_manager::NodeParts;
-use pyql_peer::{LEAVE, NODE, Peers, ROSTER, Roster, says_removed};
+use pyql_peer::{LEAVE, Peers, ROSTER, Roster, says_removed};
 use pyql_types::id::NodeId;
 
 use super::directory::raise_format;
@@ -64,7 +65,7 @@ impl Membership {
 
     async fn follow_catalog(&self, parts: &NodeParts, peers: &Peers) {
         let mut written = None;
-        let mut format = 0;
+        let mut format = Format::OLDEST;
         loop {
             let catalog = parts.log.state().catalog.clone();
             peers.learn(&catalog.reachable());
@@ -106,23 +107,16 @@ impl Membership {
         let Ok(record) = serde_json::to_vec(&self.record) else {
             return;
         };
-        // Earlier versions know only the second path.
-        for path in [ROSTER, NODE] {
-            match parts
-                .runtime
-                .timeout(ANSWER_MAX, peers.call(node, path, record.clone()))
-                .await
-            {
-                Ok(Ok(answer)) => {
-                    let roster: Roster = serde_json::from_slice(&answer).unwrap_or_default();
-                    peers.refuse(roster.removed);
-                    return peers.learn(&roster.nodes);
-                }
-                Ok(Err(error)) if says_removed(&error) => return peers.refuse([self.node]),
-                Ok(Err(error)) if error.kind() == std::io::ErrorKind::NotConnected => return,
-                Ok(Err(error)) => tracing::debug!(%node, %error, "no roster"),
-                Err(_) => return,
+        let call = peers.call(node, ROSTER, record);
+        match parts.runtime.timeout(ANSWER_MAX, call).await {
+            Ok(Ok(answer)) => {
+                let roster: Roster = serde_json::from_slice(&answer).unwrap_or_default();
+                peers.refuse(roster.removed);
+                peers.learn(&roster.nodes);
             }
+            Ok(Err(error)) if says_removed(&error) => peers.refuse([self.node]),
+            Ok(Err(error)) => tracing::debug!(%node, %error, "no roster"),
+            Err(_) => {}
         }
     }
 

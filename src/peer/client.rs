@@ -146,7 +146,7 @@ impl tower_service::Service<Uri> for Connector {
                 &identity,
                 &known,
                 node_of(&uri)?,
-                &[Protocol::Http],
+                Protocol::Http,
                 turns.as_deref(),
             )
             .await?;

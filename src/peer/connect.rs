@@ -35,8 +35,6 @@ pub enum Protocol {
     Http,
     /// The sessions of PostgreSQL clients: see [`super::multiplex`].
     Sessions,
-    /// One such session, with a node of an earlier version.
-    Postgresql,
 }
 
 impl Protocol {
@@ -45,7 +43,6 @@ impl Protocol {
         match self {
             Protocol::Http => b"http/1.1",
             Protocol::Sessions => b"pyql-sessions/1",
-            Protocol::Postgresql => b"postgresql",
         }
     }
 }
@@ -55,7 +52,7 @@ pub(super) async fn connect(
     identity: &PeerIdentity,
     known: &Known,
     node: NodeId,
-    offered: &[Protocol],
+    protocol: Protocol,
     turns: Option<&Turns>,
 ) -> io::Result<TlsStream<TcpStream>> {
     let peer = known.read().get(&node).map(|known| known.peer.clone());
@@ -68,7 +65,7 @@ pub(super) async fn connect(
             trusting.with_client_auth_cert(vec![identity.chain()], identity.key())
         });
     let mut config = configured.and_then(|it| it).map_err(io::Error::other)?;
-    config.alpn_protocols = offered.iter().map(|it| it.name().to_vec()).collect();
+    config.alpn_protocols = vec![protocol.name().to_vec()];
     let runtime = Runtime::current();
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the connection took too long");
     let stream = runtime

@@ -126,7 +126,7 @@ fn has_state(body: &str, state: SqlState) -> bool {
 }
 
 /// Sends the request with TLS. Only if the login names no key, it is sent without to a server
-/// that speaks none: a node of an earlier version, or a proxy.
+/// that speaks none, such as an HTTP proxy.
 async fn send<T: Serialize>(
     request: &Request<'_, T>,
     route: &reqwest::Url,

@@ -182,10 +182,12 @@ pub enum Expected {
     Key(String),
     /// This protects only against those who cannot alter the traffic.
     Anybody,
+    /// Every handshake fails.
+    Nobody,
 }
 
 impl Expected {
-    /// The server that has issued a token. `None` for tokens of earlier versions.
+    /// The server that has issued a token. `None` if the token names no key.
     pub fn issuer_of(token: &str) -> Option<Expected> {
         let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
         let claims: serde_json::Value = serde_json::from_slice(&claims).ok()?;
@@ -210,12 +212,17 @@ impl Expected {
         message: &[u8],
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        if let Expected::Key(key) = self {
-            let key = URL_SAFE_NO_PAD
-                .decode(key)
-                .map_err(|_| CertificateError::BadEncoding)?;
-            let checked = UnparsedPublicKey::new(&ED25519, key).verify(message, signed.signature());
-            checked.map_err(|_| CertificateError::BadSignature)?;
+        match self {
+            Expected::Key(key) => {
+                let key = URL_SAFE_NO_PAD
+                    .decode(key)
+                    .map_err(|_| CertificateError::BadEncoding)?;
+                let checked =
+                    UnparsedPublicKey::new(&ED25519, key).verify(message, signed.signature());
+                checked.map_err(|_| CertificateError::BadSignature)?;
+            }
+            Expected::Anybody => {}
+            Expected::Nobody => return Err(CertificateError::BadSignature.into()),
         }
         Ok(HandshakeSignatureValid::assertion())
     }

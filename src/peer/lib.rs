@@ -44,10 +44,7 @@ use trust::{Known, KnownClients};
 /// The path of the log's calls.
 pub const LOG: &str = "/log";
 
-/// The path at which a node tells the leader what has changed about itself.
-pub const NODE: &str = "/node";
-
-/// The path at which it tells any node, which answers with its [`Roster`].
+/// The path at which a node tells another one about itself. The answer is a [`Roster`].
 pub const ROSTER: &str = "/roster";
 
 /// The path at which a node asks the leader to remove it.
@@ -108,7 +105,7 @@ impl Peers {
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_client_cert_verifier(KnownClients::new(self.known.clone()))
             .with_single_cert(vec![self.identity.chain()], self.identity.key())?;
-        let protocols = [Protocol::Http, Protocol::Sessions, Protocol::Postgresql];
+        let protocols = [Protocol::Http, Protocol::Sessions];
         config.alpn_protocols = protocols.iter().map(|it| it.name().to_vec()).collect();
         Ok(TlsAcceptor::from(Arc::new(config)))
     }

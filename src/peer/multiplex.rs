@@ -44,7 +44,7 @@ const OPEN: u8 = b'O';
 const DATA: u8 = b'D';
 /// So many bytes were read.
 const READ: u8 = b'R';
-/// The sender waits until all its bytes are read. Earlier versions do not know this kind.
+/// The sender waits until all its bytes are read.
 const ASK: u8 = b'A';
 /// The sender writes no more.
 const END: u8 = b'E';

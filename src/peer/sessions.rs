@@ -6,36 +6,23 @@ use std::sync::Arc;
 use dashmap::DashMap;
 use pyql_base::runtime::{Runtime, TaskSet};
 use pyql_types::id::NodeId;
-use tokio::net::TcpStream;
 use tokio::sync::{Mutex, oneshot};
-use tokio_rustls::client::TlsStream;
-use tokio_util::either::Either;
 
 use super::connect::{Protocol, connect};
 use super::identity::PeerIdentity;
 use super::multiplex::{Multiplexer, Side, Stream};
 use super::trust::Known;
 
-/// The bytes of a session. A node of an earlier version needs a connection for each.
-pub type SessionStream = Either<Stream, Box<TlsStream<TcpStream>>>;
+/// The bytes of a session.
+pub type SessionStream = Stream;
 
 #[derive(Clone)]
 pub(super) struct Sessions {
     identity: PeerIdentity,
     known: Arc<Known>,
-    /// Each is locked while a connection is opened that may be shared.
-    newest: Arc<DashMap<NodeId, Arc<Mutex<Newest>>>>,
+    /// The last connection to each node. It is locked while the next one is opened.
+    newest: Arc<DashMap<NodeId, Arc<Mutex<Option<Multiplexer>>>>>,
     tasks: TaskSet,
-}
-
-/// The last connection to a node.
-#[derive(Default)]
-enum Newest {
-    #[default]
-    None,
-    Shared(Multiplexer),
-    /// The node has an earlier version.
-    Unshared,
 }
 
 impl Sessions {
@@ -52,36 +39,23 @@ impl Sessions {
     /// since the caller whose turn it is has always waited longest.
     pub(super) async fn open(&self, node: NodeId) -> io::Result<SessionStream> {
         let place = self.newest.entry(node).or_default().clone();
-        let newest = place.clone().lock_owned().await;
-        if let Newest::Shared(shared) = &*newest
-            && let Some(stream) = shared.open()
-        {
-            return Ok(Either::Left(stream));
+        let mut newest = place.lock_owned().await;
+        if let Some(stream) = newest.as_ref().and_then(Multiplexer::open) {
+            return Ok(stream);
         }
-        let turn = Some(newest).filter(|it| !matches!(**it, Newest::Unshared));
         let identity = self.identity.clone();
         let known = self.known.clone();
         let (answer, answered) = oneshot::channel();
         self.tasks.spawn("sessions", async move {
-            let offered = [Protocol::Sessions, Protocol::Postgresql];
-            let connection = match connect(&identity, &known, node, &offered, None).await {
+            let connection = match connect(&identity, &known, node, Protocol::Sessions, None).await
+            {
                 Ok(connection) => connection,
                 Err(error) => return drop(answer.send(Err(error))),
             };
-            let mut newest = match turn {
-                Some(newest) => newest,
-                None => place.lock_owned().await,
-            };
-            if connection.get_ref().1.alpn_protocol() != Some(Protocol::Sessions.name()) {
-                *newest = Newest::Unshared;
-                return drop(answer.send(Ok(Either::Right(Box::new(connection)))));
-            }
             let shared = Multiplexer::default();
-            let stream = shared.open().map(Either::Left);
+            let stream = shared.open();
             drop(answer.send(stream.ok_or(io::ErrorKind::NotConnected.into())));
-            if let Newest::Shared(earlier) =
-                std::mem::replace(&mut *newest, Newest::Shared(shared.clone()))
-            {
+            if let Some(earlier) = newest.replace(shared.clone()) {
                 earlier.end_when_unused();
             }
             drop(newest);

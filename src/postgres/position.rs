@@ -6,16 +6,13 @@ use std::sync::Arc;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::{Outcomes, unless_damaged};
 use pyql_sqlite::StorageError;
-use pyql_sqlite::position::{LogPosition, pack, unpack};
+use pyql_sqlite::position::{LAYOUT, LogPosition, check_layout, pack, unpack};
 use pyql_types::id::{ClusterId, Index, SchemaVersion, Term};
 
 use super::session::Session;
 use super::values::Parameter;
 use super::{edits, privileges};
 use crate::errors::{Fields, storage_error};
-
-/// The version of these tables' layout.
-const LAYOUT: i64 = 1;
 
 const CREATE: &str = "
 SET client_min_messages = warning;
@@ -60,13 +57,13 @@ HAVING array_agg(shown ORDER BY attnum) FILTER (WHERE shown = ANY (columns)) IS 
 ORDER BY 2";
 
 /// Fails if another version has made the tables, whose columns may differ.
-async fn check_layout(session: &mut Session) -> Result<(), StorageError> {
+pub(super) async fn check_stored_layout(session: &mut Session) -> Result<(), StorageError> {
     let sql = "SELECT to_jsonb(p) ->> 'layout' FROM pyql.position AS p";
     for row in session.fetch(sql, Vec::new()).await? {
         let layout: Option<&str> = row.field(0)?;
-        if let Some(other) = layout.filter(|it| it.parse() != Ok(LAYOUT)) {
-            let message = format!("the database has layout {other}, this version reads {LAYOUT}");
-            return Err(StorageError::failed(message));
+        // A column that another program has damaged is repaired later.
+        if let Some(Ok(layout)) = layout.map(str::parse) {
+            check_layout(layout)?;
         }
     }
     Ok(())
@@ -83,7 +80,7 @@ pub(super) async fn prepare(session: &mut Session, born: Index) -> Result<(), St
     }
     session.run("BEGIN").await?;
     session.run(CREATE).await?;
-    check_layout(session).await?;
+    check_stored_layout(session).await?;
     for row in session.fetch(UNDO, Vec::new()).await? {
         let statement: &str = row.field(0)?;
         tracing::warn!(statement, "another program has changed the schema pyql");

@@ -152,6 +152,7 @@ pub async fn replica(
     if session.fetch(sql, Vec::new()).await?.is_empty() {
         return Ok(None);
     }
+    position::check_stored_layout(session).await?;
     match position::load_cluster(session).await? {
         Some(cluster) => {
             // The program must start, so that a damaged replica can be repaired.

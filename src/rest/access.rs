@@ -4,8 +4,7 @@
 //! The key that signs tokens never leaves the data directory. Without the file,
 //! a new key is made, and all earlier tokens are invalid.
 
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::path::Path;
 
 use axum::http::StatusCode;
 use pyql_auth::header::Credentials;
@@ -31,8 +30,6 @@ use super::pairing::{PAIRING_FILE, Pairing};
 /// The files in the data directory.
 const KEY_FILE: &str = "token_key";
 const USER_FILE: &str = "user";
-/// While this one exists, calls of nodes are refused without TLS.
-const TLS_ONLY_FILE: &str = "tls_only";
 
 /// The id in the tokens of this program's own service account.
 const SERVICE: UserId = UserId(Uuid::nil());
@@ -42,8 +39,6 @@ pub(super) struct Access {
     user: Option<User>,
     passwords: Passwords,
     pub(super) logins: Logins,
-    tls_only_file: PathBuf,
-    is_tls_only: AtomicBool,
     pub(super) pairing: Pairing,
 }
 
@@ -91,12 +86,9 @@ impl Access {
                 Some(user)
             }
         };
-        let tls_only_file = config.data.join(TLS_ONLY_FILE);
         let token = token_of(&key).ok_or_else(|| Error::internal("the token cannot be signed"))?;
         Ok(Access {
             pairing: Pairing::load(&config.data, &key, &token, runtime)?,
-            is_tls_only: runtime.disk().exists(&tls_only_file).into(),
-            tls_only_file,
             key,
             user,
             logins: Logins::default(),
@@ -112,23 +104,6 @@ impl Access {
     /// Returns a token that does not expire, for programs that use this one.
     pub(super) fn token(&self) -> Option<String> {
         token_of(&self.key)
-    }
-
-    pub(super) fn is_tls_only(&self) -> bool {
-        self.is_tls_only.load(Ordering::Relaxed) || self.pairing.is_paired()
-    }
-
-    /// Refuses calls without TLS from now on, also after a restart.
-    pub(super) async fn require_tls(&self) {
-        if self.is_tls_only.swap(true, Ordering::Relaxed) {
-            return;
-        }
-        let runtime = Runtime::current();
-        let file = self.tls_only_file.clone();
-        let disk = runtime.disk();
-        if let Err(error) = runtime.blocking(move || disk.write(&file, b"")).await {
-            tracing::warn!(%error, "after a restart, TLS is optional until a node calls");
-        }
     }
 
     pub(super) async fn check(&self, credentials: Credentials) -> Result<(), Failure> {

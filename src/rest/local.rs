@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::Response;
 use pyql_auth::header::Credentials;
-use pyql_endpoint::message::{PAIRING_KEY, TLS_ONLY};
+use pyql_endpoint::message::{FORMAT_HEADER, PAIRING_KEY, is_supported_format};
 use pyql_frontend_http::audit;
 use pyql_frontend_http::credentials::credentials;
 use pyql_frontend_http::error::{Failure, ok};
@@ -35,25 +35,18 @@ impl FromRequestParts<Arc<Served>> for Local {
     }
 }
 
-/// A node that calls the replica. The handshake of TLS has authenticated it, unless it is
-/// of an earlier version.
-pub(super) struct Node(Option<OverTls>);
+/// A node that calls the replica. The handshake of TLS has authenticated it.
+pub(super) struct Node(OverTls);
 
 impl Node {
     /// Fails if the connection is no longer good enough. With 421, the node sends its call again
     /// over a new one.
     pub(super) fn check(&self, served: &Served) -> Result<(), Failure> {
-        match &self.0 {
-            Some(tls) if !served.access.pairing.accepts(tls) => Err(Failure::error(
-                StatusCode::MISDIRECTED_REQUEST,
-                "calls to this replica now need another key",
-            )),
-            None if served.access.is_tls_only() => Err(Failure::error(
-                StatusCode::FORBIDDEN,
-                "calls to this replica need TLS",
-            )),
-            _ => Ok(()),
+        if served.access.pairing.accepts(&self.0) {
+            return Ok(());
         }
+        let text = "calls to this replica now need another key";
+        Err(Failure::error(StatusCode::MISDIRECTED_REQUEST, text))
     }
 }
 
@@ -61,16 +54,17 @@ impl FromRequestParts<Arc<Served>> for Node {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, served: &Arc<Served>) -> Result<Node, Failure> {
-        let node = Node(parts.extensions.get().cloned());
+        let plain = || Failure::error(StatusCode::FORBIDDEN, "calls to this replica need TLS");
+        let node = Node(parts.extensions.get().cloned().ok_or_else(plain)?);
         node.check(served)?;
-        let Some(tls) = &node.0 else {
-            return Local::from_request_parts(parts, served).await.map(|_| node);
-        };
-        if let Some(Ok(key)) = parts.headers.get(PAIRING_KEY).map(|it| it.to_str()) {
-            served.access.pairing.pair(tls, key).await;
+        if !is_supported_format(parts.headers.get(FORMAT_HEADER)) {
+            // These nodes show only the status, so the reason must be in this log.
+            let text = "the nodes run pyql 0.1 or 0.2, with which this version cannot work";
+            tracing::warn!("{text}");
+            return Err(Failure::error(StatusCode::UPGRADE_REQUIRED, text));
         }
-        if parts.headers.contains_key(TLS_ONLY) {
-            served.access.require_tls().await;
+        if let Some(Ok(key)) = parts.headers.get(PAIRING_KEY).map(|key| key.to_str()) {
+            served.access.pairing.pair(&node.0, key).await;
         }
         Ok(node)
     }

@@ -70,7 +70,7 @@ impl Pairing {
             .clone()
     }
 
-    pub(super) fn is_paired(&self) -> bool {
+    fn is_paired(&self) -> bool {
         self.paired.load().is_some()
     }
 

@@ -16,9 +16,10 @@ use hyper_util::rt::TokioIo;
 use pyql_base::error::{Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_base::tls::client::Roots;
+use pyql_catalog::group::Format;
 use pyql_endpoint::channel::{Channel, PROTOCOL};
 
-use pyql_endpoint::message::PATH;
+use pyql_endpoint::message::{FORMAT_HEADER, PATH};
 use pyql_frontend_http::error::Failure;
 use pyql_manager::joining::rows_of_another;
 use pyql_peer::joining;
@@ -120,7 +121,7 @@ async fn call(
     node.check(&served)?;
     let answer = receive(&served, &bytes).await;
     let answer = answer.ok_or_else(|| wrong("this is not a call"))?;
-    Ok(Response::new(Body::from(answer)))
+    Ok(([(FORMAT_HEADER, Format::own().0)], Body::from(answer)).into_response())
 }
 
 /// Answers a call. Nodes that have released the replica give up their pairing.

@@ -288,7 +288,7 @@ impl World {
                 peer,
                 replicas: 1,
                 memory: 0,
-                version: Some(Version::current()),
+                version: Version::current(),
             };
             dispatch
                 .manager()?

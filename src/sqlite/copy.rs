@@ -12,7 +12,6 @@ use pyql_vfs::wal_index;
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::{Connection, OpenFlags};
 
-use super::apply::Database;
 use super::file::beside;
 use super::position::{self, LogPosition};
 use super::{StorageError, file, stored_schema};
@@ -83,8 +82,7 @@ pub(super) fn copy_from(
         let lost = "the index of a write-ahead log was truncated meanwhile";
         return Err(StorageError::failed(lost));
     }
-    // The copy may go to an earlier version.
-    stored_schema::store(&Database::new(copy), &schema)?;
+    drop(copy);
     file.sync_all().map_err(io)?;
     tell(rows, rows);
     Ok((standing, schema))

@@ -20,12 +20,9 @@ pub const OUTCOME_WINDOW: u64 = 4096;
 /// after which its commit goes through the whole page cache.
 const FORGET_EVERY: u64 = 128;
 
-/// The version of these tables' layout. A file with another version is not
-/// opened.
-pub(super) const LAYOUT: i64 = 1;
-
-/// The layout while `_pyql_schema_changes` has rows, which earlier versions would miss.
-pub(super) const LAYOUT_WITH_CHANGES: i64 = 2;
+/// The version of the tables and of the encoded schema in which a replica of any engine keeps its
+/// state. Versions 0.1 and 0.2 wrote 1 or 2.
+pub const LAYOUT: i64 = 3;
 
 const CREATE: &str = "
 CREATE TABLE IF NOT EXISTS _pyql_position (
@@ -99,16 +96,26 @@ fn create(connection: &Connection, born: Index, is_users: bool) -> Result<(), St
         "INSERT OR IGNORE INTO _pyql_schema VALUES (0, ?1)",
         [pack(&Schema::empty())?],
     )?;
-    let layout: i64 =
-        connection.query_row("SELECT layout FROM _pyql_position", [], |row| row.get(0))?;
-    if !(LAYOUT..=LAYOUT_WITH_CHANGES).contains(&layout) {
-        // The file is not renamed, because the version that wrote it can read
-        // it.
-        return Err(StorageError::failed(format!(
-            "the file has layout {layout}, this version reads up to {LAYOUT_WITH_CHANGES}"
-        )));
+    check_stored_layout(connection)
+}
+
+pub(super) fn check_stored_layout(connection: &Connection) -> Result<(), StorageError> {
+    check_layout(connection.query_row("SELECT layout FROM _pyql_position", [], |row| row.get(0))?)
+}
+
+/// Fails unless a database has [`LAYOUT`]. The error is not [`StorageError::Unreadable`], which
+/// would start a repair, because the version that has written the database can read it.
+pub fn check_layout(layout: i64) -> Result<(), StorageError> {
+    match layout {
+        LAYOUT => Ok(()),
+        ..LAYOUT => Err(StorageError::failed(
+            "the database is a replica of pyql 0.1 or 0.2, which this version cannot read: back its \
+             data cluster up with that version, and free its tables with that version's pyql rest --release",
+        )),
+        _ => Err(StorageError::failed(format!(
+            "the database has layout {layout}, but this version reads only layout {LAYOUT}"
+        ))),
     }
-    Ok(())
 }
 
 /// The applied index in the connection's current snapshot.

@@ -11,7 +11,7 @@ use rusqlite::Connection;
 
 use super::StorageError;
 use super::apply::Database;
-use super::position::{LAYOUT, LAYOUT_WITH_CHANGES, pack, unpack};
+use super::position::{pack, unpack};
 
 /// The changes of one entry may be kept for each so many tables of the schema.
 const TABLES_PER_ENTRY: usize = 32;
@@ -20,20 +20,15 @@ const TABLES_PER_ENTRY: usize = 32;
 const ENTRIES_MAX: usize = 128;
 
 pub(super) fn load(connection: &Connection) -> Result<Arc<Schema>, StorageError> {
-    let (content, layout): (Vec<u8>, i64) = connection.query_row(
-        "SELECT content, layout FROM _pyql_schema JOIN _pyql_position USING (id)",
-        [],
-        |row| Ok((row.get(0)?, row.get(1)?)),
-    )?;
+    let content: Vec<u8> =
+        connection.query_row("SELECT content FROM _pyql_schema", [], |row| row.get(0))?;
     let mut schema: Schema = unpack(&content)?;
-    if layout == LAYOUT_WITH_CHANGES {
-        let sql = "SELECT steps FROM _pyql_schema_changes ORDER BY place";
-        let mut statement = connection.prepare(sql)?;
-        for steps in statement.query_map([], |row| row.get::<_, Vec<u8>>(0))? {
-            let steps: Vec<Vec<SchemaChange>> = unpack(&steps?)?;
-            let applied = schema.apply_steps(steps.iter().map(Vec::as_slice));
-            applied.map_err(|error| StorageError::failed(format!("stored changes: {error}")))?;
-        }
+    let sql = "SELECT steps FROM _pyql_schema_changes ORDER BY place";
+    let mut statement = connection.prepare(sql)?;
+    for steps in statement.query_map([], |row| row.get::<_, Vec<u8>>(0))? {
+        let steps: Vec<Vec<SchemaChange>> = unpack(&steps?)?;
+        let applied = schema.apply_steps(steps.iter().map(Vec::as_slice));
+        applied.map_err(|error| StorageError::failed(format!("stored changes: {error}")))?;
     }
     Ok(Arc::new(schema))
 }
@@ -41,9 +36,7 @@ pub(super) fn load(connection: &Connection) -> Result<Arc<Schema>, StorageError>
 /// Stores the whole schema.
 pub(super) fn store(database: &Database, schema: &Schema) -> Result<(), StorageError> {
     database.execute("UPDATE _pyql_schema SET content = ?1", [pack(schema)?])?;
-    if set_layout(database, LAYOUT)? {
-        database.execute("DELETE FROM _pyql_schema_changes", [])?;
-    }
+    database.execute("DELETE FROM _pyql_schema_changes", [])?;
     Ok(())
 }
 
@@ -60,13 +53,7 @@ pub(super) fn store_changed(
     }
     let sql = "INSERT INTO _pyql_schema_changes (steps) VALUES (?1)";
     database.execute(sql, [pack(&steps)?])?;
-    set_layout(database, LAYOUT_WITH_CHANGES).map(drop)
-}
-
-/// Returns whether the file had another layout.
-fn set_layout(database: &Database, layout: i64) -> Result<bool, StorageError> {
-    let sql = "UPDATE _pyql_position SET layout = ?1 WHERE layout <> ?1";
-    Ok(database.execute(sql, [layout])? > 0)
+    Ok(())
 }
 
 #[cfg(test)]
@@ -79,17 +66,17 @@ mod tests {
     use crate::{copy, position, testing};
 
     #[test]
-    fn a_schema_is_loaded_with_its_changes_and_copied_without() {
+    fn a_schema_is_loaded_and_copied_with_its_changes() {
         let directory = tempfile::tempdir().unwrap();
         let database = Database::new(Connection::open_in_memory().unwrap());
         let connection = database.connection();
         position::prepare(connection, Index(0), false).unwrap();
-        let layout = |connection: &Connection| -> i64 {
-            let sql = "SELECT layout FROM _pyql_position";
+        let count_changes = |connection: &Connection| -> i64 {
+            let sql = "SELECT count(*) FROM _pyql_schema_changes";
             connection.query_row(sql, [], |row| row.get(0)).unwrap()
         };
         let mut schema = Schema::empty();
-        let mut layouts = Vec::new();
+        let mut counts = Vec::new();
         for id in 20_000..20_070 {
             let create = |id| {
                 let table = testing::table_of(id, &format!("t{id}"), &[("id", Type::Int8)]);
@@ -103,14 +90,14 @@ mod tests {
             schema.apply_steps(steps).unwrap();
             store_changed(&database, &steps, &schema).unwrap();
             assert_eq!(*load(connection).unwrap(), schema);
-            layouts.push(layout(connection));
+            counts.push(count_changes(connection));
         }
-        assert!(layouts[..31].iter().all(|it| *it == LAYOUT));
-        assert_eq!(layouts[63..], [2, 2, 1, 2, 2, 1, 2]);
+        assert_eq!(counts[..31], [0; 31]);
+        assert_eq!(counts[63..], [1, 2, 0, 1, 2, 0, 1]);
 
         let target = directory.path().join("copy.db");
         copy::copy_from(connection, &target, &|_, _| {}).unwrap();
         let copy = Connection::open(target).unwrap();
-        assert_eq!((layout(&copy), &*load(&copy).unwrap()), (LAYOUT, &schema));
+        assert_eq!(*load(&copy).unwrap(), schema);
     }
 }

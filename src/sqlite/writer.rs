@@ -143,7 +143,7 @@ impl Writer {
         position::prepare(&connection, born, is_users)?;
         let standing = position::load(&connection)?;
         let schema = stored_schema::load(&connection)?;
-        // A file of an earlier version has no triggers. One that lacks a table must open, to be repaired.
+        // Another program may have dropped the triggers. A file that lacks a table must open, to be repaired.
         if is_users && let Err(error) = user_file::guard::install(&connection, &schema) {
             tracing::warn!(%error, "writes of other programs are not refused until the next repair");
         }

@@ -284,8 +284,6 @@ pub struct ReplicaView {
     pub address: String,
     /// For how long it may still answer strong reads.
     pub lease_seconds: Option<f64>,
-    /// Whether its program is called with TLS; `None` for the replica of a node.
-    pub encrypted: Option<bool>,
 }
 
 /// An advisory lock as `pg_locks` shows it.

@@ -13,7 +13,7 @@ use super::value::{int, list, oid, optional};
 use super::{CatalogView, object};
 
 /// The columns of `pyql.replicas`.
-const REPLICAS: [(&str, Type); 18] = [
+const REPLICAS: [(&str, Type); 17] = [
     ("id", Type::Int8),
     ("endpoint", Type::Uuid),
     ("engine", Type::Text),
@@ -31,7 +31,6 @@ const REPLICAS: [(&str, Type); 18] = [
     ("cluster", Type::Text),
     ("address", Type::Text),
     ("lease_seconds", Type::Float8),
-    ("encrypted", Type::Bool),
 ];
 
 /// The relations of schema `pyql`.
@@ -149,7 +148,7 @@ fn nodes(view: &CatalogView) -> Vec<Row> {
                 Value::text(&*node.address),
                 optional(seen.map(|seen| seen.state)),
                 seen.and_then(|seen| seen.behind).map_or(Value::Null, int),
-                optional(node.version.as_ref().map(|it| it.release.as_str())),
+                Value::text(&*node.version.release),
             ]
         })
         .collect()
@@ -201,7 +200,6 @@ fn replicas(view: &CatalogView) -> Vec<Row> {
             Value::text(&*replica.cluster),
             Value::text(&*replica.address),
             replica.lease_seconds.map_or(Value::Null, Value::Float),
-            replica.encrypted.map_or(Value::Null, Value::Bool),
         ]
     };
     view.live.replicas().iter().map(row).collect()

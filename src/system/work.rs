@@ -44,7 +44,6 @@ pub struct SessionView {
 pub struct Client {
     pub address: Option<SocketAddr>,
     /// The address to which it has connected.
-    #[serde(default)]
     pub server: Option<SocketAddr>,
     pub is_encrypted: bool,
 }

@@ -69,7 +69,7 @@ impl Disk {
     }
 
     /// Takes the permissions of group and others from all that lies in a
-    /// directory: earlier versions left files readable for all.
+    /// directory: files that were copied there may be readable for all.
     pub fn protect_files(&self, directory: &Path) -> io::Result<()> {
         for entry in fs::read_dir(directory)? {
             let entry = entry?;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use pyql_catalog::group::Version;
 use pyql_frontend_http::checkup::{Checkup, Examined, ExaminedProgram, Vitals};
 
 use super::findings::{Finding, or_ok};
@@ -77,7 +78,7 @@ fn node(node: &Examined, has_leader: bool) -> Option<Finding> {
         ),
         None => Finding::warning(
             says("does not tell its clock, disk and certificate"),
-            "Upgrade it. If it has the same version, it has not heard of this admin yet.",
+            "It has not heard of this admin yet. Try again when it has caught up.",
         ),
         Some(vitals) if vitals.is_rolled_back => Finding::problem(
             says("was started from an older copy of its directory, and has no vote"),
@@ -189,8 +190,7 @@ fn bytes(count: u64) -> String {
 pub(super) fn versions(checkup: &Checkup) -> Vec<Finding> {
     let mut nodes_by_version = BTreeMap::<_, Vec<String>>::new();
     for node in &checkup.nodes {
-        let version = node.version.as_ref();
-        let version = version.map_or((0, "unknown"), |it| (it.format, &*it.release));
+        let version = (node.version.format, &*node.version.release);
         let nodes = nodes_by_version.entry(version).or_default();
         nodes.push(node.id.to_string());
     }
@@ -201,12 +201,9 @@ pub(super) fn versions(checkup: &Checkup) -> Vec<Finding> {
     let text = versions.collect::<Vec<_>>().join("; ");
     let advice = "Finish the upgrade, one node at a time. New features wait for the last one.";
     let mixed = (nodes_by_version.len() > 1).then(|| Finding::warning(text.clone(), advice));
-    let answering = checkup.programs.iter().filter(|it| it.failure.is_none());
-    let others = answering.filter_map(|program| {
-        let version = program.machine.as_ref().map(|it| &it.version);
-        let is_usual =
-            version.is_some_and(|it| nodes_by_version.contains_key(&(it.format, &*it.release)));
-        let release = version.map_or("0.1.0", |it| &it.release);
+    let others = checkup.programs.iter().filter_map(|program| {
+        let Version { release, format } = &program.machine.as_ref()?.version;
+        let is_usual = nodes_by_version.contains_key(&(*format, release.as_str()));
         let text = format!(
             "{} has version {release}, unlike the nodes",
             name_of(program)
@@ -242,7 +239,6 @@ pub(super) fn certificates(checkup: &Checkup) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use pyql_catalog::group::Version;
     use pyql_endpoint::message::Machine;
 
     use super::*;
@@ -254,7 +250,7 @@ mod tests {
             id,
             address: format!("n{id}:8080"),
             is_voter: true,
-            version: Some(Version::current()),
+            version: Version::current(),
             answers: true,
             vitals: Some(Vitals {
                 in_quorum: true,
@@ -319,8 +315,8 @@ mod tests {
             "Problem: the disk of node 3",
         );
         check(
-            |it, _| it.version = None,
-            "Warning: unknown (format 0) on node 3; ",
+            |node, _| node.version.release = "0.0.1".to_owned(),
+            "Warning: 0.0.1 (format ",
         );
         check(
             |_, it| it.certificate_ends = Some(-1),
@@ -346,15 +342,18 @@ mod tests {
             time: 0,
             disk: Some([5 << 20, 1 << 30]),
         };
+        let mut outdated = neglected.clone();
+        outdated.version.release = "0.0.1".to_owned();
+        outdated.disk = None;
         checkup.programs = vec![
             program("a:1", Some(neglected), Some([9 * SECOND; 2])),
-            program("b:1", None, None),
+            program("b:1", Some(outdated), None),
             program("c:1", None, None),
         ];
         let expected = "\
 Warning: pyql rest at c:1: no answer
 Warning: pyql rest at a:1 has 5 MiB of 1.0 GiB free
-Warning: pyql rest at b:1 has version 0.1.0, unlike the nodes
+Warning: pyql rest at b:1 has version 0.0.1, unlike the nodes
 Warning: pyql rest at a:1 is 9.0 s ahead of node 1";
         assert_eq!(found(&checkup, [0, 0]), expected);
     }

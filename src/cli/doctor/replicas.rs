@@ -25,7 +25,6 @@ struct Replica {
     reason: Option<String>,
     rows_done: Option<u64>,
     seconds_left: Option<f64>,
-    encrypted: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -61,10 +60,6 @@ fn replica(replica: &Replica) -> Option<Finding> {
         text = format!("{text}, {note}");
     }
     Some(match (replica.id, replica.state.as_str()) {
-        (_, "in_sync") if replica.encrypted == Some(false) => Finding::warning(
-            format!("{text}, but calls to it are not encrypted"),
-            "Upgrade its `pyql rest` and let it join again; see docs/encryption.md.",
-        ),
         (_, "in_sync") => return None,
         (None, _) if replica.rows_done.is_none() => Finding::problem(
             text,

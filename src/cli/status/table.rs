@@ -121,8 +121,7 @@ fn seconds(row: &Json, column: &str) -> String {
     seconds.map(|it| format!("{it:.1}s")).unwrap_or_default()
 }
 
-/// Returns a value as text; an empty text for null, and if an older node does not
-/// know the column.
+/// Returns a value as text; an empty text for null and for a missing column.
 fn cell(row: &Json, column: &str) -> String {
     row.get(column).map(text).unwrap_or_default()
 }
@@ -152,7 +151,6 @@ fn note(replica: &Json) -> String {
         number("rows_per_second").map(|it| format!("{it:.0} rows/s")),
         number("seconds_left").map(|it| format!("{it:.0} s left")),
         Some(cell(replica, "reason")),
-        (replica["encrypted"] == false).then(|| "not encrypted".to_owned()),
     ];
     let parts = parts.into_iter().flatten().filter(|part| !part.is_empty());
     parts.collect::<Vec<_>>().join(", ")

@@ -33,7 +33,6 @@ mod evaluator;
 mod exclusion;
 mod existing;
 mod fired;
-pub mod format;
 mod found;
 mod growth;
 mod insert;

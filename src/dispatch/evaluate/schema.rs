@@ -24,7 +24,6 @@ use pyql_types::Value;
 use pyql_types::id::{Index, TableId};
 
 use super::evaluator::{Evaluator, Interrupted};
-use super::format::check_format;
 use super::found::Found;
 use super::queries::{CHILD, count_of_rows};
 use crate::read;
@@ -42,7 +41,6 @@ impl Evaluator<'_> {
         for change in &statement.changes {
             self.count_hidden_keys(change).await?;
         }
-        check_format(&statement.changes, &self.schema, &self.context.catalog)?;
         let changed = statement.changes.iter().filter_map(SchemaChange::table);
         check_storable(&self.schema.apply(&statement.changes)?, changed)?;
         Box::pin(self.count_growth(&statement.changes)).await?;

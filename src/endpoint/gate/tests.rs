@@ -17,7 +17,7 @@ async fn strong_reads_need_a_lease_that_holds() {
     let may = async |incarnation| gate.enter(Level::Strong, incarnation).await.is_ok();
     assert!(!may(incarnation).await, "never granted");
     let grant = |asked, millis, opening| Grant {
-        incarnation: None,
+        incarnation: gate.incarnation(),
         asked,
         for_time: Duration::from_millis(millis),
         opening: Index(opening),

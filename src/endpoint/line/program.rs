@@ -1,7 +1,6 @@
 //! The connections to the program beside a database.
 //!
-//! They use mutual TLS ([`pyql_peer::keys`]), unless the token is from a program of an earlier
-//! version. Only the token decides that, never an answer from the network.
+//! They use mutual TLS; see [`pyql_peer::keys`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +9,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use pyql_base::limits::NodeLimits;
-use pyql_catalog::group::{FORMAT_PAIRING, FORMAT_TLS};
+use pyql_catalog::group::Format;
 use pyql_catalog::{Program, TokenKey};
 use pyql_peer::joining;
 use pyql_peer::joining::AnyError;
@@ -23,7 +22,7 @@ use super::bounds;
 use super::resolver::{Admits, FORBIDDEN, Resolver, literal};
 use crate::Fault;
 use crate::channel::{Channel, PROTOCOL};
-use crate::message::{Outcome, PAIRING_KEY, PATH, TLS_ONLY};
+use crate::message::{FORMAT_HEADER, Outcome, PAIRING_KEY, PATH, is_supported_format};
 
 /// The time limit for connecting to a program, including the TLS handshake.
 pub const CONNECT_MAX: Duration = Duration::from_secs(5);
@@ -35,14 +34,14 @@ const LARGE_ANSWER_BYTES: usize = 2 << 20;
 /// it accepts: it may be released and then paired.
 const RESENDS_MAX: usize = 2;
 
-/// Says whether this program has joined, and every node that may lead knows a format.
-type AllKnow = Box<dyn Fn(&Program, u32) -> bool + Send + Sync>;
+/// Says whether this program has joined. Only then is it paired.
+type HasJoined = Box<dyn Fn(&Program) -> bool + Send + Sync>;
 
 pub struct ProgramLine {
     target: ArcSwap<Target>,
     /// The secret of the group.
     secret: Option<TokenKey>,
-    all_know: AllKnow,
+    has_joined: HasJoined,
     admits: Admits,
     pub(super) database: Option<Uuid>,
     limits: Arc<NodeLimits>,
@@ -55,8 +54,7 @@ struct Target {
     program: Program,
     client: reqwest::Client,
     url: reqwest::Url,
-    /// `None` without TLS.
-    keys: Option<Arc<Caller>>,
+    keys: Arc<Caller>,
 }
 
 impl Target {
@@ -66,26 +64,17 @@ impl Target {
         admits: &Admits,
     ) -> Result<Target, AnyError> {
         let url = reqwest::Url::parse(&format!("http://{}{PATH}", program.address))?;
-        let builder = joining::builder(CONNECT_MAX).dns_resolver(Resolver(admits.clone()));
-        let (client, url, keys) = match Expected::issuer_of(&program.token) {
-            Some(server) => {
-                let keys = Caller::new(&program.token, secret.map(|it| &*it.0))?;
-                let tls = server.client(Some(keys.clone()))?;
-                (
-                    builder
-                        .https_only(true)
-                        .tls_backend_preconfigured(tls)
-                        .build()?,
-                    with_tls(url).ok_or("the address has no host")?,
-                    Some(keys),
-                )
-            }
-            None => (builder.tls_certs_only([]).build()?, url, None),
-        };
+        let server = Expected::issuer_of(&program.token).unwrap_or(Expected::Nobody);
+        let keys = Caller::new(&program.token, secret.map(|secret| &*secret.0))?;
+        let client = joining::builder(CONNECT_MAX)
+            .dns_resolver(Resolver(admits.clone()))
+            .https_only(true)
+            .tls_backend_preconfigured(server.client(Some(keys.clone()))?)
+            .build()?;
         Ok(Target {
             program,
             client,
-            url,
+            url: with_tls(url).ok_or("the address has no host")?,
             keys,
         })
     }
@@ -98,7 +87,7 @@ impl ProgramLine {
         database: Option<Uuid>,
         limits: &Arc<NodeLimits>,
         secret: Option<TokenKey>,
-        all_know: AllKnow,
+        has_joined: HasJoined,
         admits: Admits,
     ) -> Result<ProgramLine, Fault> {
         let target = Target::new(program, secret.as_ref(), &admits);
@@ -106,7 +95,7 @@ impl ProgramLine {
         Ok(ProgramLine {
             target: ArcSwap::from_pointee(target),
             secret,
-            all_know,
+            has_joined,
             admits,
             database,
             limits: limits.clone(),
@@ -136,6 +125,10 @@ impl ProgramLine {
         let mut answer = self.send(call.clone()).await?;
         if !answer.status().is_success() {
             return Err(self.unreachable(&format!("it answers {}", answer.status())));
+        }
+        if !is_supported_format(answer.headers().get(FORMAT_HEADER)) {
+            let reason = "it runs pyql 0.1 or 0.2, with which this version cannot work: upgrade it";
+            return Err(Fault::Failed(reason.to_owned()));
         }
         let mut bytes = Vec::new();
         // Only a long answer makes it worth looking at what was asked.
@@ -183,9 +176,12 @@ impl ProgramLine {
                 .request(&target, Method::POST)
                 .body(call.clone())
                 .send();
-            let answer = sent.await.map_err(|error| match &target.keys {
-                Some(keys) if keys.is_stranger() => Fault::PairedElsewhere(self.address()),
-                _ => self.unreachable(&reason(&error)),
+            let answer = sent.await.map_err(|error| {
+                if target.keys.is_stranger() {
+                    Fault::PairedElsewhere(self.address())
+                } else {
+                    self.unreachable(&reason(&error))
+                }
             })?;
             if answer.status() != StatusCode::MISDIRECTED_REQUEST {
                 return Ok(answer);
@@ -224,14 +220,10 @@ impl ProgramLine {
 
     fn request(&self, target: &Target, method: Method) -> RequestBuilder {
         let request = target.client.request(method, target.url.clone());
-        let all_know = |format| (self.all_know)(&target.program, format);
-        match target.keys.as_ref().map(|it| it.pairing_key()) {
-            None => request.header("Authentication", format!("Token {}", target.program.token)),
-            Some(Some(key)) if all_know(FORMAT_PAIRING) => {
-                request.header(TLS_ONLY, "1").header(PAIRING_KEY, key)
-            }
-            Some(_) if all_know(FORMAT_TLS) => request.header(TLS_ONLY, "1"),
-            Some(_) => request,
+        let request = request.header(FORMAT_HEADER, Format::own().0);
+        match target.keys.pairing_key() {
+            Some(key) if (self.has_joined)(&target.program) => request.header(PAIRING_KEY, key),
+            _ => request,
         }
     }
 }

@@ -66,7 +66,7 @@ fn catalog(last: ReplicaState) -> Catalog {
         replicas: 1,
         since: Index(1),
         boot: None,
-        version: None,
+        version: pyql_catalog::group::Version::current(),
         is_leaving: false,
         successor: None,
     };

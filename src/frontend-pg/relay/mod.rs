@@ -286,7 +286,6 @@ impl Relay {
             || unsent
                 .as_ref()
                 .is_some_and(|it| self.reads.is_last_plain(it));
-        // An older version would run requests that it is only to answer.
         let accepted = if only_answers { COMMITTED } else { RESUMES };
         let error = match (found, unsent) {
             (Ok((answer, leader)), Some(unsent)) if answer == accepted => {
@@ -438,7 +437,6 @@ impl Leader {
             session: introduction.session,
             client: introduction.client,
             resumes: true,
-            takes_answers_ahead: true,
             ..Introduction::default()
         };
         let found = async {

@@ -79,7 +79,7 @@ impl Replicas {
                 for_time: LEASE,
                 opening,
                 log,
-                incarnation: Some(position.incarnation),
+                incarnation: position.incarnation,
             })
         })
     }

@@ -18,6 +18,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Catalog, Cluster, SchemaUndo, Settled};
 use pyql_types::id::{
@@ -59,10 +60,6 @@ pub struct Opening {
     pub boot: Boot,
     pub index: Index,
     pub term: Term,
-    #[serde(default)]
-    pub logs_receipts: bool,
-    #[serde(default)]
-    pub logs_catalog_receipts: bool,
 }
 
 /// The complete replicated state, including data that are needed only to apply
@@ -74,7 +71,6 @@ pub(super) struct Machine {
     term: Term,
     opening: Option<Opening>,
     recent: Recent,
-    #[serde(default)]
     pub(super) receipts: Receipts,
     /// The pieces of transactions whose last entry has not arrived yet, by the
     /// id that they have in common.
@@ -112,6 +108,10 @@ impl Machine {
         opening: Option<Index>,
         command: Option<&Command>,
     ) -> Answer {
+        debug_assert!(
+            command.is_none_or(|command| command.format() <= Format::own()),
+            "entry {index} was proposed before all nodes knew its format"
+        );
         self.applied = index;
         self.term = term;
         let newest = self.opening.map(|opening| opening.index);
@@ -129,19 +129,12 @@ impl Machine {
                 Ok(Answer::default())
             }
             Some(Command::Schema(entry)) => Ok(self.schema(index, entry)),
-            Some(Command::Opened {
-                node,
-                boot,
-                logs_receipts,
-                logs_catalog_receipts,
-            }) => {
+            Some(Command::Opened { node, boot }) => {
                 self.open(Opening {
                     node: *node,
                     boot: *boot,
                     index,
                     term,
-                    logs_receipts: *logs_receipts,
-                    logs_catalog_receipts: *logs_catalog_receipts,
                 });
                 Ok(Answer::default())
             }
@@ -204,11 +197,6 @@ impl Machine {
     }
 
     fn open(&mut self, opening: Opening) {
-        self.receipts.open(
-            opening.index,
-            opening.logs_receipts,
-            opening.logs_catalog_receipts,
-        );
         self.opening = Some(opening);
         // The transactions of these pieces ended with the previous sequencer.
         self.parts.clear();

@@ -52,15 +52,6 @@ impl LoggedReceipt {
 pub(crate) struct Receipts {
     sessions: Newest<u64>,
     clients: BTreeMap<ClusterId, Newest<u128>>,
-    /// Whether the leader logs receipts. Older versions do not.
-    are_logged: bool,
-    /// The opening since which all leaders have.
-    #[serde(default)]
-    logged_since: Index,
-    /// The opening since which all leaders have also logged those of changes of the catalog.
-    #[serde(default)]
-    catalog_since: Option<Index>,
-    #[serde(default)]
     signals: BTreeMap<ClusterId, Signals>,
 }
 
@@ -82,12 +73,7 @@ impl Receipts {
     /// The last receipt of a session; `None` if it is unknown whether it has one after `since`.
     pub(crate) fn of_session(&self, session: u64, since: Index) -> Option<Option<LoggedReceipt>> {
         let found = self.sessions.by_key.get(&session).cloned();
-        (self.are_logged && (found.is_some() || since >= self.sessions.forgotten)).then_some(found)
-    }
-
-    /// Whether every request for which the catalog was changed after an entry has a receipt.
-    pub(crate) fn cover_catalog_after(&self, since: Index) -> bool {
-        self.catalog_since.is_some_and(|it| it <= since)
+        (found.is_some() || since >= self.sessions.forgotten).then_some(found)
     }
 
     pub(crate) fn with_signals<T>(
@@ -95,24 +81,7 @@ impl Receipts {
         cluster: ClusterId,
         read: impl FnOnce(&Signals) -> T,
     ) -> T {
-        read(
-            self.signals
-                .get(&cluster)
-                .unwrap_or(&Signals::since(self.logged_since)),
-        )
-    }
-
-    /// Notes the opening of a leader.
-    pub(super) fn open(&mut self, index: Index, are_logged: bool, cover_catalog: bool) {
-        self.catalog_since = cover_catalog.then(|| self.catalog_since.unwrap_or(index));
-        if !std::mem::replace(&mut self.are_logged, are_logged) {
-            self.logged_since = index;
-            self.signals.clear();
-            self.sessions = Newest {
-                forgotten: index,
-                ..Newest::default()
-            };
-        }
+        read(self.signals.get(&cluster).unwrap_or(&Signals::default()))
     }
 
     pub(super) fn note(
@@ -128,8 +97,7 @@ impl Receipts {
             receipt: receipt.clone(),
         };
         if receipt.signal.is_some() || receipt.phase.is_some() {
-            let signals = self.signals.entry(cluster);
-            let signals = signals.or_insert_with(|| Signals::since(self.logged_since));
+            let signals = self.signals.entry(cluster).or_default();
             if let Some(signal) = &receipt.signal {
                 signals.note(index, transaction, signal);
             }
@@ -243,19 +211,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_of_the_catalog_are_known_only_since_the_last_leader_of_an_older_version() {
-        let mut receipts = Receipts::default();
-        for (index, cover_catalog) in [(1, true), (5, false), (9, true), (12, true)] {
-            receipts.open(Index(index), true, cover_catalog);
-        }
-        assert!(!receipts.cover_catalog_after(Index(8)));
-        assert!(receipts.cover_catalog_after(Index(9)));
-    }
-
-    #[test]
     fn a_forgotten_receipt_is_not_taken_for_a_missing_one() {
         let mut receipts = Receipts::default();
-        receipts.open(Index(1), true, true);
         for number in 0..=SESSIONS_MAX as u64 {
             let relayed = Relayed {
                 session: number,
@@ -277,9 +234,5 @@ mod tests {
         assert_eq!(receipts.of_session(0, Index(1)), None);
         assert_eq!(receipts.of_session(0, Index(2)), Some(None));
         assert!(matches!(receipts.of_session(1, Index(1)), Some(Some(_))));
-        // A leader of an older version may have logged a later request.
-        receipts.open(Index(20_000), false, false);
-        receipts.open(Index(20_010), true, true);
-        assert_eq!(receipts.of_session(1, Index(20_005)), None);
     }
 }

@@ -16,7 +16,6 @@ const NOTIFICATION_BYTES_MAX: usize = 4 << 20;
 pub struct Signals {
     /// By the numbers of their sessions.
     pub locks: BTreeMap<u64, LoggedLocks>,
-    #[serde(default)]
     pub prepared: Prepared,
     notifications: BTreeMap<Turn, (TransactionId, Vec<Arc<Notification>>)>,
     bytes: usize,
@@ -33,14 +32,6 @@ pub struct LoggedLocks {
 }
 
 impl Signals {
-    /// The signals of a data cluster of which nothing is known before an entry.
-    pub(super) fn since(index: Index) -> Signals {
-        Signals {
-            forgotten: Turn(index, 0),
-            ..Signals::default()
-        }
-    }
-
     /// The notifications after one turn and up to another; `None` if some are missing.
     pub fn between(&self, after: Turn, upto: Turn) -> Option<Vec<Arc<Notification>>> {
         let later = self.notifications.range(Turn(after.0, after.1 + 1)..);

@@ -385,8 +385,6 @@ fn pieces_apply_only_with_their_last_entry_and_sequencer() {
     let opened = Command::Opened {
         node: NodeId(1),
         boot: Boot(7),
-        logs_receipts: true,
-        logs_catalog_receipts: true,
     };
     let mut run = Run::ready();
     assert_eq!(run.apply(&part(1)), Answer::default());
@@ -517,8 +515,6 @@ fn commands_of_an_earlier_sequencer_have_no_effect() {
     let open = |boot| Command::Opened {
         node: NodeId(1),
         boot: Boot(boot),
-        logs_receipts: true,
-        logs_catalog_receipts: true,
     };
     run.apply(&open(1));
     let opening = run.0.applied;
@@ -552,15 +548,13 @@ fn node_ids_and_names_are_unique() {
         peer: None,
         memory: 0,
         replicas: 1,
-        version: None,
+        version: pyql_catalog::group::Version::current(),
     };
     let mut run = Run::default();
     run.apply(&add(1, "one", "a:1"));
     run.apply(&Command::Opened {
         node: NodeId(1),
         boot: Boot(3),
-        logs_receipts: true,
-        logs_catalog_receipts: true,
     });
     assert_eq!(run.refusal(&add(1, "two", "a:1")), "42710");
     assert_eq!(run.refusal(&add(2, "one", "a:1")), "42710");
@@ -586,7 +580,7 @@ fn any_command() -> impl Strategy<Value = Command> {
             transaction: id(number),
         }),
         1 => (0..60u64).prop_map(|floor| Command::Floor(Index(floor))),
-        1 => Just(Command::Opened { node: NodeId(1), boot: Boot(7), logs_receipts: true, logs_catalog_receipts: true }),
+        1 => Just(Command::Opened { node: NodeId(1), boot: Boot(7), }),
         2 => (0..5u64, prop::bool::ANY).prop_map(|(number, fine)| {
             replica(number, if fine { ReplicaState::InSync } else { ReplicaState::OutOfSync })
         }),

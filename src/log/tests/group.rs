@@ -242,14 +242,7 @@ fn a_leader_that_was_replaced_and_elected_again_cannot_complete_old_writes() {
         let open = async |log: &Log| {
             let node = log.node();
             let boot = log.boot();
-            let opened = log
-                .propose(Command::Opened {
-                    node,
-                    boot,
-                    logs_receipts: true,
-                    logs_catalog_receipts: true,
-                })
-                .await;
+            let opened = log.propose(Command::Opened { node, boot }).await;
             log.under(opened.expect("it leads").index)
         };
         let old = group.leader().await;

@@ -34,17 +34,10 @@ fn a_single_node_leads_and_restores_its_state() {
             peer: None,
             memory: 0,
             replicas: 1,
-            version: None,
+            version: pyql_catalog::group::Version::current(),
         };
         log.propose(register).await.expect("it leads");
-        let done = log
-            .propose(Command::Opened {
-                node,
-                boot,
-                logs_receipts: true,
-                logs_catalog_receipts: true,
-            })
-            .await;
+        let done = log.propose(Command::Opened { node, boot }).await;
         let done = done.expect("it leads");
         assert_eq!(done.answer, Answer::default());
         assert_eq!(*log.applied().borrow(), done.index);

@@ -34,13 +34,12 @@ use pyql_manager::detour::{DETOUR, Detours};
 use pyql_manager::members::NodeRecord;
 use pyql_manager::{NodeManager, NodeParts};
 use pyql_peer::multiplex::{Multiplexer, Side};
-use pyql_peer::{LEAVE, LOG, NODE, OUTCOME, Protocol, READS};
+use pyql_peer::{LEAVE, LOG, OUTCOME, Protocol, READS};
 use pyql_types::id::NodeId;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
-use tokio_util::either::Either;
 
 /// The maximum number of connections from other nodes without a session.
 const CONNECTIONS_MAX: usize = 1024;
@@ -102,9 +101,7 @@ impl Server {
         let Some(caller) = certificate.and_then(|it| peers.owner(it)) else {
             return;
         };
-        let agreed = |it: Protocol| stream.get_ref().1.alpn_protocol() == Some(it.name());
-        let is_shared = agreed(Protocol::Sessions);
-        if !is_shared && !agreed(Protocol::Postgresql) {
+        if stream.get_ref().1.alpn_protocol() != Some(Protocol::Sessions.name()) {
             return self.calls(stream, caller, peer, &place).await;
         }
         let server = self.clone();
@@ -113,18 +110,10 @@ impl Server {
             if let Err(error) = move_to_current_threads(stream.get_mut().0) {
                 tracing::debug!(%peer, %error, "sessions stay on the threads of the log");
             }
-            let served = async {
-                if is_shared {
-                    server.sessions(stream, peer, place).await
-                } else {
-                    drop(place);
-                    server.pg.clone().relayed(Either::Right(stream), peer).await
-                }
-            };
             tokio::select! {
                 biased;
                 () = peers.removal(caller) => {}
-                () = served => {}
+                () = server.sessions(stream, peer, place) => {}
             }
         };
         let _ = self.statements.spawn("relayed sessions", serving).await;
@@ -142,7 +131,7 @@ impl Server {
         let _busy = place.busy();
         let accept = |stream| {
             std::iter::from_fn(|| sessions.try_join_next()).for_each(pyql_frontend::report);
-            sessions.spawn(self.pg.clone().relayed(Either::Left(stream), peer));
+            sessions.spawn(self.pg.clone().relayed(stream, peer));
         };
         let stopping = async {
             self.parts.stopped.cancelled().await;
@@ -220,7 +209,7 @@ impl Server {
             PATH => self.parts.host.receive(&bytes).await,
             LEAVE => self.dismiss(caller).await,
             OUTCOME => self.outcome(&bytes).await,
-            _ => self.register(&bytes, caller, path == NODE).await,
+            _ => self.register(&bytes, caller).await,
         };
         match answer {
             Some(answer) => Response::new(Body::from(answer)),
@@ -235,7 +224,7 @@ impl Server {
 
     /// Registers what has changed about a node, which only the node itself may
     /// tell. Returns the roster.
-    async fn register(&self, bytes: &[u8], caller: NodeId, must_lead: bool) -> Option<Vec<u8>> {
+    async fn register(&self, bytes: &[u8], caller: NodeId) -> Option<Vec<u8>> {
         let record: NodeRecord = serde_json::from_slice(bytes).ok()?;
         let peers = self.parts.peers.as_ref()?;
         let own = record
@@ -243,10 +232,8 @@ impl Server {
             .as_ref()
             .filter(|it| peers.owner(&it.certificate) == Some(caller))?;
         peers.moved(caller, &own.address);
-        match self.nodes() {
-            Some(nodes) => drop(nodes.admit_from(Some(caller), &record).await.ok()?),
-            None if must_lead => return None,
-            None => {}
+        if let Some(nodes) = self.nodes() {
+            nodes.admit_from(Some(caller), &record).await.ok()?;
         }
         let mut roster = peers.roster();
         roster.nodes.retain(|it| !roster.removed.contains(&it.id));

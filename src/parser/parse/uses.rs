@@ -16,10 +16,6 @@ pub struct Uses {
     pub calls: BTreeSet<String>,
     /// All other names, among which are those of views.
     pub names: BTreeSet<String>,
-    /// Those of them that follow `::`.
-    pub casts: BTreeSet<String>,
-    /// WITH TIES, TABLESAMPLE, SEARCH or CYCLE, if one has such a clause.
-    pub rare_clause: Option<&'static str>,
 }
 
 /// The words that begin a clause of SELECT, if they are not in parentheses.
@@ -65,15 +61,6 @@ impl Uses {
                 None => !matches!(word, "select" | "with" | "values" | "table"),
                 _ => matches!(word, "insert" | "update" | "delete" | "share" | "into"),
             };
-            let previous = at.checked_sub(1).map(|it| &tokens[it].token);
-            match (previous, word) {
-                (Some(Token::Punctuation("::")), _) => drop(self.casts.insert(text.to_owned())),
-                (Some(Token::Punctuation(")")), "search") => self.rare_clause = Some("SEARCH"),
-                (Some(Token::Punctuation(")")), "cycle") => self.rare_clause = Some("CYCLE"),
-                (_, "ties") if before == Some("with") => self.rare_clause = Some("WITH TIES"),
-                (_, "tablesample") => self.rare_clause = Some("TABLESAMPLE"),
-                _ => {}
-            }
             let next = tokens.get(at + 1).map(|it| &it.token);
             let all = if matches!(next, Some(Token::Punctuation("("))) {
                 &mut self.calls

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::authors::Authors;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::group::FORMAT_AUTHORS;
 use pyql_catalog::rights::RightsChange;
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::function::Function;
@@ -65,9 +64,6 @@ impl Definer<'_> {
     /// object that the statement has changed.
     pub(super) fn record_authors(&mut self) -> Result<()> {
         let context = self.binding.context;
-        if !context.catalog.all_nodes_know(FORMAT_AUTHORS) {
-            return Ok(());
-        }
         let before = self.binding.schema;
         let users = [
             context.catalog.user_named(&context.actor.login),

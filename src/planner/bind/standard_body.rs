@@ -105,7 +105,8 @@ impl Definer<'_> {
                     &[format!("{shown} depends on {what}")],
                 ));
             }
-            self.notices.push(format!("drop cascades to {shown}"));
+            self.notices
+                .push(format!("drop cascades to {shown}").into());
             self.remove_routine(routine)?;
             self.drop_routines_without_types(cascade)?;
             self.drop_constant_users(cascade)?;

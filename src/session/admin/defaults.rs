@@ -2,6 +2,7 @@
 
 use pyql_base::error::{Error, Result};
 use pyql_catalog::defaults::{DefaultChange, Sessions};
+use pyql_log::command::Command;
 use pyql_parser::admin::NewDefault;
 
 use super::Administration;
@@ -115,12 +116,6 @@ impl Administration<'_> {
         if concerns_log {
             self.need_admin()?;
         }
-        let command = self
-            .env
-            .dispatch
-            .manager()?
-            .admin
-            .default_change(of, change)?;
-        self.change_roles(command).await
+        self.change_roles(Command::Defaults(of, change)).await
     }
 }

@@ -114,9 +114,7 @@ impl Administration<'_> {
                 grantees: users,
                 is_revoke,
             };
-            return self
-                .change_roles(self.env.dispatch.manager()?.admin.role_change(change)?)
-                .await;
+            return self.change_roles(Command::Roles(change)).await;
         }
         let mut access = cluster.access.clone();
         for user in users.into_iter().filter(|_| has_connect) {
@@ -305,7 +303,7 @@ impl Administration<'_> {
                     grantees: users.clone(),
                     is_revoke: true,
                 };
-                let command = self.env.dispatch.manager()?.admin.role_change(change)?;
+                let command = Command::Roles(change);
                 self.env
                     .dispatch
                     .clusters

@@ -54,12 +54,13 @@ impl Administration<'_> {
             None => None,
         };
         let kind = given.admin.map(kind);
-        let command =
-            self.env
-                .dispatch
-                .manager()?
-                .admin
-                .user_change(id, verifier, kind, given.attributes)?;
+        let command = Command::AlterUser {
+            id,
+            without_password: verifier == Some(None),
+            verifier: verifier.flatten(),
+            kind,
+            attributes: given.attributes,
+        };
         self.change_roles(command).await
     }
 
@@ -166,8 +167,7 @@ impl Administration<'_> {
             grantees,
             is_revoke,
         };
-        self.change_roles(self.env.dispatch.manager()?.admin.role_change(change)?)
-            .await
+        self.change_roles(Command::Roles(change)).await
     }
 
     /// Creates the predefined roles among `names`, which only an admin can be the first to grant.

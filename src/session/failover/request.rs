@@ -43,8 +43,6 @@ pub struct ClientRequest {
     is_resent: bool,
     /// Whether the session could not be restored, and serves only to answer a committed request.
     only_answers: bool,
-    /// Whether the log would have a receipt if the request had changed users or data clusters.
-    covers_catalog: bool,
     /// Whether the front end can send an answer to the client's node before the commit.
     answers_ahead: bool,
     /// Whether advisory locks were logged since [`ClientRequest::take_logged_locks`].
@@ -91,8 +89,6 @@ pub enum Recalled {
     Committed,
     /// The request has changed nothing.
     Nothing,
-    /// The request has changed no rows or tables. Older versions do not tell more.
-    NoRows,
 }
 
 /// How a statement is answered in a request that may have been sent before.
@@ -364,19 +360,13 @@ impl ClientRequest {
     /// Looks the request up in the log; see [`crate::Session::recall`].
     pub(crate) async fn recall(&mut self, env: &Environment, since: Index) -> Result<Recalled> {
         let cluster = env.database.cluster();
-        self.covers_catalog = cluster.log.has_catalog_receipts_after(since);
-        let nothing = if self.covers_catalog {
-            Recalled::Nothing
-        } else {
-            Recalled::NoRows
-        };
         let Some(own) = self.relayed else {
-            return Ok(nothing);
+            return Ok(Recalled::Nothing);
         };
         let is_recent = |other: Relayed| other.request >= own.request;
         let found = cluster.log.session_receipt(own.session, since)?;
         let Some(logged) = found.filter(|last| last.receipt.relayed.is_some_and(is_recent)) else {
-            return Ok(nothing);
+            return Ok(Recalled::Nothing);
         };
         if logged.receipt.relayed != Some(own) {
             return Err(unknown("with it the answers to several transactions"));
@@ -388,7 +378,7 @@ impl ClientRequest {
             let effect = cluster.replicas.effect_of(logged.index, logged.transaction);
             let rows = match effect.await? {
                 Effect::Wrote(rows) => rows,
-                Effect::Nothing => return Ok(nothing),
+                Effect::Nothing => return Ok(Recalled::Nothing),
                 Effect::Forgotten => {
                     return Err(unknown("the outcome of the request is no longer stored"));
                 }
@@ -480,7 +470,6 @@ impl ClientRequest {
     fn catalog_action(&mut self, statement: &Statement) -> Result<RepeatAction> {
         let recorded = &mut self.recorded;
         match statement {
-            _ if !self.covers_catalog => Err(unknown_change()),
             _ if !recorded.is_recalled && recorded.is_cancelled => Err(cancelled()),
             _ if !recorded.is_recalled => Ok(RepeatAction::Run),
             // Its receipt comes before its steps, each of which can be repeated.

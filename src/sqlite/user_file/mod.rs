@@ -92,9 +92,11 @@ pub fn sizes(path: &Path, names: Vec<String>) -> Result<BTreeMap<String, u64>, S
 }
 
 fn load_replica(connection: &Connection) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError> {
-    let cluster = load_cluster(connection)?;
-    let found = cluster.map(|it| Ok((it, stored_schema::load(connection)?)));
-    found.transpose()
+    let Some(cluster) = load_cluster(connection)? else {
+        return Ok(None);
+    };
+    super::position::check_stored_layout(connection)?;
+    Ok(Some((cluster, stored_schema::load(connection)?)))
 }
 
 /// Opens the file as other programs do. Fails if it cannot be a replica.

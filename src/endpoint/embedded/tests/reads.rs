@@ -51,7 +51,7 @@ async fn reads_at_once_need_all_that_others_wait_for() {
     embedded.stable_at(Index(6));
     assert_eq!(ids_now(embedded, &strong), None, "no lease");
     let grant = |opening| Grant {
-        incarnation: None,
+        incarnation: here.incarnation,
         asked: embedded.gate.now(),
         for_time: Duration::from_secs(60),
         opening: Index(opening),
@@ -91,7 +91,7 @@ async fn reads_are_answered_from_one_snapshot_at_their_level() {
     let asked = replica.embedded.apply(beat.clone()).await.unwrap().asks;
     beat.stable = Index(6);
     beat.grant = Some(Grant {
-        incarnation: None,
+        incarnation: here.incarnation,
         asked,
         for_time: Duration::from_secs(60),
         opening: Index(5),

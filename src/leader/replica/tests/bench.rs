@@ -254,14 +254,7 @@ impl Bench {
         make_cluster(&log, count).await;
         let node = log.node();
         let boot = log.boot();
-        let opened = log
-            .propose(Command::Opened {
-                node,
-                boot,
-                logs_receipts: true,
-                logs_catalog_receipts: true,
-            })
-            .await;
+        let opened = log.propose(Command::Opened { node, boot }).await;
         let leadership = Leadership::new(runtime.clone(), opened.expect("it leads").index);
         let tasks = TaskSet::new(&runtime);
         if proves {
