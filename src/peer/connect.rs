@@ -13,7 +13,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::identity::PeerIdentity;
-use super::trust::{self, Known, OneServer};
+use super::trust::{self, Known, OneServer, TlsVerifier};
 
 /// The time for which a handshake waits for its turn.
 const TURN_MAX: Duration = Duration::from_millis(300);
@@ -60,7 +60,7 @@ pub(super) async fn connect(
     let configured = ClientConfig::builder_with_provider(trust::provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map(|builder| {
-            let server = OneServer::new(peer.certificate);
+            let server = TlsVerifier::new(OneServer(peer.certificate), None);
             let trusting = builder.dangerous().with_custom_certificate_verifier(server);
             trusting.with_client_auth_cert(vec![identity.chain()], identity.key())
         });

@@ -19,17 +19,16 @@ use pyql_base::tls::TlsError;
 use ring::hmac;
 use ring::signature::{ED25519, ED25519_PUBLIC_KEY_LEN, UnparsedPublicKey};
 use rustls::client::ResolvesClientCert;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::client::danger::HandshakeSignatureValid;
 use rustls::sign::CertifiedKey;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
     SignatureScheme,
 };
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::TlsAcceptor;
 
-use super::trust::{NAME, provider};
+use super::trust::{NAME, TlsVerifier, Trust, provider};
 
 /// What precedes the 32 bytes of an Ed25519 key in PKCS #8 (RFC 8410, section 7).
 const PKCS8_HEAD: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
@@ -76,7 +75,9 @@ impl Key {
         let builder = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?;
         let builder = match client {
-            Some(client) => builder.with_client_cert_verifier(Arc::new(client)),
+            Some(client) => {
+                builder.with_client_cert_verifier(TlsVerifier::new(client.key, client.hint))
+            }
             None => builder.with_no_client_auth(),
         };
         Ok(Arc::new(builder.with_single_cert(self.chain()?, self.private())?).into())
@@ -200,16 +201,24 @@ impl Expected {
             .with_protocol_versions(&[&rustls::version::TLS13])?;
         let builder = builder
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(self));
+            .with_custom_certificate_verifier(TlsVerifier::new(self, None));
         Ok(match own {
             Some(keys) => builder.with_client_cert_resolver(keys),
             None => builder.with_no_client_auth(),
         })
     }
+}
 
-    fn check(
+impl Trust for Expected {
+    /// A certificate only wraps a key, which the signature proves.
+    fn accepts(&self, _: &CertificateDer<'_>) -> bool {
+        true
+    }
+
+    fn check_signature(
         &self,
         message: &[u8],
+        _: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         match self {
@@ -226,76 +235,8 @@ impl Expected {
         }
         Ok(HandshakeSignatureValid::assertion())
     }
-}
 
-impl ServerCertVerifier for Expected {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Err(CertificateError::BadSignature.into())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        _: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.check(message, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        vec![SignatureScheme::ED25519]
-    }
-}
-
-impl ClientCertVerifier for Client {
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.hint.as_slice()
-    }
-
-    fn verify_client_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        Ok(ClientCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Err(CertificateError::BadSignature.into())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        _: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.key.check(message, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+    fn schemes(&self) -> Vec<SignatureScheme> {
         vec![SignatureScheme::ED25519]
     }
 }

@@ -39,7 +39,7 @@ use identity::PeerIdentity;
 pub use roster::Roster;
 pub use sessions::SessionStream;
 use sessions::Sessions;
-use trust::{Known, KnownClients};
+use trust::{Known, TlsVerifier};
 
 /// The path of the log's calls.
 pub const LOG: &str = "/log";
@@ -103,7 +103,7 @@ impl Peers {
     pub fn acceptor(&self) -> Result<TlsAcceptor, TlsError> {
         let mut config = ServerConfig::builder_with_provider(trust::provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
-            .with_client_cert_verifier(KnownClients::new(self.known.clone()))
+            .with_client_cert_verifier(TlsVerifier::new(self.known.clone(), None))
             .with_single_cert(vec![self.identity.chain()], self.identity.key())?;
         let protocols = [Protocol::Http, Protocol::Sessions];
         config.alpn_protocols = protocols.iter().map(|it| it.name().to_vec()).collect();

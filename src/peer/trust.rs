@@ -1,7 +1,8 @@
-//! Which certificates a node accepts: those of the other nodes, byte by byte.
-//! Names and dates in them do not matter.
+//! Whom the ends of a TLS 1.3 connection accept. Nodes accept the certificates of the other nodes,
+//! byte by byte. Names and dates in certificates never matter.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::io;
 use std::sync::Arc;
 
@@ -32,32 +33,62 @@ fn refused() -> Error {
     Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure)
 }
 
-/// Checks that a handshake was signed with the key of the certificate.
-fn check_signature(
-    message: &[u8],
-    certificate: &CertificateDer<'_>,
-    signature: &DigitallySignedStruct,
-) -> Result<HandshakeSignatureValid, Error> {
-    let algorithms = ring::default_provider().signature_verification_algorithms;
-    verify_tls13_signature(message, certificate, signature, &algorithms)
-}
+/// Decides who may be at the other end of a connection.
+pub(super) trait Trust: Debug + Send + Sync {
+    fn accepts(&self, certificate: &CertificateDer<'_>) -> bool;
 
-fn schemes() -> Vec<SignatureScheme> {
-    let algorithms = ring::default_provider().signature_verification_algorithms;
-    algorithms.supported_schemes()
+    /// Checks the signature of a handshake, by default against the key of the certificate.
+    fn check_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let algorithms = ring::default_provider().signature_verification_algorithms;
+        verify_tls13_signature(message, certificate, signature, &algorithms)
+    }
+
+    fn schemes(&self) -> Vec<SignatureScheme> {
+        let algorithms = ring::default_provider().signature_verification_algorithms;
+        algorithms.supported_schemes()
+    }
 }
 
 /// Accepts only the node with this certificate.
 #[derive(Debug)]
-pub(super) struct OneServer(Vec<u8>);
+pub(super) struct OneServer(pub(super) Vec<u8>);
 
-impl OneServer {
-    pub(super) fn new(certificate: Vec<u8>) -> Arc<OneServer> {
-        Arc::new(OneServer(certificate))
+impl Trust for OneServer {
+    fn accepts(&self, certificate: &CertificateDer<'_>) -> bool {
+        certificate.as_ref() == self.0
     }
 }
 
-impl ServerCertVerifier for OneServer {
+/// Accepts the nodes that are known at the time of the handshake.
+impl Trust for Arc<Known> {
+    fn accepts(&self, certificate: &CertificateDer<'_>) -> bool {
+        let known = self.read();
+        known
+            .values()
+            .any(|node| certificate.as_ref() == node.peer.certificate)
+    }
+}
+
+/// Lets rustls verify servers or clients by a [`Trust`].
+#[derive(Debug)]
+pub(super) struct TlsVerifier<T> {
+    trust: T,
+    /// Tells a client which certificate the server asks for.
+    hint: Option<DistinguishedName>,
+}
+
+impl<T: Trust> TlsVerifier<T> {
+    pub(super) fn new(trust: T, hint: Option<DistinguishedName>) -> Arc<TlsVerifier<T>> {
+        Arc::new(TlsVerifier { trust, hint })
+    }
+}
+
+impl<T: Trust> ServerCertVerifier for TlsVerifier<T> {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -66,11 +97,10 @@ impl ServerCertVerifier for OneServer {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if certificate.as_ref() == self.0 {
-            Ok(ServerCertVerified::assertion())
-        } else {
-            Err(refused())
-        }
+        let is_accepted = self.trust.accepts(certificate);
+        is_accepted
+            .then(ServerCertVerified::assertion)
+            .ok_or_else(refused)
     }
 
     fn verify_tls12_signature(
@@ -88,32 +118,17 @@ impl ServerCertVerifier for OneServer {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        check_signature(message, certificate, signature)
+        self.trust.check_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        schemes()
+        self.trust.schemes()
     }
 }
 
-/// Accepts the nodes that are known at the time of the handshake.
-pub(super) struct KnownClients(Arc<Known>);
-
-impl std::fmt::Debug for KnownClients {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("KnownClients")
-    }
-}
-
-impl KnownClients {
-    pub(super) fn new(known: Arc<Known>) -> Arc<KnownClients> {
-        Arc::new(KnownClients(known))
-    }
-}
-
-impl ClientCertVerifier for KnownClients {
+impl<T: Trust> ClientCertVerifier for TlsVerifier<T> {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
+        self.hint.as_slice()
     }
 
     fn verify_client_cert(
@@ -122,13 +137,10 @@ impl ClientCertVerifier for KnownClients {
         _: &[CertificateDer<'_>],
         _: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let known = self.0.read();
-        let mut certificates = known.values().map(|node| &node.peer.certificate);
-        if certificates.any(|known| certificate.as_ref() == known) {
-            Ok(ClientCertVerified::assertion())
-        } else {
-            Err(refused())
-        }
+        let is_accepted = self.trust.accepts(certificate);
+        is_accepted
+            .then(ClientCertVerified::assertion)
+            .ok_or_else(refused)
     }
 
     fn verify_tls12_signature(
@@ -146,10 +158,10 @@ impl ClientCertVerifier for KnownClients {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        check_signature(message, certificate, signature)
+        self.trust.check_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        schemes()
+        self.trust.schemes()
     }
 }
