@@ -349,6 +349,14 @@ pub(super) async fn changed(place: &Place, cluster: &str, change: &str) -> Vec<S
         .await
         .expect("it can be changed");
     leaves(place, cluster).await;
+    // On a busy machine it may first have left for being slow, before any hash has found the change.
+    let began = Instant::now();
+    while place.is_in_sync(cluster).await.is_ok()
+        && !place.differences(cluster, &["idle"]).await.is_empty()
+        && began.elapsed() < REACH_MAX
+    {
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
     repaired(place, cluster, load).await
 }
 
