@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits;
 use pyql_types::{Type, Value, array};
 
 /// Returns `array[index]…`, or NULL if an index is out of bounds or the number
@@ -46,7 +47,14 @@ pub fn stack(element: Type, arrays: Vec<Value>) -> Result<Value> {
         other => other,
     };
     let mut dimensions: Option<Vec<(i32, i32)>> = None;
-    let mut values = Vec::new();
+    // The arrays may all be one value, so the result can be far larger than what is allocated.
+    let lengths = arrays.iter().map(|array| match array {
+        Value::Array(array) => array.values.len(),
+        _ => 0,
+    });
+    let length = lengths.sum::<usize>();
+    limits::check_allocation(length.saturating_mul(size_of::<Value>()))?;
+    let mut values = Vec::with_capacity(length);
     let count = arrays.len() as i32;
     for array in &arrays {
         let (here, inner): (&[(i32, i32)], &[Value]) = match array {
