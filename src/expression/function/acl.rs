@@ -5,33 +5,30 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::privilege::PRIVILEGES;
-use pyql_types::{Row, Type, Value};
+use pyql_types::{Array, Row, Type, Value};
 
-use super::arguments::{array, int, text};
+use super::arguments::text;
 use super::array::one_dimensional;
 use super::definition::{Definition, rows, scalar};
 use super::{Call, names};
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar("acldefault", "char oid -> text[]", default_privileges).stable(),
-    rows(
+    scalar!("acldefault", fn(Call, char, oid) -> [text], default_privileges).stable(),
+    rows!(
         "aclexplode",
-        "text[] -> (grantor oid, grantee oid, privilege_type text, is_grantable bool)",
+        fn(Call, [text]) -> (
+            grantor: oid, grantee: oid, privilege_type: text, is_grantable: bool
+        ),
         explode,
-    )
-    .stable(),
-    rows(
-        "pg_options_to_table",
-        "text[] -> (option_name text, option_value text)",
-        options,
-    ),
+    ).stable(),
+    rows!("pg_options_to_table", fn([text]) -> (option_name: text, option_value: text), options),
 ]];
 
 /// Returns the default privileges of all users and of the owner for this kind
 /// of object.
-fn default_privileges(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let kind = text(&arguments[0])?;
-    let (everybody, own) = match &**kind {
+fn default_privileges(call: &Call<'_>, kind: &str, oid: i64) -> Result<Value> {
+    let (everybody, own) = match kind {
         "c" => ("", ""),
         "r" => ("", "arwdDxt"),
         "s" => ("", "rwU"),
@@ -48,7 +45,7 @@ fn default_privileges(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             return Err(Error::new(SqlState::INTERNAL_ERROR, message));
         }
     };
-    let owner = role(call, &arguments[1])?;
+    let owner = role(call, oid)?;
     let items = [("", everybody), (owner.as_str(), own)];
     let items = items
         .into_iter()
@@ -58,8 +55,7 @@ fn default_privileges(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 /// Returns the name of a role as it appears in a list of privileges.
-fn role(call: &Call<'_>, oid: &Value) -> Result<String> {
-    let oid = int(oid)?;
+fn role(call: &Call<'_>, oid: i64) -> Result<String> {
     let found = u32::try_from(oid).ok();
     let name = found.and_then(|oid| names::role_name(oid, &call.context.catalog.users));
     Ok(name.map_or_else(|| oid.to_string(), quoted))
@@ -80,9 +76,9 @@ pub fn item(grantee: &str, privileges: &str, grantor: &str) -> String {
 }
 
 /// Returns one row for each privilege of each item.
-fn explode(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Row>> {
+fn explode(call: &Call<'_>, array: &Array) -> Result<Vec<Row>> {
     let mut found = Vec::new();
-    let items = &array(&arguments[0])?.values;
+    let items = &array.values;
     if items.iter().any(Value::is_null) {
         return Err(Error::new(
             SqlState::NULL_VALUE_NOT_ALLOWED,
@@ -136,14 +132,14 @@ fn role_oid(call: &Call<'_>, shown: &str) -> Result<i64> {
 }
 
 /// Splits each `name=value`. The value is NULL if there is none.
-fn options(_: &Call<'_>, arguments: &[Value]) -> Result<Vec<Row>> {
-    if array(&arguments[0])?.values.iter().any(Value::is_null) {
+fn options(array: &Array) -> Result<Vec<Row>> {
+    if array.values.iter().any(Value::is_null) {
         return Err(Error::new(
             SqlState::NULL_VALUE_NOT_ALLOWED,
             "null array element not allowed in this context",
         ));
     }
-    let items = array(&arguments[0])?.values.iter();
+    let items = array.values.iter();
     let row = |item: &Value| {
         let item = text(item)?;
         Ok(match item.split_once('=') {

@@ -23,122 +23,97 @@ use super::{Accumulator, Call, Intrinsic};
 
 pub(super) const TABLES: &[&[Definition]] = &[COUNTS, SUMS, EXTREMES, BOOLS_AND_BITS, LISTS];
 
-const COUNTS: &[Definition] = &[
-    aggregate("count", "-> int8", |_| Box::new(Count(0))).intrinsic(Intrinsic::Count),
-    aggregate("count", "any -> int8", |_| Box::new(Count(0))).intrinsic(Intrinsic::Count),
-];
+const COUNTS: &[Definition] =
+    &[
+        aggregate!("count", fn(optional<any>) -> int8, |_| Box::new(Count(0)))
+            .intrinsic(Intrinsic::Count),
+    ];
 
+#[rustfmt::skip]
 const SUMS: &[Definition] = &[
-    aggregate("sum", "int2 -> int8", |_| Box::new(IntegerSum::default())).intrinsic(Intrinsic::Sum),
-    aggregate("sum", "int4 -> int8", |_| Box::new(IntegerSum::default())).intrinsic(Intrinsic::Sum),
-    aggregate("sum", "int8 -> numeric", |_| Box::new(IntegerSum::wide())).intrinsic(Intrinsic::Sum),
-    aggregate("sum", "numeric -> numeric", |_| {
-        Box::new(NumericSum::default())
-    })
-    .intrinsic(Intrinsic::Sum),
-    aggregate("sum", "float4 -> float4", |_| {
-        Box::new(FloatSum::new(false, true))
-    })
-    .intrinsic(Intrinsic::Sum),
-    aggregate("sum", "float8 -> float8", |_| {
-        Box::new(FloatSum::new(false, false))
-    })
-    .intrinsic(Intrinsic::Sum),
-    aggregate(
-        "avg",
-        "int2 -> numeric",
-        |_| Box::new(IntegerSum::average()),
-    )
-    .intrinsic(Intrinsic::Avg),
-    aggregate(
-        "avg",
-        "int4 -> numeric",
-        |_| Box::new(IntegerSum::average()),
-    )
-    .intrinsic(Intrinsic::Avg),
-    aggregate(
-        "avg",
-        "int8 -> numeric",
-        |_| Box::new(IntegerSum::average()),
-    )
-    .intrinsic(Intrinsic::Avg),
-    aggregate("avg", "numeric -> numeric", |_| {
-        Box::new(NumericSum::average())
-    })
-    .intrinsic(Intrinsic::Avg),
-    aggregate("avg", "float4 -> float8", |_| {
-        Box::new(FloatSum::new(true, false))
-    })
-    .intrinsic(Intrinsic::Avg),
-    aggregate("avg", "float8 -> float8", |_| {
-        Box::new(FloatSum::new(true, false))
-    })
-    .intrinsic(Intrinsic::Avg),
+    aggregate!("sum", fn(int2) -> int8, |_| Box::new(IntegerSum::default()))
+        .intrinsic(Intrinsic::Sum),
+    aggregate!("sum", fn(int4) -> int8, |_| Box::new(IntegerSum::default()))
+        .intrinsic(Intrinsic::Sum),
+    aggregate!("sum", fn(int8) -> numeric, |_| Box::new(IntegerSum::wide()))
+        .intrinsic(Intrinsic::Sum),
+    aggregate!("sum", fn(numeric) -> numeric, |_| Box::new(NumericSum::default()))
+        .intrinsic(Intrinsic::Sum),
+    aggregate!("sum", fn(float4) -> float4, |_| Box::new(FloatSum::new(false, true)))
+        .intrinsic(Intrinsic::Sum),
+    aggregate!("sum", fn(float8) -> float8, |_| Box::new(FloatSum::new(false, false)))
+        .intrinsic(Intrinsic::Sum),
+    aggregate!("avg", fn(int2) -> numeric, |_| Box::new(IntegerSum::average()))
+        .intrinsic(Intrinsic::Avg),
+    aggregate!("avg", fn(int4) -> numeric, |_| Box::new(IntegerSum::average()))
+        .intrinsic(Intrinsic::Avg),
+    aggregate!("avg", fn(int8) -> numeric, |_| Box::new(IntegerSum::average()))
+        .intrinsic(Intrinsic::Avg),
+    aggregate!("avg", fn(numeric) -> numeric, |_| Box::new(NumericSum::average()))
+        .intrinsic(Intrinsic::Avg),
+    aggregate!("avg", fn(float4) -> float8, |_| Box::new(FloatSum::new(true, false)))
+        .intrinsic(Intrinsic::Avg),
+    aggregate!("avg", fn(float8) -> float8, |_| Box::new(FloatSum::new(true, false)))
+        .intrinsic(Intrinsic::Avg),
 ];
 
 macro_rules! extremes {
-    ($($types:literal),*) => {
+    ($($types:ty),*) => {
         &[$(
-            aggregate("min", $types, |_| Box::new(Extreme::least())).intrinsic(Intrinsic::Min),
-            aggregate("max", $types, |_| Box::new(Extreme::greatest())).intrinsic(Intrinsic::Max),
+            aggregate!("min", $types, |_| Box::new(Extreme::least())).intrinsic(Intrinsic::Min),
+            aggregate!("max", $types, |_| Box::new(Extreme::greatest())).intrinsic(Intrinsic::Max),
         )*]
     };
 }
 
 const EXTREMES: &[Definition] = extremes!(
-    "int2 -> int2",
-    "int4 -> int4",
-    "int8 -> int8",
-    "oid -> oid",
-    "float4 -> float4",
-    "float8 -> float8",
-    "numeric -> numeric",
-    "text -> text",
-    "bpchar -> bpchar",
-    "date -> date",
-    "time -> time",
-    "timetz -> timetz",
-    "timestamp -> timestamp",
-    "timestamptz -> timestamptz",
-    "interval -> interval",
-    "inet -> inet",
-    "money -> money",
-    "anyenum -> anyelement",
-    "anyarray -> anyarray"
+    fn(int2) -> int2,
+    fn(int4) -> int4,
+    fn(int8) -> int8,
+    fn(oid) -> oid,
+    fn(float4) -> float4,
+    fn(float8) -> float8,
+    fn(numeric) -> numeric,
+    fn(text) -> text,
+    fn(bpchar) -> bpchar,
+    fn(date) -> date,
+    fn(time) -> time,
+    fn(timetz) -> timetz,
+    fn(timestamp) -> timestamp,
+    fn(timestamptz) -> timestamptz,
+    fn(interval) -> interval,
+    fn(inet) -> inet,
+    fn(money) -> money,
+    fn(anyenum) -> anyelement,
+    fn(anyarray) -> anyarray
 );
 
-pub(super) const CITEXT: &[Definition] = extremes!("citext -> anyelement");
+pub(super) const CITEXT: &[Definition] = extremes!(fn(citext) -> anyelement);
 
 macro_rules! bits {
-    ($($types:literal),*) => {
+    ($($types:ty),*) => {
         &[$(
-            aggregate("bit_and", $types, |_| Box::new(Bits::new(|a, b| a & b))),
-            aggregate("bit_or", $types, |_| Box::new(Bits::new(|a, b| a | b))),
-            aggregate("bit_xor", $types, |_| Box::new(Bits::new(|a, b| a ^ b))),
+            aggregate!("bit_and", $types, |_| Box::new(Bits::new(|a, b| a & b))),
+            aggregate!("bit_or", $types, |_| Box::new(Bits::new(|a, b| a | b))),
+            aggregate!("bit_xor", $types, |_| Box::new(Bits::new(|a, b| a ^ b))),
         )*
-            aggregate("bool_and", "bool -> bool", |_| Box::new(BoolAggregate::new(false))).intrinsic(Intrinsic::BoolAnd),
-            aggregate("every", "bool -> bool", |_| Box::new(BoolAggregate::new(false))).intrinsic(Intrinsic::BoolAnd),
-            aggregate("bool_or", "bool -> bool", |_| Box::new(BoolAggregate::new(true))).intrinsic(Intrinsic::BoolOr),
+            aggregate!("bool_and", fn(bool) -> bool, |_| Box::new(BoolAggregate::new(false))).intrinsic(Intrinsic::BoolAnd),
+            aggregate!("every", fn(bool) -> bool, |_| Box::new(BoolAggregate::new(false))).intrinsic(Intrinsic::BoolAnd),
+            aggregate!("bool_or", fn(bool) -> bool, |_| Box::new(BoolAggregate::new(true))).intrinsic(Intrinsic::BoolOr),
         ]
     };
 }
 
-const BOOLS_AND_BITS: &[Definition] = bits!("int2 -> int2", "int4 -> int4", "int8 -> int8");
+const BOOLS_AND_BITS: &[Definition] = bits!(fn(int2) -> int2, fn(int4) -> int4, fn(int8) -> int8);
 
+#[rustfmt::skip]
 const LISTS: &[Definition] = &[
-    aggregate("string_agg", "text text -> text", |_| {
-        Box::new(TextList::default())
-    })
-    .lenient(),
-    aggregate("string_agg", "bytea bytea -> bytea", |_| {
-        Box::new(BytesList::default())
-    })
-    .lenient(),
-    aggregate("array_agg", "anynonarray -> anyarray", ArrayList::start).lenient(),
-    aggregate("array_agg", "anyarray -> anyarray", |_| {
-        Box::new(ArrayStack::default())
-    })
-    .lenient(),
+    aggregate!("string_agg", fn(text, text) -> text, |_| Box::new(TextList::default())).lenient(),
+    aggregate!("string_agg", fn(bytea, bytea) -> bytea, |_| Box::new(BytesList::default()))
+        .lenient(),
+    aggregate!("array_agg", fn(anynonarray) -> anyarray, ArrayList::start).lenient(),
+    aggregate!("array_agg", fn(anyarray) -> anyarray, |_| Box::new(ArrayStack::default()))
+        .lenient(),
 ];
 
 fn downcast<T: Accumulator>(other: Box<dyn Accumulator>) -> Result<Box<T>> {

@@ -9,144 +9,105 @@ use pyql_types::compare::{compare, is_equal};
 use pyql_types::{Array, Type, Value};
 
 use super::arguments::{array, int, int4, text};
-use super::definition::{Definition, scalar};
+use super::definition::{Definition, scalar, untyped};
 use super::{Call, Intrinsic};
 
 pub(super) const TABLES: &[&[Definition]] = &[OPERATORS, SHAPE, SEARCH, TEXTS];
 
+#[rustfmt::skip]
 const OPERATORS: &[Definition] = &[
-    scalar("arraycontains", "anyarray anyarray -> bool", |_, a| {
-        contains(array(&a[0])?, array(&a[1])?).map(Value::Bool)
-    })
-    .operator("@>"),
-    scalar("arraycontained", "anyarray anyarray -> bool", |_, a| {
-        contains(array(&a[1])?, array(&a[0])?).map(Value::Bool)
-    })
-    .operator("<@"),
-    scalar("arrayoverlap", "anyarray anyarray -> bool", |_, a| {
-        let left = array(&a[0])?;
-        let right = array(&a[1])?;
+    scalar!("arraycontains", fn(anyarray, anyarray) -> bool, contains).operator("@>"),
+    scalar!("arraycontained", fn(anyarray, anyarray) -> bool, |left, right| contains(right, left))
+        .operator("<@"),
+    scalar!("arrayoverlap", fn(anyarray, anyarray) -> bool, |left, right| {
         for value in &left.values {
             if holds(right, value)? {
-                return Ok(Value::Bool(true));
+                return Ok(true);
             }
         }
-        Ok(Value::Bool(false))
-    })
-    .operator("&&"),
-    scalar(
+        Ok(false)
+    }).operator("&&"),
+    scalar!(
         "array_append",
-        "anycompatiblearray anycompatible -> anycompatiblearray",
-        |call, a| push(call, &a[0], &a[1], false),
-    )
-    .operator("||")
-    .lenient(),
-    scalar(
+        fn(Call, raw<anycompatiblearray>, anycompatible) -> anycompatiblearray,
+        |call, array, value| push(call, array, value, false),
+    ).operator("||").lenient(),
+    scalar!(
         "array_prepend",
-        "anycompatible anycompatiblearray -> anycompatiblearray",
-        |call, a| push(call, &a[1], &a[0], true),
-    )
-    .operator("||")
-    .lenient(),
-    scalar(
+        fn(Call, anycompatible, raw<anycompatiblearray>) -> anycompatiblearray,
+        |call, value, array| push(call, array, value, true),
+    ).operator("||").lenient(),
+    scalar!(
         "array_cat",
-        "anycompatiblearray anycompatiblearray -> anycompatiblearray",
+        fn(raw<anycompatiblearray>, raw<anycompatiblearray>) -> anycompatiblearray,
         concatenate,
-    )
-    .operator("||")
-    .lenient(),
+    ).operator("||").lenient(),
 ];
 
+#[rustfmt::skip]
 const SHAPE: &[Definition] = &[
-    scalar("array_length", "anyarray int4 -> int4", |_, a| {
-        dimension(a, |length, _| i64::from(length))
+    scalar!("array_length", fn(anyarray, int4) -> raw<int4>, |array, wanted| {
+        dimension(array, wanted, |length, _| i64::from(length))
     }),
-    scalar("array_lower", "anyarray int4 -> int4", |_, a| {
-        dimension(a, |_, lower| i64::from(lower))
+    scalar!("array_lower", fn(anyarray, int4) -> raw<int4>, |array, wanted| {
+        dimension(array, wanted, |_, lower| i64::from(lower))
     }),
-    scalar("array_upper", "anyarray int4 -> int4", |_, a| {
-        dimension(a, |length, lower| i64::from(lower) + i64::from(length) - 1)
-    }),
-    scalar("array_ndims", "anyarray -> int4", |_, a| {
-        Ok(match array(&a[0])?.dimensions.len() {
-            0 => Value::Null,
-            count => Value::Int(count as i64),
+    scalar!("array_upper", fn(anyarray, int4) -> raw<int4>, |array, wanted| {
+        dimension(array, wanted, |length, lower| {
+            i64::from(lower) + i64::from(length) - 1
         })
     }),
-    scalar("array_dims", "anyarray -> text", dimensions),
-    scalar("cardinality", "anyarray -> int4", |_, a| {
-        Ok(Value::Int(array(&a[0])?.values.len() as i64))
+    scalar!("array_ndims", fn(anyarray) -> int4, |array| {
+        Ok(match array.dimensions.len() {
+            0 => None,
+            count => Some(count as i64),
+        })
     }),
-    scalar("array_fill", "anyelement int4[] -> anyarray", fill).lenient(),
-    scalar("array_fill", "anyelement int4[] int4[] -> anyarray", fill).lenient(),
-    scalar(
-        "width_bucket",
-        "anycompatible anycompatiblearray -> int4",
-        bucket,
-    ),
-    scalar("trim_array", "anyarray int4 -> anyarray", trim),
-    scalar("array_larger", "anyarray anyarray -> anyarray", |_, a| {
-        Ok(a[usize::from(compare(&a[0], &a[1]).is_lt())].clone())
+    scalar!("array_dims", fn(anyarray) -> text, dimensions),
+    scalar!("cardinality", fn(anyarray) -> int4, |array| Ok(array.values.len() as i64)),
+    untyped!("array_fill", fn(anyelement, [int4], optional<[int4]>) -> anyarray, fill).lenient(),
+    scalar!("width_bucket", fn(anycompatible, anycompatiblearray) -> int4, bucket),
+    scalar!("trim_array", fn(raw<anyarray>, int4) -> anyarray, trim),
+    scalar!("array_larger", fn(raw<anyarray>, raw<anyarray>) -> anyarray, |left, right| {
+        let is_right = compare(left, right).is_lt();
+        Ok(if is_right { right } else { left }.clone())
     }),
-    scalar("array_smaller", "anyarray anyarray -> anyarray", |_, a| {
-        Ok(a[usize::from(compare(&a[0], &a[1]).is_gt())].clone())
+    scalar!("array_smaller", fn(raw<anyarray>, raw<anyarray>) -> anyarray, |left, right| {
+        let is_right = compare(left, right).is_gt();
+        Ok(if is_right { right } else { left }.clone())
     }),
 ];
 
+#[rustfmt::skip]
 const SEARCH: &[Definition] = &[
-    scalar(
+    scalar!(
         "array_position",
-        "anycompatiblearray anycompatible -> int4",
+        fn(raw<anycompatiblearray>, anycompatible, optional<raw<int4>>) -> raw<int4>,
         position,
-    )
-    .lenient()
-    .intrinsic(Intrinsic::ArraySearch),
-    scalar(
-        "array_position",
-        "anycompatiblearray anycompatible int4 -> int4",
-        position,
-    )
-    .lenient()
-    .intrinsic(Intrinsic::ArraySearch),
-    scalar(
-        "array_positions",
-        "anycompatiblearray anycompatible -> int4[]",
-        positions,
-    )
-    .lenient()
-    .intrinsic(Intrinsic::ArraySearch),
-    scalar(
+    ).lenient().intrinsic(Intrinsic::ArraySearch),
+    scalar!("array_positions", fn(raw<anycompatiblearray>, anycompatible) -> [int4], positions)
+        .lenient().intrinsic(Intrinsic::ArraySearch),
+    scalar!(
         "array_remove",
-        "anycompatiblearray anycompatible -> anycompatiblearray",
+        fn(raw<anycompatiblearray>, anycompatible) -> anycompatiblearray,
         remove,
-    )
-    .lenient()
-    .intrinsic(Intrinsic::ArraySearch),
-    scalar(
+    ).lenient().intrinsic(Intrinsic::ArraySearch),
+    scalar!(
         "array_replace",
-        "anycompatiblearray anycompatible anycompatible -> anycompatiblearray",
+        fn(raw<anycompatiblearray>, anycompatible, anycompatible) -> anycompatiblearray,
         replace,
-    )
-    .lenient()
-    .intrinsic(Intrinsic::ArraySearch),
+    ).lenient().intrinsic(Intrinsic::ArraySearch),
 ];
 
+#[rustfmt::skip]
 const TEXTS: &[Definition] = &[
-    scalar("array_to_string", "anyarray text -> text", to_string)
-        .stable()
-        .immutable_for_plain_types(),
-    scalar("array_to_string", "anyarray text text -> text", to_string)
-        .stable()
-        .lenient()
-        .immutable_for_plain_types(),
-    scalar("string_to_array", "text text -> text[]", |_, a| {
+    untyped!("array_to_string", fn(anyarray, text) -> text, to_string)
+        .stable().immutable_for_plain_types(),
+    untyped!("array_to_string", fn(anyarray, text, text) -> text, to_string)
+        .stable().lenient().immutable_for_plain_types(),
+    untyped!("string_to_array", fn(text, text, optional<text>) -> [text], |_, a| {
         Ok(split(a)?.map_or(Value::Null, |parts| one_dimensional(Type::Text, parts)))
-    })
-    .lenient(),
-    scalar("string_to_array", "text text text -> text[]", |_, a| {
-        Ok(split(a)?.map_or(Value::Null, |parts| one_dimensional(Type::Text, parts)))
-    })
-    .lenient(),
+    }).lenient(),
 ];
 
 pub(super) fn one_dimensional(element: Type, values: Vec<Value>) -> Value {
@@ -239,16 +200,16 @@ fn push(call: &Call<'_>, array: &Value, value: &Value, front: bool) -> Result<Va
     of_checked(result_element(call), dimensions, values)
 }
 
-fn concatenate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (left, right) = match (&arguments[0], &arguments[1]) {
+fn concatenate(a: &Value, b: &Value) -> Result<Value> {
+    let (left, right) = match (a, b) {
         (Value::Null, other) | (other, Value::Null) => return Ok(other.clone()),
         (left, right) => (array(left)?, array(right)?),
     };
     if left.dimensions.is_empty() {
-        return Ok(arguments[1].clone());
+        return Ok(b.clone());
     }
     if right.dimensions.is_empty() {
-        return Ok(arguments[0].clone());
+        return Ok(a.clone());
     }
     let shape = &left.dimensions;
     let other = &right.dimensions;
@@ -267,32 +228,26 @@ fn concatenate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     of_checked(left.element.clone(), dimensions, values.collect())
 }
 
-fn dimension(arguments: &[Value], tell: fn(i32, i32) -> i64) -> Result<Value> {
-    let array = array(&arguments[0])?;
-    let wanted = int(&arguments[1])?;
+fn dimension(array: &Array, wanted: i64, tell: fn(i32, i32) -> i64) -> Result<Value> {
     let found = usize::try_from(wanted - 1)
         .ok()
         .and_then(|place| array.dimensions.get(place));
-    Ok(found.map_or(Value::Null, |(length, lower)| {
-        Value::Int(tell(*length, *lower))
-    }))
+    Ok(found.map_or(Value::Null, |it| Value::Int(tell(it.0, it.1))))
 }
 
-fn dimensions(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let array = array(&arguments[0])?;
+fn dimensions(array: &Array) -> Result<Option<Arc<str>>> {
     if array.dimensions.is_empty() {
-        return Ok(Value::Null);
+        return Ok(None);
     }
     let shown = array.dimensions.iter();
     let upper = |(length, lower): &(i32, i32)| i64::from(*lower) + i64::from(*length) - 1;
     let shown = shown.map(|dimension| format!("[{}:{}]", dimension.1, upper(dimension)));
-    Ok(Value::text(shown.collect::<String>()))
+    Ok(Some(Arc::from(shown.collect::<String>())))
 }
 
 /// Returns the number of thresholds that are not above the value. The
 /// thresholds must be sorted.
-fn bucket(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let thresholds = array(&arguments[1])?;
+fn bucket(value: &Value, thresholds: &Array) -> Result<i64> {
     if thresholds.dimensions.len() > 1 {
         return Err(Error::new(
             SqlState::ARRAY_SUBSCRIPT_ERROR,
@@ -305,8 +260,8 @@ fn bucket(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             "thresholds array must not contain NULLs",
         ));
     }
-    let below = |threshold: &Value| compare(threshold, &arguments[0]).is_le();
-    Ok(Value::Int(thresholds.values.partition_point(below) as i64))
+    let below = |threshold: &Value| compare(threshold, value).is_le();
+    Ok(thresholds.values.partition_point(below) as i64)
 }
 
 /// Applies the lower bounds of array_fill, one for each dimension.
@@ -378,9 +333,8 @@ fn fill(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     })))
 }
 
-fn trim(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let array = array(&arguments[0])?;
-    let count = int(&arguments[1])?;
+fn trim(source: &Value, count: i64) -> Result<Value> {
+    let array = array(source)?;
     let length = array.dimensions.first().map_or(0, |(length, _)| *length);
     if count < 0 || count > i64::from(length) {
         return Err(subscript_error(&format!(
@@ -423,12 +377,12 @@ fn lower_bound(array: &Array) -> i64 {
         .map_or(1, |(_, lower)| i64::from(*lower))
 }
 
-fn position(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let Some(array) = searchable(&arguments[0])? else {
+fn position(source: &Value, value: &Value, start: Option<&Value>) -> Result<Value> {
+    let Some(array) = searchable(source)? else {
         return Ok(Value::Null);
     };
     let lower = lower_bound(array);
-    let from = match arguments.get(2) {
+    let from = match start {
         Some(Value::Null) => {
             return Err(Error::new(
                 SqlState::NULL_VALUE_NOT_ALLOWED,
@@ -439,23 +393,23 @@ fn position(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         None => 0,
     };
     let mut rest = array.values.iter().enumerate().skip(from);
-    let found = rest.find(|(_, element)| not_distinct(array, element, &arguments[1]));
+    let found = rest.find(|(_, element)| not_distinct(array, element, value));
     Ok(found.map_or(Value::Null, |(at, _)| Value::Int(lower + at as i64)))
 }
 
-fn positions(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let Some(array) = searchable(&arguments[0])? else {
+fn positions(source: &Value, value: &Value) -> Result<Value> {
+    let Some(array) = searchable(source)? else {
         return Ok(Value::Null);
     };
     let lower = lower_bound(array);
     let found = array.values.iter().enumerate();
-    let found = found.filter(|(_, element)| not_distinct(array, element, &arguments[1]));
+    let found = found.filter(|(_, element)| not_distinct(array, element, value));
     let places = found.map(|(at, _)| Value::Int(lower + at as i64));
     Ok(one_dimensional(Type::Int4, places.collect()))
 }
 
-fn remove(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let Value::Array(array) = &arguments[0] else {
+fn remove(source: &Value, value: &Value) -> Result<Value> {
+    let Value::Array(array) = source else {
         return Ok(Value::Null);
     };
     if array.dimensions.len() > 1 {
@@ -464,7 +418,7 @@ fn remove(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         ));
     }
     let kept = array.values.iter();
-    let kept = kept.filter(|element| !not_distinct(array, element, &arguments[1]));
+    let kept = kept.filter(|element| !not_distinct(array, element, value));
     let values: Vec<Value> = kept.cloned().collect();
     let dimensions = if values.is_empty() {
         Vec::new()
@@ -478,13 +432,13 @@ fn remove(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     })))
 }
 
-fn replace(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let Value::Array(array) = &arguments[0] else {
+fn replace(source: &Value, old: &Value, new: &Value) -> Result<Value> {
+    let Value::Array(array) = source else {
         return Ok(Value::Null);
     };
     let values = array.values.iter().map(|element| {
-        if not_distinct(array, element, &arguments[1]) {
-            arguments[2].clone()
+        if not_distinct(array, element, old) {
+            new.clone()
         } else {
             element.clone()
         }

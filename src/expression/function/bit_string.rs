@@ -10,54 +10,43 @@ use pyql_types::packed::bits::Bits;
 
 use super::arguments::int;
 use super::definition::{Definition, aggregate, scalar};
-use super::{Call, Intrinsic, reduce};
+use super::{Intrinsic, reduce};
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar("bitand", "bit bit -> bit", |_, a| and(a)).operator("&"),
-    scalar("bitor", "bit bit -> bit", |_, a| or(a)).operator("|"),
-    scalar("bitxor", "bit bit -> bit", |_, a| xor(a)).operator("#"),
-    aggregate("bit_and", "bit -> bit", |_| reduce::by(and)),
-    aggregate("bit_or", "bit -> bit", |_| reduce::by(or)),
-    aggregate("bit_xor", "bit -> bit", |_| reduce::by(xor)),
-    scalar("bitnot", "bit -> bit", |_, a| {
-        let bits = Bits::of(&a[0]);
+    scalar!("bitand", fn(bit, bit) -> bit, and).operator("&"),
+    scalar!("bitor", fn(bit, bit) -> bit, or).operator("|"),
+    scalar!("bitxor", fn(bit, bit) -> bit, xor).operator("#"),
+    aggregate!("bit_and", fn(bit) -> bit, |_| reduce::by(and)),
+    aggregate!("bit_or", fn(bit) -> bit, |_| reduce::by(or)),
+    aggregate!("bit_xor", fn(bit) -> bit, |_| reduce::by(xor)),
+    scalar!("bitnot", fn(bit) -> bit, |bits| {
+        let bits = Bits::of(bits);
         value(bits.length(), bits.iter().map(|it| !it))
-    })
-    .operator("~"),
-    scalar("bitshiftleft", "bit int4 -> bit", |_, a| {
-        shifted(&a[0], int(&a[1])?)
-    })
-    .operator("<<"),
-    scalar("bitshiftright", "bit int4 -> bit", |_, a| {
-        shifted(&a[0], -int(&a[1])?)
-    })
-    .operator(">>"),
-    scalar("bitcat", "varbit varbit -> varbit", |_, a| {
-        let (a, b) = (Bits::of(&a[0]), Bits::of(&a[1]));
+    }).operator("~"),
+    scalar!("bitshiftleft", fn(bit, int4) -> bit, shifted).operator("<<"),
+    scalar!("bitshiftright", fn(bit, int4) -> bit, |bits, count| shifted(bits, -count))
+        .operator(">>"),
+    scalar!("bitcat", fn(varbit, varbit) -> varbit, |left, right| {
+        let (a, b) = (Bits::of(left), Bits::of(right));
         Ok(Bits::new(a.length() + b.length(), a.iter().chain(b.iter()))?.pack(Kind::Varbit))
-    })
-    .operator("||"),
-    scalar("length", "bit -> int4", length).intrinsic(Intrinsic::CharLength),
-    scalar("bit_length", "bit -> int4", length),
-    scalar("octet_length", "bit -> int4", |_, a| {
-        Ok(Value::Int(Bits::of(&a[0]).length().div_ceil(8) as i64))
-    })
-    .intrinsic(Intrinsic::OctetLength),
-    scalar("bit_count", "bit -> int8", |_, a| {
-        Ok(Value::Int(
-            listed(&a[0])?.iter().filter(|it| **it).count() as i64
-        ))
+    }).operator("||"),
+    scalar!("length", fn(bit) -> int4, length).intrinsic(Intrinsic::CharLength),
+    scalar!("bit_length", fn(bit) -> int4, length),
+    scalar!("octet_length", fn(bit) -> int4, |bits| Ok(Bits::of(bits).length().div_ceil(8) as i64))
+        .intrinsic(Intrinsic::OctetLength),
+    scalar!("bit_count", fn(bit) -> int8, |bits| {
+        Ok(listed(bits)?.iter().filter(|it| **it).count() as i64)
     }),
-    scalar("substring", "bit int4 -> bit", substring).intrinsic(Intrinsic::Substring),
-    scalar("substring", "bit int4 int4 -> bit", substring).intrinsic(Intrinsic::Substring),
-    scalar("overlay", "bit bit int4 -> bit", overlay),
-    scalar("overlay", "bit bit int4 int4 -> bit", overlay),
-    scalar("position", "bit bit -> int4", position),
-    scalar("get_bit", "bit int4 -> int4", |_, a| {
-        let bits = listed(&a[0])?;
-        Ok(Value::Int(bits[index(&bits, &a[1])?].into()))
+    scalar!("substring", fn(bit, int4, optional<int4>) -> bit, substring)
+        .intrinsic(Intrinsic::Substring),
+    scalar!("overlay", fn(bit, bit, int4, optional<raw<int4>>) -> bit, overlay),
+    scalar!("position", fn(bit, bit) -> int4, position),
+    scalar!("get_bit", fn(bit, int4) -> int4, |bits, position| {
+        let bits = listed(bits)?;
+        Ok(i64::from(bits[index(&bits, position)?]))
     }),
-    scalar("set_bit", "bit int4 int4 -> bit", set_bit),
+    scalar!("set_bit", fn(bit, int4, int4) -> bit, set_bit),
 ]];
 
 fn value(length: usize, bits: impl Iterator<Item = bool>) -> Result<Value> {
@@ -70,25 +59,25 @@ fn listed(value: &Value) -> Result<Vec<bool>> {
     Ok(bits.iter().collect())
 }
 
-fn length(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    Ok(Value::Int(Bits::of(&arguments[0]).length() as i64))
+fn length(bits: &Value) -> Result<i64> {
+    Ok(Bits::of(bits).length() as i64)
 }
 
-fn and(arguments: &[Value]) -> Result<Value> {
-    bitwise(arguments, "AND", |a, b| a & b)
+fn and(left: &Value, right: &Value) -> Result<Value> {
+    bitwise(left, right, "AND", |a, b| a & b)
 }
 
-fn or(arguments: &[Value]) -> Result<Value> {
-    bitwise(arguments, "OR", |a, b| a | b)
+fn or(left: &Value, right: &Value) -> Result<Value> {
+    bitwise(left, right, "OR", |a, b| a | b)
 }
 
-fn xor(arguments: &[Value]) -> Result<Value> {
-    bitwise(arguments, "XOR", |a, b| a ^ b)
+fn xor(left: &Value, right: &Value) -> Result<Value> {
+    bitwise(left, right, "XOR", |a, b| a ^ b)
 }
 
-fn bitwise(arguments: &[Value], name: &str, join: fn(bool, bool) -> bool) -> Result<Value> {
-    let a = Bits::of(&arguments[0]);
-    let b = Bits::of(&arguments[1]);
+fn bitwise(left: &Value, right: &Value, name: &str, join: fn(bool, bool) -> bool) -> Result<Value> {
+    let a = Bits::of(left);
+    let b = Bits::of(right);
     if a.length() != b.length() {
         let message = format!("cannot {name} bit strings of different sizes");
         return Err(Error::new(SqlState::STRING_DATA_LENGTH_MISMATCH, message));
@@ -111,24 +100,22 @@ fn between(bits: &[bool], from: i64, to: i64) -> &[bool] {
     bits.get(place(from)..place(to)).unwrap_or_default()
 }
 
-fn substring(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let bits = listed(&arguments[0])?;
-    let from = int(&arguments[1])?;
-    let part = match arguments.get(2).map(int).transpose()? {
+fn substring(bits: &Value, from: i64, length: Option<i64>) -> Result<Value> {
+    let bits = listed(bits)?;
+    let part = match length {
         Some(..0) => return Err(negative_length()),
         count => between(&bits, from, count.map_or(i64::MAX, |it| from + it)),
     };
     value(part.len(), part.iter().copied())
 }
 
-fn overlay(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let old = listed(&arguments[0])?;
-    let new = listed(&arguments[1])?;
-    let from = int(&arguments[2])?;
+fn overlay(old: &Value, new: &Value, from: i64, count: Option<&Value>) -> Result<Value> {
+    let old = listed(old)?;
+    let new = listed(new)?;
     if from < 1 {
         return Err(negative_length());
     }
-    let count = arguments.get(3).map_or(Ok(new.len() as i64), int)?;
+    let count = count.map_or(Ok(new.len() as i64), int)?;
     let all = [
         between(&old, 1, from),
         &new,
@@ -138,22 +125,22 @@ fn overlay(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     value(all.len(), all.into_iter())
 }
 
-fn position(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let bits = listed(&arguments[0])?;
-    let wanted = listed(&arguments[1])?;
+fn position(bits: &Value, wanted: &Value) -> Result<i64> {
+    let bits = listed(bits)?;
+    let wanted = listed(wanted)?;
     for start in 0..bits.len() {
         spend(1 + wanted.len() / 16)?;
         if bits[start..].starts_with(&wanted) {
-            return Ok(Value::Int(start as i64 + 1));
+            return Ok(start as i64 + 1);
         }
     }
-    Ok(Value::Int(0))
+    Ok(0)
 }
 
-fn set_bit(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let mut bits = listed(&arguments[0])?;
-    let place = index(&bits, &arguments[1])?;
-    bits[place] = match int(&arguments[2])? {
+fn set_bit(bits: &Value, position: i64, bit: i64) -> Result<Value> {
+    let mut bits = listed(bits)?;
+    let place = index(&bits, position)?;
+    bits[place] = match bit {
         new @ (0 | 1) => new == 1,
         _ => {
             return Err(Error::new(
@@ -165,8 +152,7 @@ fn set_bit(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     value(bits.len(), bits.into_iter())
 }
 
-fn index(bits: &[bool], number: &Value) -> Result<usize> {
-    let number = int(number)?;
+fn index(bits: &[bool], number: i64) -> Result<usize> {
     let last = bits.len() as i64 - 1;
     (0..=last)
         .contains(&number)

@@ -1,28 +1,26 @@
 //! Functions for bits and parts of bytea values.
 
+use std::sync::Arc;
+
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_types::Value;
 
 use super::Intrinsic;
-use super::arguments::{bytes, int};
 use super::definition::{Definition, scalar};
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar("bit_count", "bytea -> int8", |_, a| {
-        let ones = bytes(&a[0])?
-            .iter()
-            .map(|byte| i64::from(byte.count_ones()));
-        Ok(Value::Int(ones.sum()))
+    scalar!("bit_count", fn(bytea) -> int8, |bytes| {
+        let ones = bytes.iter().map(|byte| i64::from(byte.count_ones()));
+        Ok(ones.sum::<i64>())
     }),
-    scalar("get_bit", "bytea int8 -> int4", |_, a| {
-        let source = bytes(&a[0])?;
-        let (byte, bit) = place(source.len(), int(&a[1])?)?;
-        Ok(Value::Int(i64::from(source[byte] >> bit & 1)))
+    scalar!("get_bit", fn(bytea, int8) -> int4, |source, position| {
+        let (byte, bit) = place(source.len(), position)?;
+        Ok(i64::from(source[byte] >> bit & 1))
     }),
-    scalar("set_bit", "bytea int8 int4 -> bytea", |_, a| {
-        let mut changed = bytes(&a[0])?.to_vec();
-        let (byte, bit) = place(changed.len(), int(&a[1])?)?;
-        match int(&a[2])? {
+    scalar!("set_bit", fn(bytea, int8, int4) -> bytea, |changed, position, value| {
+        let mut changed = changed.to_vec();
+        let (byte, bit) = place(changed.len(), position)?;
+        match value {
             0 => changed[byte] &= !(1 << bit),
             1 => changed[byte] |= 1 << bit,
             _ => {
@@ -32,18 +30,16 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
                 ));
             }
         }
-        Ok(Value::Bytes(changed.into()))
+        Ok(changed)
     }),
-    scalar("btrim", "bytea bytea -> bytea", |_, a| trim(a, true, true)).intrinsic(Intrinsic::Trim),
-    scalar("ltrim", "bytea bytea -> bytea", |_, a| trim(a, true, false))
+    scalar!("btrim", fn(bytea, bytea) -> bytea, |source, set| trim(source, set, true, true))
+        .intrinsic(Intrinsic::Trim),
+    scalar!("ltrim", fn(bytea, bytea) -> bytea, |source, set| trim(source, set, true, false))
         .intrinsic(Intrinsic::TrimStart),
-    scalar("rtrim", "bytea bytea -> bytea", |_, a| trim(a, false, true))
+    scalar!("rtrim", fn(bytea, bytea) -> bytea, |source, set| trim(source, set, false, true))
         .intrinsic(Intrinsic::TrimEnd),
-    scalar("overlay", "bytea bytea int4 -> bytea", overlay),
-    scalar("overlay", "bytea bytea int4 int4 -> bytea", overlay),
-    scalar("byteacmp", "bytea bytea -> int4", |_, a| {
-        Ok(Value::Int(bytes(&a[0])?.cmp(bytes(&a[1])?) as i64))
-    }),
+    scalar!("overlay", fn(bytea, bytea, int4, optional<int4>) -> bytea, overlay),
+    scalar!("byteacmp", fn(bytea, bytea) -> int4, |left, right| Ok(left.cmp(right) as i64)),
 ]];
 
 /// Returns the byte that contains a bit, and the position of the bit in it. The
@@ -64,9 +60,7 @@ fn place(length: usize, bit: i64) -> Result<(usize, u32)> {
     }
 }
 
-fn trim(arguments: &[Value], start: bool, end: bool) -> Result<Value> {
-    let source = bytes(&arguments[0])?;
-    let set = bytes(&arguments[1])?;
+fn trim(source: &[u8], set: &[u8], start: bool, end: bool) -> Result<Arc<[u8]>> {
     let kept = |byte: &u8| !set.contains(byte);
     let first = if start {
         source.iter().position(kept).unwrap_or(source.len())
@@ -79,17 +73,11 @@ fn trim(arguments: &[Value], start: bool, end: bool) -> Result<Value> {
         source.len()
     };
     let kept = source.get(first..last).unwrap_or_default();
-    Ok(Value::Bytes(kept.into()))
+    Ok(kept.into())
 }
 
-fn overlay(_: &super::Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let source = bytes(&arguments[0])?;
-    let new = bytes(&arguments[1])?;
-    let start = int(&arguments[2])?;
-    let length = match arguments.get(3) {
-        Some(length) => int(length)?,
-        None => new.len() as i64,
-    };
+fn overlay(source: &[u8], new: &[u8], start: i64, length: Option<i64>) -> Result<Arc<[u8]>> {
+    let length = length.unwrap_or_else(|| new.len() as i64);
     if start <= 0 {
         return Err(Error::new(
             SqlState::SUBSTRING_ERROR,
@@ -100,5 +88,5 @@ fn overlay(_: &super::Call<'_>, arguments: &[Value]) -> Result<Value> {
     let mut out = source[..at(start - 1)].to_vec();
     out.extend_from_slice(new);
     out.extend_from_slice(&source[at(start - 1 + length)..]);
-    Ok(Value::Bytes(out.into()))
+    Ok(out.into())
 }

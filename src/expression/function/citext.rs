@@ -4,36 +4,31 @@ use pyql_base::error::{Error, Result};
 use pyql_types::array::element;
 use pyql_types::{Row, Value, unicode};
 
-use super::arguments::{array, int, text};
-use super::definition::{Definition, rows, scalar};
+use super::arguments::{array, text};
+use super::definition::{Definition, scalar, untyped, untyped_rows};
 use super::{Call, FunctionBody, like, regex, string};
 
 /// Defines the operators, each as the function of the same name for text, before other rows.
 macro_rules! with_operators {
     ($($symbol:literal $name:literal),*; $($others:expr,)*) => {
         &[$(
-            scalar($name, "citext citext -> bool", |call, a| of_text($name, call, a)).operator($symbol),
-            scalar($name, "citext text -> bool", |call, a| of_text($name, call, a)).operator($symbol),
+            untyped!($name, fn(citext, citext) -> bool, |call, a| of_text($name, call, a)).operator($symbol),
+            untyped!($name, fn(citext, text) -> bool, |call, a| of_text($name, call, a)).operator($symbol),
         )* $($others,)*]
     };
 }
 
 pub(super) const TABLE: &[Definition] = with_operators![
     "~~" "texticlike", "!~~" "texticnlike", "~" "texticregexeq", "!~" "texticregexne";
-    scalar("strpos", "citext citext -> int4", position),
-    scalar("replace", "citext citext citext -> text", replace),
-    scalar("split_part", "citext citext int4 -> text", split_part),
-    scalar("translate", "citext citext text -> text", translate),
-    scalar("regexp_match", "citext citext -> text[]", first_match),
-    scalar("regexp_match", "citext citext text -> text[]", first_match),
-    scalar("regexp_replace", "citext citext text -> text", replace_match),
-    scalar("regexp_replace", "citext citext text text -> text", replace_match),
-    scalar("regexp_split_to_array", "citext citext -> text[]", split),
-    scalar("regexp_split_to_array", "citext citext text -> text[]", split),
-    rows("regexp_matches", "citext citext -> text[]", all_matches),
-    rows("regexp_matches", "citext citext text -> text[]", all_matches),
-    rows("regexp_split_to_table", "citext citext -> text", split_to_rows),
-    rows("regexp_split_to_table", "citext citext text -> text", split_to_rows),
+    scalar!("strpos", fn(Call, citext, citext) -> raw<int4>, position),
+    scalar!("replace", fn(Call, raw<citext>, citext, raw<citext>) -> raw<text>, replace),
+    scalar!("split_part", fn(Call, raw<citext>, citext, int4) -> raw<text>, split_part),
+    scalar!("translate", fn(Call, raw<citext>, citext, raw<text>) -> raw<text>, translate),
+    untyped!("regexp_match", fn(citext, citext, optional<text>) -> [text], first_match),
+    untyped!("regexp_replace", fn(citext, citext, text, optional<text>) -> text, replace_match),
+    untyped!("regexp_split_to_array", fn(citext, citext, optional<text>) -> [text], split),
+    untyped_rows!("regexp_matches", fn(citext, citext, optional<text>) -> [text], all_matches),
+    untyped_rows!("regexp_split_to_table", fn(citext, citext, optional<text>) -> text, split_to_rows),
 ];
 
 /// Finds the first function for text with this name.
@@ -70,12 +65,12 @@ fn flagged(arguments: &[Value], place: usize) -> Result<Vec<Value>> {
     Ok([&arguments[..place], &[Value::text(format!("i{flags}"))]].concat())
 }
 
-fn lower(value: &Value) -> Result<Value> {
-    Ok(Value::text(string::lower(text(value)?)?))
+fn lower(value: &str) -> Result<Value> {
+    Ok(Value::text(string::lower(value)?))
 }
 
 /// A regular expression that matches exactly this text.
-fn escaped(value: &Value) -> Result<Value> {
+fn escaped(value: &str) -> Result<Value> {
     let each = |it: char| {
         it.is_ascii_punctuation()
             .then_some('\\')
@@ -83,46 +78,36 @@ fn escaped(value: &Value) -> Result<Value> {
             .chain([it])
     };
     Ok(Value::text(
-        text(value)?.chars().flat_map(each).collect::<String>(),
+        value.chars().flat_map(each).collect::<String>(),
     ))
 }
 
-fn position(call: &Call<'_>, a: &[Value]) -> Result<Value> {
-    of_text("strpos", call, &[lower(&a[0])?, lower(&a[1])?])
+fn position(call: &Call<'_>, source: &str, wanted: &str) -> Result<Value> {
+    of_text("strpos", call, &[lower(source)?, lower(wanted)?])
 }
 
-fn replace(call: &Call<'_>, a: &[Value]) -> Result<Value> {
+fn replace(call: &Call<'_>, source: &Value, from: &str, to: &Value) -> Result<Value> {
     replace_match(
         call,
-        &[
-            a[0].clone(),
-            escaped(&a[1])?,
-            a[2].clone(),
-            Value::text("g"),
-        ],
+        &[source.clone(), escaped(from)?, to.clone(), Value::text("g")],
     )
 }
 
-fn split_part(call: &Call<'_>, a: &[Value]) -> Result<Value> {
-    let parts = split(call, &[a[0].clone(), escaped(&a[1])?])?;
-    Ok(element(array(&parts)?, &[int(&a[2])?])
+fn split_part(call: &Call<'_>, source: &Value, separator: &str, field: i64) -> Result<Value> {
+    let parts = split(call, &[source.clone(), escaped(separator)?])?;
+    Ok(element(array(&parts)?, &[field])
         .cloned()
         .unwrap_or(Value::Null))
 }
 
-fn translate(call: &Call<'_>, a: &[Value]) -> Result<Value> {
+fn translate(call: &Call<'_>, source: &Value, from: &str, to: &Value) -> Result<Value> {
     let once = of_text(
         "translate",
         call,
-        &[a[0].clone(), lower(&a[1])?, a[2].clone()],
+        &[source.clone(), lower(from)?, to.clone()],
     )?;
-    let upper = Value::text(
-        text(&a[1])?
-            .chars()
-            .map(unicode::to_upper)
-            .collect::<String>(),
-    );
-    of_text("translate", call, &[once, upper, a[2].clone()])
+    let upper = Value::text(from.chars().map(unicode::to_upper).collect::<String>());
+    of_text("translate", call, &[once, upper, to.clone()])
 }
 
 fn first_match(call: &Call<'_>, a: &[Value]) -> Result<Value> {

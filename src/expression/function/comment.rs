@@ -5,12 +5,13 @@ use pyql_catalog::schema::{CommentTarget, Namespace};
 use pyql_types::Value;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 
-use super::arguments::{int, text};
+use super::arguments::int;
 use super::definition::{Definition, scalar};
 use super::{Call, names};
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar("obj_description", "oid -> text", |call, a| {
+    scalar!("obj_description", fn(Call, raw<oid>) -> raw<text>, |call, oid| {
         const CATALOGS: [&str; 6] = [
             "pg_class",
             "pg_type",
@@ -19,31 +20,22 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
             "pg_proc",
             "pg_trigger",
         ];
-        let mut found = CATALOGS
-            .iter()
-            .map(|catalog| described(call, &a[0], catalog));
+        let mut found = CATALOGS.iter().map(|catalog| described(call, oid, catalog));
         let found = found.find(|found| !matches!(found, Ok(Value::Null)));
         found.unwrap_or(Ok(Value::Null))
-    })
-    .stable(),
-    scalar("obj_description", "oid name -> text", |call, a| {
-        described(call, &a[0], text(&a[1])?)
-    })
-    .stable(),
-    scalar(
-        "shobj_description",
-        "oid name -> text",
-        |call, a| match &**text(&a[1])? {
-            "pg_database" if int(&a[0])? == i64::from(call.context.database_oid) => {
+    }).stable(),
+    scalar!("obj_description", fn(Call, raw<oid>, name) -> raw<text>, described).stable(),
+    scalar!("shobj_description", fn(Call, oid, name) -> raw<text>, |call, oid, catalog| {
+        match catalog {
+            "pg_database" if oid == i64::from(call.context.database_oid) => {
                 Ok(comment(call, CommentTarget::Database))
             }
             _ => Ok(Value::Null),
-        },
-    )
-    .stable(),
-    scalar("col_description", "oid int4 -> text", |call, a| {
-        let table = u32::try_from(int(&a[0])?);
-        let column = u16::try_from(int(&a[1])?);
+        }
+    }).stable(),
+    scalar!("col_description", fn(Call, oid, int4) -> raw<text>, |call, table, column| {
+        let table = u32::try_from(table);
+        let column = u16::try_from(column);
         Ok(match (table, column) {
             (Ok(table), Ok(column)) => comment(
                 call,
@@ -51,8 +43,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
             ),
             _ => Value::Null,
         })
-    })
-    .stable(),
+    }).stable(),
 ]];
 
 fn comment(call: &Call<'_>, on: CommentTarget) -> Value {

@@ -7,49 +7,35 @@ use pyql_types::compare::compare;
 use pyql_types::{Type, Value, cast};
 
 use super::Call;
-use super::definition::{Definition, scalar};
+use super::definition::{Definition, untyped};
 
 /// Defines the six operators for a pair of types, from their names, operand
 /// types and module.
+#[rustfmt::skip]
 macro_rules! comparisons {
-    ($prefix:literal, $suffix:literal, $types:literal, $module:ident) => {
+    ($prefix:literal, $suffix:literal, $left:ident, $right:ident, $module:ident) => {
         [
-            scalar(
-                concat!($prefix, "eq", $suffix),
-                concat!($types, " -> bool"),
-                $module::equal,
-            )
-            .operator("="),
-            scalar(
+            untyped!(concat!($prefix, "eq", $suffix), fn($left, $right) -> bool, $module::equal)
+                .operator("="),
+            untyped!(
                 concat!($prefix, "ne", $suffix),
-                concat!($types, " -> bool"),
+                fn($left, $right) -> bool,
                 $module::not_equal,
-            )
-            .operator("<>"),
-            scalar(
-                concat!($prefix, "lt", $suffix),
-                concat!($types, " -> bool"),
-                $module::less,
-            )
-            .operator("<"),
-            scalar(
+            ).operator("<>"),
+            untyped!(concat!($prefix, "lt", $suffix), fn($left, $right) -> bool, $module::less)
+                .operator("<"),
+            untyped!(
                 concat!($prefix, "le", $suffix),
-                concat!($types, " -> bool"),
+                fn($left, $right) -> bool,
                 $module::less_or_equal,
-            )
-            .operator("<="),
-            scalar(
-                concat!($prefix, "gt", $suffix),
-                concat!($types, " -> bool"),
-                $module::greater,
-            )
-            .operator(">"),
-            scalar(
+            ).operator("<="),
+            untyped!(concat!($prefix, "gt", $suffix), fn($left, $right) -> bool, $module::greater)
+                .operator(">"),
+            untyped!(
                 concat!($prefix, "ge", $suffix),
-                concat!($types, " -> bool"),
+                fn($left, $right) -> bool,
                 $module::greater_or_equal,
-            )
-            .operator(">="),
+            ).operator(">="),
         ]
     };
 }
@@ -67,119 +53,106 @@ const fn by_time_zone([a, b, c, d, e, f]: [Definition; 6]) -> [Definition; 6] {
 }
 
 pub(super) const TABLES: &[&[Definition]] = &[
-    &comparisons!("bool", "", "bool bool", same_family),
-    &comparisons!("int2", "", "int2 int2", same_family),
-    &comparisons!("int4", "", "int4 int4", same_family),
-    &comparisons!("int8", "", "int8 int8", same_family),
-    &comparisons!("int24", "", "int2 int4", same_family),
-    &comparisons!("int28", "", "int2 int8", same_family),
-    &comparisons!("int42", "", "int4 int2", same_family),
-    &comparisons!("int48", "", "int4 int8", same_family),
-    &comparisons!("int82", "", "int8 int2", same_family),
-    &comparisons!("int84", "", "int8 int4", same_family),
-    &comparisons!("float4", "", "float4 float4", same_family),
-    &comparisons!("float8", "", "float8 float8", same_family),
-    &comparisons!("float48", "", "float4 float8", same_family),
-    &comparisons!("float84", "", "float8 float4", same_family),
-    &comparisons!("numeric_", "", "numeric numeric", same_family),
-    &comparisons!("oid", "", "oid oid", same_family),
-    &comparisons!("name", "", "name name", same_family),
-    &comparisons!("name", "text", "name text", same_family),
-    &comparisons!("text", "name", "text name", same_family),
-    &comparisons!("bpchar", "", "bpchar bpchar", blank_padded),
-    &comparisons!("char", "", "char char", same_family),
-    &comparisons!("bytea", "", "bytea bytea", same_family),
-    &comparisons!("date_", "", "date date", same_family),
-    &comparisons!("time_", "", "time time", same_family),
-    &comparisons!("timetz_", "", "timetz timetz", same_family),
-    &comparisons!("timestamp_", "", "timestamp timestamp", same_family),
-    &comparisons!("timestamptz_", "", "timestamptz timestamptz", same_family),
-    &comparisons!("interval_", "", "interval interval", same_family),
-    &comparisons!("uuid_", "", "uuid uuid", same_family),
-    &comparisons!("jsonb_", "", "jsonb jsonb", same_family),
-    &comparisons!("tsvector_", "", "tsvector tsvector", same_family),
-    &comparisons!("tsquery_", "", "tsquery tsquery", same_family),
-    &comparisons!("network_", "", "inet inet", same_family),
-    &comparisons!("macaddr_", "", "macaddr macaddr", same_family),
-    &comparisons!("macaddr8_", "", "macaddr8 macaddr8", same_family),
-    &comparisons!("range_", "", "anyrange anyrange", same_family),
-    &comparisons!(
-        "multirange_",
-        "",
-        "anymultirange anymultirange",
-        same_family
-    ),
-    &comparisons!("bit", "", "bit bit", same_family),
-    &comparisons!("varbit", "", "varbit varbit", same_family),
-    &comparisons!("cash_", "", "money money", same_family),
-    &comparisons!("enum_", "", "anyenum anyenum", same_family),
-    &comparisons!("array_", "", "anyarray anyarray", same_family),
-    &comparisons!("oidvector", "", "oidvector oidvector", same_family),
-    &comparisons!("record_", "", "record record", same_family),
-    &comparisons!("date_", "_timestamp", "date timestamp", mixed_dates),
-    &comparisons!("timestamp_", "_date", "timestamp date", mixed_dates),
+    &comparisons!("bool", "", bool, bool, same_family),
+    &comparisons!("int2", "", int2, int2, same_family),
+    &comparisons!("int4", "", int4, int4, same_family),
+    &comparisons!("int8", "", int8, int8, same_family),
+    &comparisons!("int24", "", int2, int4, same_family),
+    &comparisons!("int28", "", int2, int8, same_family),
+    &comparisons!("int42", "", int4, int2, same_family),
+    &comparisons!("int48", "", int4, int8, same_family),
+    &comparisons!("int82", "", int8, int2, same_family),
+    &comparisons!("int84", "", int8, int4, same_family),
+    &comparisons!("float4", "", float4, float4, same_family),
+    &comparisons!("float8", "", float8, float8, same_family),
+    &comparisons!("float48", "", float4, float8, same_family),
+    &comparisons!("float84", "", float8, float4, same_family),
+    &comparisons!("numeric_", "", numeric, numeric, same_family),
+    &comparisons!("oid", "", oid, oid, same_family),
+    &comparisons!("name", "", name, name, same_family),
+    &comparisons!("name", "text", name, text, same_family),
+    &comparisons!("text", "name", text, name, same_family),
+    &comparisons!("bpchar", "", bpchar, bpchar, blank_padded),
+    &comparisons!("char", "", char, char, same_family),
+    &comparisons!("bytea", "", bytea, bytea, same_family),
+    &comparisons!("date_", "", date, date, same_family),
+    &comparisons!("time_", "", time, time, same_family),
+    &comparisons!("timetz_", "", timetz, timetz, same_family),
+    &comparisons!("timestamp_", "", timestamp, timestamp, same_family),
+    &comparisons!("timestamptz_", "", timestamptz, timestamptz, same_family),
+    &comparisons!("interval_", "", interval, interval, same_family),
+    &comparisons!("uuid_", "", uuid, uuid, same_family),
+    &comparisons!("jsonb_", "", jsonb, jsonb, same_family),
+    &comparisons!("tsvector_", "", tsvector, tsvector, same_family),
+    &comparisons!("tsquery_", "", tsquery, tsquery, same_family),
+    &comparisons!("network_", "", inet, inet, same_family),
+    &comparisons!("macaddr_", "", macaddr, macaddr, same_family),
+    &comparisons!("macaddr8_", "", macaddr8, macaddr8, same_family),
+    &comparisons!("range_", "", anyrange, anyrange, same_family),
+    &comparisons!("multirange_", "", anymultirange, anymultirange, same_family),
+    &comparisons!("bit", "", bit, bit, same_family),
+    &comparisons!("varbit", "", varbit, varbit, same_family),
+    &comparisons!("cash_", "", money, money, same_family),
+    &comparisons!("enum_", "", anyenum, anyenum, same_family),
+    &comparisons!("array_", "", anyarray, anyarray, same_family),
+    &comparisons!("oidvector", "", oidvector, oidvector, same_family),
+    &comparisons!("record_", "", record, record, same_family),
+    &comparisons!("date_", "_timestamp", date, timestamp, mixed_dates),
+    &comparisons!("timestamp_", "_date", timestamp, date, mixed_dates),
     &by_time_zone(comparisons!(
         "date_",
         "_timestamptz",
-        "date timestamptz",
+        date,
+        timestamptz,
         mixed_dates
     )),
     &by_time_zone(comparisons!(
         "timestamptz_",
         "_date",
-        "timestamptz date",
+        timestamptz,
+        date,
         mixed_dates
     )),
     &by_time_zone(comparisons!(
         "timestamp_",
         "_timestamptz",
-        "timestamp timestamptz",
+        timestamp,
+        timestamptz,
         mixed_dates
     )),
     &by_time_zone(comparisons!(
         "timestamptz_",
         "_timestamp",
-        "timestamptz timestamp",
+        timestamptz,
+        timestamp,
         mixed_dates
     )),
     TEXT,
 ];
 
-pub(super) const CITEXT: &[Definition] = &comparisons!("citext_", "", "citext citext", same_family);
+pub(super) const CITEXT: &[Definition] = &comparisons!("citext_", "", citext, citext, same_family);
 
 /// The operators of text, whose names do not follow the common pattern.
+#[rustfmt::skip]
 const TEXT: &[Definition] = &[
-    scalar("texteq", "text text -> bool", same_family::equal).operator("="),
-    scalar("textne", "text text -> bool", same_family::not_equal).operator("<>"),
-    scalar("text_lt", "text text -> bool", same_family::less).operator("<"),
-    scalar("text_le", "text text -> bool", same_family::less_or_equal).operator("<="),
-    scalar("text_gt", "text text -> bool", same_family::greater).operator(">"),
-    scalar(
-        "text_ge",
-        "text text -> bool",
-        same_family::greater_or_equal,
-    )
-    .operator(">="),
-    scalar("text_pattern_lt", "text text -> bool", same_family::less).operator("~<~"),
-    scalar(
-        "text_pattern_le",
-        "text text -> bool",
-        same_family::less_or_equal,
-    )
-    .operator("~<=~"),
-    scalar("text_pattern_gt", "text text -> bool", same_family::greater).operator("~>~"),
-    scalar(
-        "text_pattern_ge",
-        "text text -> bool",
-        same_family::greater_or_equal,
-    )
-    .operator("~>=~"),
-    scalar("bpcharcmp", "bpchar bpchar -> int4", |call, a| {
+    untyped!("texteq", fn(text, text) -> bool, same_family::equal).operator("="),
+    untyped!("textne", fn(text, text) -> bool, same_family::not_equal).operator("<>"),
+    untyped!("text_lt", fn(text, text) -> bool, same_family::less).operator("<"),
+    untyped!("text_le", fn(text, text) -> bool, same_family::less_or_equal).operator("<="),
+    untyped!("text_gt", fn(text, text) -> bool, same_family::greater).operator(">"),
+    untyped!("text_ge", fn(text, text) -> bool, same_family::greater_or_equal).operator(">="),
+    untyped!("text_pattern_lt", fn(text, text) -> bool, same_family::less).operator("~<~"),
+    untyped!("text_pattern_le", fn(text, text) -> bool, same_family::less_or_equal)
+        .operator("~<=~"),
+    untyped!("text_pattern_gt", fn(text, text) -> bool, same_family::greater).operator("~>~"),
+    untyped!("text_pattern_ge", fn(text, text) -> bool, same_family::greater_or_equal)
+        .operator("~>=~"),
+    untyped!("bpcharcmp", fn(bpchar, bpchar) -> int4, |call, a| {
         Ok(Value::Int(order_padded(call, a)? as i64))
     }),
-    scalar("bttextcmp", "text text -> int4", same_family::three_way),
-    scalar("btint4cmp", "int4 int4 -> int4", same_family::three_way),
-    scalar("btint8cmp", "int8 int8 -> int4", same_family::three_way),
+    untyped!("bttextcmp", fn(text, text) -> int4, same_family::three_way),
+    untyped!("btint4cmp", fn(int4, int4) -> int4, same_family::three_way),
+    untyped!("btint8cmp", fn(int8, int8) -> int4, same_family::three_way),
 ];
 
 /// Defines the operators that use a given ordering of two values.

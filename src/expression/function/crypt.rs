@@ -4,22 +4,21 @@
 //!
 //! Not handled: the methods based on DES and MD5.
 
+use std::sync::Arc;
+
 use base64::Engine;
 use base64::alphabet::BCRYPT;
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use blowfish::Blowfish;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
-use pyql_types::Value;
 
 use super::Call;
-use super::arguments::{int, text};
 use super::definition::{Definition, scalar};
 
 pub(super) const TABLE: &[Definition] = &[
-    scalar("crypt", "text text -> text", crypt),
-    scalar("gen_salt", "text -> text", new_salt).volatile(),
-    scalar("gen_salt", "text int4 -> text", new_salt).volatile(),
+    scalar!("crypt", fn(text, text) -> text, crypt),
+    scalar!("gen_salt", fn(Call, text, optional<int4>) -> text, new_salt).volatile(),
 ];
 
 const BASE64: GeneralPurpose =
@@ -40,8 +39,7 @@ const KEY_BYTES_MAX: usize = 72;
 /// The work of one round, which encrypts the state of the cipher twice.
 const ROUND_UNITS: usize = 1 << 14;
 
-fn new_salt(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let method = text(&arguments[0])?;
+fn new_salt(call: &Call<'_>, method: &str, cost: Option<i64>) -> Result<Arc<str>> {
     if ["des", "xdes", "md5"]
         .iter()
         .any(|it| it.eq_ignore_ascii_case(method))
@@ -51,26 +49,20 @@ fn new_salt(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     if !method.eq_ignore_ascii_case("bf") {
         return Err(invalid("gen_salt: Unknown salt algorithm"));
     }
-    let cost = match arguments.get(1).map(int).transpose()? {
+    let cost = match cost {
         None | Some(0) => DEFAULT_COST,
         Some(cost) if COSTS.contains(&cost) => cost,
         Some(_) => return Err(invalid("gen_salt: Incorrect number of rounds")),
     };
     let mut salt = [0; SALT_BYTES];
     call.effects()?.random_bytes(&mut salt);
-    Ok(Value::text(setting(cost, &salt)))
+    Ok(setting(cost, &salt).into())
 }
 
-fn crypt(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let rest = text(&arguments[1])?
-        .strip_prefix(PREFIX)
-        .ok_or_else(other_method)?;
+fn crypt(password: &str, stored: &str) -> Result<Arc<str>> {
+    let rest = stored.strip_prefix(PREFIX).ok_or_else(other_method)?;
     let (cost, salt) = read_setting(rest).ok_or_else(|| invalid("invalid salt"))?;
-    let key: Vec<u8> = text(&arguments[0])?
-        .bytes()
-        .chain([0])
-        .take(KEY_BYTES_MAX)
-        .collect();
+    let key: Vec<u8> = password.bytes().chain([0]).take(KEY_BYTES_MAX).collect();
     let mut cipher = Blowfish::bc_init_state();
     cipher.salted_expand_key(&salt, &key);
     for _ in 0..1_u64 << cost {
@@ -88,7 +80,7 @@ fn crypt(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         (0..64).fold(block.map(u32::from_be_bytes), |it, _| cipher.bc_encrypt(it))
     });
     let hash: Vec<u8> = words.flat_map(u32::to_be_bytes).take(HASH_BYTES).collect();
-    Ok(Value::text(setting(cost, &salt) + &BASE64.encode(hash)))
+    Ok(Arc::from(setting(cost, &salt) + &BASE64.encode(hash)))
 }
 
 /// The beginning of a hash, which says how it is computed.

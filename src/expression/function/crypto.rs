@@ -2,35 +2,36 @@
 //!
 //! Not handled: ciphers and PGP.
 
+use std::sync::Arc;
+
 use hmac::Hmac;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
 use pyql_types::Value;
 use sha2::{Sha224, Sha256, Sha384, Sha512};
 
-use super::arguments::{bytes, int, text};
+use super::arguments::bytes;
 use super::definition::{Definition, scalar};
 use super::digest::CHUNK_BYTES;
 use super::{Call, Intrinsic};
 
+#[rustfmt::skip]
 pub(super) const TABLE: &[Definition] = &[
-    scalar("digest", "text text -> bytea", digest),
-    scalar("digest", "bytea text -> bytea", digest),
-    scalar("hmac", "text text text -> bytea", keyed),
-    scalar("hmac", "bytea bytea text -> bytea", keyed),
-    scalar("gen_random_bytes", "int4 -> bytea", random_bytes).volatile(),
+    scalar!("digest", fn(raw<text>, text) -> bytea, digest),
+    scalar!("digest", fn(raw<bytea>, text) -> bytea, digest),
+    scalar!("hmac", fn(raw<text>, raw<text>, text) -> bytea, keyed),
+    scalar!("hmac", fn(raw<bytea>, raw<bytea>, text) -> bytea, keyed),
+    scalar!("gen_random_bytes", fn(Call, int4) -> bytea, random_bytes).volatile(),
     // Its `gen_random_uuid`, which the built-in function hides unless it is qualified.
-    scalar("pyql_random_uuid", "-> uuid", super::digest::random_uuid)
-        .volatile()
-        .intrinsic(Intrinsic::NewUuid)
-        .unlisted(),
+    scalar!("pyql_random_uuid", fn(Call) -> uuid, super::digest::random_uuid)
+        .volatile().intrinsic(Intrinsic::NewUuid).unlisted(),
 ];
 
 /// The most bytes that one call draws, as in PostgreSQL.
 const RANDOM_BYTES_MAX: i64 = 1024;
 
-fn random_bytes(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let count @ 1..=RANDOM_BYTES_MAX = int(&arguments[0])? else {
+fn random_bytes(call: &Call<'_>, length: i64) -> Result<Arc<[u8]>> {
+    let count @ 1..=RANDOM_BYTES_MAX = length else {
         return Err(Error::new(
             SqlState::EXTERNAL_ROUTINE_INVOCATION_EXCEPTION,
             "Length not in range",
@@ -38,12 +39,12 @@ fn random_bytes(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     };
     let mut bytes = vec![0; count as usize];
     call.effects()?.random_bytes(&mut bytes);
-    Ok(Value::Bytes(bytes.into()))
+    Ok(bytes.into())
 }
 
-fn digest(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let hashed = hash(text(&arguments[1])?, data(&arguments[0])?)?;
-    Ok(Value::Bytes(hashed.into()))
+fn digest(message: &Value, algorithm: &str) -> Result<Arc<[u8]>> {
+    let hashed = hash(algorithm, data(message)?)?;
+    Ok(hashed.into())
 }
 
 /// Hashes a message with the algorithm of this name.
@@ -76,7 +77,7 @@ pub(super) fn hash(algorithm: &str, message: &[u8]) -> Result<Vec<u8>> {
     }
 }
 
-fn keyed(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn keyed(text: &Value, value: &Value, algorithm: &str) -> Result<Arc<[u8]>> {
     const ANY_LENGTH: &str = "HMAC takes keys of any length";
     fn sha<M: hmac::Mac + hmac::digest::KeyInit>(key: &[u8], message: &[u8]) -> Result<Vec<u8>> {
         let state = <M as hmac::Mac>::new_from_slice(key).expect(ANY_LENGTH);
@@ -85,9 +86,8 @@ fn keyed(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             .into_bytes()
             .to_vec())
     }
-    let message = data(&arguments[0])?;
-    let key = data(&arguments[1])?;
-    let algorithm = text(&arguments[2])?;
+    let message = data(text)?;
+    let key = data(value)?;
     spend(key.len() + algorithm.len())?;
     let code = match algorithm.to_ascii_lowercase().as_str() {
         "md5" => {
@@ -112,7 +112,7 @@ fn keyed(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         "sha512" => sha::<Hmac<Sha512>>(key, message)?,
         _ => return Err(unknown_algorithm(algorithm)),
     };
-    Ok(Value::Bytes(code.into()))
+    Ok(code.into())
 }
 
 /// Passes a message to a hash in parts, between which the statement can be cancelled.

@@ -6,9 +6,9 @@ use pyql_types::datetime::zone::{InvalidOffset, Zone, parse_offset};
 use pyql_types::datetime::{arithmetic, field, make};
 use pyql_types::{Interval, Type, Value, datetime};
 
-use super::arguments::{date, float, int, int4, interval, text, time, timestamp, timestamptz};
+use super::arguments::{float, int4, interval, text, timestamp, timestamptz};
 use super::clock::{CLOCK, session_zone, today};
-use super::definition::{Definition, aggregate, scalar, series};
+use super::definition::{Definition, aggregate, scalar, series, untyped};
 use super::rows::zero_step;
 use super::{Accumulator, Call, Intrinsic, Series};
 
@@ -16,415 +16,251 @@ pub(super) const TABLES: &[&[Definition]] = &[
     DATES, TIMESTAMPS, INTERVALS, CLOCK, FIELDS, MAKE, ZONES, SERIES, SUMS,
 ];
 
+#[rustfmt::skip]
 const DATES: &[Definition] = &[
-    scalar("date_pli", "date int4 -> date", |_, a| {
-        arithmetic::date_plus_days(date(&a[0])?, int(&a[1])?).map(Value::Date)
-    })
-    .operator("+"),
-    scalar("integer_pl_date", "int4 date -> date", |_, a| {
-        arithmetic::date_plus_days(date(&a[1])?, int(&a[0])?).map(Value::Date)
-    })
-    .operator("+"),
-    scalar("date_mii", "date int4 -> date", |_, a| {
-        arithmetic::date_plus_days(date(&a[0])?, -int(&a[1])?).map(Value::Date)
-    })
-    .operator("-"),
-    scalar("date_mi", "date date -> int4", |_, a| {
-        arithmetic::date_minus_date(date(&a[0])?, date(&a[1])?).map(Value::Int)
-    })
-    .operator("-"),
-    scalar("date_pl_interval", "date interval -> timestamp", |_, a| {
-        arithmetic::date_plus_interval(date(&a[0])?, &interval(&a[1])?).map(Value::Timestamp)
-    })
-    .operator("+"),
-    scalar("interval_pl_date", "interval date -> timestamp", |_, a| {
-        arithmetic::date_plus_interval(date(&a[1])?, &interval(&a[0])?).map(Value::Timestamp)
-    })
-    .operator("+"),
-    scalar("date_mi_interval", "date interval -> timestamp", |_, a| {
-        let back = interval(&a[1])?.neg()?;
-        arithmetic::date_plus_interval(date(&a[0])?, &back).map(Value::Timestamp)
-    })
-    .operator("-"),
-    scalar("datetime_pl", "date time -> timestamp", |_, a| {
-        arithmetic::date_plus_time(date(&a[0])?, time(&a[1])?).map(Value::Timestamp)
-    })
-    .operator("+"),
-    scalar("timedate_pl", "time date -> timestamp", |_, a| {
-        arithmetic::date_plus_time(date(&a[1])?, time(&a[0])?).map(Value::Timestamp)
-    })
-    .operator("+"),
+    scalar!("date_pli", fn(date, int4) -> date, arithmetic::date_plus_days).operator("+"),
+    scalar!("integer_pl_date", fn(int4, date) -> date, |days, date| {
+        arithmetic::date_plus_days(date, days)
+    }).operator("+"),
+    scalar!("date_mii", fn(date, int4) -> date, |date, days| {
+        arithmetic::date_plus_days(date, -days)
+    }).operator("-"),
+    scalar!("date_mi", fn(date, date) -> int4, arithmetic::date_minus_date).operator("-"),
+    scalar!("date_pl_interval", fn(date, interval) -> timestamp, |date, interval| {
+        arithmetic::date_plus_interval(date, &interval)
+    }).operator("+"),
+    scalar!("interval_pl_date", fn(interval, date) -> timestamp, |interval, date| {
+        arithmetic::date_plus_interval(date, &interval)
+    }).operator("+"),
+    scalar!("date_mi_interval", fn(date, interval) -> timestamp, |date, interval| {
+        let back = interval.neg()?;
+        arithmetic::date_plus_interval(date, &back)
+    }).operator("-"),
+    scalar!("datetime_pl", fn(date, time) -> timestamp, arithmetic::date_plus_time).operator("+"),
+    scalar!("timedate_pl", fn(time, date) -> timestamp, |time, date| {
+        arithmetic::date_plus_time(date, time)
+    }).operator("+"),
 ];
 
+#[rustfmt::skip]
 const TIMESTAMPS: &[Definition] = &[
-    scalar(
-        "timestamp_pl_interval",
-        "timestamp interval -> timestamp",
-        |_, a| shift(timestamp(&a[0])?, interval(&a[1])?),
-    )
-    .operator("+"),
-    scalar(
-        "interval_pl_timestamp",
-        "interval timestamp -> timestamp",
-        |_, a| shift(timestamp(&a[1])?, interval(&a[0])?),
-    )
-    .operator("+"),
-    scalar(
-        "timestamp_mi_interval",
-        "timestamp interval -> timestamp",
-        |_, a| shift(timestamp(&a[0])?, interval(&a[1])?.neg()?),
-    )
-    .operator("-"),
-    scalar("timestamp_mi", "timestamp timestamp -> interval", |_, a| {
-        let span = arithmetic::timestamp_minus_timestamp(timestamp(&a[0])?, timestamp(&a[1])?);
-        span.map(Value::Interval)
-    })
-    .operator("-"),
-    scalar(
-        "timestamptz_pl_interval",
-        "timestamptz interval -> timestamptz",
-        |call, a| shift_zoned(call, timestamptz(&a[0])?, interval(&a[1])?),
-    )
-    .operator("+")
-    .stable(),
-    scalar(
+    scalar!("timestamp_pl_interval", fn(timestamp, interval) -> timestamp, shift).operator("+"),
+    scalar!("interval_pl_timestamp", fn(interval, timestamp) -> timestamp, |by, at| shift(at, by))
+        .operator("+"),
+    scalar!("timestamp_mi_interval", fn(timestamp, interval) -> timestamp, |at, interval| {
+        shift(at, interval.neg()?)
+    }).operator("-"),
+    scalar!(
+        "timestamp_mi",
+        fn(timestamp, timestamp) -> interval,
+        arithmetic::timestamp_minus_timestamp,
+    ).operator("-"),
+    scalar!("timestamptz_pl_interval", fn(Call, timestamptz, interval) -> timestamptz, shift_zoned)
+        .operator("+").stable(),
+    scalar!(
         "interval_pl_timestamptz",
-        "interval timestamptz -> timestamptz",
-        |call, a| shift_zoned(call, timestamptz(&a[1])?, interval(&a[0])?),
-    )
-    .operator("+")
-    .stable(),
-    scalar(
+        fn(Call, interval, timestamptz) -> timestamptz,
+        |call, by, at| shift_zoned(call, at, by),
+    ).operator("+").stable(),
+    scalar!(
         "timestamptz_mi_interval",
-        "timestamptz interval -> timestamptz",
-        |call, a| shift_zoned(call, timestamptz(&a[0])?, interval(&a[1])?.neg()?),
-    )
-    .operator("-")
-    .stable(),
-    scalar(
+        fn(Call, timestamptz, interval) -> timestamptz,
+        |call, at, interval| shift_zoned(call, at, interval.neg()?),
+    ).operator("-").stable(),
+    scalar!(
         "timestamptz_mi",
-        "timestamptz timestamptz -> interval",
-        |_, a| {
-            let left = timestamptz(&a[0])?;
-            let right = timestamptz(&a[1])?;
-            arithmetic::timestamp_minus_timestamp(left, right).map(Value::Interval)
-        },
-    )
-    .operator("-"),
-    scalar("time_pl_interval", "time interval -> time", |_, a| {
-        let shifted = arithmetic::time_plus_interval(time(&a[0])?, &interval(&a[1])?);
-        Ok(Value::Time(shifted))
-    })
-    .operator("+"),
-    scalar("interval_pl_time", "interval time -> time", |_, a| {
-        let shifted = arithmetic::time_plus_interval(time(&a[1])?, &interval(&a[0])?);
-        Ok(Value::Time(shifted))
-    })
-    .operator("+"),
-    scalar("time_mi_interval", "time interval -> time", |_, a| {
-        let back = interval(&a[1])?.neg()?;
-        Ok(Value::Time(arithmetic::time_plus_interval(
-            time(&a[0])?,
-            &back,
-        )))
-    })
-    .operator("-"),
-    scalar("time_mi_time", "time time -> interval", |_, a| {
-        Ok(Value::Interval(Interval {
-            microseconds: time(&a[0])? - time(&a[1])?,
+        fn(timestamptz, timestamptz) -> interval,
+        arithmetic::timestamp_minus_timestamp,
+    ).operator("-"),
+    scalar!("time_pl_interval", fn(time, interval) -> time, |time, interval| {
+        Ok(arithmetic::time_plus_interval(time, &interval))
+    }).operator("+"),
+    scalar!("interval_pl_time", fn(interval, time) -> time, |interval, time| {
+        Ok(arithmetic::time_plus_interval(time, &interval))
+    }).operator("+"),
+    scalar!("time_mi_interval", fn(time, interval) -> time, |time, interval| {
+        let back = interval.neg()?;
+        Ok(arithmetic::time_plus_interval(time, &back))
+    }).operator("-"),
+    scalar!("time_mi_time", fn(time, time) -> interval, |left, right| {
+        Ok(Interval {
+            microseconds: left - right,
             ..Interval::default()
-        }))
-    })
-    .operator("-"),
+        })
+    }).operator("-"),
 ];
 
+#[rustfmt::skip]
 const INTERVALS: &[Definition] = &[
-    scalar("interval_pl", "interval interval -> interval", |_, a| {
-        interval(&a[0])?.add(&interval(&a[1])?).map(Value::Interval)
-    })
-    .operator("+"),
-    scalar("interval_mi", "interval interval -> interval", |_, a| {
-        interval(&a[0])?.sub(&interval(&a[1])?).map(Value::Interval)
-    })
-    .operator("-"),
-    scalar("interval_um", "interval -> interval", |_, a| {
-        interval(&a[0])?.neg().map(Value::Interval)
-    })
-    .operator("-"),
-    scalar("interval_mul", "interval float8 -> interval", |_, a| {
-        interval(&a[0])?.mul(float(&a[1])?).map(Value::Interval)
-    })
-    .operator("*"),
-    scalar("mul_d_interval", "float8 interval -> interval", |_, a| {
-        interval(&a[1])?.mul(float(&a[0])?).map(Value::Interval)
-    })
-    .operator("*"),
-    scalar("interval_div", "interval float8 -> interval", |_, a| {
-        interval(&a[0])?.div(float(&a[1])?).map(Value::Interval)
-    })
-    .operator("/"),
-    scalar("justify_hours", "interval -> interval", |_, a| {
-        interval(&a[0])?.justify_hours().map(Value::Interval)
-    }),
-    scalar("justify_days", "interval -> interval", |_, a| {
-        interval(&a[0])?.justify_days().map(Value::Interval)
-    }),
-    scalar("justify_interval", "interval -> interval", |_, a| {
-        interval(&a[0])?.justify_interval().map(Value::Interval)
-    }),
-    scalar("age", "timestamp timestamp -> interval", |_, a| {
-        arithmetic::age(timestamp(&a[0])?, timestamp(&a[1])?).map(Value::Interval)
-    }),
-    scalar("age", "timestamptz timestamptz -> interval", |call, a| {
+    scalar!("interval_pl", fn(interval, interval) -> interval, |left, right| left.add(&right))
+        .operator("+"),
+    scalar!("interval_mi", fn(interval, interval) -> interval, |left, right| left.sub(&right))
+        .operator("-"),
+    scalar!("interval_um", fn(interval) -> interval, |interval| interval.neg()).operator("-"),
+    scalar!("interval_mul", fn(interval, float8) -> interval, |interval, x| interval.mul(x))
+        .operator("*"),
+    scalar!("mul_d_interval", fn(float8, interval) -> interval, |x, interval| interval.mul(x))
+        .operator("*"),
+    scalar!("interval_div", fn(interval, float8) -> interval, |interval, x| interval.div(x))
+        .operator("/"),
+    scalar!("justify_hours", fn(interval) -> interval, |interval| interval.justify_hours()),
+    scalar!("justify_days", fn(interval) -> interval, |interval| interval.justify_days()),
+    scalar!("justify_interval", fn(interval) -> interval, |interval| interval.justify_interval()),
+    scalar!("age", fn(timestamp, timestamp) -> interval, arithmetic::age),
+    scalar!("age", fn(Call, raw<timestamptz>, raw<timestamptz>) -> interval, |call, left, right| {
         let zone = session_zone(call)?;
         let local = |value| zone.to_local(timestamptz(value)?);
-        arithmetic::age(local(&a[0])?, local(&a[1])?).map(Value::Interval)
-    })
-    .stable(),
-    scalar("age", "timestamp -> interval", |call, a| {
-        arithmetic::age(today(call)?, timestamp(&a[0])?).map(Value::Interval)
-    })
-    .stable(),
-    scalar("age", "timestamptz -> interval", |call, a| {
-        let then = session_zone(call)?.to_local(timestamptz(&a[0])?)?;
-        arithmetic::age(today(call)?, then).map(Value::Interval)
-    })
-    .stable(),
+        arithmetic::age(local(left)?, local(right)?)
+    }).stable(),
+    scalar!("age", fn(Call, timestamp) -> interval, |call, at| arithmetic::age(today(call)?, at))
+        .stable(),
+    scalar!("age", fn(Call, timestamptz) -> interval, |call, at| {
+        let then = session_zone(call)?.to_local(at)?;
+        arithmetic::age(today(call)?, then)
+    }).stable(),
 ];
 
+#[rustfmt::skip]
 const FIELDS: &[Definition] = &[
-    scalar("extract", "text date -> numeric", extract).intrinsic(Intrinsic::Extract),
-    scalar("extract", "text time -> numeric", extract).intrinsic(Intrinsic::Extract),
-    scalar("extract", "text timestamp -> numeric", extract).intrinsic(Intrinsic::Extract),
-    scalar("extract", "text timestamptz -> numeric", extract)
-        .stable()
-        .intrinsic(Intrinsic::Extract),
-    scalar("extract", "text interval -> numeric", extract).intrinsic(Intrinsic::Extract),
-    scalar("date_part", "text date -> float8", date_part),
-    scalar("date_part", "text time -> float8", date_part),
-    scalar("date_part", "text timestamp -> float8", date_part),
-    scalar("date_part", "text timestamptz -> float8", date_part).stable(),
-    scalar("date_part", "text interval -> float8", date_part),
-    scalar("date_trunc", "text timestamp -> timestamp", truncate).intrinsic(Intrinsic::DateTrunc),
-    scalar("date_trunc", "text timestamptz -> timestamptz", truncate)
-        .stable()
+    untyped!("extract", fn(text, date) -> numeric, extract).intrinsic(Intrinsic::Extract),
+    untyped!("extract", fn(text, time) -> numeric, extract).intrinsic(Intrinsic::Extract),
+    untyped!("extract", fn(text, timestamp) -> numeric, extract).intrinsic(Intrinsic::Extract),
+    untyped!("extract", fn(text, timestamptz) -> numeric, extract)
+        .stable().intrinsic(Intrinsic::Extract),
+    untyped!("extract", fn(text, interval) -> numeric, extract).intrinsic(Intrinsic::Extract),
+    untyped!("date_part", fn(text, date) -> float8, date_part),
+    untyped!("date_part", fn(text, time) -> float8, date_part),
+    untyped!("date_part", fn(text, timestamp) -> float8, date_part),
+    untyped!("date_part", fn(text, timestamptz) -> float8, date_part).stable(),
+    untyped!("date_part", fn(text, interval) -> float8, date_part),
+    untyped!("date_trunc", fn(text, timestamp) -> timestamp, truncate)
         .intrinsic(Intrinsic::DateTrunc),
-    scalar(
-        "date_trunc",
-        "text timestamptz text -> timestamptz",
-        truncate,
-    )
-    .stable()
-    .intrinsic(Intrinsic::DateTrunc),
-    scalar("date_trunc", "text interval -> interval", truncate).intrinsic(Intrinsic::DateTrunc),
-    scalar(
+    untyped!("date_trunc", fn(text, timestamptz, optional<text>) -> timestamptz, truncate)
+        .stable().intrinsic(Intrinsic::DateTrunc),
+    untyped!("date_trunc", fn(text, interval) -> interval, truncate)
+        .intrinsic(Intrinsic::DateTrunc),
+    scalar!(
         "date_bin",
-        "interval timestamp timestamp -> timestamp",
-        |_, a| {
-            let source = timestamp(&a[1])?;
-            let origin = timestamp(&a[2])?;
-            field::bin(&interval(&a[0])?, source, origin).map(Value::Timestamp)
-        },
+        fn(interval, timestamp, timestamp) -> timestamp,
+        |interval, source, origin| field::bin(&interval, source, origin),
     ),
-    scalar(
+    scalar!(
         "date_bin",
-        "interval timestamptz timestamptz -> timestamptz",
-        |_, a| {
-            let source = timestamptz(&a[1])?;
-            let origin = timestamptz(&a[2])?;
-            field::bin(&interval(&a[0])?, source, origin).map(Value::Timestamptz)
-        },
+        fn(interval, timestamptz, timestamptz) -> timestamptz,
+        |interval, source, origin| field::bin(&interval, source, origin),
     ),
-    scalar("isfinite", "date -> bool", |_, a| {
-        Ok(Value::Bool(!datetime::is_infinite_date(date(&a[0])?)))
-    }),
-    scalar("isfinite", "timestamp -> bool", |_, a| {
-        Ok(Value::Bool(!datetime::is_infinite(timestamp(&a[0])?)))
-    }),
-    scalar("isfinite", "timestamptz -> bool", |_, a| {
-        Ok(Value::Bool(!datetime::is_infinite(timestamptz(&a[0])?)))
-    }),
-    scalar("isfinite", "interval -> bool", |_, _| Ok(Value::Bool(true))),
+    scalar!("isfinite", fn(date) -> bool, |date| Ok(!datetime::is_infinite_date(date))),
+    scalar!("isfinite", fn(timestamp) -> bool, |at| Ok(!datetime::is_infinite(at))),
+    scalar!("isfinite", fn(timestamptz) -> bool, |at| Ok(!datetime::is_infinite(at))),
+    scalar!("isfinite", fn(interval) -> bool, |_| Ok(true)),
 ];
 
+#[rustfmt::skip]
 const MAKE: &[Definition] = &[
-    scalar("make_date", "int4 int4 int4 -> date", |_, a| {
-        let [year, month, day] = integers(a)?;
-        make::make_date(year, month, day).map(Value::Date)
+    scalar!("make_date", fn(int4, int4, int4) -> date, |year, month, day| {
+        make::make_date(year as i32, month as i32, day as i32)
     }),
-    scalar("make_time", "int4 int4 float8 -> time", |_, a| {
+    untyped!("make_time", fn(int4, int4, float8) -> time, |_, a| {
         let [hour, minute] = integers(a)?;
         make::make_time(hour, minute, float(&a[2])?).map(Value::Time)
     }),
-    scalar(
-        "make_timestamp",
-        "int4 int4 int4 int4 int4 float8 -> timestamp",
-        |_, a| {
-            let [year, month, day, hour, minute] = integers(a)?;
-            let time = (hour, minute, float(&a[5])?);
-            make::make_timestamp((year, month, day), time).map(Value::Timestamp)
-        },
-    ),
-    scalar(
-        "make_timestamptz",
-        "int4 int4 int4 int4 int4 float8 -> timestamptz",
-        make_timestamptz,
-    )
-    .stable(),
-    scalar(
-        "make_timestamptz",
-        "int4 int4 int4 int4 int4 float8 text -> timestamptz",
-        make_timestamptz,
-    )
-    .stable(),
-    scalar("make_interval", "-> interval", make_interval),
-    scalar("make_interval", "int4 -> interval", make_interval),
-    scalar("make_interval", "int4 int4 -> interval", make_interval),
-    scalar("make_interval", "int4 int4 int4 -> interval", make_interval),
-    scalar(
-        "make_interval",
-        "int4 int4 int4 int4 -> interval",
-        make_interval,
-    ),
-    scalar(
-        "make_interval",
-        "int4 int4 int4 int4 int4 -> interval",
-        make_interval,
-    ),
-    scalar(
-        "make_interval",
-        "int4 int4 int4 int4 int4 int4 -> interval",
-        make_interval,
-    ),
-    scalar(
-        "make_interval",
-        "int4 int4 int4 int4 int4 int4 float8 -> interval",
-        make_interval,
-    ),
-    scalar("to_timestamp", "float8 -> timestamptz", |_, a| {
-        make::from_unix(float(&a[0])?).map(Value::Timestamptz)
+    untyped!("make_timestamp", fn(int4, int4, int4, int4, int4, float8) -> timestamp, |_, a| {
+        let [year, month, day, hour, minute] = integers(a)?;
+        let time = (hour, minute, float(&a[5])?);
+        make::make_timestamp((year, month, day), time).map(Value::Timestamp)
     }),
+    untyped!(
+        "make_timestamptz",
+        fn(int4, int4, int4, int4, int4, float8, optional<text>) -> timestamptz,
+        make_timestamptz,
+    ).stable(),
+    untyped!(
+        "make_interval",
+        fn(
+            optional<int4>,
+            optional<int4>,
+            optional<int4>,
+            optional<int4>,
+            optional<int4>,
+            optional<int4>,
+            optional<float8>,
+        ) -> interval,
+        make_interval
+    ),
+    scalar!("to_timestamp", fn(float8) -> timestamptz, make::from_unix),
 ];
 
 /// The functions behind AT TIME ZONE.
+#[rustfmt::skip]
 const ZONES: &[Definition] = &[
-    scalar("timezone", "text timestamp -> timestamptz", |_, a| {
-        let zone = Zone::of(text(&a[0])?)?;
-        zone.to_instant(timestamp(&a[1])?).map(Value::Timestamptz)
-    })
-    .intrinsic(Intrinsic::AtTimeZone),
-    scalar("timezone", "text timestamptz -> timestamp", |_, a| {
-        let zone = Zone::of(text(&a[0])?)?;
-        zone.to_local(timestamptz(&a[1])?).map(Value::Timestamp)
-    })
-    .intrinsic(Intrinsic::AtTimeZone),
-    scalar(
-        "timezone",
-        "interval timestamp -> timestamptz",
-        |call, a| {
-            let zone = interval_zone(call, &a[0])?;
-            zone.to_instant(timestamp(&a[1])?).map(Value::Timestamptz)
-        },
-    )
-    .intrinsic(Intrinsic::AtTimeZone),
-    scalar(
-        "timezone",
-        "interval timestamptz -> timestamp",
-        |call, a| {
-            let zone = interval_zone(call, &a[0])?;
-            zone.to_local(timestamptz(&a[1])?).map(Value::Timestamp)
-        },
-    )
-    .intrinsic(Intrinsic::AtTimeZone),
-    scalar(
-        "overlaps",
-        "timestamp timestamp timestamp timestamp -> bool",
-        overlaps,
-    )
-    .lenient(),
-    scalar(
-        "overlaps",
-        "timestamptz timestamptz timestamptz timestamptz -> bool",
-        overlaps,
-    )
-    .lenient(),
-    scalar("overlaps", "time time time time -> bool", overlaps).lenient(),
-    scalar(
-        "overlaps",
-        "timestamp interval timestamp timestamp -> bool",
-        overlaps,
-    )
-    .lenient(),
-    scalar(
-        "overlaps",
-        "timestamp timestamp timestamp interval -> bool",
-        overlaps,
-    )
-    .lenient(),
-    scalar(
-        "overlaps",
-        "timestamp interval timestamp interval -> bool",
-        overlaps,
-    )
-    .lenient(),
-    scalar(
-        "overlaps",
-        "timestamptz interval timestamptz timestamptz -> bool",
-        overlaps,
-    )
-    .lenient(),
-    scalar(
-        "overlaps",
-        "timestamptz timestamptz timestamptz interval -> bool",
-        overlaps,
-    )
-    .lenient(),
-    scalar(
-        "overlaps",
-        "timestamptz interval timestamptz interval -> bool",
-        overlaps,
-    )
-    .lenient(),
-    scalar("overlaps", "time interval time time -> bool", overlaps).lenient(),
-    scalar("overlaps", "time time time interval -> bool", overlaps).lenient(),
-    scalar("overlaps", "time interval time interval -> bool", overlaps).lenient(),
+    scalar!("timezone", fn(text, timestamp) -> timestamptz, |zone, at| {
+        let zone = Zone::of(zone)?;
+        zone.to_instant(at)
+    }).intrinsic(Intrinsic::AtTimeZone),
+    scalar!("timezone", fn(text, timestamptz) -> timestamp, |zone, at| {
+        let zone = Zone::of(zone)?;
+        zone.to_local(at)
+    }).intrinsic(Intrinsic::AtTimeZone),
+    scalar!("timezone", fn(Call, raw<interval>, timestamp) -> timestamptz, |call, interval, at| {
+        let zone = interval_zone(call, interval)?;
+        zone.to_instant(at)
+    }).intrinsic(Intrinsic::AtTimeZone),
+    scalar!("timezone", fn(Call, raw<interval>, timestamptz) -> timestamp, |call, interval, at| {
+        let zone = interval_zone(call, interval)?;
+        zone.to_local(at)
+    }).intrinsic(Intrinsic::AtTimeZone),
+    untyped!("overlaps", fn(timestamp, timestamp, timestamp, timestamp) -> bool, overlaps)
+        .lenient(),
+    untyped!("overlaps", fn(timestamptz, timestamptz, timestamptz, timestamptz) -> bool, overlaps)
+        .lenient(),
+    untyped!("overlaps", fn(time, time, time, time) -> bool, overlaps).lenient(),
+    untyped!("overlaps", fn(timestamp, interval, timestamp, timestamp) -> bool, overlaps).lenient(),
+    untyped!("overlaps", fn(timestamp, timestamp, timestamp, interval) -> bool, overlaps).lenient(),
+    untyped!("overlaps", fn(timestamp, interval, timestamp, interval) -> bool, overlaps).lenient(),
+    untyped!("overlaps", fn(timestamptz, interval, timestamptz, timestamptz) -> bool, overlaps)
+        .lenient(),
+    untyped!("overlaps", fn(timestamptz, timestamptz, timestamptz, interval) -> bool, overlaps)
+        .lenient(),
+    untyped!("overlaps", fn(timestamptz, interval, timestamptz, interval) -> bool, overlaps)
+        .lenient(),
+    untyped!("overlaps", fn(time, interval, time, time) -> bool, overlaps).lenient(),
+    untyped!("overlaps", fn(time, time, time, interval) -> bool, overlaps).lenient(),
+    untyped!("overlaps", fn(time, interval, time, interval) -> bool, overlaps).lenient(),
 ];
 
 const SERIES: &[Definition] = &[
-    series(
+    series!(
         "generate_series",
-        "timestamp timestamp interval -> timestamp",
-        instants,
+        fn(Call, raw<timestamp>, raw<timestamp>, interval) -> timestamp,
+        instants
     ),
-    series(
+    series!(
         "generate_series",
-        "timestamptz timestamptz interval -> timestamptz",
-        instants,
+        fn(Call, raw<timestamptz>, raw<timestamptz>, interval) -> timestamptz,
+        instants
     )
     .stable(),
 ];
 
+#[rustfmt::skip]
 const SUMS: &[Definition] = &[
-    aggregate("sum", "interval -> interval", |_| {
-        Box::new(IntervalSum::default())
-    })
-    .intrinsic(Intrinsic::Sum),
-    aggregate("avg", "interval -> interval", |_| {
+    aggregate!("sum", fn(interval) -> interval, |_| Box::new(IntervalSum::default()))
+        .intrinsic(Intrinsic::Sum),
+    aggregate!("avg", fn(interval) -> interval, |_| {
         Box::new(IntervalSum {
             average: true,
             ..IntervalSum::default()
         })
-    })
-    .intrinsic(Intrinsic::Avg),
+    }).intrinsic(Intrinsic::Avg),
 ];
 
-fn shift(at: i64, by: Interval) -> Result<Value> {
-    arithmetic::timestamp_plus_interval(at, &by).map(Value::Timestamp)
+fn shift(at: i64, by: Interval) -> Result<i64> {
+    arithmetic::timestamp_plus_interval(at, &by)
 }
 
-fn shift_zoned(call: &Call<'_>, at: i64, by: Interval) -> Result<Value> {
+fn shift_zoned(call: &Call<'_>, at: i64, by: Interval) -> Result<i64> {
     let zone = session_zone(call)?;
-    arithmetic::timestamptz_plus_interval(at, &by, &zone).map(Value::Timestamptz)
+    arithmetic::timestamptz_plus_interval(at, &by, &zone)
 }
 
 pub(super) fn extract(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
@@ -510,8 +346,8 @@ fn period_end(call: &Call<'_>, start: &Value, end: &Value) -> Result<Value> {
         return Ok(end.clone());
     };
     Ok(match start {
-        Value::Timestamp(at) => shift(*at, *length)?,
-        Value::Timestamptz(at) => shift_zoned(call, *at, *length)?,
+        Value::Timestamp(at) => Value::Timestamp(shift(*at, *length)?),
+        Value::Timestamptz(at) => Value::Timestamptz(shift_zoned(call, *at, *length)?),
         Value::Time(at) => Value::Time(arithmetic::time_plus_interval(*at, length)),
         _ => Value::Null,
     })
@@ -556,8 +392,8 @@ fn overlaps(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     })
 }
 
-fn instants(call: &Call<'_>, arguments: &[Value]) -> Result<Series> {
-    let zone = match &arguments[0] {
+fn instants(call: &Call<'_>, start: &Value, end: &Value, step: Interval) -> Result<Series> {
+    let zone = match start {
         Value::Timestamptz(_) => session_zone(call)?,
         _ => Zone::UTC,
     };
@@ -565,9 +401,8 @@ fn instants(call: &Call<'_>, arguments: &[Value]) -> Result<Series> {
         Value::Timestamp(at) | Value::Timestamptz(at) => Ok(*at),
         other => timestamp(other),
     };
-    let mut at = instant(&arguments[0])?;
-    let to = instant(&arguments[1])?;
-    let step = interval(&arguments[2])?;
+    let mut at = instant(start)?;
+    let to = instant(end)?;
     let rising = match step.span() {
         0 => return Err(zero_step()),
         span => span > 0,
@@ -575,7 +410,7 @@ fn instants(call: &Call<'_>, arguments: &[Value]) -> Result<Series> {
     if datetime::is_infinite(at) {
         return Err(Error::unsupported("generate_series from infinity"));
     }
-    let with_zone = matches!(arguments[0], Value::Timestamptz(_));
+    let with_zone = matches!(start, Value::Timestamptz(_));
     Ok(Box::new(std::iter::from_fn(move || {
         if if rising { at > to } else { at < to } {
             return None;

@@ -2,95 +2,56 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
-use pyql_types::{Numeric, Type, Value};
+use pyql_types::{Numeric, Type};
 
-use super::arguments::{int, int4, numeric};
+use super::Intrinsic;
 use super::definition::{Definition, scalar};
 use super::integer::out_of_range;
-use super::{Call, Intrinsic};
 
 pub(super) const TABLES: &[&[Definition]] = &[OPERATORS, FUNCTIONS];
 
-/// Defines a function of one numeric that returns a numeric.
-macro_rules! unary {
-    ($name:literal, $body:expr) => {
-        scalar($name, "numeric -> numeric", |_, arguments| {
-            let body: fn(&Numeric) -> Result<Numeric> = $body;
-            body(numeric(&arguments[0])?).map(Value::Numeric)
-        })
-    };
-}
-
-/// Defines a function of two numerics that returns a numeric.
-macro_rules! binary {
-    ($name:literal, $body:expr) => {
-        scalar($name, "numeric numeric -> numeric", |_, arguments| {
-            let body: fn(&Numeric, &Numeric) -> Result<Numeric> = $body;
-            body(numeric(&arguments[0])?, numeric(&arguments[1])?).map(Value::Numeric)
-        })
-    };
-}
-
+#[rustfmt::skip]
 const OPERATORS: &[Definition] = &[
-    binary!("numeric_add", Numeric::add).operator("+"),
-    binary!("numeric_sub", Numeric::sub).operator("-"),
-    binary!("numeric_mul", Numeric::mul).operator("*"),
-    binary!("numeric_div", Numeric::div).operator("/"),
-    binary!("numeric_mod", Numeric::rem).operator("%"),
-    binary!("numeric_power", power).operator("^"),
-    unary!("numeric_uminus", |x| Ok(x.neg())).operator("-"),
-    unary!("numeric_uplus", |x| Ok(x.clone())).operator("+"),
-    unary!("numeric_abs", |x| Ok(x.abs())).operator("@"),
+    scalar!("numeric_add", fn(numeric, numeric) -> numeric, Numeric::add).operator("+"),
+    scalar!("numeric_sub", fn(numeric, numeric) -> numeric, Numeric::sub).operator("-"),
+    scalar!("numeric_mul", fn(numeric, numeric) -> numeric, Numeric::mul).operator("*"),
+    scalar!("numeric_div", fn(numeric, numeric) -> numeric, Numeric::div).operator("/"),
+    scalar!("numeric_mod", fn(numeric, numeric) -> numeric, Numeric::rem).operator("%"),
+    scalar!("numeric_power", fn(numeric, numeric) -> numeric, Numeric::power).operator("^"),
+    scalar!("numeric_uminus", fn(numeric) -> numeric, |x| Ok(x.neg())).operator("-"),
+    scalar!("numeric_uplus", fn(numeric) -> numeric, |x| Ok(x.clone())).operator("+"),
+    scalar!("numeric_abs", fn(numeric) -> numeric, |x| Ok(x.abs())).operator("@"),
 ];
 
+#[rustfmt::skip]
 const FUNCTIONS: &[Definition] = &[
-    unary!("abs", |x| Ok(x.abs())).intrinsic(Intrinsic::Abs),
-    unary!("ceil", Numeric::ceil),
-    unary!("ceiling", Numeric::ceil),
-    unary!("floor", Numeric::floor),
-    unary!("round", |x| x.round(0)),
-    unary!("trunc", |x| x.trunc(0)),
-    unary!("sign", |x| Ok(x.sign())),
-    unary!("sqrt", Numeric::sqrt),
-    unary!("exp", Numeric::exp),
-    unary!("ln", Numeric::ln),
-    unary!("log", Numeric::log10),
-    unary!("log10", Numeric::log10),
-    unary!("trim_scale", |x| Ok(x.trimmed())),
-    binary!("log", Numeric::log),
-    binary!("power", power),
-    binary!("pow", power),
-    binary!("mod", Numeric::rem),
-    binary!("div", Numeric::div_trunc),
-    binary!("gcd", greatest_common_divisor),
-    binary!("lcm", least_common_multiple),
-    scalar("round", "numeric int4 -> numeric", |_, arguments| {
-        let places = int4(&arguments[1])?;
-        numeric(&arguments[0])?.round(places).map(Value::Numeric)
-    }),
-    scalar("trunc", "numeric int4 -> numeric", |_, arguments| {
-        let places = int4(&arguments[1])?;
-        numeric(&arguments[0])?.trunc(places).map(Value::Numeric)
-    }),
-    scalar("scale", "numeric -> int4", |_, arguments| {
-        let scale = numeric(&arguments[0])?.scale();
-        Ok(scale.map_or(Value::Null, |scale| Value::Int(scale.into())))
-    }),
-    scalar("min_scale", "numeric -> int4", |_, arguments| {
-        let scale = numeric(&arguments[0])?.minimum_scale();
-        Ok(scale.map_or(Value::Null, |scale| Value::Int(scale.into())))
-    }),
-    scalar("factorial", "int8 -> numeric", factorial),
-    scalar(
-        "width_bucket",
-        "numeric numeric numeric int4 -> int4",
-        width_bucket,
-    ),
+    scalar!("abs", fn(numeric) -> numeric, |x| Ok(x.abs())).intrinsic(Intrinsic::Abs),
+    scalar!("ceil", fn(numeric) -> numeric, Numeric::ceil),
+    scalar!("ceiling", fn(numeric) -> numeric, Numeric::ceil),
+    scalar!("floor", fn(numeric) -> numeric, Numeric::floor),
+    scalar!("round", fn(numeric) -> numeric, |x| x.round(0)),
+    scalar!("trunc", fn(numeric) -> numeric, |x| x.trunc(0)),
+    scalar!("sign", fn(numeric) -> numeric, |x| Ok(x.sign())),
+    scalar!("sqrt", fn(numeric) -> numeric, Numeric::sqrt),
+    scalar!("exp", fn(numeric) -> numeric, Numeric::exp),
+    scalar!("ln", fn(numeric) -> numeric, Numeric::ln),
+    scalar!("log", fn(numeric) -> numeric, Numeric::log10),
+    scalar!("log10", fn(numeric) -> numeric, Numeric::log10),
+    scalar!("trim_scale", fn(numeric) -> numeric, |x| Ok(x.trimmed())),
+    scalar!("log", fn(numeric, numeric) -> numeric, Numeric::log),
+    scalar!("power", fn(numeric, numeric) -> numeric, Numeric::power),
+    scalar!("pow", fn(numeric, numeric) -> numeric, Numeric::power),
+    scalar!("mod", fn(numeric, numeric) -> numeric, Numeric::rem),
+    scalar!("div", fn(numeric, numeric) -> numeric, Numeric::div_trunc),
+    scalar!("gcd", fn(numeric, numeric) -> numeric, greatest_common_divisor),
+    scalar!("lcm", fn(numeric, numeric) -> numeric, least_common_multiple),
+    scalar!("round", fn(numeric, int4) -> numeric, |x, places| x.round(places as i32)),
+    scalar!("trunc", fn(numeric, int4) -> numeric, |x, places| x.trunc(places as i32)),
+    scalar!("scale", fn(numeric) -> int4, |x| Ok(x.scale().map(i64::from))),
+    scalar!("min_scale", fn(numeric) -> int4, |x| Ok(x.minimum_scale().map(i64::from))),
+    scalar!("factorial", fn(int8) -> numeric, factorial),
+    scalar!("width_bucket", fn(numeric, numeric, numeric, int4) -> int4, width_bucket),
 ];
-
-fn power(base: &Numeric, exponent: &Numeric) -> Result<Numeric> {
-    base.power(exponent)
-}
 
 fn greatest_common_divisor(left: &Numeric, right: &Numeric) -> Result<Numeric> {
     let special = |x: &Numeric| x.is_nan() || x.is_infinite();
@@ -125,8 +86,7 @@ fn least_common_multiple(left: &Numeric, right: &Numeric) -> Result<Numeric> {
 /// The largest argument that PostgreSQL accepts. A numeric cannot store 32178!.
 const LARGEST_FACTORIAL: i64 = 32_177;
 
-fn factorial(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let number = int(&arguments[0])?;
+fn factorial(number: i64) -> Result<Numeric> {
     let error = |text: &str| Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, text);
     if number < 0 {
         return Err(error("factorial of a negative number is undefined"));
@@ -139,14 +99,10 @@ fn factorial(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         spend(8 + (product.bits() / 64) as usize)?;
         product *= factor;
     }
-    Numeric::finite(product, 0).map(Value::Numeric)
+    Numeric::finite(product, 0)
 }
 
-fn width_bucket(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let operand = numeric(&arguments[0])?;
-    let low = numeric(&arguments[1])?;
-    let high = numeric(&arguments[2])?;
-    let count = int(&arguments[3])?;
+fn width_bucket(operand: &Numeric, low: &Numeric, high: &Numeric, count: i64) -> Result<i64> {
     let error = |text: &str| {
         Err(Error::new(
             SqlState::INVALID_ARGUMENT_FOR_WIDTH_BUCKET,
@@ -182,7 +138,7 @@ fn width_bucket(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         }
     };
     match i32::try_from(bucket) {
-        Ok(bucket) => Ok(Value::Int(bucket.into())),
+        Ok(bucket) => Ok(bucket.into()),
         Err(_) => Err(out_of_range(&Type::Int4)),
     }
 }

@@ -1,16 +1,15 @@
 //! The notation in which functions are defined, as short rows of a table.
 
-use super::{
-    Accumulator, Call, Evaluate, EvaluateRows, EvaluateSeries, Function, FunctionBody, Intrinsic,
-    Parameter, Visibility, Volatility, signature,
-};
+use super::signature::{Signature, Slot};
+use super::{Function, FunctionBody, Intrinsic, Parameter, Visibility, Volatility};
 
 /// The definition of one function in the table of its topic.
 #[derive(Clone, Copy)]
 pub(super) struct Definition {
     pub(super) name: &'static str,
-    /// For example `int4 text[] variadic any -> bool`; see `signature`.
-    pub(super) signature: &'static str,
+    signature: Signature,
+    /// Whether the body receives its arguments as Rust types.
+    is_typed: bool,
     operator: Option<&'static str>,
     volatility: Volatility,
     strict: bool,
@@ -24,66 +23,137 @@ pub(super) struct Definition {
     pub(super) body: FunctionBody,
 }
 
-/// Defines an immutable, strict function.
-pub(super) const fn scalar(
-    name: &'static str,
-    signature: &'static str,
-    body: Evaluate,
-) -> Definition {
-    define(name, signature, FunctionBody::Scalar(body))
+/// Defines an immutable, strict function with a typed body.
+macro_rules! scalar {
+    ($name:expr, $signature:ty, $body:expr $(,)?) => {
+        $crate::function::definition::row!(
+            $name,
+            [$signature],
+            Scalar($crate::function::definition::adapt!(
+                scalar, $signature, $body
+            ))
+        )
+        .typed()
+    };
 }
 
-/// Defines a strict aggregate, which ignores NULL arguments.
-pub(super) const fn aggregate(
-    name: &'static str,
-    signature: &'static str,
-    body: fn(&Call<'_>) -> Box<dyn Accumulator>,
-) -> Definition {
-    define(name, signature, FunctionBody::Aggregate(body))
+/// Defines a strict set-returning function with a typed body, which returns all rows. The result
+/// is the type of the only column, or `(name: type, …)`.
+macro_rules! rows {
+    ($name:expr, fn($($parameter:ty),*) -> $result:tt, $body:expr $(,)?) => {
+        $crate::function::definition::row!($name, [fn($($parameter),*) -> $result], Rows(
+            $crate::function::definition::adapt!(apply, fn($($parameter),*) -> record, $body)
+        )).typed()
+    };
 }
 
-/// Defines a strict ordered-set aggregate. Its arguments are the direct
-/// arguments, followed by the sort keys.
-pub(super) const fn ordered(
-    name: &'static str,
-    signature: &'static str,
-    body: fn(&Call<'_>) -> Box<dyn Accumulator>,
-) -> Definition {
-    define(name, signature, FunctionBody::Ordered(body))
+/// Like `rows`, for a body that computes the values of one column when they are needed.
+macro_rules! series {
+    ($name:expr, $signature:ty, $body:expr $(,)?) => {
+        $crate::function::definition::row!(
+            $name,
+            [$signature],
+            Series($crate::function::definition::adapt!(
+                apply, $signature, $body
+            ))
+        )
+        .typed()
+    };
 }
 
-pub(super) const fn window(name: &'static str, signature: &'static str) -> Definition {
-    define(name, signature, FunctionBody::Window)
+/// Like `scalar`, for a body that takes `&Call` and all arguments as `&[Value]`, because it serves
+/// signatures of several shapes. The compiler does not check the body against the signature.
+macro_rules! untyped {
+    ($name:expr, $signature:ty, $body:expr $(,)?) => {
+        $crate::function::definition::row!($name, [$signature], Scalar($body))
+    };
 }
 
-/// Defines a strict set-returning function, which returns no rows for a NULL
-/// argument.
-pub(super) const fn rows(
-    name: &'static str,
-    signature: &'static str,
-    body: EvaluateRows,
-) -> Definition {
-    define(name, signature, FunctionBody::Rows(body))
+/// Like `untyped`, for a set-returning function.
+macro_rules! untyped_rows {
+    ($name:expr, $signature:ty, $body:expr $(,)?) => {
+        $crate::function::definition::row!($name, [$signature], Rows($body))
+    };
 }
 
-/// Defines a strict set-returning function that computes one value after
-/// another.
-pub(super) const fn series(
-    name: &'static str,
-    signature: &'static str,
-    body: EvaluateSeries,
-) -> Definition {
-    define(name, signature, FunctionBody::Series(body))
+/// Defines a strict aggregate, which ignores NULL arguments. The body creates an accumulator.
+macro_rules! aggregate {
+    ($name:expr, $signature:ty, $body:expr $(,)?) => {
+        $crate::function::definition::row!($name, [$signature], Aggregate($body))
+    };
 }
+
+/// Defines a strict ordered-set aggregate. Its parameters are the direct ones, then the sort keys.
+macro_rules! ordered {
+    ($name:expr, $signature:ty, $body:expr $(,)?) => {
+        $crate::function::definition::row!($name, [$signature], Ordered($body))
+    };
+}
+
+/// Defines a window function, which the executor implements.
+macro_rules! window {
+    ($name:expr, $signature:ty $(,)?) => {
+        $crate::function::definition::row!($name, [$signature], Window)
+    };
+}
+
+/// Defines a function whose body is a variant of [`FunctionBody`].
+macro_rules! row {
+    ($name:expr, [$($signature:tt)*], $($body:tt)*) => {
+        $crate::function::definition::define(
+            $name,
+            $crate::function::definition::signature!($($signature)*),
+            $crate::function::FunctionBody::$($body)*,
+        )
+    };
+}
+
+/// Returns the [`Signature`] for `fn(…) -> …`, where the result can be `(column: type, …)`.
+macro_rules! signature {
+    (fn($($parameter:ty),*) -> ($($column:ident: $ty:ty),+)) => {
+        $crate::function::signature::Signature {
+            result: || {
+                #[allow(unused_imports)]
+                use $crate::function::{signature::Concrete, sql::*};
+                $crate::function::sql::columns(&[$((stringify!($column), <$ty>::ty)),+])
+            },
+            ..$crate::function::definition::signature!(fn($($parameter),*) -> record)
+        }
+    };
+    ($signature:ty) => {{
+        #[allow(unused_imports)]
+        use $crate::function::sql::*;
+        <$signature as $crate::function::signature::Adapter>::SIGNATURE
+    }};
+}
+
+/// Wraps a typed body in a function of `&[Value]`. `$method` is a method of `Adapter`.
+macro_rules! adapt {
+    ($method:ident, $signature:ty, $body:expr) => {
+        |call, values| {
+            // The markers are in scope for the signature only, not for the body.
+            ({
+                #[allow(unused_imports)]
+                use $crate::function::sql::*;
+                <$signature as $crate::function::signature::Adapter>::$method
+            })(call, values, $body)
+        }
+    };
+}
+
+pub(super) use {
+    adapt, aggregate, ordered, row, rows, scalar, series, signature, untyped, untyped_rows, window,
+};
 
 pub(super) const fn define(
     name: &'static str,
-    signature: &'static str,
+    signature: Signature,
     body: FunctionBody,
 ) -> Definition {
     Definition {
         name,
         signature,
+        is_typed: false,
         operator: None,
         volatility: Volatility::Immutable,
         strict: true,
@@ -99,6 +169,11 @@ pub(super) const fn define(
 }
 
 impl Definition {
+    pub(super) const fn typed(mut self) -> Definition {
+        self.is_typed = true;
+        self
+    }
+
     /// Makes this the function behind an operator.
     pub(super) const fn operator(mut self, symbol: &'static str) -> Definition {
         self.operator = Some(symbol);
@@ -162,17 +237,42 @@ impl Definition {
     }
 
     /// Makes the function non-strict, so that it is also called with NULL
-    /// arguments.
+    /// arguments. A table does not compile if a typed body cannot receive them.
     pub(super) const fn lenient(mut self) -> Definition {
+        let mut slots = self.signature.slots;
+        while let [slot, rest @ ..] = slots {
+            assert!(
+                slot.accepts_null || !self.is_typed,
+                "use `raw<T>` for a parameter that can be NULL"
+            );
+            slots = rest;
+        }
         self.strict = false;
         self
     }
 
-    pub(super) fn function(&self) -> Function {
-        let signature = signature::parse(self.signature)
-            .unwrap_or_else(|word| unreachable!("the tables are constant: {word}"));
+    /// If the last parameter is variadic, returns the number of those before it.
+    pub(super) fn variadic_index(&self) -> Option<usize> {
+        let slots = self.signature.slots.iter();
+        slots
+            .filter(|slot| slot.parameter.is_some())
+            .position(|slot| slot.is_variadic)
+    }
+
+    /// Returns one function for each number of optional arguments, the shortest first.
+    pub(super) fn functions(self) -> impl Iterator<Item = Function> {
+        let slots = self.signature.slots;
+        let required = slots.iter().take_while(|slot| !slot.is_optional).count();
+        (required..=slots.len()).map(move |count| self.function(&slots[..count]))
+    }
+
+    fn function(&self, slots: &[Slot]) -> Function {
+        let arguments: Vec<Parameter> = slots
+            .iter()
+            .filter_map(|slot| Some(slot.parameter?()))
+            .collect();
         let mut sql_id = self.name.to_owned();
-        for parameter in &signature.arguments {
+        for parameter in &arguments {
             sql_id.push('_');
             match parameter {
                 Parameter::Of(ty) => sql_id.push_str(&ty.catalog_name()),
@@ -184,9 +284,9 @@ impl Definition {
             name: self.name,
             sql_id,
             operator: self.operator,
-            arguments: signature.arguments,
-            variadic: signature.variadic,
-            result: signature.result,
+            arguments,
+            variadic: self.variadic_index().is_some(),
+            result: (self.signature.result)(),
             volatility: self.volatility,
             strict: self.strict,
             has_effects: self.has_effects,

@@ -1,6 +1,8 @@
 //! Functions that return the definitions of objects as SQL: pg_get_expr,
 //! pg_get_indexdef, pg_get_constraintdef and others.
 
+use std::sync::Arc;
+
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::index_method::{ChosenClass, IndexMethod, Parameters};
 use pyql_catalog::properties::Collation;
@@ -11,8 +13,8 @@ use pyql_catalog::stored_sql::StoredSql;
 use pyql_types::Value;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 
-use super::arguments::{boolean, int, text};
-use super::definition::{Definition, scalar};
+use super::arguments::{boolean, int};
+use super::definition::{Definition, scalar, untyped};
 use super::partition_text::bound_text;
 use super::string::{quote_identifier, quote_literal};
 use super::{Call, built_in, names, routine_text, shown};
@@ -20,103 +22,86 @@ use crate::context::Context;
 use crate::procedure::Procedure;
 
 /// `pg_node_tree` columns already contain SQL text.
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar("pg_get_expr", "text oid -> text", expression).stable(),
-    scalar("pg_get_expr", "text oid bool -> text", expression).stable(),
-    scalar("pg_get_indexdef", "oid -> text", index_definition).stable(),
-    scalar("pg_get_indexdef", "oid int4 bool -> text", index_definition).stable(),
-    scalar(
+    scalar!("pg_get_expr", fn(Call, text, oid, optional<bool>) -> text, expression).stable(),
+    untyped!("pg_get_indexdef", fn(oid) -> text, index_definition).stable(),
+    untyped!("pg_get_indexdef", fn(oid, int4, bool) -> text, index_definition).stable(),
+    scalar!(
         "pg_index_column_has_property",
-        "regclass int4 text -> bool",
+        fn(Call, regclass, int4, text) -> bool,
         column_property,
-    )
-    .stable(),
-    scalar(
-        "pg_index_has_property",
-        "regclass text -> bool",
-        index_property,
-    )
-    .stable(),
-    scalar("pg_indexam_has_property", "oid text -> bool", |_, a| {
-        Ok(match (int(&a[0])?, &**text(&a[1])?) {
-            (BTREE, "can_order" | "can_unique" | "can_multi_col") => Value::Bool(true),
-            (BTREE, "can_exclude" | "can_include") => Value::Bool(false),
-            _ => Value::Null,
+    ).stable(),
+    scalar!("pg_index_has_property", fn(Call, regclass, text) -> bool, index_property).stable(),
+    scalar!("pg_indexam_has_property", fn(oid, text) -> bool, |oid, property| {
+        Ok(match (oid, property) {
+            (BTREE, "can_order" | "can_unique" | "can_multi_col") => Some(true),
+            (BTREE, "can_exclude" | "can_include") => Some(false),
+            _ => None,
         })
-    })
-    .stable(),
-    scalar("pg_get_constraintdef", "oid -> text", constraint_definition).stable(),
-    scalar(
-        "pg_get_constraintdef",
-        "oid bool -> text",
-        constraint_definition,
-    )
-    .stable(),
-    scalar(
-        "pg_get_serial_sequence",
-        "text text -> text",
-        serial_sequence,
-    )
-    .stable(),
-    scalar("pg_get_statisticsobjdef_columns", "oid -> text", |_, _| {
-        Ok(Value::Null)
-    })
-    .stable(),
-    scalar("pg_get_function_result", "oid -> text", |call, a| {
-        if let Some(routine) = call.context.schema.routine_with(int(&a[0])?) {
-            return Ok(routine_text::result(routine, call.context).map_or(Value::Null, Value::text));
+    }).stable(),
+    scalar!("pg_get_constraintdef", fn(Call, oid, optional<bool>) -> text, constraint_definition)
+        .stable(),
+    scalar!("pg_get_serial_sequence", fn(Call, text, text) -> raw<text>, serial_sequence).stable(),
+    scalar!("pg_get_statisticsobjdef_columns", fn(oid) -> raw<text>, |_| Ok(Value::Null)).stable(),
+    scalar!(
+        "pg_get_function_result",
+        fn(Call, oid) -> raw<text>,
+        |call, oid| {
+            if let Some(routine) = call.context.schema.routine_with(oid) {
+                return Ok(
+                    routine_text::result(routine, call.context).map_or(Value::Null, Value::text)
+                );
+            }
+            Ok(built_in::result(oid, call.context).map_or(Value::Null, Value::text))
         }
-        Ok(built_in::result(int(&a[0])?, call.context).map_or(Value::Null, Value::text))
-    })
-    .stable(),
-    scalar("pg_get_function_arguments", "oid -> text", |call, a| {
-        arguments(call, &a[0], true)
-    })
-    .stable(),
-    scalar(
-        "pg_get_function_identity_arguments",
-        "oid -> text",
-        |call, a| arguments(call, &a[0], false),
     )
     .stable(),
-    scalar("pg_get_function_sqlbody", "oid -> text", |call, a| {
-        let routine = call.context.schema.routine_with(int(&a[0])?);
-        let body = routine.and_then(|routine| shown::sql_body(routine, call.context));
-        Ok(body.map_or(Value::Null, Value::text))
-    })
-    .stable(),
+    scalar!("pg_get_function_arguments", fn(Call, raw<oid>) -> raw<text>, |call, oid| {
+        arguments(call, oid, true)
+    }).stable(),
+    scalar!("pg_get_function_identity_arguments", fn(Call, raw<oid>) -> raw<text>, |call, oid| {
+        arguments(call, oid, false)
+    }).stable(),
+    scalar!("pg_get_function_sqlbody", fn(Call, oid) -> text, |call, oid| {
+        let routine = call.context.schema.routine_with(oid);
+        Ok(routine.and_then(|routine| shown::sql_body(routine, call.context)))
+    }).stable(),
 ]];
 
-fn expression(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let stored = text(&arguments[0])?;
-    let oid = int(&arguments[1])?;
-    let is_pretty = arguments.get(2).map(boolean).transpose()?.unwrap_or(false);
+fn expression(
+    call: &Call<'_>,
+    stored: &str,
+    oid: i64,
+    is_pretty: Option<bool>,
+) -> Result<Arc<str>> {
+    let is_pretty = is_pretty.unwrap_or(false);
     if let Some(condition) = shown::policy_condition(stored, call.context, is_pretty) {
-        return Ok(Value::text(condition));
+        return Ok(condition.into());
     }
     let id = TableId(u32::try_from(oid).unwrap_or_default());
-    if (stored.starts_with("FOR VALUES ") || &**stored == "DEFAULT")
+    if (stored.starts_with("FOR VALUES ") || stored == "DEFAULT")
         && let Some(bound) = bound_text(&call.context.schema, id, call.io())
     {
-        return Ok(Value::text(bound));
+        return Ok(bound.into());
     }
     let mut schemas = schemas(call).into_iter();
     let table = schemas.find_map(|schema| schema.tables.get(&id));
     let table = table.map(|table| &**table);
     let shown = shown::expression(stored, table, call.context, is_pretty);
-    Ok(Value::text(shown.text))
+    Ok(shown.text.into())
 }
 
 /// `pg_am.oid` of B-tree.
 const BTREE: i64 = 403;
 
 /// Returns a property of an index column, as for any B-tree.
-fn column_property(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let found = find_index(call.context, int(&arguments[0])?, false);
-    let place = usize::try_from(int(&arguments[1])? - 1);
+fn column_property(call: &Call<'_>, oid: i64, number: i64, property: &str) -> Result<Option<bool>> {
+    let found = find_index(call.context, oid, false);
+    let place = usize::try_from(number - 1);
     let columns = found.as_ref().map(|index| index.columns.as_slice());
     let Some((_, order)) = columns.zip(place.ok()).and_then(|(all, at)| all.get(at)) else {
-        return Ok(Value::Null);
+        return Ok(None);
     };
     let descends = order.contains("DESC");
     let nulls_first = if descends {
@@ -124,25 +109,24 @@ fn column_property(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     } else {
         order.contains("NULLS FIRST")
     };
-    Ok(match &**text(&arguments[2])? {
-        "asc" => Value::Bool(!descends),
-        "desc" => Value::Bool(descends),
-        "nulls_first" => Value::Bool(nulls_first),
-        "nulls_last" => Value::Bool(!nulls_first),
-        "orderable" | "returnable" | "search_array" | "search_nulls" => Value::Bool(true),
-        "distance_orderable" => Value::Bool(false),
-        _ => Value::Null,
+    Ok(match property {
+        "asc" => Some(!descends),
+        "desc" => Some(descends),
+        "nulls_first" => Some(nulls_first),
+        "nulls_last" => Some(!nulls_first),
+        "orderable" | "returnable" | "search_array" | "search_nulls" => Some(true),
+        "distance_orderable" => Some(false),
+        _ => None,
     })
 }
 
-fn index_property(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let found = find_index(call.context, int(&arguments[0])?, false);
+fn index_property(call: &Call<'_>, oid: i64, name: &str) -> Result<Option<bool>> {
+    let found = find_index(call.context, oid, false);
     let known = ["clusterable", "index_scan", "bitmap_scan", "backward_scan"];
-    let name = &**text(&arguments[1])?;
     Ok(if found.is_some() && known.contains(&name) {
-        Value::Bool(true)
+        Some(true)
     } else {
-        Value::Null
+        None
     })
 }
 
@@ -403,9 +387,12 @@ impl Shown<'_> {
     }
 }
 
-fn constraint_definition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let oid = int(&arguments[0])?;
-    let is_pretty = arguments.get(1).map(boolean).transpose()?.unwrap_or(false);
+fn constraint_definition(
+    call: &Call<'_>,
+    oid: i64,
+    is_pretty: Option<bool>,
+) -> Result<Option<Arc<str>>> {
+    let is_pretty = is_pretty.unwrap_or(false);
     for domain in call.context.schema.types.values() {
         if let Some(check) = domain.checks.iter().find(|it| i64::from(it.id.0) == oid) {
             let shown = shown::definition(
@@ -415,17 +402,17 @@ fn constraint_definition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> 
                 is_pretty,
             );
             let validity = if check.not_valid { " NOT VALID" } else { "" };
-            return Ok(Value::text(format!("CHECK ({}){validity}", shown.text)));
+            return Ok(Some(format!("CHECK ({}){validity}", shown.text).into()));
         }
     }
     for schema in schemas(call) {
         for table in schema.tables.values() {
             if let Some(text) = constraint_of(call.context, table, oid, is_pretty) {
-                return Ok(Value::text(text));
+                return Ok(Some(text.into()));
             }
         }
     }
-    Ok(Value::Null)
+    Ok(None)
 }
 
 fn constraint_of(context: &Context, table: &Table, oid: i64, is_pretty: bool) -> Option<String> {
@@ -553,9 +540,7 @@ fn foreign_key(context: &Context, table: &Table, key: &ForeignKey) -> String {
     out
 }
 
-fn serial_sequence(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let table_name = text(&arguments[0])?;
-    let column_name = text(&arguments[1])?;
+fn serial_sequence(call: &Call<'_>, table_name: &str, column_name: &str) -> Result<Value> {
     let oid = names::relation_oid(table_name, call.context)?
         .ok_or_else(|| names::unknown_relation(table_name))?;
     let schema = &call.context.schema;

@@ -2,40 +2,31 @@
 //! angles with an exact result.
 
 use pyql_base::error::Result;
-use pyql_types::Value;
 
-use super::arguments::float;
 use super::definition::{Definition, scalar};
 use super::float::input_out_of_range;
 
-macro_rules! degrees {
-    ($name:literal, $function:expr) => {
-        scalar($name, "float8 -> float8", |_, a| {
-            let angle = float(&a[0])?;
-            $function(angle).map(Value::Float)
-        })
-    };
-}
-
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    degrees!("sind", |x| turned(x, sine)),
-    degrees!("cosd", |x| turned(x, cosine)),
-    degrees!("tand", |x| turned(x, tangent)),
-    degrees!("cotd", |x| turned(x, cotangent)),
-    degrees!("asind", |x| of_unit(x, |x| if x >= 0.0 {
-        arc_sine(x)
-    } else {
-        -arc_sine(-x)
+    scalar!("sind", fn(float8) -> float8, |x| turned(x, sine)),
+    scalar!("cosd", fn(float8) -> float8, |x| turned(x, cosine)),
+    scalar!("tand", fn(float8) -> float8, |x| turned(x, tangent)),
+    scalar!("cotd", fn(float8) -> float8, |x| turned(x, cotangent)),
+    scalar!("asind", fn(float8) -> float8, |x| of_unit(x, |x| {
+        if x >= 0.0 { arc_sine(x) } else { -arc_sine(-x) }
     })),
-    degrees!("acosd", |x| of_unit(x, |x| if x >= 0.0 {
-        arc_cosine(x)
-    } else {
-        90.0 + arc_sine(-x)
+    scalar!("acosd", fn(float8) -> float8, |x| of_unit(x, |x| {
+        if x >= 0.0 {
+            arc_cosine(x)
+        } else {
+            90.0 + arc_sine(-x)
+        }
     })),
-    degrees!("atand", |x: f64| Ok(x.atan() / 1_f64.atan() * 45.0)),
-    scalar("atan2d", "float8 float8 -> float8", |_, a| {
-        let angle = float(&a[0])?.atan2(float(&a[1])?);
-        Ok(Value::Float(angle / 1_f64.atan() * 45.0))
+    scalar!("atand", fn(float8) -> float8, |x| Ok(x.atan()
+        / 1_f64.atan()
+        * 45.0)),
+    scalar!("atan2d", fn(float8, float8) -> float8, |left, right| {
+        let angle = left.atan2(right);
+        Ok(angle / 1_f64.atan() * 45.0)
     }),
 ]];
 

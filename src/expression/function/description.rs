@@ -1,29 +1,37 @@
 //! pg_describe_object, which names an object by its address in `pg_depend`.
 
+use std::sync::Arc;
+
 use pyql_base::error::{Error, Result};
 use pyql_catalog::index_method::OperatorClass;
 use pyql_catalog::privilege::Kind;
 use pyql_catalog::routine::Language;
 use pyql_catalog::schema::Namespace;
-use pyql_types::Value;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 
-use super::arguments::int;
 use super::definition::{Definition, scalar};
 use super::{Call, built_in, names, oids, roles, routine_name, type_names};
 use crate::context::Context;
 
-pub(super) const TABLES: &[&[Definition]] =
-    &[&[scalar("pg_describe_object", "oid oid int4 -> text", describe).stable()]];
+pub(super) const TABLES: &[&[Definition]] = &[&[scalar!(
+    "pg_describe_object",
+    fn(Call, oid, oid, int4) -> text,
+    describe
+)
+.stable()]];
 
-fn describe(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn describe(
+    call: &Call<'_>,
+    catalog: i64,
+    number: i64,
+    subobject: i64,
+) -> Result<Option<Arc<str>>> {
     let context = call.context;
-    let number = int(&arguments[1])?;
-    let (Ok(oid), Ok(column)) = (u32::try_from(number), u16::try_from(int(&arguments[2])?)) else {
-        return Ok(Value::Null);
+    let (Ok(oid), Ok(column)) = (u32::try_from(number), u16::try_from(subobject)) else {
+        return Ok(None);
     };
     let schema = &context.schema;
-    let catalog = names::relation_name(int(&arguments[0])?, context);
+    let catalog = names::relation_name(catalog, context);
     let named = |kind: &str, name: Option<&str>| Some(format!("{kind} {}", name?));
     let text = match catalog.as_str() {
         "pg_class" if column == 0 => relation(oid, context),
@@ -81,7 +89,7 @@ fn describe(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             )));
         }
     };
-    Ok(text.map_or(Value::Null, Value::text))
+    Ok(text.map(Arc::from))
 }
 
 fn relation(oid: u32, context: &Context) -> Option<String> {

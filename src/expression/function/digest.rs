@@ -1,5 +1,7 @@
 //! Encodings, hashes and UUIDs: encode, decode, md5, sha256, gen_random_uuid.
 
+use std::sync::Arc;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use pyql_base::error::{Error, Result, SqlState};
@@ -7,58 +9,57 @@ use pyql_base::limits::{check_value, spend};
 use pyql_types::Value;
 use sha2::Digest;
 
-use super::arguments::{bytes, text};
 use super::definition::{Definition, scalar};
 use super::{Call, Intrinsic};
 
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar("encode", "bytea text -> text", encode),
-    scalar("decode", "text text -> bytea", decode),
-    scalar("md5", "text -> text", |_, a| md5(text(&a[0])?.as_bytes())),
-    scalar("md5", "bytea -> text", |_, a| md5(bytes(&a[0])?)),
-    scalar("sha224", "bytea -> bytea", |_, a| hash::<sha2::Sha224>(a)),
-    scalar("sha256", "bytea -> bytea", |_, a| hash::<sha2::Sha256>(a)),
-    scalar("sha384", "bytea -> bytea", |_, a| hash::<sha2::Sha384>(a)),
-    scalar("sha512", "bytea -> bytea", |_, a| hash::<sha2::Sha512>(a)),
-    scalar("gen_random_uuid", "-> uuid", random_uuid)
+    scalar!("encode", fn(bytea, text) -> text, encode),
+    scalar!("decode", fn(text, text) -> bytea, decode),
+    scalar!("md5", fn(text) -> text, |text| md5(text.as_bytes())),
+    scalar!("md5", fn(bytea) -> text, md5),
+    scalar!("sha224", fn(bytea) -> bytea, hash::<sha2::Sha224>),
+    scalar!("sha256", fn(bytea) -> bytea, hash::<sha2::Sha256>),
+    scalar!("sha384", fn(bytea) -> bytea, hash::<sha2::Sha384>),
+    scalar!("sha512", fn(bytea) -> bytea, hash::<sha2::Sha512>),
+    scalar!("gen_random_uuid", fn(Call) -> uuid, random_uuid)
         .volatile()
         .intrinsic(Intrinsic::NewUuid),
-    scalar("uuid_send", "uuid -> bytea", sent),
-    scalar("int4send", "int4 -> bytea", sent),
-    scalar("int8send", "int8 -> bytea", sent),
+    scalar!("uuid_send", fn(Call, raw<uuid>) -> bytea, sent),
+    scalar!("int4send", fn(Call, raw<int4>) -> bytea, sent),
+    scalar!("int8send", fn(Call, raw<int8>) -> bytea, sent),
 ]];
 
 /// The binary format of a value, from which functions of users build UUIDs of version 7.
-fn sent(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    Ok(match &arguments[0] {
-        Value::Uuid(bytes) => Value::Bytes(bytes[..].into()),
+fn sent(call: &Call<'_>, uuid: &Value) -> Result<Option<Arc<[u8]>>> {
+    Ok(match uuid {
+        Value::Uuid(bytes) => Some(bytes[..].into()),
         Value::Int(number) if *call.argument_type(0) == pyql_types::Type::Int4 => {
-            Value::Bytes(number.to_be_bytes()[4..].into())
+            Some(number.to_be_bytes()[4..].into())
         }
-        Value::Int(number) => Value::Bytes(number.to_be_bytes()[..].into()),
-        _ => Value::Null,
+        Value::Int(number) => Some(number.to_be_bytes()[..].into()),
+        _ => None,
     })
 }
 
 /// The number of bytes that are hashed between two checks for a cancel request.
 pub(super) const CHUNK_BYTES: usize = 1 << 18;
 
-fn md5(message: &[u8]) -> Result<Value> {
+fn md5(message: &[u8]) -> Result<Arc<str>> {
     let mut digest = md5::Md5::default();
     for chunk in message.chunks(CHUNK_BYTES) {
         spend(chunk.len())?;
         md5::Digest::update(&mut digest, chunk);
     }
-    hex(&md5::Digest::finalize(digest)).map(Value::text)
+    hex(&md5::Digest::finalize(digest)).map(Arc::from)
 }
 
-fn hash<D: Digest>(arguments: &[Value]) -> Result<Value> {
+fn hash<D: Digest>(message: &[u8]) -> Result<Arc<[u8]>> {
     let mut digest = D::new();
-    for chunk in bytes(&arguments[0])?.chunks(CHUNK_BYTES) {
+    for chunk in message.chunks(CHUNK_BYTES) {
         spend(chunk.len())?;
         digest.update(chunk);
     }
-    Ok(Value::Bytes(digest.finalize()[..].into()))
+    Ok(digest.finalize()[..].into())
 }
 
 fn hex(bytes: &[u8]) -> Result<String> {
@@ -84,9 +85,7 @@ fn unknown_encoding(name: &str) -> Error {
     )
 }
 
-fn encode(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let data = bytes(&arguments[0])?;
-    let name = text(&arguments[1])?;
+fn encode(data: &[u8], name: &str) -> Result<Arc<str>> {
     check_value(data.len() * 2)?;
     let encoded = match name.to_lowercase().as_str() {
         "hex" => hex(data)?,
@@ -113,12 +112,10 @@ fn encode(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         }
         _ => return Err(unknown_encoding(name)),
     };
-    Ok(Value::text(encoded))
+    Ok(encoded.into())
 }
 
-fn decode(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let data = text(&arguments[0])?;
-    let name = text(&arguments[1])?;
+fn decode(data: &str, name: &str) -> Result<Arc<[u8]>> {
     check_value(data.len())?;
     let decoded = match name.to_lowercase().as_str() {
         "hex" => decode_hex(data)?,
@@ -136,7 +133,7 @@ fn decode(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         "escape" => decode_escape(data)?,
         _ => return Err(unknown_encoding(name)),
     };
-    Ok(Value::Bytes(decoded.into()))
+    Ok(decoded.into())
 }
 
 fn decode_hex(data: &str) -> Result<Vec<u8>> {
@@ -199,12 +196,12 @@ fn decode_escape(data: &str) -> Result<Vec<u8>> {
     Ok(out)
 }
 
-pub(super) fn random_uuid(call: &Call<'_>, _: &[Value]) -> Result<Value> {
+pub(super) fn random_uuid(call: &Call<'_>) -> Result<[u8; 16]> {
     let mut random = call.context.random.lock();
     let mut bytes = [0; 16];
     bytes[..8].copy_from_slice(&random.draw().to_be_bytes());
     bytes[8..].copy_from_slice(&random.draw().to_be_bytes());
     bytes[6] = bytes[6] & 0x0f | 0x40;
     bytes[8] = bytes[8] & 0x3f | 0x80;
-    Ok(Value::Uuid(bytes))
+    Ok(bytes)
 }

@@ -5,8 +5,8 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::Value;
 
 use super::arguments::{int, text};
-use super::definition::{Definition, rows, scalar};
-use super::{Call, Intrinsic};
+use super::definition::{Definition, rows, scalar, untyped};
+use super::{Call, Evaluate, Intrinsic};
 use crate::effects::AdvisoryLock;
 
 pub(super) const TABLES: &[&[Definition]] = &[
@@ -23,31 +23,25 @@ pub(super) const TABLES: &[&[Definition]] = &[
     OTHERS,
 ];
 
+#[rustfmt::skip]
 const OTHERS: &[Definition] = &[
-    scalar("pg_advisory_unlock_all", "-> void", |call, _| {
+    scalar!("pg_advisory_unlock_all", fn(Call) -> void, |call| {
         call.effects()?.unlock_all().map(void)
-    })
-    .with_effects(),
-    scalar("pg_notify", "text text -> void", |call, a| {
-        let [channel, payload] = [&a[0], &a[1]].map(|it| optional(it).unwrap_or_default());
+    }).with_effects(),
+    scalar!("pg_notify", fn(Call, raw<text>, raw<text>) -> void, |call, channel, payload| {
+        let [channel, payload] = [channel, payload].map(|it| optional(it).unwrap_or_default());
         call.effects()?.notify(channel, payload).map(void)
-    })
-    .lenient()
-    .with_effects(),
-    rows("pg_listening_channels", "-> text", |call, _| {
+    }).lenient().with_effects(),
+    rows!("pg_listening_channels", fn(Call) -> text, |call| {
         let channels = call.effects()?.channels().into_iter();
         Ok(channels.map(|it| vec![Value::text(it)]).collect())
-    })
-    .volatile(),
-    scalar("set_config", "text text bool -> text", set_config)
-        .lenient()
-        .with_effects()
-        .outward()
-        .intrinsic(Intrinsic::SetConfig),
-    scalar("txid_current", "-> int8", number::<true>).with_effects(),
-    scalar("txid_current_if_assigned", "-> int8", number::<false>).with_effects(),
-    scalar("pg_current_xact_id", "-> int8", number::<true>).with_effects(),
-    scalar("pg_current_xact_id_if_assigned", "-> int8", number::<false>).with_effects(),
+    }).volatile(),
+    untyped!("set_config", fn(text, text, bool) -> text, set_config)
+        .lenient().with_effects().outward().intrinsic(Intrinsic::SetConfig),
+    scalar!("txid_current", fn(Call) -> int8, number::<true>).with_effects(),
+    scalar!("txid_current_if_assigned", fn(Call) -> int8, number::<false>).with_effects(),
+    scalar!("pg_current_xact_id", fn(Call) -> int8, number::<true>).with_effects(),
+    scalar!("pg_current_xact_id_if_assigned", fn(Call) -> int8, number::<false>).with_effects(),
 ];
 
 /// The flags in which the functions for advisory locks differ.
@@ -58,14 +52,18 @@ const UNLOCK: u8 = 8;
 
 /// Defines a function for both forms of keys.
 const fn locking<const FLAGS: u8>(name: &'static str) -> [Definition; 2] {
-    let (one, two) = match FLAGS & (TRY | UNLOCK) {
-        0 => ("int8 -> void", "int4 int4 -> void"),
-        _ => ("int8 -> bool", "int4 int4 -> bool"),
+    let body: Evaluate = |call, arguments| lock(FLAGS, call, arguments);
+    let [one, two] = match FLAGS & (TRY | UNLOCK) {
+        0 => [
+            untyped!(name, fn(int8) -> void, body),
+            untyped!(name, fn(int4, int4) -> void, body),
+        ],
+        _ => [
+            untyped!(name, fn(int8) -> bool, body),
+            untyped!(name, fn(int4, int4) -> bool, body),
+        ],
     };
-    [
-        scalar(name, one, |call, a| lock(FLAGS, call, a)).with_effects(),
-        scalar(name, two, |call, a| lock(FLAGS, call, a)).with_effects(),
-    ]
+    [one.with_effects(), two.with_effects()]
 }
 
 fn lock(flags: u8, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
@@ -97,9 +95,8 @@ fn set_config(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     call.effects()?.set(name, value, is_local).map(Value::text)
 }
 
-fn number<const ASSIGNS: bool>(call: &Call<'_>, _: &[Value]) -> Result<Value> {
-    let number = call.effects()?.transaction_number(ASSIGNS);
-    Ok(number.map_or(Value::Null, Value::Int))
+fn number<const ASSIGNS: bool>(call: &Call<'_>) -> Result<Option<i64>> {
+    Ok(call.effects()?.transaction_number(ASSIGNS))
 }
 
 fn optional(value: &Value) -> Option<&str> {

@@ -10,29 +10,22 @@ use super::Call;
 use super::array::one_dimensional;
 use super::definition::{Definition, scalar};
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar("enum_first", "anyenum -> anyelement", |call, _| {
+    scalar!("enum_first", fn(Call, anyenum) -> anyelement, |call, _| {
         values(call).next().ok_or_else(|| empty(call))
-    })
-    .lenient()
-    .stable(),
-    scalar("enum_last", "anyenum -> anyelement", |call, _| {
+    }).lenient().stable(),
+    scalar!("enum_last", fn(Call, anyenum) -> anyelement, |call, _| {
         values(call).next_back().ok_or_else(|| empty(call))
-    })
-    .lenient()
-    .stable(),
-    scalar("enum_range", "anyenum -> anyarray", |call, _| {
+    }).lenient().stable(),
+    scalar!("enum_range", fn(Call, anyenum) -> anyarray, |call, _| {
         Ok(range(call, &Value::Null, &Value::Null))
-    })
-    .lenient()
-    .stable(),
-    scalar("enum_range", "anyenum anyenum -> anyarray", |call, a| {
-        Ok(range(call, &a[0], &a[1]))
-    })
-    .lenient()
-    .stable(),
-    scalar("enum_cmp", "anyenum anyenum -> int4", |_, a| {
-        Ok(Value::Int(compare(&a[0], &a[1]) as i64))
+    }).lenient().stable(),
+    scalar!("enum_range", fn(Call, anyenum, anyenum) -> anyarray, |call, left, right| {
+        Ok(range(call, left, right))
+    }).lenient().stable(),
+    scalar!("enum_cmp", fn(anyenum, anyenum) -> int4, |left, right| {
+        Ok(compare(left, right) as i64)
     }),
 ]];
 

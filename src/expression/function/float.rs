@@ -1,31 +1,34 @@
 //! Functions and operators for float4 and float8.
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_types::{Type, Value};
+use pyql_types::Type;
 
-use super::arguments::{float, int};
 use super::definition::{Definition, scalar};
 use super::integer::division_by_zero;
 use super::{Call, Intrinsic};
 
+#[rustfmt::skip]
 macro_rules! arithmetic {
-    ($name:literal, $types:literal) => {
+    ($name:literal, $left:ident, $right:ident, $result:ident) => {
         [
-            scalar(concat!($name, "pl"), $types, add).operator("+"),
-            scalar(concat!($name, "mi"), $types, subtract).operator("-"),
-            scalar(concat!($name, "mul"), $types, multiply).operator("*"),
-            scalar(concat!($name, "div"), $types, divide).operator("/"),
+            scalar!(concat!($name, "pl"), fn(Call, $left, $right) -> $result, add).operator("+"),
+            scalar!(concat!($name, "mi"), fn(Call, $left, $right) -> $result, subtract)
+                .operator("-"),
+            scalar!(concat!($name, "mul"), fn(Call, $left, $right) -> $result, multiply)
+                .operator("*"),
+            scalar!(concat!($name, "div"), fn(Call, $left, $right) -> $result, divide)
+                .operator("/"),
         ]
     };
 }
 
 macro_rules! unary {
-    ($name:literal, $one:literal) => {
+    ($name:literal, $ty:ident) => {
         [
-            scalar(concat!($name, "um"), $one, negate).operator("-"),
-            scalar(concat!($name, "up"), $one, same).operator("+"),
-            scalar(concat!($name, "abs"), $one, absolute).operator("@"),
-            scalar("abs", $one, absolute).intrinsic(Intrinsic::Abs),
+            scalar!(concat!($name, "um"), fn($ty) -> $ty, negate).operator("-"),
+            scalar!(concat!($name, "up"), fn($ty) -> $ty, same).operator("+"),
+            scalar!(concat!($name, "abs"), fn($ty) -> $ty, absolute).operator("@"),
+            scalar!("abs", fn($ty) -> $ty, absolute).intrinsic(Intrinsic::Abs),
         ]
     };
 }
@@ -33,23 +36,24 @@ macro_rules! unary {
 /// Defines a function of one float8 that never fails.
 macro_rules! plain {
     ($name:literal, $body:expr) => {
-        scalar($name, "float8 -> float8", |_, arguments| {
+        scalar!($name, fn(float8) -> float8, |x| {
             let body: fn(f64) -> f64 = $body;
-            checked(body(float(&arguments[0])?), &[float(&arguments[0])?])
+            checked(body(x), &[x])
         })
     };
 }
 
 pub(super) const TABLES: &[&[Definition]] = &[
-    &arithmetic!("float4", "float4 float4 -> float4"),
-    &arithmetic!("float8", "float8 float8 -> float8"),
-    &arithmetic!("float48", "float4 float8 -> float8"),
-    &arithmetic!("float84", "float8 float4 -> float8"),
-    &unary!("float4", "float4 -> float4"),
-    &unary!("float8", "float8 -> float8"),
+    &arithmetic!("float4", float4, float4, float4),
+    &arithmetic!("float8", float8, float8, float8),
+    &arithmetic!("float48", float4, float8, float8),
+    &arithmetic!("float84", float8, float4, float8),
+    &unary!("float4", float4),
+    &unary!("float8", float8),
     FUNCTIONS,
 ];
 
+#[rustfmt::skip]
 const FUNCTIONS: &[Definition] = &[
     plain!("ceil", f64::ceil),
     plain!("ceiling", f64::ceil),
@@ -62,14 +66,10 @@ const FUNCTIONS: &[Definition] = &[
         x => x,
     }),
     plain!("cbrt", f64::cbrt),
-    scalar("dcbrt", "float8 -> float8", |_, arguments| {
-        Ok(Value::Float(float(&arguments[0])?.cbrt()))
-    })
-    .operator("||/"),
+    scalar!("dcbrt", fn(float8) -> float8, |x| Ok(x.cbrt())).operator("||/"),
     plain!("degrees", |x| x / RADIANS_PER_DEGREE),
     plain!("radians", |x| x * RADIANS_PER_DEGREE),
-    scalar("exp", "float8 -> float8", |_, a| {
-        let x = float(&a[0])?;
+    scalar!("exp", fn(float8) -> float8, |x| {
         if x.exp() == 0.0 && x.is_finite() {
             return Err(overflow("underflow"));
         }
@@ -79,61 +79,33 @@ const FUNCTIONS: &[Definition] = &[
     plain!("cos", f64::cos),
     plain!("tan", f64::tan),
     // The results of these can be infinite without an error.
-    scalar("cot", "float8 -> float8", |_, a| {
-        Ok(Value::Float(1.0 / float(&a[0])?.tan()))
-    }),
-    scalar("sinh", "float8 -> float8", |_, a| {
-        Ok(Value::Float(float(&a[0])?.sinh()))
-    }),
-    scalar("cosh", "float8 -> float8", |_, a| {
-        Ok(Value::Float(float(&a[0])?.cosh()))
-    }),
+    scalar!("cot", fn(float8) -> float8, |x| Ok(1.0 / x.tan())),
+    scalar!("sinh", fn(float8) -> float8, |x| Ok(x.sinh())),
+    scalar!("cosh", fn(float8) -> float8, |x| Ok(x.cosh())),
     plain!("atan", f64::atan),
     plain!("tanh", f64::tanh),
     plain!("asinh", f64::asinh),
-    scalar("asin", "float8 -> float8", |_, arguments| {
-        unit(arguments, f64::asin)
-    }),
-    scalar("acos", "float8 -> float8", |_, arguments| {
-        unit(arguments, f64::acos)
-    }),
-    scalar("atanh", "float8 -> float8", |_, arguments| {
-        unit(arguments, f64::atanh)
-    }),
-    scalar("acosh", "float8 -> float8", |_, arguments| {
-        match float(&arguments[0])? {
+    scalar!("asin", fn(float8) -> float8, |x| unit(x, f64::asin)),
+    scalar!("acos", fn(float8) -> float8, |x| unit(x, f64::acos)),
+    scalar!("atanh", fn(float8) -> float8, |x| unit(x, f64::atanh)),
+    scalar!("acosh", fn(float8) -> float8, |value| {
+        match value {
             x if x < 1.0 => Err(input_out_of_range()),
-            x => Ok(Value::Float(x.acosh())),
+            x => Ok(x.acosh()),
         }
     }),
-    scalar("atan2", "float8 float8 -> float8", |_, arguments| {
-        Ok(Value::Float(
-            float(&arguments[0])?.atan2(float(&arguments[1])?),
-        ))
-    }),
-    scalar("pi", "-> float8", |_, _| {
-        Ok(Value::Float(std::f64::consts::PI))
-    }),
-    scalar("sqrt", "float8 -> float8", square_root),
-    scalar("dsqrt", "float8 -> float8", square_root).operator("|/"),
-    scalar("power", "float8 float8 -> float8", power),
-    scalar("pow", "float8 float8 -> float8", power),
-    scalar("dpow", "float8 float8 -> float8", power).operator("^"),
-    scalar("ln", "float8 -> float8", |_, arguments| {
-        logarithm(arguments, f64::ln)
-    }),
-    scalar("log", "float8 -> float8", |_, arguments| {
-        logarithm(arguments, f64::log10)
-    }),
-    scalar("log10", "float8 -> float8", |_, arguments| {
-        logarithm(arguments, f64::log10)
-    }),
-    scalar("random", "-> float8", random).volatile(),
-    scalar(
-        "width_bucket",
-        "float8 float8 float8 int4 -> int4",
-        width_bucket,
-    ),
+    scalar!("atan2", fn(float8, float8) -> float8, |left, right| Ok(left.atan2(right))),
+    scalar!("pi", fn() -> float8, || Ok(std::f64::consts::PI)),
+    scalar!("sqrt", fn(float8) -> float8, square_root),
+    scalar!("dsqrt", fn(float8) -> float8, square_root).operator("|/"),
+    scalar!("power", fn(float8, float8) -> float8, power),
+    scalar!("pow", fn(float8, float8) -> float8, power),
+    scalar!("dpow", fn(float8, float8) -> float8, power).operator("^"),
+    scalar!("ln", fn(float8) -> float8, |x| logarithm(x, f64::ln)),
+    scalar!("log", fn(float8) -> float8, |x| logarithm(x, f64::log10)),
+    scalar!("log10", fn(float8) -> float8, |x| logarithm(x, f64::log10)),
+    scalar!("random", fn(Call) -> float8, random).volatile(),
+    scalar!("width_bucket", fn(float8, float8, float8, int4) -> int4, width_bucket),
 ];
 
 /// The constant of PostgreSQL. Dividing by it rounds differently than
@@ -155,17 +127,17 @@ pub(super) fn input_out_of_range() -> Error {
 }
 
 /// Fails if the result is infinite but no argument is.
-fn checked(result: f64, from: &[f64]) -> Result<Value> {
+fn checked(result: f64, from: &[f64]) -> Result<f64> {
     if result.is_infinite() && !from.iter().any(|x| x.is_infinite()) {
         Err(overflow("overflow"))
     } else {
-        Ok(Value::Float(result))
+        Ok(result)
     }
 }
 
 /// Rounds the result to float4 if that is the type of the call. Fails if it is
 /// out of range.
-fn finish(call: &Call<'_>, exact: f64, from: [f64; 2], zero_is_right: bool) -> Result<Value> {
+fn finish(call: &Call<'_>, exact: f64, from: [f64; 2], zero_is_right: bool) -> Result<f64> {
     let result = match call.result_type {
         Type::Float4 => f64::from(exact as f32),
         _ => exact,
@@ -176,28 +148,20 @@ fn finish(call: &Call<'_>, exact: f64, from: [f64; 2], zero_is_right: bool) -> R
     checked(result, &from)
 }
 
-fn pair(arguments: &[Value]) -> Result<[f64; 2]> {
-    Ok([float(&arguments[0])?, float(&arguments[1])?])
-}
-
-fn add(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let [left, right] = pair(arguments)?;
+fn add(call: &Call<'_>, left: f64, right: f64) -> Result<f64> {
     finish(call, left + right, [left, right], true)
 }
 
-fn subtract(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let [left, right] = pair(arguments)?;
+fn subtract(call: &Call<'_>, left: f64, right: f64) -> Result<f64> {
     finish(call, left - right, [left, right], true)
 }
 
-fn multiply(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let [left, right] = pair(arguments)?;
+fn multiply(call: &Call<'_>, left: f64, right: f64) -> Result<f64> {
     let zero_is_right = left == 0.0 || right == 0.0;
     finish(call, left * right, [left, right], zero_is_right)
 }
 
-fn divide(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let [left, right] = pair(arguments)?;
+fn divide(call: &Call<'_>, left: f64, right: f64) -> Result<f64> {
     if right == 0.0 && !left.is_nan() {
         return Err(division_by_zero());
     }
@@ -205,38 +169,37 @@ fn divide(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     finish(call, left / right, [left, right], zero_is_right)
 }
 
-fn negate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    Ok(Value::Float(-float(&arguments[0])?))
+fn negate(x: f64) -> Result<f64> {
+    Ok(-x)
 }
 
-fn same(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    Ok(arguments[0].clone())
+fn same(x: f64) -> Result<f64> {
+    Ok(x)
 }
 
-fn absolute(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    Ok(Value::Float(float(&arguments[0])?.abs()))
+fn absolute(x: f64) -> Result<f64> {
+    Ok(x.abs())
 }
 
 /// Evaluates a function that is defined only from -1 to 1.
-fn unit(arguments: &[Value], function: fn(f64) -> f64) -> Result<Value> {
-    match float(&arguments[0])? {
+fn unit(value: f64, function: fn(f64) -> f64) -> Result<f64> {
+    match value {
         x if x.abs() > 1.0 => Err(input_out_of_range()),
-        x => Ok(Value::Float(function(x))),
+        x => Ok(function(x)),
     }
 }
 
-fn square_root(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    match float(&arguments[0])? {
+fn square_root(value: f64) -> Result<f64> {
+    match value {
         x if x < 0.0 => Err(Error::new(
             SqlState::INVALID_ARGUMENT_FOR_POWER_FUNCTION,
             "cannot take square root of a negative number",
         )),
-        x => Ok(Value::Float(x.sqrt())),
+        x => Ok(x.sqrt()),
     }
 }
 
-fn power(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let [base, exponent] = pair(arguments)?;
+fn power(base: f64, exponent: f64) -> Result<f64> {
     let error = |text: &str| {
         Err(Error::new(
             SqlState::INVALID_ARGUMENT_FOR_POWER_FUNCTION,
@@ -256,26 +219,23 @@ fn power(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     checked(result, &[base, exponent])
 }
 
-fn logarithm(arguments: &[Value], function: fn(f64) -> f64) -> Result<Value> {
+fn logarithm(value: f64, function: fn(f64) -> f64) -> Result<f64> {
     let error = |text: &str| Err(Error::new(SqlState::INVALID_ARGUMENT_FOR_LOGARITHM, text));
-    match float(&arguments[0])? {
+    match value {
         0.0 => error("cannot take logarithm of zero"),
         x if x < 0.0 => error("cannot take logarithm of a negative number"),
-        x => Ok(Value::Float(function(x))),
+        x => Ok(function(x)),
     }
 }
 
 /// Returns a random number from 0 up to but excluding 1, from the upper 53 bits
 /// of the generator.
-fn random(call: &Call<'_>, _: &[Value]) -> Result<Value> {
+fn random(call: &Call<'_>) -> Result<f64> {
     let bits = call.context.random.lock().draw() >> 11;
-    Ok(Value::Float(bits as f64 / (1_u64 << 53) as f64))
+    Ok(bits as f64 / (1_u64 << 53) as f64)
 }
 
-fn width_bucket(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let [operand, low] = pair(arguments)?;
-    let high = float(&arguments[2])?;
-    let count = int(&arguments[3])?;
+fn width_bucket(operand: f64, low: f64, high: f64, count: i64) -> Result<i64> {
     let error = |text: &str| {
         Err(Error::new(
             SqlState::INVALID_ARGUMENT_FOR_WIDTH_BUCKET,
@@ -315,5 +275,5 @@ fn width_bucket(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     if bucket > i64::from(i32::MAX) {
         return Err(super::integer::out_of_range(&Type::Int4));
     }
-    Ok(Value::Int(bucket))
+    Ok(bucket)
 }

@@ -3,20 +3,13 @@
 
 use pyql_base::error::Result;
 use pyql_base::limits::spend;
-use pyql_types::Value;
 
-use super::arguments::{int, text};
 use super::definition::{Definition, scalar};
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar("hashtext", "text -> int4", |_, a| {
-        Ok(Value::Int(
-            (hash(text(&a[0])?.as_bytes(), 0)? as i32).into(),
-        ))
-    }),
-    scalar("hashtextextended", "text int8 -> int8", |_, a| {
-        hash(text(&a[0])?.as_bytes(), int(&a[1])?).map(Value::Int)
-    }),
+    scalar!("hashtext", fn(text) -> int4, |text| Ok(i64::from(hash(text.as_bytes(), 0)? as i32))),
+    scalar!("hashtextextended", fn(text, int8) -> int8, |text, seed| hash(text.as_bytes(), seed)),
 ]];
 
 const INITIAL: u32 = 0x9e37_79b9 + 3_923_095;

@@ -15,98 +15,68 @@ use super::arguments::{array, text};
 use super::array::one_dimensional;
 use super::definition::{Definition, rows, scalar};
 
+#[rustfmt::skip]
 pub(super) const TABLE: &[Definition] = &[
-    scalar("hstore", "text text -> hstore", of_pair).lenient(),
-    scalar("hstore", "text[] -> hstore", |_, a| {
-        Ok(Hstore::of_array(array(&a[0])?)?.to_value())
+    scalar!("hstore", fn(raw<text>, raw<text>) -> hstore, of_pair).lenient(),
+    scalar!("hstore", fn([text]) -> hstore, |array| Ok(Hstore::of_array(array)?.to_value())),
+    scalar!("hstore", fn(raw<[text]>, raw<[text]>) -> hstore, of_arrays).lenient(),
+    scalar!("hstore", fn(Call, record) -> hstore, of_record).stable(),
+    scalar!("populate_record", fn(Call, anyelement, hstore) -> anyelement, populate)
+        .operator("#=").lenient().stable(),
+    scalar!("fetchval", fn(hstore, raw<text>) -> raw<text>, |store, key| {
+        Ok(fetch(&read(store)?, key))
+    }).operator("->"),
+    scalar!("slice_array", fn(hstore, raw<[text]>) -> [text], fetch_all).operator("->"),
+    scalar!("slice", fn(hstore, [text]) -> hstore, |store, array| {
+        by_keys(store, &array.values, true)
     }),
-    scalar("hstore", "text[] text[] -> hstore", of_arrays).lenient(),
-    scalar("hstore", "record -> hstore", of_record).stable(),
-    scalar(
-        "populate_record",
-        "anyelement hstore -> anyelement",
-        populate,
-    )
-    .operator("#=")
-    .lenient()
-    .stable(),
-    scalar("fetchval", "hstore text -> text", |_, a| {
-        Ok(fetch(&read(&a[0])?, &a[1]))
-    })
-    .operator("->"),
-    scalar("slice_array", "hstore text[] -> text[]", fetch_all).operator("->"),
-    scalar("slice", "hstore text[] -> hstore", |_, a| {
-        by_keys(&a[0], &array(&a[1])?.values, true)
+    scalar!("delete", fn(hstore, raw<text>) -> hstore, |store, key| {
+        by_keys(store, std::slice::from_ref(key), false)
+    }).operator("-"),
+    scalar!("delete", fn(hstore, [text]) -> hstore, |store, array| {
+        by_keys(store, &array.values, false)
+    }).operator("-"),
+    scalar!("delete", fn(hstore, hstore) -> hstore, |one, other| value(missing(one, other)?))
+        .operator("-"),
+    scalar!("hs_concat", fn(hstore, hstore) -> hstore, |left, right| {
+        value(read(right)?.pairs().chain(read(left)?.pairs()))
+    }).operator("||"),
+    scalar!("pyql_set_key", fn(hstore, raw<text>, raw<text>) -> hstore, |store, key, new| {
+        let old = Hstore::parse(if store.is_null() { "" } else { text(store)? })?;
+        value([pair(key, new)?].into_iter().chain(old.pairs()))
+    }).lenient().unlisted(),
+    scalar!("hs_contains", fn(hstore, hstore) -> bool, |other, one| {
+        Ok(missing(one, other)?.is_empty())
+    }).operator("@>"),
+    scalar!("hs_contained", fn(hstore, hstore) -> bool, |one, other| {
+        Ok(missing(one, other)?.is_empty())
+    }).operator("<@"),
+    scalar!("hstore_eq", fn(hstore, hstore) -> bool, |left, right| Ok(left == right)).operator("="),
+    scalar!("hstore_ne", fn(hstore, hstore) -> bool, |left, right| Ok(left != right))
+        .operator("<>"),
+    scalar!("exist", fn(hstore, raw<text>) -> bool, |store, key| {
+        has_keys(store, std::slice::from_ref(key), true)
+    }).operator("?"),
+    scalar!("exists_all", fn(hstore, [text]) -> bool, |store, array| {
+        has_keys(store, &array.values, true)
+    }).operator("?&"),
+    scalar!("exists_any", fn(hstore, [text]) -> bool, |store, array| {
+        has_keys(store, &array.values, false)
+    }).operator("?|"),
+    scalar!("defined", fn(hstore, raw<text>) -> bool, |store, key| {
+        Ok(!fetch(&read(store)?, key).is_null())
     }),
-    scalar("delete", "hstore text -> hstore", |_, a| {
-        by_keys(&a[0], &a[1..], false)
-    })
-    .operator("-"),
-    scalar("delete", "hstore text[] -> hstore", |_, a| {
-        by_keys(&a[0], &array(&a[1])?.values, false)
-    })
-    .operator("-"),
-    scalar("delete", "hstore hstore -> hstore", |_, a| {
-        value(missing(&a[0], &a[1])?)
-    })
-    .operator("-"),
-    scalar("hs_concat", "hstore hstore -> hstore", |_, a| {
-        value(read(&a[1])?.pairs().chain(read(&a[0])?.pairs()))
-    })
-    .operator("||"),
-    scalar("pyql_set_key", "hstore text text -> hstore", |_, a| {
-        let old = Hstore::parse(if a[0].is_null() { "" } else { text(&a[0])? })?;
-        value([pair(&a[1], &a[2])?].into_iter().chain(old.pairs()))
-    })
-    .lenient()
-    .unlisted(),
-    scalar("hs_contains", "hstore hstore -> bool", |_, a| {
-        Ok(Value::Bool(missing(&a[1], &a[0])?.is_empty()))
-    })
-    .operator("@>"),
-    scalar("hs_contained", "hstore hstore -> bool", |_, a| {
-        Ok(Value::Bool(missing(&a[0], &a[1])?.is_empty()))
-    })
-    .operator("<@"),
-    scalar("hstore_eq", "hstore hstore -> bool", |_, a| {
-        Ok(Value::Bool(a[0] == a[1]))
-    })
-    .operator("="),
-    scalar("hstore_ne", "hstore hstore -> bool", |_, a| {
-        Ok(Value::Bool(a[0] != a[1]))
-    })
-    .operator("<>"),
-    scalar("exist", "hstore text -> bool", |_, a| {
-        has_keys(&a[0], &a[1..], true)
-    })
-    .operator("?"),
-    scalar("exists_all", "hstore text[] -> bool", |_, a| {
-        has_keys(&a[0], &array(&a[1])?.values, true)
-    })
-    .operator("?&"),
-    scalar("exists_any", "hstore text[] -> bool", |_, a| {
-        has_keys(&a[0], &array(&a[1])?.values, false)
-    })
-    .operator("?|"),
-    scalar("defined", "hstore text -> bool", |_, a| {
-        Ok(Value::Bool(!fetch(&read(&a[0])?, &a[1]).is_null()))
-    }),
-    rows("skeys", "hstore -> text", |_, a| listed(&a[0], KEY)),
-    rows("svals", "hstore -> text", |_, a| listed(&a[0], VALUE)),
-    rows("each", "hstore -> (key text, value text)", |_, a| {
-        listed(&a[0], BOTH)
-    }),
-    scalar("akeys", "hstore -> text[]", |_, a| flat(&a[0], KEY)),
-    scalar("avals", "hstore -> text[]", |_, a| flat(&a[0], VALUE)),
-    scalar("hstore_to_array", "hstore -> text[]", |_, a| {
-        flat(&a[0], BOTH)
-    })
-    .operator("%%"),
-    scalar("hstore_to_matrix", "hstore -> text[]", matrix).operator("%#"),
-    scalar("hstore_to_json", "hstore -> json", to_json::<false>),
-    scalar("hstore_to_jsonb", "hstore -> jsonb", to_json::<false>),
-    scalar("hstore_to_json_loose", "hstore -> json", to_json::<true>),
-    scalar("hstore_to_jsonb_loose", "hstore -> jsonb", to_json::<true>),
+    rows!("skeys", fn(hstore) -> text, |store| listed(store, KEY)),
+    rows!("svals", fn(hstore) -> text, |store| listed(store, VALUE)),
+    rows!("each", fn(hstore) -> (key: text, value: text), |store| listed(store, BOTH)),
+    scalar!("akeys", fn(hstore) -> [text], |store| flat(store, KEY)),
+    scalar!("avals", fn(hstore) -> [text], |store| flat(store, VALUE)),
+    scalar!("hstore_to_array", fn(hstore) -> [text], |store| flat(store, BOTH)).operator("%%"),
+    scalar!("hstore_to_matrix", fn(hstore) -> [text], matrix).operator("%#"),
+    scalar!("hstore_to_json", fn(Call, hstore) -> json, to_json::<false>),
+    scalar!("hstore_to_jsonb", fn(Call, hstore) -> jsonb, to_json::<false>),
+    scalar!("hstore_to_json_loose", fn(Call, hstore) -> json, to_json::<true>),
+    scalar!("hstore_to_jsonb_loose", fn(Call, hstore) -> jsonb, to_json::<true>),
 ];
 
 /// The parts of a pair that a function returns.
@@ -123,19 +93,19 @@ fn value(pairs: impl IntoIterator<Item = Pair>) -> Result<Value> {
     Ok(Hstore::new(pairs.into_iter().collect())?.to_value())
 }
 
-fn of_pair(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    match &arguments[0] {
+fn of_pair(key_value: &Value, text_value: &Value) -> Result<Value> {
+    match key_value {
         Value::Null => Ok(Value::Null),
-        key => value([pair(key, &arguments[1])?]),
+        key => value([pair(key, text_value)?]),
     }
 }
 
-fn of_arrays(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn of_arrays(keys: &Value, values: &Value) -> Result<Value> {
     let refused = |message| Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message));
-    let Value::Array(keys) = &arguments[0] else {
+    let Value::Array(keys) = keys else {
         return Ok(Value::Null);
     };
-    let values = match &arguments[1] {
+    let values = match values {
         _ if keys.dimensions.len() > 1 => return refused("wrong number of array subscripts"),
         Value::Array(it) if it.dimensions != keys.dimensions => {
             return refused("arrays must have same bounds");
@@ -151,8 +121,8 @@ fn of_arrays(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     value(pairs.collect::<Result<Vec<_>>>()?)
 }
 
-fn of_record(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let Value::Record(values) = &arguments[0] else {
+fn of_record(call: &Call<'_>, record: &Value) -> Result<Value> {
+    let Value::Record(values) = record else {
         return Ok(Value::Null);
     };
     value(values.iter().enumerate().map(|(at, value)| {
@@ -170,22 +140,22 @@ fn of_record(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 /// Replaces the fields of a row for which there are keys.
-fn populate(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn populate(call: &Call<'_>, record: &Value, store: &Value) -> Result<Value> {
     let Some(fields) = call.argument_type(0).fields() else {
         return Err(Error::new(
             SqlState::DATATYPE_MISMATCH,
             "first argument must be a rowtype",
         ));
     };
-    if arguments[1].is_null() {
-        return Ok(arguments[0].clone());
+    if store.is_null() {
+        return Ok(record.clone());
     }
-    let store = read(&arguments[1])?;
+    let store = read(store)?;
     let values =
         fields
             .iter()
             .enumerate()
-            .map(|(at, (name, ty))| match (store.get(name), &arguments[0]) {
+            .map(|(at, (name, ty))| match (store.get(name), record) {
                 (Some(Some(text)), _) => text_io::input(text, ty, call.io()),
                 (None, Value::Record(old)) => Ok(old.get(at).cloned().unwrap_or(Value::Null)),
                 _ => Ok(Value::Null),
@@ -198,9 +168,9 @@ fn fetch(store: &Hstore, key: &Value) -> Value {
     found.map_or(Value::Null, Value::text)
 }
 
-fn fetch_all(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let store = read(&arguments[0])?;
-    let mut all = Array::clone(array(&arguments[1])?);
+fn fetch_all(store: &Value, keys: &Value) -> Result<Value> {
+    let store = read(store)?;
+    let mut all = Array::clone(array(keys)?);
     for element in &mut all.values {
         *element = fetch(&store, element);
         spend(size_of::<Value>() + element.heap_bytes())?;
@@ -228,15 +198,15 @@ fn by_keys(store: &Value, keys: &[Value], keeps: bool) -> Result<Value> {
     )
 }
 
-fn has_keys(store: &Value, keys: &[Value], needs_all: bool) -> Result<Value> {
+fn has_keys(store: &Value, keys: &[Value], needs_all: bool) -> Result<bool> {
     let store = read(store)?;
     let keys = key_set(keys)?;
     let found = keys.iter().filter(|key| store.get(key).is_some()).count();
-    Ok(Value::Bool(if needs_all {
+    Ok(if needs_all {
         found == keys.len()
     } else {
         found > 0
-    }))
+    })
 }
 
 /// The pairs of one value that the other lacks.
@@ -259,8 +229,8 @@ fn flat(store: &Value, parts: Parts) -> Result<Value> {
     Ok(one_dimensional(Type::Text, listed(store, parts)?.concat()))
 }
 
-fn matrix(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let pairs = listed(&arguments[0], BOTH)?;
+fn matrix(store: &Value) -> Result<Value> {
+    let pairs = listed(store, BOTH)?;
     let mut matrix = Array::one_dimensional(Type::Text, pairs.concat());
     if !pairs.is_empty() {
         matrix.dimensions = vec![(pairs.len() as i32, 1), (2, 1)];
@@ -268,9 +238,9 @@ fn matrix(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     Ok(Value::Array(Arc::new(matrix)))
 }
 
-fn to_json<const IS_LOOSE: bool>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    spend(arguments[0].heap_bytes())?;
-    let object = json::build::of_hstore(text(&arguments[0])?, IS_LOOSE);
+fn to_json<const IS_LOOSE: bool>(call: &Call<'_>, store: &Value) -> Result<Value> {
+    spend(store.heap_bytes())?;
+    let object = json::build::of_hstore(text(store)?, IS_LOOSE);
     match call.result_type {
         Type::Jsonb => json::canonical(&object).map(Value::Jsonb),
         _ => Ok(Value::Json(object.into())),

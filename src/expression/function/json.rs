@@ -4,6 +4,7 @@
 //! Not handled: the functions that fill composite types.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
@@ -13,172 +14,128 @@ use pyql_types::json::{Json, navigate};
 use pyql_types::{Type, Value, json};
 
 use super::Call;
-use super::arguments::{array, boolean, int, text};
-use super::definition::{Definition, rows, scalar};
+use super::arguments::{array, boolean, text};
+use super::definition::{Definition, rows, scalar, untyped};
 use super::rows::one_column;
 
 pub(super) const TABLES: &[&[Definition]] = &[NAVIGATION, INSPECTION, CHANGES, ROWS];
 
+#[rustfmt::skip]
 const NAVIGATION: &[Definition] = &[
-    scalar("json_object_field", "json text -> json", field).operator("->"),
-    scalar("jsonb_object_field", "jsonb text -> jsonb", field).operator("->"),
-    scalar("json_object_field_text", "json text -> text", field).operator("->>"),
-    scalar("jsonb_object_field_text", "jsonb text -> text", field).operator("->>"),
-    scalar("json_array_element", "json int4 -> json", element).operator("->"),
-    scalar("jsonb_array_element", "jsonb int4 -> jsonb", element).operator("->"),
-    scalar("json_array_element_text", "json int4 -> text", element).operator("->>"),
-    scalar("jsonb_array_element_text", "jsonb int4 -> text", element).operator("->>"),
-    scalar("json_extract_path", "json text[] -> json", path).operator("#>"),
-    scalar("jsonb_extract_path", "jsonb text[] -> jsonb", path).operator("#>"),
-    scalar("json_extract_path_text", "json text[] -> text", path).operator("#>>"),
-    scalar("jsonb_extract_path_text", "jsonb text[] -> text", path).operator("#>>"),
-    scalar("json_extract_path", "json variadic text -> json", path),
-    scalar("jsonb_extract_path", "jsonb variadic text -> jsonb", path),
-    scalar("json_extract_path_text", "json variadic text -> text", path),
-    scalar(
-        "jsonb_extract_path_text",
-        "jsonb variadic text -> text",
-        path,
-    ),
+    scalar!("json_object_field", fn(Call, json, text) -> json, field).operator("->"),
+    scalar!("jsonb_object_field", fn(Call, jsonb, text) -> jsonb, field).operator("->"),
+    scalar!("json_object_field_text", fn(Call, json, text) -> raw<text>, field).operator("->>"),
+    scalar!("jsonb_object_field_text", fn(Call, jsonb, text) -> raw<text>, field).operator("->>"),
+    scalar!("json_array_element", fn(Call, json, int4) -> json, element).operator("->"),
+    scalar!("jsonb_array_element", fn(Call, jsonb, int4) -> jsonb, element).operator("->"),
+    scalar!("json_array_element_text", fn(Call, json, int4) -> raw<text>, element).operator("->>"),
+    scalar!("jsonb_array_element_text", fn(Call, jsonb, int4) -> raw<text>, element)
+        .operator("->>"),
+    untyped!("json_extract_path", fn(json, [text]) -> json, path).operator("#>"),
+    untyped!("jsonb_extract_path", fn(jsonb, [text]) -> jsonb, path).operator("#>"),
+    untyped!("json_extract_path_text", fn(json, [text]) -> text, path).operator("#>>"),
+    untyped!("jsonb_extract_path_text", fn(jsonb, [text]) -> text, path).operator("#>>"),
+    untyped!("json_extract_path", fn(json, variadic<text>) -> json, path),
+    untyped!("jsonb_extract_path", fn(jsonb, variadic<text>) -> jsonb, path),
+    untyped!("json_extract_path_text", fn(json, variadic<text>) -> text, path),
+    untyped!("jsonb_extract_path_text", fn(jsonb, variadic<text>) -> text, path),
 ];
 
+#[rustfmt::skip]
 const INSPECTION: &[Definition] = &[
-    scalar("jsonb_contains", "jsonb jsonb -> bool", |_, a| {
-        Ok(Value::Bool(parsed(&a[0])?.contains(&parsed(&a[1])?)))
-    })
-    .operator("@>"),
-    scalar("jsonb_contained", "jsonb jsonb -> bool", |_, a| {
-        Ok(Value::Bool(parsed(&a[1])?.contains(&parsed(&a[0])?)))
-    })
-    .operator("<@"),
-    scalar("jsonb_exists", "jsonb text -> bool", |_, a| {
-        Ok(Value::Bool(parsed(&a[0])?.exists(text(&a[1])?)))
-    })
-    .operator("?"),
-    scalar("jsonb_exists_any", "jsonb text[] -> bool", |_, a| {
-        let json = parsed(&a[0])?;
-        Ok(Value::Bool(
-            steps(&a[1])?.iter().flatten().any(|key| json.exists(key)),
-        ))
-    })
-    .operator("?|"),
-    scalar("jsonb_exists_all", "jsonb text[] -> bool", |_, a| {
-        let json = parsed(&a[0])?;
-        Ok(Value::Bool(
-            steps(&a[1])?.iter().flatten().all(|key| json.exists(key)),
-        ))
-    })
-    .operator("?&"),
-    scalar("json_typeof", "json -> text", kind),
-    scalar("jsonb_typeof", "jsonb -> text", kind),
-    scalar("json_array_length", "json -> int4", length),
-    scalar("jsonb_array_length", "jsonb -> int4", length),
-    scalar("jsonb_pretty", "jsonb -> text", |_, a| {
-        Ok(Value::text(parsed(&a[0])?.pretty()))
-    }),
+    scalar!("jsonb_contains", fn(jsonb, jsonb) -> bool, |left, right| {
+        Ok(parsed(left)?.contains(&parsed(right)?))
+    }).operator("@>"),
+    scalar!("jsonb_contained", fn(jsonb, jsonb) -> bool, |left, right| {
+        Ok(parsed(right)?.contains(&parsed(left)?))
+    }).operator("<@"),
+    scalar!("jsonb_exists", fn(jsonb, text) -> bool, |json, key| Ok(parsed(json)?.exists(key)))
+        .operator("?"),
+    scalar!("jsonb_exists_any", fn(jsonb, raw<[text]>) -> bool, |json, array| {
+        let json = parsed(json)?;
+        Ok(steps(array)?.iter().flatten().any(|key| json.exists(key)))
+    }).operator("?|"),
+    scalar!("jsonb_exists_all", fn(jsonb, raw<[text]>) -> bool, |json, array| {
+        let json = parsed(json)?;
+        Ok(steps(array)?.iter().flatten().all(|key| json.exists(key)))
+    }).operator("?&"),
+    scalar!("json_typeof", fn(json) -> text, kind),
+    scalar!("jsonb_typeof", fn(jsonb) -> text, kind),
+    scalar!("json_array_length", fn(json) -> int4, length),
+    scalar!("jsonb_array_length", fn(jsonb) -> int4, length),
+    scalar!("jsonb_pretty", fn(jsonb) -> text, |json| Ok(parsed(json)?.pretty())),
 ];
 
+#[rustfmt::skip]
 const CHANGES: &[Definition] = &[
-    scalar("jsonb_concat", "jsonb jsonb -> jsonb", |_, a| {
-        Ok(jsonb(&parsed(&a[0])?.concat(parsed(&a[1])?)?))
-    })
-    .operator("||"),
-    scalar("jsonb_delete", "jsonb text -> jsonb", |_, a| {
-        Ok(jsonb(&parsed(&a[0])?.without_key(text(&a[1])?)?))
-    })
-    .operator("-"),
-    scalar("jsonb_delete", "jsonb int4 -> jsonb", |_, a| {
-        Ok(jsonb(&parsed(&a[0])?.without_element(int(&a[1])?)?))
-    })
-    .operator("-"),
-    scalar("jsonb_delete", "jsonb text[] -> jsonb", |_, a| {
-        let mut json = parsed(&a[0])?;
-        for key in steps(&a[1])?.into_iter().flatten() {
+    scalar!("jsonb_concat", fn(jsonb, jsonb) -> jsonb, |left, right| {
+        Ok(jsonb(&parsed(left)?.concat(parsed(right)?)?))
+    }).operator("||"),
+    scalar!("jsonb_delete", fn(jsonb, text) -> jsonb, |json, key| {
+        Ok(jsonb(&parsed(json)?.without_key(key)?))
+    }).operator("-"),
+    scalar!("jsonb_delete", fn(jsonb, int4) -> jsonb, |json, index| {
+        Ok(jsonb(&parsed(json)?.without_element(index)?))
+    }).operator("-"),
+    scalar!("jsonb_delete", fn(jsonb, raw<[text]>) -> jsonb, |json, array| {
+        let mut json = parsed(json)?;
+        for key in steps(array)?.into_iter().flatten() {
             json = json.without_key(key)?;
         }
         Ok(jsonb(&json))
-    })
-    .operator("-"),
-    scalar("jsonb_delete_path", "jsonb text[] -> jsonb", |_, a| {
-        Ok(jsonb(&parsed(&a[0])?.without_path(&full_path(&a[1])?)?))
-    })
-    .operator("#-"),
-    scalar("pyql_set_json", "jsonb jsonb variadic any -> jsonb", assign)
-        .lenient()
-        .unlisted(),
-    scalar("jsonb_set", "jsonb text[] jsonb -> jsonb", set),
-    scalar("jsonb_set", "jsonb text[] jsonb bool -> jsonb", set),
-    scalar("jsonb_set_lax", "jsonb text[] jsonb -> jsonb", set_lax).lenient(),
-    scalar("jsonb_set_lax", "jsonb text[] jsonb bool -> jsonb", set_lax).lenient(),
-    scalar(
+    }).operator("-"),
+    scalar!("jsonb_delete_path", fn(jsonb, raw<[text]>) -> jsonb, |json, array| {
+        Ok(jsonb(&parsed(json)?.without_path(&full_path(array)?)?))
+    }).operator("#-"),
+    untyped!("pyql_set_json", fn(jsonb, jsonb, variadic<any>) -> jsonb, assign)
+        .lenient().unlisted(),
+    untyped!("jsonb_set", fn(jsonb, [text], jsonb, optional<bool>) -> jsonb, set),
+    untyped!(
         "jsonb_set_lax",
-        "jsonb text[] jsonb bool text -> jsonb",
+        fn(jsonb, [text], jsonb, optional<bool>, optional<text>) -> jsonb,
         set_lax,
-    )
-    .lenient(),
-    scalar("jsonb_insert", "jsonb text[] jsonb -> jsonb", insert),
-    scalar("jsonb_insert", "jsonb text[] jsonb bool -> jsonb", insert),
-    scalar("jsonb_strip_nulls", "jsonb -> jsonb", |_, a| {
-        Ok(jsonb(&parsed(&a[0])?.strip_nulls()))
+    ).lenient(),
+    untyped!("jsonb_insert", fn(jsonb, [text], jsonb, optional<bool>) -> jsonb, insert),
+    scalar!("jsonb_strip_nulls", fn(jsonb) -> jsonb, |json| {
+        Ok(jsonb(&parsed(json)?.strip_nulls()))
     }),
-    scalar("json_strip_nulls", "json -> json", |_, a| {
+    scalar!("json_strip_nulls", fn(json) -> json, |json| {
         let mut out = String::new();
-        strip_nulls(text(&a[0])?, &mut out);
+        strip_nulls(text(json)?, &mut out);
         Ok(Value::Json(out.into()))
     }),
 ];
 
+#[rustfmt::skip]
 const ROWS: &[Definition] = &[
-    rows("json_array_elements", "json -> (value json)", |_, a| {
-        elements("json_array_elements", &a[0])
+    rows!("json_array_elements", fn(json) -> (value: json), |json| {
+        elements("json_array_elements", json)
     }),
-    rows("jsonb_array_elements", "jsonb -> (value jsonb)", |_, a| {
-        elements("", &a[0])
+    rows!("jsonb_array_elements", fn(jsonb) -> (value: jsonb), |json| elements("", json)),
+    rows!("json_array_elements_text", fn(json) -> (value: text), |json| {
+        let found = elements("json_array_elements_text", json)?;
+        found
+            .iter()
+            .map(|row| Ok(vec![as_text(text(&row[0])?)]))
+            .collect()
     }),
-    rows(
-        "json_array_elements_text",
-        "json -> (value text)",
-        |_, a| {
-            let found = elements("json_array_elements_text", &a[0])?;
-            found
-                .iter()
-                .map(|row| Ok(vec![as_text(text(&row[0])?)]))
-                .collect()
-        },
-    ),
-    rows(
-        "jsonb_array_elements_text",
-        "jsonb -> (value text)",
-        |_, a| {
-            let found = elements("", &a[0])?;
-            found
-                .iter()
-                .map(|row| Ok(vec![as_text(text(&row[0])?)]))
-                .collect()
-        },
-    ),
-    rows("json_each", "json -> (key text, value json)", |_, a| {
-        each("json_each", &a[0])
+    rows!("jsonb_array_elements_text", fn(jsonb) -> (value: text), |json| {
+        let found = elements("", json)?;
+        found
+            .iter()
+            .map(|row| Ok(vec![as_text(text(&row[0])?)]))
+            .collect()
     }),
-    rows("jsonb_each", "jsonb -> (key text, value jsonb)", |_, a| {
-        each("jsonb_each", &a[0])
+    rows!("json_each", fn(json) -> (key: text, value: json), |json| each("json_each", json)),
+    rows!("jsonb_each", fn(jsonb) -> (key: text, value: jsonb), |json| each("jsonb_each", json)),
+    rows!("json_each_text", fn(json) -> (key: text, value: text), |json| {
+        texts(each("json_each_text", json)?)
     }),
-    rows(
-        "json_each_text",
-        "json -> (key text, value text)",
-        |_, a| texts(each("json_each_text", &a[0])?),
-    ),
-    rows(
-        "jsonb_each_text",
-        "jsonb -> (key text, value text)",
-        |_, a| texts(each("jsonb_each_text", &a[0])?),
-    ),
-    rows("json_object_keys", "json -> text", |_, a| {
-        keys("json_object_keys", &a[0])
+    rows!("jsonb_each_text", fn(jsonb) -> (key: text, value: text), |json| {
+        texts(each("jsonb_each_text", json)?)
     }),
-    rows("jsonb_object_keys", "jsonb -> text", |_, a| {
-        keys("jsonb_object_keys", &a[0])
-    }),
+    rows!("json_object_keys", fn(json) -> text, |json| keys("json_object_keys", json)),
+    rows!("jsonb_object_keys", fn(jsonb) -> text, |json| keys("jsonb_object_keys", json)),
 ];
 
 fn parsed(value: &Value) -> Result<Json> {
@@ -239,20 +196,20 @@ fn part(call: &Call<'_>, found: Option<&str>) -> Value {
     }
 }
 
-fn field(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let found = navigate::field(readable(&arguments[0])?, text(&arguments[1])?);
+fn field(call: &Call<'_>, json: &Value, key: &str) -> Result<Value> {
+    let found = navigate::field(readable(json)?, key);
     Ok(part(call, found))
 }
 
-fn element(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn element(call: &Call<'_>, json: &Value, index: i64) -> Result<Value> {
     // PostgreSQL stores a jsonb scalar as an array with one element.
-    if let Value::Jsonb(source) = &arguments[0]
+    if let Value::Jsonb(source) = json
         && !matches!(navigate::kind(source), Kind::Array | Kind::Object)
     {
-        let found = matches!(int(&arguments[1])?, 0 | -1).then_some(&**source);
+        let found = matches!(index, 0 | -1).then_some(&**source);
         return Ok(part(call, found));
     }
-    let found = navigate::element(readable(&arguments[0])?, int(&arguments[1])?);
+    let found = navigate::element(readable(json)?, index);
     Ok(part(call, found))
 }
 
@@ -273,16 +230,12 @@ fn path(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     Ok(part(call, found))
 }
 
-fn kind(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    Ok(Value::text(navigate::kind(text(&arguments[0])?).name()))
+fn kind(json: &Value) -> Result<Arc<str>> {
+    Ok(navigate::kind(text(json)?).name().into())
 }
 
-fn length(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    navigate::array_length(text(&arguments[0])?).map(Value::Int)
-}
-
-fn flag(arguments: &[Value], place: usize, default: bool) -> Result<bool> {
-    arguments.get(place).map_or(Ok(default), boolean)
+fn length(json: &Value) -> Result<i64> {
+    navigate::array_length(text(json)?)
 }
 
 /// Takes the old value, the new part, and the subscripts as integers or texts.
@@ -319,7 +272,7 @@ fn assign(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn set(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let create = flag(arguments, 3, true)?;
+    let create = arguments.get(3).map_or(Ok(true), boolean)?;
     place(arguments, Placement::Set { create })
 }
 
@@ -368,7 +321,7 @@ fn set_lax(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn insert(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let after = flag(arguments, 3, false)?;
+    let after = arguments.get(3).map_or(Ok(false), boolean)?;
     place(arguments, Placement::Insert { after })
 }
 

@@ -10,10 +10,9 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::json::build;
 use pyql_types::settings::{Io, Settings};
-use pyql_types::{Type, Value, json};
+use pyql_types::{Array, Type, Value, json};
 
-use super::arguments::{array, boolean};
-use super::definition::{Definition, aggregate, scalar};
+use super::definition::{Definition, aggregate, scalar, untyped};
 use super::string::check_length;
 use super::{Accumulator, Call};
 use crate::context::Context;
@@ -21,40 +20,33 @@ use crate::evaluate::cast::{prints_names, with_names};
 
 pub(super) const TABLES: &[&[Definition]] = &[FUNCTIONS, AGGREGATES];
 
+#[rustfmt::skip]
 const FUNCTIONS: &[Definition] = &[
-    scalar("to_json", "anyelement -> json", value).stable(),
-    scalar("to_jsonb", "anyelement -> jsonb", value).stable(),
-    scalar("array_to_json", "anyarray -> json", value).stable(),
-    scalar("row_to_json", "record -> json", value).stable(),
-    scalar("array_to_json", "anyarray bool -> json", value_in_lines).stable(),
-    scalar("row_to_json", "record bool -> json", value_in_lines).stable(),
-    scalar("json_build_array", "-> json", build_array).stable(),
-    scalar("jsonb_build_array", "-> jsonb", build_array).stable(),
-    scalar("json_build_array", "variadic any -> json", build_array)
-        .stable()
-        .lenient(),
-    scalar("jsonb_build_array", "variadic any -> jsonb", build_array)
-        .stable()
-        .lenient(),
-    scalar("json_build_object", "-> json", build_object).stable(),
-    scalar("jsonb_build_object", "-> jsonb", build_object).stable(),
-    scalar("json_build_object", "variadic any -> json", build_object)
-        .stable()
-        .lenient(),
-    scalar("jsonb_build_object", "variadic any -> jsonb", build_object)
-        .stable()
-        .lenient(),
-    scalar("json_object", "text[] -> json", object_of_pairs),
-    scalar("jsonb_object", "text[] -> jsonb", object_of_pairs),
-    scalar("json_object", "text[] text[] -> json", object_of_two),
-    scalar("jsonb_object", "text[] text[] -> jsonb", object_of_two),
+    scalar!("to_json", fn(Call, anyelement) -> json, value).stable(),
+    scalar!("to_jsonb", fn(Call, anyelement) -> jsonb, value).stable(),
+    scalar!("array_to_json", fn(Call, raw<anyarray>) -> json, value).stable(),
+    scalar!("row_to_json", fn(Call, record) -> json, value).stable(),
+    scalar!("array_to_json", fn(Call, raw<anyarray>, bool) -> json, value_in_lines).stable(),
+    scalar!("row_to_json", fn(Call, record, bool) -> json, value_in_lines).stable(),
+    untyped!("json_build_array", fn() -> json, build_array).stable(),
+    untyped!("jsonb_build_array", fn() -> jsonb, build_array).stable(),
+    untyped!("json_build_array", fn(variadic<any>) -> json, build_array).stable().lenient(),
+    untyped!("jsonb_build_array", fn(variadic<any>) -> jsonb, build_array).stable().lenient(),
+    untyped!("json_build_object", fn() -> json, build_object).stable(),
+    untyped!("jsonb_build_object", fn() -> jsonb, build_object).stable(),
+    untyped!("json_build_object", fn(variadic<any>) -> json, build_object).stable().lenient(),
+    untyped!("jsonb_build_object", fn(variadic<any>) -> jsonb, build_object).stable().lenient(),
+    scalar!("json_object", fn(Call, [text]) -> json, object_of_pairs),
+    scalar!("jsonb_object", fn(Call, [text]) -> jsonb, object_of_pairs),
+    scalar!("json_object", fn(Call, [text], [text]) -> json, object_of_two),
+    scalar!("jsonb_object", fn(Call, [text], [text]) -> jsonb, object_of_two),
 ];
 
 const AGGREGATES: &[Definition] = &[
-    aggregate("json_agg", "anyelement -> json", List::start).lenient(),
-    aggregate("jsonb_agg", "anyelement -> jsonb", List::start).lenient(),
-    aggregate("json_object_agg", "any any -> json", Pairs::start).lenient(),
-    aggregate("jsonb_object_agg", "any any -> jsonb", Pairs::start).lenient(),
+    aggregate!("json_agg", fn(anyelement) -> json, List::start).lenient(),
+    aggregate!("jsonb_agg", fn(anyelement) -> jsonb, List::start).lenient(),
+    aggregate!("json_object_agg", fn(any, any) -> json, Pairs::start).lenient(),
+    aggregate!("jsonb_object_agg", fn(any, any) -> jsonb, Pairs::start).lenient(),
 ];
 
 /// Returns a text as json, or as jsonb in its canonical form.
@@ -70,20 +62,20 @@ fn is_jsonb(call: &Call<'_>) -> bool {
     *call.result_type == Type::Jsonb
 }
 
-fn value(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn value(call: &Call<'_>, argument: &Value) -> Result<Value> {
     let mut out = String::new();
-    let value = named(&arguments[0], call.argument_type(0), Some(call.context));
+    let value = named(argument, call.argument_type(0), Some(call.context));
     build::write_value(&value, call.argument_type(0), call.io(), &mut out);
     finish(is_jsonb(call), out)
 }
 
 /// Converts a value to JSON. If requested, each part of the outermost level
 /// starts a new line.
-fn value_in_lines(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let separator = if boolean(&arguments[1])? { ",\n " } else { "," };
+fn value_in_lines(call: &Call<'_>, array: &Value, is_pretty: bool) -> Result<Value> {
+    let separator = if is_pretty { ",\n " } else { "," };
     let mut out = String::new();
     let ty = call.argument_type(0);
-    let value = named(&arguments[0], ty, Some(call.context));
+    let value = named(array, ty, Some(call.context));
     build::write_parts(&value, ty, separator, call.io(), &mut out);
     Ok(Value::Json(out.into()))
 }
@@ -182,8 +174,7 @@ fn subscript_error(text: &str) -> Error {
 }
 
 /// Creates an object from `{key, value, …}` or `{{key, value}, …}`.
-fn object_of_pairs(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let pairs = array(&arguments[0])?;
+fn object_of_pairs(call: &Call<'_>, pairs: &Array) -> Result<Value> {
     match pairs.dimensions.as_slice() {
         [] => {}
         [(length, _)] if length % 2 == 1 => {
@@ -197,9 +188,7 @@ fn object_of_pairs(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     object(call, pairs)
 }
 
-fn object_of_two(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let keys = array(&arguments[0])?;
-    let values = array(&arguments[1])?;
+fn object_of_two(call: &Call<'_>, keys: &Array, values: &Array) -> Result<Value> {
     if keys.dimensions.len() > 1 || values.dimensions.len() > 1 {
         return Err(subscript_error("wrong number of array subscripts"));
     }

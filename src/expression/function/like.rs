@@ -7,73 +7,82 @@ use pyql_base::limits::spend;
 use pyql_types::Value;
 
 use super::Call;
-use super::arguments::{bytes, text};
+use super::arguments::text;
 use super::definition::{Definition, scalar};
 use super::string::{lower, padded};
 
 /// Defines the four operators of LIKE and ILIKE for one type of the left
 /// operand, and the corresponding functions.
+#[rustfmt::skip]
 macro_rules! family {
-    ($prefix:literal, $types:literal) => {
+    ($prefix:literal, $ty:ident) => {
         [
-            scalar(concat!($prefix, "like"), $types, |call, a| {
-                like(call, a, false, true)
-            })
-            .operator("~~"),
-            scalar(concat!($prefix, "nlike"), $types, |call, a| {
-                like(call, a, false, false)
-            })
-            .operator("!~~"),
-            scalar(concat!($prefix, "iclike"), $types, |call, a| {
-                like(call, a, true, true)
-            })
-            .operator("~~*"),
-            scalar(concat!($prefix, "icnlike"), $types, |call, a| {
-                like(call, a, true, false)
-            })
-            .operator("!~~*"),
+            scalar!(
+                concat!($prefix, "like"),
+                fn(Call, raw<$ty>, text) -> bool,
+                |call, text, pattern| like(call, text, pattern, false, true),
+            ).operator("~~"),
+            scalar!(
+                concat!($prefix, "nlike"),
+                fn(Call, raw<$ty>, text) -> bool,
+                |call, text, pattern| like(call, text, pattern, false, false),
+            ).operator("!~~"),
+            scalar!(
+                concat!($prefix, "iclike"),
+                fn(Call, raw<$ty>, text) -> bool,
+                |call, text, pattern| like(call, text, pattern, true, true),
+            ).operator("~~*"),
+            scalar!(
+                concat!($prefix, "icnlike"),
+                fn(Call, raw<$ty>, text) -> bool,
+                |call, text, pattern| like(call, text, pattern, true, false),
+            ).operator("!~~*"),
         ]
     };
 }
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[
-    &family!("text", "text text -> bool"),
-    &family!("bpchar", "bpchar text -> bool"),
-    &family!("name", "name text -> bool"),
+    &family!("text", text),
+    &family!("bpchar", bpchar),
+    &family!("name", name),
     &[
-        scalar("like", "text text -> bool", |call, a| {
-            like(call, a, false, true)
+        scalar!("like", fn(Call, raw<text>, text) -> bool, |call, text, pattern| {
+            like(call, text, pattern, false, true)
         }),
-        scalar("notlike", "text text -> bool", |call, a| {
-            like(call, a, false, false)
+        scalar!("notlike", fn(Call, raw<text>, text) -> bool, |call, text, pattern| {
+            like(call, text, pattern, false, false)
         }),
-        scalar("bytealike", "bytea bytea -> bool", |_, a| {
-            like_bytes(a, true)
-        })
-        .operator("~~"),
-        scalar("byteanlike", "bytea bytea -> bool", |_, a| {
-            like_bytes(a, false)
-        })
-        .operator("!~~"),
-        scalar("like_escape", "text text -> text", like_escape),
+        scalar!("bytealike", fn(bytea, bytea) -> bool, |source, pattern| {
+            like_bytes(source, pattern, true)
+        }).operator("~~"),
+        scalar!("byteanlike", fn(bytea, bytea) -> bool, |source, pattern| {
+            like_bytes(source, pattern, false)
+        }).operator("!~~"),
+        scalar!("like_escape", fn(raw<text>, text) -> raw<text>, like_escape),
     ],
 ];
 
-fn like(call: &Call<'_>, arguments: &[Value], fold_case: bool, wanted: bool) -> Result<Value> {
-    let source = padded(call, &arguments[0], 0)?;
-    let pattern = text(&arguments[1])?;
+fn like(
+    call: &Call<'_>,
+    source: &Value,
+    pattern: &str,
+    fold_case: bool,
+    wanted: bool,
+) -> Result<bool> {
+    let source = padded(call, source, 0)?;
     let (source, pattern): (Cow<'_, str>, Cow<'_, str>) = if fold_case {
         (lower(&source)?.into(), lower(pattern)?.into())
     } else {
-        (source, (&**pattern).into())
+        (source, pattern.into())
     };
     let found = matches(source.as_bytes(), pattern.as_bytes(), true)?;
-    Ok(Value::Bool(found == wanted))
+    Ok(found == wanted)
 }
 
-fn like_bytes(arguments: &[Value], wanted: bool) -> Result<Value> {
-    let found = matches(bytes(&arguments[0])?, bytes(&arguments[1])?, false)?;
-    Ok(Value::Bool(found == wanted))
+fn like_bytes(source: &[u8], pattern: &[u8], wanted: bool) -> Result<bool> {
+    let found = matches(source, pattern, false)?;
+    Ok(found == wanted)
 }
 
 /// Returns the length of the character that starts with this byte.
@@ -140,13 +149,12 @@ fn matches(source: &[u8], pattern: &[u8], characters: bool) -> Result<bool> {
 }
 
 /// Rewrites a pattern with a custom escape character to one that uses `\`.
-fn like_escape(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let pattern = text(&arguments[0])?;
-    let escape = text(&arguments[1])?;
+fn like_escape(source: &Value, escape: &str) -> Result<Value> {
+    let pattern = text(source)?;
     let mut characters = escape.chars();
     let escape = match (characters.next(), characters.next()) {
         (None, _) => return Ok(Value::text(pattern.replace('\\', "\\\\"))),
-        (Some('\\'), None) => return Ok(arguments[0].clone()),
+        (Some('\\'), None) => return Ok(source.clone()),
         (Some(escape), None) => escape,
         _ => return Err(invalid_escape()),
     };

@@ -4,6 +4,24 @@
 //!
 //! The definitions are in tables, one file per topic. `registry` reads them
 //! once, and `resolve` chooses among them by PostgreSQL's rules.
+//!
+//! # Adding a function
+//!
+//! Add a row to the table of its topic, and write the body:
+//!
+//! ```ignore
+//! scalar!("repeat", fn(text, int4) -> text, repeat),
+//!
+//! fn repeat(source: &str, count: i64) -> Result<String> { … }
+//! ```
+//!
+//! The signature is a Rust type, and the compiler checks the parameters and the result of the body
+//! against it. `sql.rs` lists the SQL types with their Rust types, and `Call`, `optional<T>`,
+//! `variadic<T>` and `raw<T>`. A body returns an `Option` if the result can be NULL.
+//!
+//! A function is immutable and strict unless its row says otherwise, as with `.stable()`.
+//! `definition.rs` has these properties, and the macros for aggregates and set-returning functions.
+//! If PostgreSQL has the function, add its oid to `oids.txt`. Test it with a line in `cases/`.
 
 pub mod acl;
 mod aggregate;
@@ -68,6 +86,7 @@ pub mod search;
 mod sequence;
 pub mod shown;
 mod signature;
+mod sql;
 mod statistics;
 pub mod string;
 mod system;

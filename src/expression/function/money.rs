@@ -6,35 +6,35 @@ use pyql_types::packed::money::{cents, pack};
 
 use super::arguments::int;
 use super::definition::{Definition, aggregate, scalar};
-use super::{Call, Intrinsic, reduce};
+use super::{Intrinsic, reduce};
 
 /// Defines products and quotients with numbers. Each type has a second name in those of the
 /// functions.
 macro_rules! scaling {
-    ($($name:literal $ty:literal),*) => {
+    ($($name:literal $ty:ident),*) => {
         &[$(
-            scalar(concat!("cash_mul_", $name), concat!("money ", $ty, " -> money"), |_, a| multiply(&a[0], &a[1])).operator("*"),
-            scalar(concat!($name, "_mul_cash"), concat!($ty, " money -> money"), |_, a| multiply(&a[1], &a[0])).operator("*"),
-            scalar(concat!("cash_div_", $name), concat!("money ", $ty, " -> money"), divide).operator("/"),
+            scalar!(concat!("cash_mul_", $name), fn(money, raw<$ty>) -> money, multiply).operator("*"),
+            scalar!(concat!($name, "_mul_cash"), fn(raw<$ty>, money) -> money, |factor, amount| multiply(amount, factor)).operator("*"),
+            scalar!(concat!("cash_div_", $name), fn(money, raw<$ty>) -> money, divide).operator("/"),
         )*]
     };
 }
 
 pub(super) const TABLES: &[&[Definition]] = &[
-    scaling!("int2" "int2", "int4" "int4", "int8" "int8", "flt4" "float4", "flt8" "float8"),
+    scaling!("int2" int2, "int4" int4, "int8" int8, "flt4" float4, "flt8" float8),
     &[
-        scalar("cash_pl", "money money -> money", |_, a| add(a)).operator("+"),
-        scalar("cash_mi", "money money -> money", |_, a| {
-            checked(cents(&a[0]).checked_sub(cents(&a[1])))
+        scalar!("cash_pl", fn(money, money) -> money, add).operator("+"),
+        scalar!("cash_mi", fn(money, money) -> money, |left, right| {
+            checked(cents(left).checked_sub(cents(right)))
         })
         .operator("-"),
-        scalar("cash_div_cash", "money money -> float8", divide).operator("/"),
-        aggregate("sum", "money -> money", |_| reduce::by(add)).intrinsic(Intrinsic::Sum),
+        scalar!("cash_div_cash", fn(money, money) -> raw<float8>, divide).operator("/"),
+        aggregate!("sum", fn(money) -> money, |_| reduce::by(add)).intrinsic(Intrinsic::Sum),
     ],
 ];
 
-fn add(arguments: &[Value]) -> Result<Value> {
-    checked(cents(&arguments[0]).checked_add(cents(&arguments[1])))
+fn add(left: &Value, right: &Value) -> Result<Value> {
+    checked(cents(left).checked_add(cents(right)))
 }
 
 fn multiply(amount: &Value, factor: &Value) -> Result<Value> {
@@ -44,9 +44,9 @@ fn multiply(amount: &Value, factor: &Value) -> Result<Value> {
     }
 }
 
-fn divide(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let amount = cents(&arguments[0]);
-    match &arguments[1] {
+fn divide(amount: &Value, number: &Value) -> Result<Value> {
+    let amount = cents(amount);
+    match number {
         Value::Int(divisor) if *divisor != 0 => checked(amount.checked_div(*divisor)),
         Value::Float(divisor) if *divisor != 0.0 => rounded(amount as f64 / divisor),
         other if cents(other) != 0 => Ok(Value::Float(amount as f64 / cents(other) as f64)),

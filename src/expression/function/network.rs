@@ -5,33 +5,30 @@ use pyql_types::Value;
 use pyql_types::packed::network::Network;
 use pyql_types::packed::{Kind, mac};
 
-use super::Call;
 use super::arguments::int;
 use super::definition::{Definition, scalar};
 
 /// Defines the functions that both types of hardware addresses have.
+#[rustfmt::skip]
 macro_rules! hardware {
-    ($ty:literal) => {
+    ($ty:ident) => {
         &[
-            scalar("trunc", concat!($ty, " -> ", $ty), |_, a| {
-                bytewise(a, |place, byte, _| if place < 3 { byte } else { 0 })
+            scalar!("trunc", fn($ty) -> $ty, |value| {
+                bytewise(
+                    value,
+                    value,
+                    |place, byte, _| if place < 3 { byte } else { 0 },
+                )
             }),
-            scalar(concat!($ty, "_not"), concat!($ty, " -> ", $ty), |_, a| {
-                bytewise(a, |_, a, _| !a)
-            })
-            .operator("~"),
-            scalar(
-                concat!($ty, "_and"),
-                concat!($ty, " ", $ty, " -> ", $ty),
-                |_, a| bytewise(a, |_, a, b| a & b),
-            )
-            .operator("&"),
-            scalar(
-                concat!($ty, "_or"),
-                concat!($ty, " ", $ty, " -> ", $ty),
-                |_, a| bytewise(a, |_, a, b| a | b),
-            )
-            .operator("|"),
+            scalar!(concat!(stringify!($ty), "_not"), fn($ty) -> $ty, |value| {
+                bytewise(value, value, |_, a, _| !a)
+            }).operator("~"),
+            scalar!(concat!(stringify!($ty), "_and"), fn($ty, $ty) -> $ty, |left, right| {
+                bytewise(left, right, |_, a, b| a & b)
+            }).operator("&"),
+            scalar!(concat!(stringify!($ty), "_or"), fn($ty, $ty) -> $ty, |left, right| {
+                bytewise(left, right, |_, a, b| a | b)
+            }).operator("|"),
         ]
     };
 }
@@ -39,120 +36,109 @@ macro_rules! hardware {
 pub(super) const TABLES: &[&[Definition]] = &[
     OPERATORS,
     FUNCTIONS,
-    hardware!("macaddr"),
-    hardware!("macaddr8"),
+    hardware!(macaddr),
+    hardware!(macaddr8),
 ];
 
+#[rustfmt::skip]
 const OPERATORS: &[Definition] = &[
-    scalar("network_sub", "inet inet -> bool", |_, a| {
-        test(a, |a, b| contains(b, a) && a.prefix > b.prefix)
-    })
-    .operator("<<"),
-    scalar("network_subeq", "inet inet -> bool", |_, a| {
-        test(a, |a, b| contains(b, a))
-    })
-    .operator("<<="),
-    scalar("network_sup", "inet inet -> bool", |_, a| {
-        test(a, |a, b| contains(a, b) && a.prefix < b.prefix)
-    })
-    .operator(">>"),
-    scalar("network_supeq", "inet inet -> bool", |_, a| {
-        test(a, contains)
-    })
-    .operator(">>="),
-    scalar("network_overlap", "inet inet -> bool", |_, a| {
-        test(a, |a, b| contains(a, b) || contains(b, a))
-    })
-    .operator("&&"),
-    scalar("inetnot", "inet -> inet", |_, a| {
-        changed(a, |it| it.with_address(it.address ^ it.ones()))
-    })
-    .operator("~"),
-    scalar("inetand", "inet inet -> inet", |_, a| {
-        bitwise(a, "AND", |a, b| a & b)
-    })
-    .operator("&"),
-    scalar("inetor", "inet inet -> inet", |_, a| {
-        bitwise(a, "OR", |a, b| a | b)
-    })
-    .operator("|"),
-    scalar("inetpl", "inet int8 -> inet", |_, a| {
-        moved(&a[0], int(&a[1])?.into())
-    })
-    .operator("+"),
-    scalar("int8pl_inet", "int8 inet -> inet", |_, a| {
-        moved(&a[1], int(&a[0])?.into())
-    })
-    .operator("+"),
-    scalar("inetmi_int8", "inet int8 -> inet", |_, a| {
-        moved(&a[0], -i128::from(int(&a[1])?))
-    })
-    .operator("-"),
-    scalar("inetmi", "inet inet -> int8", |_, a| {
-        let (a, b) = alike(a, "cannot subtract inet values of different sizes")?;
+    scalar!("network_sub", fn(inet, inet) -> bool, |left, right| {
+        test(left, right, |a, b| contains(b, a) && a.prefix > b.prefix)
+    }).operator("<<"),
+    scalar!("network_subeq", fn(inet, inet) -> bool, |left, right| {
+        test(left, right, |a, b| contains(b, a))
+    }).operator("<<="),
+    scalar!("network_sup", fn(inet, inet) -> bool, |left, right| {
+        test(left, right, |a, b| contains(a, b) && a.prefix < b.prefix)
+    }).operator(">>"),
+    scalar!("network_supeq", fn(inet, inet) -> bool, |left, right| test(left, right, contains))
+        .operator(">>="),
+    scalar!("network_overlap", fn(inet, inet) -> bool, |left, right| {
+        test(left, right, |a, b| contains(a, b) || contains(b, a))
+    }).operator("&&"),
+    scalar!("inetnot", fn(inet) -> inet, |address| {
+        changed(address, |it| it.with_address(it.address ^ it.ones()))
+    }).operator("~"),
+    scalar!("inetand", fn(inet, inet) -> inet, |left, right| {
+        bitwise(left, right, "AND", |a, b| a & b)
+    }).operator("&"),
+    scalar!("inetor", fn(inet, inet) -> inet, |left, right| {
+        bitwise(left, right, "OR", |a, b| a | b)
+    }).operator("|"),
+    scalar!("inetpl", fn(inet, int8) -> inet, |address, offset| moved(address, offset.into()))
+        .operator("+"),
+    scalar!("int8pl_inet", fn(int8, inet) -> inet, |offset, address| moved(address, offset.into()))
+        .operator("+"),
+    scalar!("inetmi_int8", fn(inet, int8) -> inet, |address, offset| {
+        moved(address, -i128::from(offset))
+    }).operator("-"),
+    scalar!("inetmi", fn(inet, inet) -> raw<int8>, |left, right| {
+        let (a, b) = alike(
+            left,
+            right,
+            "cannot subtract inet values of different sizes",
+        )?;
         let distance = i64::try_from(a.address.wrapping_sub(b.address) as i128);
         distance.map(Value::Int).map_err(|_| out_of_range())
-    })
-    .operator("-"),
+    }).operator("-"),
 ];
 
+#[rustfmt::skip]
 const FUNCTIONS: &[Definition] = &[
-    scalar("host", "inet -> text", |_, a| {
-        Ok(Value::text(Network::of(&a[0]).host()))
-    }),
-    scalar("text", "inet -> text", |_, a| {
-        Ok(Value::text(Network::of(&a[0]).text(true)))
-    }),
-    scalar("abbrev", "inet -> text", |_, a| {
-        Ok(Value::text(Network::of(&a[0]).text(false)))
-    }),
-    scalar("abbrev", "cidr -> text", |_, a| {
-        Ok(Value::text(abbreviated(Network::of(&a[0]))))
-    }),
-    scalar("family", "inet -> int4", |_, a| {
-        Ok(Value::Int(if Network::of(&a[0]).width == 32 {
+    scalar!("host", fn(inet) -> text, |address| Ok(Network::of(address).host())),
+    scalar!("text", fn(inet) -> text, |address| Ok(Network::of(address).text(true))),
+    scalar!("abbrev", fn(inet) -> text, |address| Ok(Network::of(address).text(false))),
+    scalar!("abbrev", fn(cidr) -> text, |address| Ok(abbreviated(Network::of(address)))),
+    scalar!("family", fn(inet) -> int4, |address| {
+        Ok(if Network::of(address).width == 32 {
             4
         } else {
             6
-        }))
+        })
     }),
-    scalar("masklen", "inet -> int4", |_, a| {
-        Ok(Value::Int(Network::of(&a[0]).prefix.into()))
+    scalar!("masklen", fn(inet) -> int4, |address| Ok(i64::from(Network::of(address).prefix))),
+    scalar!("network", fn(inet) -> cidr, network),
+    scalar!("cidr", fn(inet) -> cidr, network),
+    scalar!("broadcast", fn(inet) -> inet, |address| {
+        changed(address, |it| it.with_address(it.address | it.host_mask()))
     }),
-    scalar("network", "inet -> cidr", network),
-    scalar("cidr", "inet -> cidr", network),
-    scalar("broadcast", "inet -> inet", |_, a| {
-        changed(a, |it| it.with_address(it.address | it.host_mask()))
-    }),
-    scalar("netmask", "inet -> inet", |_, a| {
-        changed(a, |it| {
+    scalar!("netmask", fn(inet) -> inet, |address| {
+        changed(address, |it| {
             it.with_address(it.ones() ^ it.host_mask())
                 .with_prefix(it.width)
         })
     }),
-    scalar("hostmask", "inet -> inet", |_, a| {
-        changed(a, |it| {
+    scalar!("hostmask", fn(inet) -> inet, |address| {
+        changed(address, |it| {
             it.with_address(it.host_mask()).with_prefix(it.width)
         })
     }),
-    scalar("set_masklen", "inet int4 -> inet", |_, a| {
-        Ok(with_prefix(a)?.pack(Kind::Inet))
+    scalar!("set_masklen", fn(inet, int4) -> inet, |address, length| {
+        Ok(with_prefix(address, length)?.pack(Kind::Inet))
     }),
-    scalar("set_masklen", "cidr int4 -> cidr", |_, a| {
-        Ok(with_prefix(a)?.network().pack(Kind::Cidr))
+    scalar!("set_masklen", fn(cidr, int4) -> cidr, |address, length| {
+        Ok(with_prefix(address, length)?.network().pack(Kind::Cidr))
     }),
-    scalar("inet_same_family", "inet inet -> bool", |_, a| {
-        test(a, |a, b| a.width == b.width)
+    scalar!("inet_same_family", fn(inet, inet) -> bool, |left, right| {
+        test(left, right, |a, b| a.width == b.width)
     }),
-    scalar("inet_merge", "inet inet -> cidr", |_, a| {
-        let (a, b) = alike(a, "cannot merge addresses from different families")?;
+    scalar!("inet_merge", fn(inet, inet) -> cidr, |left, right| {
+        let (a, b) = alike(
+            left,
+            right,
+            "cannot merge addresses from different families",
+        )?;
         let common = (a.address ^ b.address).leading_zeros() as u8 - (128 - a.width);
         Ok(a.with_prefix(common.min(a.prefix).min(b.prefix))
             .network()
             .pack(Kind::Cidr))
     }),
-    scalar("macaddr8_set7bit", "macaddr8 -> macaddr8", |_, a| {
-        bytewise(a, |place, byte, _| if place == 0 { byte | 2 } else { byte })
+    scalar!("macaddr8_set7bit", fn(macaddr8) -> macaddr8, |value| {
+        bytewise(
+            value,
+            value,
+            |place, byte, _| if place == 0 { byte | 2 } else { byte },
+        )
     }),
 ];
 
@@ -160,32 +146,30 @@ fn contains(outer: Network, inner: Network) -> bool {
     outer.prefix <= inner.prefix && inner.with_prefix(outer.prefix).network() == outer.network()
 }
 
-fn test(arguments: &[Value], holds: fn(Network, Network) -> bool) -> Result<Value> {
-    Ok(Value::Bool(holds(
-        Network::of(&arguments[0]),
-        Network::of(&arguments[1]),
-    )))
+fn test(left: &Value, right: &Value, holds: fn(Network, Network) -> bool) -> Result<bool> {
+    Ok(holds(Network::of(left), Network::of(right)))
 }
 
-fn changed(arguments: &[Value], change: fn(Network) -> Network) -> Result<Value> {
-    Ok(change(Network::of(&arguments[0])).pack(Kind::Inet))
+fn changed(address: &Value, change: fn(Network) -> Network) -> Result<Value> {
+    Ok(change(Network::of(address)).pack(Kind::Inet))
 }
 
-fn network(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    Ok(Network::of(&arguments[0]).network().pack(Kind::Cidr))
+fn network(address: &Value) -> Result<Value> {
+    Ok(Network::of(address).network().pack(Kind::Cidr))
 }
 
 /// Returns two addresses, or fails with a message unless they have the same family.
-fn alike(arguments: &[Value], otherwise: &str) -> Result<(Network, Network)> {
-    match (Network::of(&arguments[0]), Network::of(&arguments[1])) {
+fn alike(left: &Value, right: &Value, otherwise: &str) -> Result<(Network, Network)> {
+    match (Network::of(left), Network::of(right)) {
         (a, b) if a.width == b.width => Ok((a, b)),
         _ => Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, otherwise)),
     }
 }
 
-fn bitwise(arguments: &[Value], name: &str, join: fn(u128, u128) -> u128) -> Result<Value> {
+fn bitwise(left: &Value, right: &Value, name: &str, join: fn(u128, u128) -> u128) -> Result<Value> {
     let (a, b) = alike(
-        arguments,
+        left,
+        right,
         &format!("cannot {name} inet values of different sizes"),
     )?;
     let joined = a.with_address(join(a.address, b.address));
@@ -203,9 +187,9 @@ fn moved(value: &Value, by: i128) -> Result<Value> {
         .pack(Kind::Inet))
 }
 
-fn with_prefix(arguments: &[Value]) -> Result<Network> {
-    let old = Network::of(&arguments[0]);
-    match int(&arguments[1])? {
+fn with_prefix(old: &Value, length: i64) -> Result<Network> {
+    let old = Network::of(old);
+    match length {
         -1 => Ok(old.with_prefix(old.width)),
         prefix if (0..=old.width.into()).contains(&prefix) => Ok(old.with_prefix(prefix as u8)),
         prefix => Err(Error::new(
@@ -246,9 +230,7 @@ fn abbreviated(network: Network) -> String {
 }
 
 /// Computes each byte of a hardware address from its place and the bytes of the arguments.
-fn bytewise(arguments: &[Value], join: fn(usize, u8, u8) -> u8) -> Result<Value> {
-    let first = &arguments[0];
-    let last = &arguments[arguments.len() - 1];
+fn bytewise(first: &Value, last: &Value, join: fn(usize, u8, u8) -> u8) -> Result<Value> {
     let pairs = mac::bytes(first).iter().zip(mac::bytes(last)).enumerate();
     let bytes: Vec<u8> = pairs.map(|(place, (a, b))| join(place, *a, *b)).collect();
     mac::pack(&bytes, first.kind().unwrap_or(Kind::Macaddr))

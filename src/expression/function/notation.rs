@@ -4,19 +4,15 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::{Numeric, Type, Value};
 
-use super::arguments::{boolean, text};
 use super::array::one_dimensional;
 use super::definition::{Definition, scalar};
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar("parse_ident", "text -> text[]", |_, a| {
-        identifiers(text(&a[0])?, true)
-    }),
-    scalar("parse_ident", "text bool -> text[]", |_, a| {
-        identifiers(text(&a[0])?, boolean(&a[1])?)
-    }),
-    scalar("unistr", "text -> text", |_, a| unescape(text(&a[0])?)),
-    scalar("pg_size_bytes", "text -> int8", |_, a| size(text(&a[0])?)),
+    scalar!("parse_ident", fn(text) -> [text], |source| identifiers(source, true)),
+    scalar!("parse_ident", fn(text, bool) -> [text], identifiers),
+    scalar!("unistr", fn(text) -> text, unescape),
+    scalar!("pg_size_bytes", fn(text) -> int8, size),
 ]];
 
 fn invalid_name(source: &str, detail: Option<String>) -> Error {
@@ -90,7 +86,7 @@ fn quoted_name<'a>(source: &str, mut rest: &'a str) -> Result<(String, &'a str)>
 }
 
 /// Decodes `\XXXX`, `\uXXXX`, `\+XXXXXX`, `\UXXXXXXXX` and `\\`.
-fn unescape(source: &str) -> Result<Value> {
+fn unescape(source: &str) -> Result<String> {
     let invalid = |message: &str| Error::new(SqlState::SYNTAX_ERROR, message);
     let mut out = String::with_capacity(source.len());
     let mut units: Vec<u16> = Vec::new();
@@ -132,7 +128,7 @@ fn unescape(source: &str) -> Result<Value> {
     }
     flush(&mut units, true, &mut out)?;
     out.push_str(rest);
-    Ok(Value::text(out))
+    Ok(out)
 }
 
 /// Appends a surrogate pair as one character. Fails if the pair is invalid.
@@ -154,7 +150,7 @@ fn flush(units: &mut Vec<u16>, now: bool, out: &mut String) -> Result<()> {
 }
 
 /// Converts a size such as `10 MB` to bytes.
-fn size(source: &str) -> Result<Value> {
+fn size(source: &str) -> Result<i64> {
     let invalid = || {
         Error::new(
             SqlState::INVALID_PARAMETER_VALUE,
@@ -192,5 +188,5 @@ fn size(source: &str) -> Result<Value> {
         }
     };
     let bytes = number.mul(&Numeric::from_i64(1_i64 << (10 * power)))?;
-    bytes.to_i64().map(Value::Int)
+    bytes.to_i64()
 }

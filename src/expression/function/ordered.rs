@@ -13,34 +13,25 @@ use super::arguments::float;
 use super::definition::{Definition, ordered};
 use super::{Accumulator, Call};
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    ordered("percentile_cont", "float8 float8 -> float8", |call| {
+    ordered!("percentile_cont", fn(float8, float8) -> float8, |call| Percentile::start(call, true)),
+    ordered!("percentile_cont", fn(float8, interval) -> interval, |call| {
         Percentile::start(call, true)
     }),
-    ordered("percentile_cont", "float8 interval -> interval", |call| {
+    ordered!("percentile_cont", fn([float8], float8) -> [float8], |call| {
         Percentile::start(call, true)
     }),
-    ordered("percentile_cont", "float8[] float8 -> float8[]", |call| {
+    ordered!("percentile_cont", fn([float8], interval) -> [interval], |call| {
         Percentile::start(call, true)
     }),
-    ordered(
-        "percentile_cont",
-        "float8[] interval -> interval[]",
-        |call| Percentile::start(call, true),
-    ),
-    ordered(
-        "percentile_disc",
-        "float8 anyelement -> anyelement",
-        |call| Percentile::start(call, false),
-    ),
-    ordered(
-        "percentile_disc",
-        "float8[] anyelement -> anyarray",
-        |call| Percentile::start(call, false),
-    ),
-    ordered("mode", "anyelement -> anyelement", |_| {
-        Box::new(Mode::default())
+    ordered!("percentile_disc", fn(float8, anyelement) -> anyelement, |call| {
+        Percentile::start(call, false)
     }),
+    ordered!("percentile_disc", fn([float8], anyelement) -> anyarray, |call| {
+        Percentile::start(call, false)
+    }),
+    ordered!("mode", fn(anyelement) -> anyelement, |_| Box::new(Mode::default())),
 ]];
 
 struct Percentile {

@@ -6,51 +6,39 @@ use pyql_catalog::schema::Schema;
 use pyql_types::id::{ObjectId, TableId};
 use pyql_types::{Row, Value};
 
-use super::arguments::int;
 use super::definition::{Definition, rows, scalar};
 use super::partition_text::{condition_text, part_text};
 use super::{Call, shown};
 use crate::context::Context;
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar("pg_get_partkeydef", "oid -> text", |call, a| {
-        let key = key_text(TableId(int(&a[0])? as u32), call.context);
-        Ok(key.map_or(Value::Null, Value::text))
-    })
-    .stable(),
-    scalar(
-        "pg_get_partition_constraintdef",
-        "oid -> text",
-        |call, a| {
-            let context = call.context;
-            let id = TableId(int(&a[0])? as u32);
-            let table = context.schema.table(id).map(|it| &**it);
-            let shown =
-                |text: String| Value::text(shown::expression(&text, table, context, false).text);
-            Ok(condition_text(&context.schema, id).map_or(Value::Null, shown))
-        },
-    )
-    .stable(),
-    scalar("pg_partition_root", "regclass -> regclass", |call, a| {
-        let root = lineage(&call.context.schema, int(&a[0])?).pop();
+    scalar!("pg_get_partkeydef", fn(Call, oid) -> text, |call, oid| {
+        Ok(key_text(TableId(oid as u32), call.context))
+    }).stable(),
+    scalar!("pg_get_partition_constraintdef", fn(Call, oid) -> raw<text>, |call, oid| {
+        let context = call.context;
+        let id = TableId(oid as u32);
+        let table = context.schema.table(id).map(|it| &**it);
+        let shown =
+            |text: String| Value::text(shown::expression(&text, table, context, false).text);
+        Ok(condition_text(&context.schema, id).map_or(Value::Null, shown))
+    }).stable(),
+    scalar!("pg_partition_root", fn(Call, regclass) -> raw<regclass>, |call, oid| {
+        let root = lineage(&call.context.schema, oid).pop();
         Ok(root.map_or(Value::Null, Member::oid))
-    })
-    .stable(),
-    rows(
-        "pg_partition_ancestors",
-        "regclass -> (relid regclass)",
-        |call, a| {
-            let all = lineage(&call.context.schema, int(&a[0])?);
-            Ok(all.into_iter().map(|it| vec![it.oid()]).collect())
-        },
-    )
-    .stable(),
-    rows(
+    }).stable(),
+    rows!("pg_partition_ancestors", fn(Call, regclass) -> (relid: regclass), |call, oid| {
+        let all = lineage(&call.context.schema, oid);
+        Ok(all.into_iter().map(|it| vec![it.oid()]).collect())
+    }).stable(),
+    rows!(
         "pg_partition_tree",
-        "regclass -> (relid regclass, parentrelid regclass, isleaf bool, level int4)",
+        fn(Call, regclass) -> (
+            relid: regclass, parentrelid: regclass, isleaf: bool, level: int4
+        ),
         tree,
-    )
-    .stable(),
+    ).stable(),
 ]];
 
 /// A table or one of its indexes.
@@ -122,9 +110,9 @@ fn lineage(schema: &Schema, oid: i64) -> Vec<Member> {
     }
 }
 
-fn tree(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Row>> {
+fn tree(call: &Call<'_>, oid: i64) -> Result<Vec<Row>> {
     let schema = &*call.context.schema;
-    let Some(&top) = lineage(schema, int(&arguments[0])?).first() else {
+    let Some(&top) = lineage(schema, oid).first() else {
         return Ok(Vec::new());
     };
     let mut rows = Vec::new();

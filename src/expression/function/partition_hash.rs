@@ -10,13 +10,13 @@ use pyql_types::{Numeric, Type, Value};
 
 use super::Call;
 use super::arguments::int;
-use super::definition::{Definition, scalar};
+use super::definition::{Definition, untyped};
 use super::hashtext::hash;
 
-pub(super) const TABLES: &[&[Definition]] = &[&[scalar(
+pub(super) const TABLES: &[&[Definition]] = &[&[untyped!(
     "satisfies_hash_partition",
-    "oid int4 int4 variadic any -> bool",
-    satisfies,
+    fn(oid, int4, int4, variadic<any>) -> bool,
+    satisfies
 )
 .lenient()]];
 

@@ -8,56 +8,38 @@ use pyql_base::limits::check_allocation;
 use pyql_types::Value;
 use pyql_types::array::{check_size, checked, slice};
 
-use super::arguments::{array, int, int4};
-use super::definition::{Definition, scalar};
+use super::arguments::{int, int4};
+use super::definition::{Definition, scalar, untyped};
 use super::{Call, Intrinsic};
 
 /// Stands for a bound of a slice that is left out.
 pub const OMITTED: i64 = i64::MIN;
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar(
-        "pyql_slice",
-        "anyarray variadic int8 -> anyarray",
-        |_, a| {
-            Ok(Value::Array(
-                slice(array(&a[0])?, &ranges(&a[1..], 2)?).into(),
-            ))
-        },
-    )
-    .intrinsic(Intrinsic::Slice)
-    .unlisted(),
-    scalar(
-        "pyql_set_element",
-        "anyarray anyelement variadic int8 -> anyarray",
-        |call, a| assign(call, &a[0], &ranges(&a[2..], 1)?, &a[1..2]),
-    )
-    .lenient()
-    .unlisted(),
-    scalar(
+    scalar!("pyql_slice", fn(anyarray, variadic<int8>) -> anyarray, |array, values| {
+        Ok(Value::Array(slice(array, &ranges(values, 2)?).into(),))
+    }).intrinsic(Intrinsic::Slice).unlisted(),
+    untyped!("pyql_set_element", fn(anyarray, anyelement, variadic<int8>) -> anyarray, |call, a| {
+        assign(call, &a[0], &ranges(&a[2..], 1)?, &a[1..2])
+    }).lenient().unlisted(),
+    scalar!(
         "pyql_set_slice",
-        "anyarray anyarray variadic int8 -> anyarray",
-        |call, a| {
-            let ranges = ranges(&a[2..], 2)?;
-            match &a[1] {
-                Value::Array(source) => assign(call, &a[0], &ranges, &source.values),
-                _ if a[0].is_null() => Ok(super::array::one_dimensional(
+        fn(Call, raw<anyarray>, raw<anyarray>, variadic<int8>) -> anyarray,
+        |call, old, array, values| {
+            let ranges = ranges(values, 2)?;
+            match array {
+                Value::Array(source) => assign(call, old, &ranges, &source.values),
+                _ if old.is_null() => Ok(super::array::one_dimensional(
                     call.result_type.element().clone(),
                     Vec::new(),
                 )),
-                _ => Ok(a[0].clone()),
+                _ => Ok(old.clone()),
             }
         },
-    )
-    .lenient()
-    .unlisted(),
-    scalar(
-        "pyql_set_field",
-        "anyelement any int8 -> anyelement",
-        set_field,
-    )
-    .lenient()
-    .unlisted(),
+    ).lenient().unlisted(),
+    scalar!("pyql_set_field", fn(Call, anyelement, any, raw<int8>) -> anyelement, set_field)
+        .lenient().unlisted(),
 ]];
 
 /// The first and last subscript in a dimension, unless they are left out.
@@ -177,10 +159,10 @@ fn offset(mut number: usize, part: &[Range<i64>], whole: &[Range<i64>]) -> usize
     offset
 }
 
-fn set_field(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn set_field(call: &Call<'_>, record: &Value, new: &Value, number: &Value) -> Result<Value> {
     let ty = call.result_type;
-    let place = int(&arguments[2])? as usize;
-    let mut values = match &arguments[0] {
+    let place = int(number)? as usize;
+    let mut values = match record {
         Value::Record(values) => values.to_vec(),
         _ => vec![Value::Null; ty.fields().map_or(0, |it| it.len())],
     };
@@ -190,6 +172,6 @@ fn set_field(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     *values
         .get_mut(place)
         .filter(|_| fits)
-        .ok_or_else(|| refused("no such field"))? = arguments[1].clone();
+        .ok_or_else(|| refused("no such field"))? = new.clone();
     Ok(Value::Record(values.into()))
 }

@@ -5,76 +5,58 @@ use pyql_types::Value;
 use pyql_types::packed::point::Point;
 
 use super::Call;
-use super::arguments::{float, int};
-use super::definition::{Definition, scalar};
+use super::definition::{Definition, scalar, untyped};
 
 /// Coordinates that differ by at most this much count as equal.
 const TOLERANCE: f64 = 1e-6;
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar("point", "float8 float8 -> point", |_, a| {
-        Ok(Point {
-            x: float(&a[0])?,
-            y: float(&a[1])?,
-        }
-        .pack())
+    scalar!("point", fn(float8, float8) -> point, |left, right| {
+        Ok(Point { x: left, y: right }.pack())
     }),
-    scalar("point_distance", "point point -> float8", distance).operator("<->"),
-    scalar("point_add", "point point -> point", |_, a| {
-        computed(a, |a, b| (a.x + b.x, a.y + b.y))
-    })
-    .operator("+"),
-    scalar("point_sub", "point point -> point", |_, a| {
-        computed(a, |a, b| (a.x - b.x, a.y - b.y))
-    })
-    .operator("-"),
-    scalar("point_mul", "point point -> point", |_, a| {
-        check_products(Point::of(&a[0]), Point::of(&a[1]))?;
-        computed(a, |a, b| (a.x * b.x - a.y * b.y, a.x * b.y + a.y * b.x))
-    })
-    .operator("*"),
-    scalar("point_div", "point point -> point", divide).operator("/"),
-    scalar("point_eq", "point point -> bool", |_, a| test(a, is_same)).operator("~="),
-    scalar("point_ne", "point point -> bool", |_, a| {
-        test(a, |a, b| !is_same(a, b))
-    })
-    .operator("<>"),
-    scalar("point_left", "point point -> bool", |_, a| {
-        test(a, |a, b| a.x + TOLERANCE < b.x)
-    })
-    .operator("<<"),
-    scalar("point_right", "point point -> bool", |_, a| {
-        test(a, |a, b| a.x > b.x + TOLERANCE)
-    })
-    .operator(">>"),
-    scalar("point_below", "point point -> bool", |_, a| {
-        test(a, |a, b| a.y + TOLERANCE < b.y)
-    })
-    .operator("<<|"),
-    scalar("point_above", "point point -> bool", |_, a| {
-        test(a, |a, b| a.y > b.y + TOLERANCE)
-    })
-    .operator("|>>"),
-    scalar("point_horiz", "point point -> bool", |_, a| {
-        test(a, |a, b| is_near(a.y, b.y))
-    })
-    .operator("?-"),
-    scalar("point_vert", "point point -> bool", |_, a| {
-        test(a, |a, b| is_near(a.x, b.x))
-    })
-    .operator("?|"),
-    scalar("pyql_coordinate", "point int4 -> float8", |_, a| {
-        Ok(coordinate(&mut Point::of(&a[0]), int(&a[1])?)
-            .map_or(Value::Null, |it| Value::Float(*it)))
-    })
-    .unlisted(),
-    scalar(
-        "pyql_set_coordinate",
-        "point float8 int4 -> point",
-        set_coordinate,
-    )
-    .lenient()
-    .unlisted(),
+    scalar!("point_distance", fn(point, point) -> float8, distance).operator("<->"),
+    scalar!("point_add", fn(point, point) -> point, |left, right| {
+        computed(left, right, |a, b| (a.x + b.x, a.y + b.y))
+    }).operator("+"),
+    scalar!("point_sub", fn(point, point) -> point, |left, right| {
+        computed(left, right, |a, b| (a.x - b.x, a.y - b.y))
+    }).operator("-"),
+    scalar!("point_mul", fn(point, point) -> point, |left, right| {
+        check_products(Point::of(left), Point::of(right))?;
+        computed(left, right, |a, b| {
+            (a.x * b.x - a.y * b.y, a.x * b.y + a.y * b.x)
+        })
+    }).operator("*"),
+    scalar!("point_div", fn(point, point) -> point, divide).operator("/"),
+    scalar!("point_eq", fn(point, point) -> bool, |left, right| test(left, right, is_same))
+        .operator("~="),
+    scalar!("point_ne", fn(point, point) -> bool, |left, right| {
+        test(left, right, |a, b| !is_same(a, b))
+    }).operator("<>"),
+    scalar!("point_left", fn(point, point) -> bool, |left, right| {
+        test(left, right, |a, b| a.x + TOLERANCE < b.x)
+    }).operator("<<"),
+    scalar!("point_right", fn(point, point) -> bool, |left, right| {
+        test(left, right, |a, b| a.x > b.x + TOLERANCE)
+    }).operator(">>"),
+    scalar!("point_below", fn(point, point) -> bool, |left, right| {
+        test(left, right, |a, b| a.y + TOLERANCE < b.y)
+    }).operator("<<|"),
+    scalar!("point_above", fn(point, point) -> bool, |left, right| {
+        test(left, right, |a, b| a.y > b.y + TOLERANCE)
+    }).operator("|>>"),
+    scalar!("point_horiz", fn(point, point) -> bool, |left, right| {
+        test(left, right, |a, b| is_near(a.y, b.y))
+    }).operator("?-"),
+    scalar!("point_vert", fn(point, point) -> bool, |left, right| {
+        test(left, right, |a, b| is_near(a.x, b.x))
+    }).operator("?|"),
+    scalar!("pyql_coordinate", fn(point, int4) -> float8, |point, index| {
+        Ok(coordinate(&mut Point::of(point), index).map(|it| *it))
+    }).unlisted(),
+    untyped!("pyql_set_coordinate", fn(point, float8, int4) -> point, set_coordinate)
+        .lenient().unlisted(),
 ]];
 
 fn coordinate(point: &mut Point, index: i64) -> Option<&mut f64> {
@@ -120,17 +102,18 @@ fn is_same(a: Point, b: Point) -> bool {
     (is_near(a.x, b.x) && is_near(a.y, b.y)) || (is_equal(a.x, b.x) && is_equal(a.y, b.y))
 }
 
-fn test(arguments: &[Value], holds: fn(Point, Point) -> bool) -> Result<Value> {
-    Ok(Value::Bool(holds(
-        Point::of(&arguments[0]),
-        Point::of(&arguments[1]),
-    )))
+fn test(left: &Value, right: &Value, holds: fn(Point, Point) -> bool) -> Result<bool> {
+    Ok(holds(Point::of(left), Point::of(right)))
 }
 
 /// Computes two numbers, and fails if finite points have led to others.
-fn checked(arguments: &[Value], compute: fn(Point, Point) -> (f64, f64)) -> Result<(f64, f64)> {
-    let a = Point::of(&arguments[0]);
-    let b = Point::of(&arguments[1]);
+fn checked(
+    left: &Value,
+    right: &Value,
+    compute: fn(Point, Point) -> (f64, f64),
+) -> Result<(f64, f64)> {
+    let a = Point::of(left);
+    let b = Point::of(right);
     let (x, y) = compute(a, b);
     if [a.x, a.y, b.x, b.y].iter().all(|it| it.is_finite()) && !(x.is_finite() && y.is_finite()) {
         Err(Error::new(
@@ -142,8 +125,8 @@ fn checked(arguments: &[Value], compute: fn(Point, Point) -> (f64, f64)) -> Resu
     }
 }
 
-fn computed(arguments: &[Value], compute: fn(Point, Point) -> (f64, f64)) -> Result<Value> {
-    checked(arguments, compute).map(|(x, y)| Point { x, y }.pack())
+fn computed(left: &Value, right: &Value, compute: fn(Point, Point) -> (f64, f64)) -> Result<Value> {
+    checked(left, right, compute).map(|(x, y)| Point { x, y }.pack())
 }
 
 /// Fails if the product of a coordinate of each point is out of range.
@@ -168,15 +151,15 @@ fn product(a: f64, b: f64) -> Result<f64> {
 }
 
 /// Divides as complex numbers do.
-fn divide(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    if let Point { x: 0.0, y: 0.0 } = Point::of(&arguments[1]) {
+fn divide(left: &Value, right: &Value) -> Result<Value> {
+    if let Point { x: 0.0, y: 0.0 } = Point::of(right) {
         return Err(Error::new(SqlState::DIVISION_BY_ZERO, "division by zero"));
     }
-    let divisor = Point::of(&arguments[1]);
+    let divisor = Point::of(right);
     product(divisor.x, divisor.x)?;
     product(divisor.y, divisor.y)?;
-    check_products(Point::of(&arguments[0]), divisor)?;
-    computed(arguments, |a, b| {
+    check_products(Point::of(left), divisor)?;
+    computed(left, right, |a, b| {
         let square = b.x * b.x + b.y * b.y;
         (
             (a.x * b.x + a.y * b.y) / square,
@@ -186,8 +169,8 @@ fn divide(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 /// `f64::hypot` would round otherwise than PostgreSQL, and not alike on all platforms.
-fn distance(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (distance, _) = checked(arguments, |a, b| {
+fn distance(left: &Value, right: &Value) -> Result<f64> {
+    let (distance, _) = checked(left, right, |a, b| {
         let x = (a.x - b.x).abs();
         let y = (a.y - b.y).abs();
         let (long, short) = if x < y { (y, x) } else { (x, y) };
@@ -199,5 +182,5 @@ fn distance(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             (long * (1.0 + (short / long) * (short / long)).sqrt(), 0.0)
         }
     })?;
-    Ok(Value::Float(distance))
+    Ok(distance)
 }

@@ -12,7 +12,7 @@ use pyql_types::Value;
 use pyql_types::id::{ClusterId, ColumnId, ObjectId, TableId};
 
 use super::arguments::text;
-use super::definition::{Definition, scalar};
+use super::definition::{Definition, scalar, untyped};
 use super::{Call, names, roles, type_names};
 
 /// Defines has_…_privilege(object, privilege), for the current user or for one
@@ -20,12 +20,12 @@ use super::{Call, names, roles, type_names};
 macro_rules! privileges {
     ($($name:literal $function:ident;)*) => {
         &[$(
-            scalar($name, "text text -> bool", $function).stable(),
-            scalar($name, "oid text -> bool", $function).stable(),
-            scalar($name, "name text text -> bool", $function).stable(),
-            scalar($name, "name oid text -> bool", $function).stable(),
-            scalar($name, "oid text text -> bool", $function).stable(),
-            scalar($name, "oid oid text -> bool", $function).stable(),
+            untyped!($name, fn(text, text) -> bool, $function).stable(),
+            untyped!($name, fn(oid, text) -> bool, $function).stable(),
+            untyped!($name, fn(name, text, text) -> bool, $function).stable(),
+            untyped!($name, fn(name, oid, text) -> bool, $function).stable(),
+            untyped!($name, fn(oid, text, text) -> bool, $function).stable(),
+            untyped!($name, fn(oid, oid, text) -> bool, $function).stable(),
         )*]
     };
 }
@@ -44,70 +44,32 @@ const OBJECTS: &[Definition] = privileges! {
     "has_foreign_data_wrapper_privilege" on_wrapper;
 };
 
+#[rustfmt::skip]
 const COLUMNS: &[Definition] = &[
-    scalar("has_column_privilege", "text text text -> bool", on_column).stable(),
-    scalar("has_column_privilege", "text int2 text -> bool", on_column).stable(),
-    scalar("has_column_privilege", "oid text text -> bool", on_column).stable(),
-    scalar("has_column_privilege", "oid int2 text -> bool", on_column).stable(),
-    scalar(
-        "has_column_privilege",
-        "name text text text -> bool",
-        on_column,
-    )
-    .stable(),
-    scalar(
-        "has_column_privilege",
-        "name text int2 text -> bool",
-        on_column,
-    )
-    .stable(),
-    scalar(
-        "has_column_privilege",
-        "name oid text text -> bool",
-        on_column,
-    )
-    .stable(),
-    scalar(
-        "has_column_privilege",
-        "name oid int2 text -> bool",
-        on_column,
-    )
-    .stable(),
-    scalar(
-        "has_column_privilege",
-        "oid text text text -> bool",
-        on_column,
-    )
-    .stable(),
-    scalar(
-        "has_column_privilege",
-        "oid text int2 text -> bool",
-        on_column,
-    )
-    .stable(),
-    scalar(
-        "has_column_privilege",
-        "oid oid text text -> bool",
-        on_column,
-    )
-    .stable(),
-    scalar(
-        "has_column_privilege",
-        "oid oid int2 text -> bool",
-        on_column,
-    )
-    .stable(),
+    untyped!("has_column_privilege", fn(text, text, text) -> bool, on_column).stable(),
+    untyped!("has_column_privilege", fn(text, int2, text) -> bool, on_column).stable(),
+    untyped!("has_column_privilege", fn(oid, text, text) -> bool, on_column).stable(),
+    untyped!("has_column_privilege", fn(oid, int2, text) -> bool, on_column).stable(),
+    untyped!("has_column_privilege", fn(name, text, text, text) -> bool, on_column).stable(),
+    untyped!("has_column_privilege", fn(name, text, int2, text) -> bool, on_column).stable(),
+    untyped!("has_column_privilege", fn(name, oid, text, text) -> bool, on_column).stable(),
+    untyped!("has_column_privilege", fn(name, oid, int2, text) -> bool, on_column).stable(),
+    untyped!("has_column_privilege", fn(oid, text, text, text) -> bool, on_column).stable(),
+    untyped!("has_column_privilege", fn(oid, text, int2, text) -> bool, on_column).stable(),
+    untyped!("has_column_privilege", fn(oid, oid, text, text) -> bool, on_column).stable(),
+    untyped!("has_column_privilege", fn(oid, oid, int2, text) -> bool, on_column).stable(),
 ];
 
+#[rustfmt::skip]
 const ROLES: &[Definition] = &[
-    scalar("pg_has_role", "name text -> bool", has_role).stable(),
-    scalar("pg_has_role", "oid text -> bool", has_role).stable(),
-    scalar("pg_has_role", "name name text -> bool", has_role).stable(),
-    scalar("pg_has_role", "name oid text -> bool", has_role).stable(),
-    scalar("pg_has_role", "oid name text -> bool", has_role).stable(),
-    scalar("pg_has_role", "oid oid text -> bool", has_role).stable(),
-    scalar("row_security_active", "text -> bool", has_row_security).stable(),
-    scalar("row_security_active", "oid -> bool", has_row_security).stable(),
+    untyped!("pg_has_role", fn(name, text) -> bool, has_role).stable(),
+    untyped!("pg_has_role", fn(oid, text) -> bool, has_role).stable(),
+    untyped!("pg_has_role", fn(name, name, text) -> bool, has_role).stable(),
+    untyped!("pg_has_role", fn(name, oid, text) -> bool, has_role).stable(),
+    untyped!("pg_has_role", fn(oid, name, text) -> bool, has_role).stable(),
+    untyped!("pg_has_role", fn(oid, oid, text) -> bool, has_role).stable(),
+    scalar!("row_security_active", fn(Call, raw<text>) -> bool, has_row_security).stable(),
+    scalar!("row_security_active", fn(Call, raw<oid>) -> bool, has_row_security).stable(),
 ];
 
 pub(super) const TABLES: &[&[Definition]] = &[OBJECTS, COLUMNS, ROLES];
@@ -269,11 +231,11 @@ fn column(table: &Table, column: &Value) -> Result<Option<ColumnId>> {
     }
 }
 
-fn has_row_security(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let id = u32::try_from(relation(call, &arguments[0])?);
+fn has_row_security(call: &Call<'_>, table_name: &Value) -> Result<bool> {
+    let id = u32::try_from(relation(call, table_name)?);
     let context = call.context;
     let applies = |id| context.actor.has_row_security(&context.schema, TableId(id));
-    Ok(Value::Bool(id.is_ok_and(applies)))
+    Ok(id.is_ok_and(applies))
 }
 
 fn on_sequence(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {

@@ -8,17 +8,16 @@ use pyql_types::packed::range::{Bound, Span, difference, intersection, pack, spa
 use pyql_types::packed::{Kind, Subtype};
 
 use super::arguments::text;
-use super::definition::{Definition, aggregate, rows, scalar};
+use super::definition::{Definition, aggregate, rows, scalar, untyped};
 use super::{Accumulator, Call, Intrinsic};
 
 /// Defines the constructors of ranges and of their multiranges.
 macro_rules! constructors {
-    ($($range:literal $multirange:literal $bound:literal),*) => {
+    ($($range:ident $multirange:ident $bound:ident),*) => {
         &[$(
-            scalar($range, concat!($bound, " ", $bound, " -> ", $range), construct).lenient(),
-            scalar($range, concat!($bound, " ", $bound, " text -> ", $range), construct).lenient(),
-            scalar($multirange, concat!("-> ", $multirange), unite),
-            scalar($multirange, concat!("variadic ", $range, " -> ", $multirange), collect).lenient(),
+            scalar!(stringify!($range), fn(Call, raw<$bound>, raw<$bound>, optional<raw<text>>) -> $range, construct).lenient(),
+            untyped!(stringify!($multirange), fn() -> $multirange, unite),
+            scalar!(stringify!($multirange), fn(Call, variadic<$range>) -> $multirange, collect).lenient(),
         )*]
     };
 }
@@ -28,86 +27,49 @@ macro_rules! constructors {
 macro_rules! tests {
     ($($symbol:literal $of_ranges:literal $name:literal $test:expr;)*) => {
         &[$(
-            scalar($of_ranges, "anyrange anyrange -> bool", |_, a| test(a, $test)).operator($symbol),
-            scalar(concat!("range_", $name, "_multirange"), "anyrange anymultirange -> bool", |_, a| test(a, $test)).operator($symbol),
-            scalar(concat!("multirange_", $name, "_range"), "anymultirange anyrange -> bool", |_, a| test(a, $test)).operator($symbol),
-            scalar(concat!("multirange_", $name, "_multirange"), "anymultirange anymultirange -> bool", |_, a| test(a, $test)).operator($symbol),
+            scalar!($of_ranges, fn(anyrange, anyrange) -> bool, |left, right| test(left, right, $test)).operator($symbol),
+            scalar!(concat!("range_", $name, "_multirange"), fn(anyrange, anymultirange) -> bool, |range, value| test(range, value, $test)).operator($symbol),
+            scalar!(concat!("multirange_", $name, "_range"), fn(anymultirange, anyrange) -> bool, |value, range| test(value, range, $test)).operator($symbol),
+            scalar!(concat!("multirange_", $name, "_multirange"), fn(anymultirange, anymultirange) -> bool, |left, right| test(left, right, $test)).operator($symbol),
         )*]
     };
 }
 
 /// Defines what ranges and multiranges both have.
+#[rustfmt::skip]
 macro_rules! common {
-    ($name:literal, $ty:literal) => {
+    ($name:literal, $ty:ident) => {
         &[
-            scalar("lower", concat!($ty, " -> anyelement"), |_, a| {
-                Ok(lower(a).map_or(Value::Null, |it| it.value))
+            scalar!("lower", fn($ty) -> anyelement, |range| {
+                Ok(lower(range).map_or(Value::Null, |it| it.value))
             }),
-            scalar("upper", concat!($ty, " -> anyelement"), |_, a| {
-                Ok(upper(a).map_or(Value::Null, |it| it.value))
+            scalar!("upper", fn($ty) -> anyelement, |range| {
+                Ok(upper(range).map_or(Value::Null, |it| it.value))
             }),
-            scalar("isempty", concat!($ty, " -> bool"), |_, a| {
-                Ok(Value::Bool(lower(a).is_none()))
-            }),
-            scalar("lower_inc", concat!($ty, " -> bool"), |_, a| {
-                Ok(is_included(lower(a)))
-            }),
-            scalar("upper_inc", concat!($ty, " -> bool"), |_, a| {
-                Ok(is_included(upper(a)))
-            }),
-            scalar("lower_inf", concat!($ty, " -> bool"), |_, a| {
-                Ok(is_unbounded(lower(a)))
-            }),
-            scalar("upper_inf", concat!($ty, " -> bool"), |_, a| {
-                Ok(is_unbounded(upper(a)))
-            }),
-            scalar(
-                concat!($name, "_contains_elem"),
-                concat!($ty, " anyelement -> bool"),
-                |_, a| has(&a[0], &a[1]),
-            )
-            .operator("@>"),
-            scalar(
+            scalar!("isempty", fn($ty) -> bool, |range| Ok(lower(range).is_none())),
+            scalar!("lower_inc", fn($ty) -> bool, |range| Ok(is_included(lower(range)))),
+            scalar!("upper_inc", fn($ty) -> bool, |range| Ok(is_included(upper(range)))),
+            scalar!("lower_inf", fn($ty) -> bool, |range| Ok(is_unbounded(lower(range)))),
+            scalar!("upper_inf", fn($ty) -> bool, |range| Ok(is_unbounded(upper(range)))),
+            scalar!(concat!($name, "_contains_elem"), fn($ty, anyelement) -> bool, has)
+                .operator("@>"),
+            scalar!(
                 concat!("elem_contained_by_", $name),
-                concat!("anyelement ", $ty, " -> bool"),
-                |_, a| has(&a[1], &a[0]),
-            )
-            .operator("<@"),
-            scalar(
-                concat!($name, "_union"),
-                concat!($ty, " ", $ty, " -> ", $ty),
-                unite,
-            )
-            .operator("+"),
-            scalar(
-                concat!($name, "_minus"),
-                concat!($ty, " ", $ty, " -> ", $ty),
-                |call, a| {
-                    contiguous(
-                        call,
-                        difference(&spans(&a[0]), &spans(&a[1]))?,
-                        "difference",
-                    )
-                },
-            )
-            .operator("-"),
-            scalar(
-                concat!($name, "_intersect"),
-                concat!($ty, " ", $ty, " -> ", $ty),
-                |call, a| {
-                    Ok(pack(
-                        result_kind(call),
-                        intersection(&spans(&a[0]), &spans(&a[1]))?,
-                    ))
-                },
-            )
-            .operator("*"),
-            aggregate("range_agg", concat!($ty, " -> anymultirange"), |call| {
-                Gathered::start(call, false)
-            }),
-            aggregate("range_intersect_agg", concat!($ty, " -> ", $ty), |call| {
-                Gathered::start(call, true)
-            }),
+                fn(anyelement, $ty) -> bool,
+                |element, range| has(range, element),
+            ).operator("<@"),
+            untyped!(concat!($name, "_union"), fn($ty, $ty) -> $ty, unite).operator("+"),
+            scalar!(concat!($name, "_minus"), fn(Call, $ty, $ty) -> $ty, |call, left, right| {
+                contiguous(call, difference(&spans(left), &spans(right))?, "difference")
+            }).operator("-"),
+            scalar!(concat!($name, "_intersect"), fn(Call, $ty, $ty) -> $ty, |call, left, right| {
+                Ok(pack(
+                    result_kind(call),
+                    intersection(&spans(left), &spans(right))?,
+                ))
+            }).operator("*"),
+            aggregate!("range_agg", fn($ty) -> anymultirange, |call| Gathered::start(call, false)),
+            aggregate!("range_intersect_agg", fn($ty) -> $ty, |call| Gathered::start(call, true)),
         ]
     };
 }
@@ -115,18 +77,18 @@ macro_rules! common {
 pub(super) const TABLES: &[&[Definition]] = &[
     CONSTRUCTORS,
     TESTS,
-    common!("range", "anyrange"),
-    common!("multirange", "anymultirange"),
+    common!("range", anyrange),
+    common!("multirange", anymultirange),
     CONVERSIONS,
 ];
 
 const CONSTRUCTORS: &[Definition] = constructors!(
-    "int4range" "int4multirange" "int4",
-    "int8range" "int8multirange" "int8",
-    "numrange" "nummultirange" "numeric",
-    "tsrange" "tsmultirange" "timestamp",
-    "tstzrange" "tstzmultirange" "timestamptz",
-    "daterange" "datemultirange" "date"
+    int4range int4multirange int4,
+    int8range int8multirange int8,
+    numrange nummultirange numeric,
+    tsrange tsmultirange timestamp,
+    tstzrange tstzmultirange timestamptz,
+    daterange datemultirange date
 );
 
 const TESTS: &[Definition] = tests! {
@@ -140,18 +102,18 @@ const TESTS: &[Definition] = tests! {
     "-|-" "range_adjacent" "adjacent" |a, b| hulls(a, b, |a, b| a.meets(b) || b.meets(a));
 };
 
+#[rustfmt::skip]
 const CONVERSIONS: &[Definition] = &[
-    scalar("multirange", "anyrange -> anymultirange", unite),
-    scalar("range_merge", "anyrange anyrange -> anyrange", merge),
-    scalar("range_merge", "anymultirange -> anyrange", merge),
-    rows("unnest", "anymultirange -> anyrange", |call, a| {
-        spend(a[0].heap_bytes())?;
-        let ranges = spans(&a[0])
+    untyped!("multirange", fn(anyrange) -> anymultirange, unite),
+    untyped!("range_merge", fn(anyrange, anyrange) -> anyrange, merge),
+    untyped!("range_merge", fn(anymultirange) -> anyrange, merge),
+    rows!("unnest", fn(Call, anymultirange) -> anyrange, |call, value| {
+        spend(value.heap_bytes())?;
+        let ranges = spans(value)
             .into_iter()
             .map(|it| pack(result_kind(call), [it]));
         Ok(ranges.map(|it| vec![it]).collect())
-    })
-    .intrinsic(Intrinsic::Unnest),
+    }).intrinsic(Intrinsic::Unnest),
 ];
 
 fn result_kind(call: &Call<'_>) -> Kind {
@@ -161,8 +123,13 @@ fn result_kind(call: &Call<'_>) -> Kind {
         .unwrap_or(Kind::Range(Subtype::Int4))
 }
 
-fn construct(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let marks = match arguments.get(2) {
+fn construct(
+    call: &Call<'_>,
+    lower: &Value,
+    upper: &Value,
+    brackets: Option<&Value>,
+) -> Result<Value> {
+    let marks = match brackets {
         Some(Value::Null) => {
             let message = "range constructor flags argument must not be null";
             return Err(Error::new(SqlState::DATA_EXCEPTION, message));
@@ -179,20 +146,20 @@ fn construct(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         );
     };
     let span = Span::between(
-        (arguments[0].clone(), opening == b'['),
-        (arguments[1].clone(), closing == b']'),
+        (lower.clone(), opening == b'['),
+        (upper.clone(), closing == b']'),
     );
     Ok(pack(Kind::Range(subtype), span.canonical(subtype)?))
 }
 
-fn collect(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    match arguments {
+fn collect(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    match values {
         [Value::Null] => Ok(Value::Null),
-        _ if arguments.iter().any(Value::is_null) => Err(Error::new(
+        _ if values.iter().any(Value::is_null) => Err(Error::new(
             SqlState::NULL_VALUE_NOT_ALLOWED,
             "multirange values cannot contain null members",
         )),
-        _ => unite(call, arguments),
+        _ => unite(call, values),
     }
 }
 
@@ -234,31 +201,29 @@ fn hulls(left: &[Span], right: &[Span], holds: fn(&Span, &Span) -> bool) -> Resu
         .is_some_and(|(a, b)| holds(&a, &b)))
 }
 
-fn test(arguments: &[Value], holds: fn(&[Span], &[Span]) -> Result<bool>) -> Result<Value> {
-    holds(&spans(&arguments[0]), &spans(&arguments[1])).map(Value::Bool)
+fn test(left: &Value, right: &Value, holds: fn(&[Span], &[Span]) -> Result<bool>) -> Result<bool> {
+    holds(&spans(left), &spans(right))
 }
 
-fn has(range: &Value, element: &Value) -> Result<Value> {
+fn has(range: &Value, element: &Value) -> Result<bool> {
     let point = Span::between((element.clone(), true), (element.clone(), true));
-    Ok(Value::Bool(
-        !intersection(&spans(range), &[point])?.is_empty(),
-    ))
+    Ok(!intersection(&spans(range), &[point])?.is_empty())
 }
 
-fn lower(arguments: &[Value]) -> Option<Bound> {
-    hull(&spans(&arguments[0])).map(|it| it.lower)
+fn lower(range: &Value) -> Option<Bound> {
+    hull(&spans(range)).map(|it| it.lower)
 }
 
-fn upper(arguments: &[Value]) -> Option<Bound> {
-    hull(&spans(&arguments[0])).map(|it| it.upper)
+fn upper(range: &Value) -> Option<Bound> {
+    hull(&spans(range)).map(|it| it.upper)
 }
 
-fn is_included(bound: Option<Bound>) -> Value {
-    Value::Bool(bound.is_some_and(|it| it.is_included))
+fn is_included(bound: Option<Bound>) -> bool {
+    bound.is_some_and(|it| it.is_included)
 }
 
-fn is_unbounded(bound: Option<Bound>) -> Value {
-    Value::Bool(bound.is_some_and(|it| it.value.is_null()))
+fn is_unbounded(bound: Option<Bound>) -> bool {
+    bound.is_some_and(|it| it.value.is_null())
 }
 
 /// The union or the intersection of a group.

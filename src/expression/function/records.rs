@@ -6,59 +6,28 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::array::{check_dimensions, checked};
 use pyql_types::json::navigate;
 use pyql_types::json::navigate::Kind;
-use pyql_types::{Row, Type, Value, json, text as text_io};
+use pyql_types::{Array, Row, Type, Value, json, text as text_io};
 
-use super::arguments::{array, int, text};
+use super::arguments::{int, text};
 use super::definition::{Definition, rows, scalar};
 use super::json::readable;
 use super::{ArgumentTypes, Call, Intrinsic, names};
 use crate::context::Context;
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar(
-        "json_populate_record",
-        "anyelement json -> anyelement",
-        populate,
-    )
-    .lenient()
-    .stable()
-    .intrinsic(Intrinsic::PopulateRecord),
-    rows(
-        "json_populate_recordset",
-        "anyelement json -> anyelement",
-        populate_set,
-    )
-    .lenient()
-    .stable()
-    .intrinsic(Intrinsic::PopulateRecord),
-    scalar(
-        "jsonb_populate_record",
-        "anyelement jsonb -> anyelement",
-        populate,
-    )
-    .lenient()
-    .stable()
-    .intrinsic(Intrinsic::PopulateRecord),
-    rows(
-        "jsonb_populate_recordset",
-        "anyelement jsonb -> anyelement",
-        populate_set,
-    )
-    .lenient()
-    .stable()
-    .intrinsic(Intrinsic::PopulateRecord),
-    rows(
-        "pyql_to_records",
-        "text json text[] oid[] int4[] -> record",
-        records,
-    )
-    .unlisted(),
-    rows(
-        "pyql_to_records",
-        "text jsonb text[] oid[] int4[] -> record",
-        records,
-    )
-    .unlisted(),
+    scalar!("json_populate_record", fn(Call, anyelement, json) -> anyelement, populate)
+        .lenient().stable().intrinsic(Intrinsic::PopulateRecord),
+    rows!("json_populate_recordset", fn(Call, anyelement, json) -> anyelement, populate_set)
+        .lenient().stable().intrinsic(Intrinsic::PopulateRecord),
+    scalar!("jsonb_populate_record", fn(Call, anyelement, jsonb) -> anyelement, populate)
+        .lenient().stable().intrinsic(Intrinsic::PopulateRecord),
+    rows!("jsonb_populate_recordset", fn(Call, anyelement, jsonb) -> anyelement, populate_set)
+        .lenient().stable().intrinsic(Intrinsic::PopulateRecord),
+    rows!("pyql_to_records", fn(Call, text, json, [text], [oid], [int4]) -> record, records)
+        .unlisted(),
+    rows!("pyql_to_records", fn(Call, text, jsonb, [text], [oid], [int4]) -> record, records)
+        .unlisted(),
 ]];
 
 struct Column<'a> {
@@ -66,14 +35,16 @@ struct Column<'a> {
     ty: Type,
 }
 
-fn records(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Row>> {
-    let function = text(&arguments[0])?;
-    let source = readable(&arguments[1])?;
-    let lists = (
-        array(&arguments[2])?,
-        array(&arguments[3])?,
-        array(&arguments[4])?,
-    );
+fn records(
+    call: &Call<'_>,
+    function: &str,
+    json: &Value,
+    column_names: &Array,
+    type_oids: &Array,
+    type_modifiers: &Array,
+) -> Result<Vec<Row>> {
+    let source = readable(json)?;
+    let lists = (column_names, type_oids, type_modifiers);
     let mut columns = Vec::with_capacity(lists.0.values.len());
     let described = lists
         .0
@@ -212,22 +183,22 @@ pub(crate) fn from_object(object: &str, ty: &Type, context: &Context) -> Result<
     composite(&call, object, ty, &Value::Null)
 }
 
-fn populate(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    match &arguments[1] {
-        Value::Null => Ok(arguments[0].clone()),
-        json => composite(call, readable(json)?, call.argument_type(0), &arguments[0]),
+fn populate(call: &Call<'_>, base: &Value, document: &Value) -> Result<Value> {
+    match document {
+        Value::Null => Ok(base.clone()),
+        json => composite(call, readable(json)?, call.argument_type(0), base),
     }
 }
 
-fn populate_set(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Row>> {
-    if *call.argument_type(0) == Type::Record && arguments[0].is_null() {
+fn populate_set(call: &Call<'_>, base: &Value, json: &Value) -> Result<Vec<Row>> {
+    if *call.argument_type(0) == Type::Record && base.is_null() {
         let message = "could not determine row type for the result";
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
-    if arguments[1].is_null() {
+    if json.is_null() {
         return Ok(Vec::new());
     }
-    let source = readable(&arguments[1])?;
+    let source = readable(json)?;
     if navigate::kind(source) != Kind::Array {
         return Err(Error::new(
             SqlState::INVALID_PARAMETER_VALUE,
@@ -235,13 +206,6 @@ fn populate_set(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Row>> {
         ));
     }
     navigate::elements(source)
-        .map(|it| {
-            Ok(vec![composite(
-                call,
-                it,
-                call.argument_type(0),
-                &arguments[0],
-            )?])
-        })
+        .map(|it| Ok(vec![composite(call, it, call.argument_type(0), base)?]))
         .collect()
 }

@@ -8,10 +8,10 @@ use super::Accumulator;
 struct Reduced {
     /// NULL before the first row.
     value: Value,
-    combine: fn(&[Value]) -> Result<Value>,
+    combine: fn(&Value, &Value) -> Result<Value>,
 }
 
-pub(super) fn by(combine: fn(&[Value]) -> Result<Value>) -> Box<dyn Accumulator> {
+pub(super) fn by(combine: fn(&Value, &Value) -> Result<Value>) -> Box<dyn Accumulator> {
     Box::new(Reduced {
         value: Value::Null,
         combine,
@@ -22,7 +22,7 @@ impl Accumulator for Reduced {
     fn step(&mut self, arguments: &[Value]) -> Result<()> {
         self.value = match self.finish()? {
             Value::Null => arguments[0].clone(),
-            earlier => (self.combine)(&[earlier, arguments[0].clone()])?,
+            earlier => (self.combine)(&earlier, &arguments[0])?,
         };
         Ok(())
     }

@@ -142,16 +142,22 @@ impl Registry {
             .flat_map(|topic| topic.iter().copied())
             .flatten();
         let mut registry = Registry {
-            functions: definitions.map(Definition::function).collect(),
+            functions: definitions
+                .copied()
+                .flat_map(Definition::functions)
+                .collect(),
             by_name: HashMap::new(),
             by_operator: HashMap::new(),
             by_sql_id: HashMap::new(),
         };
         for (name, table) in EXTENSIONS {
-            registry.functions.extend(table.iter().map(|it| Function {
-                extension: Some(name),
-                ..it.function()
-            }));
+            let functions = table.iter().copied().flat_map(Definition::functions);
+            registry
+                .functions
+                .extend(functions.map(|function| Function {
+                    extension: Some(name),
+                    ..function
+                }));
         }
         for (place, function) in registry.functions.iter().enumerate() {
             registry

@@ -9,7 +9,7 @@ use pyql_types::{Row, Value};
 
 use super::FunctionBody::{Rows, Scalar};
 use super::arguments::int;
-use super::definition::{Definition, define};
+use super::definition::{Definition, define, signature};
 use super::{Call, Function, FunctionRef, Intrinsic, RoutineCall, Visibility};
 use crate::invocation::Invocation;
 use crate::replay::Repetition;
@@ -29,7 +29,7 @@ static FUNCTIONS: LazyLock<Vec<Function>> = LazyLock::new(|| {
     direct
         .into_iter()
         .chain(in_session)
-        .map(|kind| kind.definition().function())
+        .flat_map(|kind| kind.definition().functions())
         .collect()
 });
 
@@ -56,10 +56,14 @@ impl RoutineCall {
             SessionSet(Changing) => Rows(|call, a| set(call, a, Changing)),
             SessionSet(StableChanging) => Rows(|call, a| set(call, a, StableChanging)),
         };
-        let definition = define("pyql_call", "oid variadic any -> text", body)
-            .lenient()
-            .visibility(Visibility::Internal)
-            .intrinsic(Intrinsic::Routine(self));
+        let definition = define(
+            "pyql_call",
+            signature!(fn(oid, variadic<any>) -> text),
+            body,
+        )
+        .lenient()
+        .visibility(Visibility::Internal)
+        .intrinsic(Intrinsic::Routine(self));
         match self {
             Direct { is_volatile: false } | Session(Same) | SessionSet(Same) => definition.stable(),
             Direct { is_volatile: true } | Session(Harmless) | SessionSet(Harmless) => {

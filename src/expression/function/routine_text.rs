@@ -6,30 +6,27 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::routine::{Mode, Options, Parameter, Routine};
 use pyql_catalog::schema::{Namespace, Table};
 use pyql_catalog::trigger::{Event, Trigger};
-use pyql_types::Value;
 
-use super::arguments::{boolean, int};
 use super::definition::{Definition, scalar};
 use super::string::{quote_identifier, quote_literal};
 use super::{Call, names, oids, shown, type_names};
 use crate::context::Context;
 use crate::procedure::Procedure;
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar("pg_get_triggerdef", "oid -> text", trigger_definition).stable(),
-    scalar("pg_get_triggerdef", "oid bool -> text", trigger_definition).stable(),
-    scalar("pg_get_functiondef", "oid -> text", |call, a| {
-        let routine = call.context.schema.routine_with(int(&a[0])?);
+    scalar!("pg_get_triggerdef", fn(Call, oid, optional<bool>) -> text, trigger_definition)
+        .stable(),
+    scalar!("pg_get_functiondef", fn(Call, oid) -> text, |call, oid| {
+        let routine = call.context.schema.routine_with(oid);
         match routine {
             Some(it) if it.aggregate.is_some() => Err(is_aggregate(it)),
-            _ => Ok(routine.map_or(Value::Null, |it| Value::text(definition(it, call.context)))),
+            _ => Ok(routine.map(|it| definition(it, call.context))),
         }
-    })
-    .stable(),
-    scalar("pg_function_is_visible", "oid -> bool", |call, a| {
+    }).stable(),
+    scalar!("pg_function_is_visible", fn(Call, oid) -> bool, |call, oid| {
         let context = call.context;
-        let oid = int(&a[0])?;
-        Ok(Value::Bool(match context.schema.routine_with(oid) {
+        Ok(match context.schema.routine_with(oid) {
             Some(routine) => names::is_routine_visible(routine, context),
             None if Procedure::ALL.iter().any(|it| i64::from(it.oid()) == oid) => {
                 names::search_path(context).contains(&Namespace::Pyql)
@@ -38,13 +35,11 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
                 let extension = oids::function(oid).and_then(|it| it.extension);
                 names::extension_prefix(extension, context).is_empty()
             }
-        }))
-    })
-    .stable(),
-    scalar("pg_trigger_depth", "-> int4", |call, _| {
-        Ok(Value::Int(call.context.calling.trigger_depth.into()))
-    })
-    .stable(),
+        })
+    }).stable(),
+    scalar!("pg_trigger_depth", fn(Call) -> int4, |call| {
+        Ok(i64::from(call.context.calling.trigger_depth))
+    }).stable(),
 ]];
 
 /// The error for treating an aggregate like a function.
@@ -155,16 +150,19 @@ fn definition(routine: &Routine, context: &Context) -> String {
     format!("{text}AS {quote}${}{quote}$\n", routine.body)
 }
 
-fn trigger_definition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn trigger_definition(
+    call: &Call<'_>,
+    oid: i64,
+    is_pretty: Option<bool>,
+) -> Result<Option<String>> {
     let context = call.context;
-    let oid = int(&arguments[0])?;
-    let is_pretty = arguments.get(1).map(boolean).transpose()?.unwrap_or(false);
+    let is_pretty = is_pretty.unwrap_or(false);
     let Some((table, trigger)) = context
         .schema
         .all_triggers()
         .find(|(_, it)| i64::from(it.id.0) == oid)
     else {
-        return Ok(Value::Null);
+        return Ok(None);
     };
     let columns: Vec<_> = trigger
         .columns
@@ -175,7 +173,7 @@ fn trigger_definition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         Event::Update if !columns.is_empty() => format!("UPDATE OF {}", columns.join(", ")),
         _ => it.name().to_owned(),
     });
-    Ok(Value::text(format!(
+    Ok(Some(format!(
         "CREATE {}TRIGGER {} {} {} ON {} {}FOR EACH {} {}{}",
         if trigger.options.is_constraint {
             "CONSTRAINT "

@@ -4,88 +4,62 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
-use pyql_types::{Numeric, Row, Value};
+use pyql_types::{Array, Numeric, Row, Value};
 
-use super::arguments::{array, boolean, int, numeric};
+use super::arguments::{array, boolean, numeric};
 use super::array::split;
-use super::definition::{Definition, rows, scalar, series};
+use super::definition::{Definition, row, rows, scalar, series, untyped, untyped_rows};
 use super::{Call, Function, FunctionBody, Intrinsic, Series, Visibility};
 
 /// The maximum number of rows that one call returns, since all of them are in
 /// memory at the same time.
 pub(super) const MAXIMUM_ROWS: usize = 10_000_000;
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    series("generate_series", "int4 int4 -> int4", integers),
-    series("generate_series", "int4 int4 int4 -> int4", integers),
-    series("generate_series", "int8 int8 -> int8", integers),
-    series("generate_series", "int8 int8 int8 -> int8", integers),
-    series("generate_series", "numeric numeric -> numeric", numerics),
-    series(
-        "generate_series",
-        "numeric numeric numeric -> numeric",
-        numerics,
-    ),
-    rows("generate_subscripts", "anyarray int4 -> int4", subscripts),
-    rows(
-        "generate_subscripts",
-        "anyarray int4 bool -> int4",
-        subscripts,
-    ),
-    rows("unnest", "anyarray -> anyelement", |_, a| {
-        one_column(array(&a[0])?.values.iter().cloned())
-    })
-    .intrinsic(Intrinsic::Unnest),
-    rows("string_to_table", "text text -> text", |_, a| {
+    series!("generate_series", fn(int4, int4, optional<int4>) -> int4, integers),
+    series!("generate_series", fn(int8, int8, optional<int8>) -> int8, integers),
+    row!("generate_series", [fn(numeric, numeric, optional<numeric>) -> numeric], Series(numerics)),
+    rows!("generate_subscripts", fn(anyarray, int4, optional<raw<bool>>) -> int4, subscripts),
+    rows!("unnest", fn(anyarray) -> anyelement, |array| one_column(array.values.iter().cloned()))
+        .intrinsic(Intrinsic::Unnest),
+    untyped_rows!("string_to_table", fn(text, text, optional<text>) -> text, |_, a| {
         one_column(split(a)?.unwrap_or_default())
-    })
-    .lenient(),
-    rows("string_to_table", "text text text -> text", |_, a| {
-        one_column(split(a)?.unwrap_or_default())
-    })
-    .lenient(),
+    }).lenient(),
     // Returns a field of a record. The binder determines its type.
-    scalar("pyql_field", "record int4 -> text", |_, a| {
-        let Value::Record(fields) = &a[0] else {
+    scalar!("pyql_field", fn(record, int4) -> raw<text>, |value, place| {
+        let Value::Record(fields) = value else {
             return Err(Error::internal("a field of what is no record"));
         };
-        let place = usize::try_from(int(&a[1])?).unwrap_or(usize::MAX);
+        let place = usize::try_from(place).unwrap_or(usize::MAX);
         Ok(fields.get(place).cloned().unwrap_or(Value::Null))
-    })
-    .intrinsic(Intrinsic::Field)
-    .unlisted(),
+    }).intrinsic(Intrinsic::Field).unlisted(),
     // Stands for a column of the key of a cursor's row, until the session puts in the value.
-    scalar("pyql_cursor_key", "text int4 -> text", |_, _| {
+    untyped!("pyql_cursor_key", fn(text, int4) -> text, |_, _| {
         Err(Error::unsupported("WHERE CURRENT OF at this place"))
-    })
-    .stable()
-    .intrinsic(Intrinsic::CursorKey)
-    .unlisted(),
+    }).stable().intrinsic(Intrinsic::CursorKey).unlisted(),
     // Drivers call this function to find the columns of a key.
-    rows(
-        "_pg_expandarray",
-        "int2vector -> (x int2, n int4)",
-        expanded,
-    )
-    .visibility(Visibility::Everywhere),
-    rows("_pg_expandarray", "int2[] -> (x int2, n int4)", expanded)
+    rows!("_pg_expandarray", fn(int2vector) -> (x: int2, n: int4), expanded)
         .visibility(Visibility::Everywhere),
-    rows("_pg_expandarray", "int4[] -> (x int4, n int4)", expanded)
+    rows!("_pg_expandarray", fn(raw<[int2]>) -> (x: int2, n: int4), expanded)
         .visibility(Visibility::Everywhere),
-    rows("_pg_expandarray", "int8[] -> (x int8, n int4)", expanded)
+    rows!("_pg_expandarray", fn(raw<[int4]>) -> (x: int4, n: int4), expanded)
         .visibility(Visibility::Everywhere),
-    rows("_pg_expandarray", "oidvector -> (x oid, n int4)", expanded)
+    rows!("_pg_expandarray", fn(raw<[int8]>) -> (x: int8, n: int4), expanded)
         .visibility(Visibility::Everywhere),
-    rows("_pg_expandarray", "oid[] -> (x oid, n int4)", expanded)
+    rows!("_pg_expandarray", fn(oidvector) -> (x: oid, n: int4), expanded)
         .visibility(Visibility::Everywhere),
-    rows("_pg_expandarray", "text[] -> (x text, n int4)", expanded)
+    rows!("_pg_expandarray", fn(raw<[oid]>) -> (x: oid, n: int4), expanded)
         .visibility(Visibility::Everywhere),
-    rows(
+    rows!("_pg_expandarray", fn(raw<[text]>) -> (x: text, n: int4), expanded)
+        .visibility(Visibility::Everywhere),
+    rows!(
         "pg_get_keywords",
-        "-> (word text, catcode char, barelabel bool, catdesc text, baredesc text)",
-        |_, _| Ok(KEYWORDS.lines().filter_map(keyword).collect()),
-    )
-    .stable(),
+        fn() -> (
+            word: text, catcode: char, barelabel: bool, catdesc: text, baredesc: text
+        ),
+        || Ok(KEYWORDS.lines().filter_map(keyword).collect()),
+    ).stable(),
 ]];
 
 /// PostgreSQL's keywords, one per line. The line has the word, with the prefix
@@ -130,8 +104,8 @@ pub(super) fn one_column(values: impl IntoIterator<Item = Value>) -> Result<Vec<
 const ROW_UNITS: usize = 16;
 
 /// Returns the elements with their numbers, starting at 1.
-fn expanded(_: &Call<'_>, arguments: &[Value]) -> Result<Vec<Vec<Value>>> {
-    let values = array(&arguments[0])?.values.iter().zip(1..);
+fn expanded(source: &Value) -> Result<Vec<Vec<Value>>> {
+    let values = array(source)?.values.iter().zip(1..);
     let row = |(value, number): (&Value, i64)| {
         spend(ROW_UNITS)?;
         Ok(vec![value.clone(), Value::Int(number)])
@@ -177,10 +151,8 @@ pub fn all_rows(
     }
 }
 
-fn integers(_: &Call<'_>, arguments: &[Value]) -> Result<Series> {
-    let from = int(&arguments[0])?;
-    let to = int(&arguments[1])?;
-    let step = arguments.get(2).map_or(Ok(1), int)?;
+fn integers(from: i64, to: i64, step: Option<i64>) -> Result<Series> {
+    let step = step.unwrap_or(1);
     if step == 0 {
         return Err(zero_step());
     }
@@ -231,9 +203,7 @@ fn numerics(_: &Call<'_>, arguments: &[Value]) -> Result<Series> {
     })))
 }
 
-fn subscripts(_: &Call<'_>, arguments: &[Value]) -> Result<Vec<Vec<Value>>> {
-    let array = array(&arguments[0])?;
-    let wanted = int(&arguments[1])?;
+fn subscripts(array: &Array, wanted: i64, is_reversed: Option<&Value>) -> Result<Vec<Vec<Value>>> {
     let found = usize::try_from(wanted - 1)
         .ok()
         .and_then(|place| array.dimensions.get(place));
@@ -242,7 +212,7 @@ fn subscripts(_: &Call<'_>, arguments: &[Value]) -> Result<Vec<Vec<Value>>> {
     };
     let lower = i64::from(*lower);
     let values = (0..i64::from(*length)).map(|at| Value::Int(lower + at));
-    match arguments.get(2) {
+    match is_reversed {
         Some(reverse) if boolean(reverse)? => one_column(values.rev()),
         _ => one_column(values),
     }

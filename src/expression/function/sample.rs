@@ -5,13 +5,13 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::{Value, encode};
 
 use super::Call;
-use super::definition::{Definition, scalar};
+use super::definition::{Definition, untyped};
 use crate::context::RandomState;
 
-pub(super) const TABLES: &[&[Definition]] = &[&[scalar(
+pub(super) const TABLES: &[&[Definition]] = &[&[untyped!(
     "pyql_is_sampled",
-    "float4 float8 record -> bool",
-    is_sampled,
+    fn(float4, float8, record) -> bool,
+    is_sampled
 )
 .lenient()
 .unlisted()]];

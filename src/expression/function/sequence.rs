@@ -7,45 +7,35 @@ use pyql_catalog::privilege::{Kind, Privileges};
 use pyql_types::Value;
 use pyql_types::id::ObjectId;
 
-use super::arguments::{boolean, int};
+use super::arguments::int;
 use super::definition::{Definition, scalar};
 use super::{Call, Intrinsic, Visibility};
 use crate::draws::Sequences;
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar("nextval", "regclass -> int8", |call, a| {
-        let sequence = allowed(call, &a[0], Privileges::USAGE | Privileges::UPDATE)?;
-        counters(call)?.next(sequence).map(Value::Int)
-    })
-    .intrinsic(Intrinsic::NextValue)
-    .changes_state(),
+    scalar!("nextval", fn(Call, raw<regclass>) -> int8, |call, oid| {
+        let sequence = allowed(call, oid, Privileges::USAGE | Privileges::UPDATE)?;
+        counters(call)?.next(sequence)
+    }).intrinsic(Intrinsic::NextValue).changes_state(),
     // For identity columns and hidden keys, which need no privilege on their sequences.
-    scalar("pyql_next_key", "regclass -> int8", |call, a| {
-        let sequence = sequence(call, &a[0])?;
-        counters(call)?.next(sequence).map(Value::Int)
-    })
-    .intrinsic(Intrinsic::NextValue)
-    .changes_state()
-    .visibility(Visibility::Internal),
-    scalar("currval", "regclass -> int8", |call, a| {
-        let sequence = allowed(call, &a[0], Privileges::USAGE | Privileges::SELECT)?;
-        counters(call)?.current(sequence).map(Value::Int)
-    })
-    .volatile(),
-    scalar("lastval", "-> int8", |call, _| {
+    scalar!("pyql_next_key", fn(Call, raw<regclass>) -> int8, |call, oid| {
+        let sequence = sequence(call, oid)?;
+        counters(call)?.next(sequence)
+    }).intrinsic(Intrinsic::NextValue).changes_state().visibility(Visibility::Internal),
+    scalar!("currval", fn(Call, raw<regclass>) -> int8, |call, oid| {
+        let sequence = allowed(call, oid, Privileges::USAGE | Privileges::SELECT)?;
+        counters(call)?.current(sequence)
+    }).volatile(),
+    scalar!("lastval", fn(Call) -> int8, |call| {
         let last = Value::Int(counters(call)?.last_used()?.0.into());
         let sequence = allowed(call, &last, Privileges::USAGE | Privileges::SELECT)?;
-        counters(call)?.current(sequence).map(Value::Int)
-    })
-    .volatile(),
-    scalar("setval", "regclass int8 -> int8", |call, a| {
-        set(call, a, true)
-    })
-    .changes_state(),
-    scalar("setval", "regclass int8 bool -> int8", |call, a| {
-        set(call, a, boolean(&a[2])?)
-    })
-    .changes_state(),
+        counters(call)?.current(sequence)
+    }).volatile(),
+    scalar!("setval", fn(Call, raw<regclass>, int8) -> int8, |call, oid, number| {
+        set(call, oid, number, true)
+    }).changes_state(),
+    scalar!("setval", fn(Call, raw<regclass>, int8, bool) -> int8, set).changes_state(),
 ]];
 
 fn counters<'a>(call: &Call<'a>) -> Result<&'a Arc<dyn Sequences>> {
@@ -87,9 +77,8 @@ fn not_a_sequence(call: &Call<'_>, oid: i64) -> Error {
     }
 }
 
-fn set(call: &Call<'_>, arguments: &[Value], called: bool) -> Result<Value> {
-    let id = allowed(call, &arguments[0], Privileges::UPDATE)?;
-    let value = int(&arguments[1])?;
+fn set(call: &Call<'_>, oid: &Value, value: i64, called: bool) -> Result<i64> {
+    let id = allowed(call, oid, Privileges::UPDATE)?;
     if let Some(sequence) = call.context.schema.sequences.get(&id)
         && !(sequence.min..=sequence.max).contains(&value)
     {
@@ -101,5 +90,5 @@ fn set(call: &Call<'_>, arguments: &[Value], called: bool) -> Result<Value> {
             ),
         ));
     }
-    counters(call)?.set(id, value, called).map(Value::Int)
+    counters(call)?.set(id, value, called)
 }

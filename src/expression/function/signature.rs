@@ -1,88 +1,105 @@
-//! Parses the signatures in the tables of functions, such as
-//! `int4 variadic any -> text`.
+//! Signatures as Rust types, such as `fn(text, int4) -> text` with the markers of `sql.rs`.
 //!
-//! Types have their catalog names, arrays end with `[]`, and polymorphic types
-//! have the names of PostgreSQL. The columns of a set-returning function are
-//! written as `(key text, value json)`.
+//! The compiler derives two things from such a type: the [`Signature`] that the registry lists,
+//! and an [`Adapter`] that unpacks values for a typed body. Rows with equal signatures share it.
 
-use pyql_types::{Type, hstore};
+use pyql_base::error::Result;
+use pyql_types::{Type, Value};
 
-use super::{Parameter, Returns};
+use super::{Call, Parameter, Returns};
 
-/// A parsed signature.
+/// The parameters and the result of one row of a table.
+#[derive(Clone, Copy)]
 pub(super) struct Signature {
-    pub(super) arguments: Vec<Parameter>,
-    pub(super) variadic: bool,
-    pub(super) result: Returns,
+    pub(super) slots: &'static [Slot],
+    pub(super) result: fn() -> Returns,
 }
 
-/// Parses a signature. The error contains the word that is not valid.
-pub(super) fn parse(text: &str) -> Result<Signature, String> {
-    let (left, right) = text
-        .split_once("->")
-        .ok_or_else(|| format!("no arrow in {text}"))?;
-    let mut arguments = Vec::new();
-    let mut variadic = false;
-    for word in left.split_whitespace() {
-        match word {
-            "variadic" => variadic = true,
-            _ => arguments.push(parameter(word)?),
+/// A parameter of a body.
+#[derive(Clone, Copy)]
+pub(super) struct Slot {
+    /// `None` for `Call`, which is not a parameter in SQL.
+    pub(super) parameter: Option<fn() -> Parameter>,
+    pub(super) is_optional: bool,
+    pub(super) is_variadic: bool,
+    /// Whether its Rust type can hold NULL.
+    pub(super) accepts_null: bool,
+}
+
+impl Slot {
+    pub(super) const fn new(parameter: Option<fn() -> Parameter>, accepts_null: bool) -> Slot {
+        Slot {
+            parameter,
+            is_optional: false,
+            is_variadic: false,
+            accepts_null,
         }
     }
-    Ok(Signature {
-        arguments,
-        variadic,
-        result: returns(right.trim())?,
-    })
 }
 
-fn parameter(word: &str) -> Result<Parameter, String> {
-    Ok(match word {
-        "anyelement" => Parameter::AnyElement,
-        "anyarray" => Parameter::AnyArray,
-        "anyenum" => Parameter::AnyEnum,
-        "anyrange" => Parameter::AnyRange,
-        "anymultirange" => Parameter::AnyMultirange,
-        "citext" => Parameter::Citext,
-        "anynonarray" => Parameter::AnyNonArray,
-        "anycompatible" => Parameter::Compatible,
-        "anycompatiblearray" => Parameter::CompatibleArray,
-        "any" => Parameter::Any,
-        _ => Parameter::Of(ty(word)?),
-    })
+/// A marker of one particular type, as opposed to a polymorphic one.
+pub(super) trait Concrete {
+    fn ty() -> Type;
 }
 
-fn returns(text: &str) -> Result<Returns, String> {
-    if let Some(columns) = text
-        .strip_prefix('(')
-        .and_then(|rest| rest.strip_suffix(')'))
-    {
-        let columns = columns.split(',').map(|column| {
-            let (name, word) = column
-                .trim()
-                .split_once(' ')
-                .ok_or_else(|| format!("no type in {column}"))?;
-            Ok((name.to_owned(), ty(word)?))
-        });
-        return Ok(Returns::Columns(columns.collect::<Result<_, String>>()?));
-    }
-    Ok(match text {
-        "anyelement" => Returns::Element,
-        "anyarray" => Returns::Array,
-        "anyrange" => Returns::Range,
-        "anymultirange" => Returns::Multirange,
-        "anycompatible" => Returns::Compatible,
-        "anycompatiblearray" => Returns::CompatibleArray,
-        _ => Returns::Of(ty(text)?),
-    })
+/// A marker that can be a parameter.
+pub(super) trait Argument {
+    const SLOT: Slot;
+    /// What the body receives.
+    type Rust<'a>;
+
+    fn get<'a>(call: &'a Call<'a>, values: &'a [Value], index: usize) -> Result<Self::Rust<'a>>;
 }
 
-fn ty(word: &str) -> Result<Type, String> {
-    if let Some(element) = word.strip_suffix("[]") {
-        return Ok(Type::Array(Box::new(ty(element)?)));
+/// A marker that can be a result.
+pub(super) trait Returned {
+    const RETURNS: fn() -> Returns;
+}
+
+/// A Rust type that a body can return if the result of its signature is `Marker`.
+#[diagnostic::on_unimplemented(message = "`{Self}` is not a value of the SQL type `{Marker}`")]
+pub(super) trait Output<Marker: ?Sized> {
+    fn into_value(self) -> Value;
+}
+
+/// Implemented by the function pointer types whose parameters and result are markers.
+pub(super) trait Adapter {
+    const SIGNATURE: Signature;
+    type Returned: ?Sized;
+    /// A body with the matching parameters.
+    type Body<'a, R>;
+
+    fn apply<'a, R>(call: &'a Call<'a>, values: &'a [Value], body: Self::Body<'a, R>) -> Result<R>;
+
+    #[inline]
+    fn scalar<'a, R: Output<Self::Returned>>(
+        call: &'a Call<'a>,
+        values: &'a [Value],
+        body: Self::Body<'a, R>,
+    ) -> Result<Value> {
+        Ok(Self::apply::<R>(call, values, body)?.into_value())
     }
-    if word == hstore::NAME {
-        return Ok(Type::Defined(hstore::definition()));
-    }
-    Type::named(word).ok_or_else(|| format!("no type {word}"))
+}
+
+macro_rules! adapters {
+    ($(($($A:ident $index:literal)*))*) => {$(
+        impl<$($A: Argument + ?Sized,)* Z: Returned + ?Sized> Adapter for fn($($A),*) -> Z {
+            const SIGNATURE: Signature = Signature { slots: &[$($A::SLOT),*], result: Z::RETURNS };
+            type Returned = Z;
+            type Body<'a, R> = fn($($A::Rust<'a>),*) -> Result<R>;
+
+            #[inline]
+            #[allow(unused_variables, reason = "a function can have no parameters")]
+            fn apply<'a, R>(call: &'a Call<'a>, values: &'a [Value], body: Self::Body<'a, R>) -> Result<R> {
+                // `Call` comes first and has no value, so the others move down by one.
+                let skipped = const { 0 $(+ $A::SLOT.parameter.is_none() as usize)* };
+                body($($A::get(call, values, usize::wrapping_sub($index, skipped))?),*)
+            }
+        }
+    )*};
+}
+
+adapters! {
+    () (A 0) (A 0 B 1) (A 0 B 1 C 2) (A 0 B 1 C 2 D 3) (A 0 B 1 C 2 D 3 E 4)
+    (A 0 B 1 C 2 D 3 E 4 F 5) (A 0 B 1 C 2 D 3 E 4 F 5 G 6)
 }

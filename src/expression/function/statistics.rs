@@ -14,12 +14,12 @@ use super::{Accumulator, Call, Intrinsic};
 macro_rules! family {
     ($name:literal, $start:path, $root:literal) => {
         [
-            aggregate($name, "int2 -> numeric", |call| $start(call, $root)),
-            aggregate($name, "int4 -> numeric", |call| $start(call, $root)),
-            aggregate($name, "int8 -> numeric", |call| $start(call, $root)),
-            aggregate($name, "numeric -> numeric", |call| $start(call, $root)),
-            aggregate($name, "float4 -> float8", |call| $start(call, $root)),
-            aggregate($name, "float8 -> float8", |call| $start(call, $root)),
+            aggregate!($name, fn(int2) -> numeric, |call| $start(call, $root)),
+            aggregate!($name, fn(int4) -> numeric, |call| $start(call, $root)),
+            aggregate!($name, fn(int8) -> numeric, |call| $start(call, $root)),
+            aggregate!($name, fn(numeric) -> numeric, |call| $start(call, $root)),
+            aggregate!($name, fn(float4) -> float8, |call| $start(call, $root)),
+            aggregate!($name, fn(float8) -> float8, |call| $start(call, $root)),
         ]
     };
 }
@@ -36,7 +36,7 @@ pub(super) const TABLES: &[&[Definition]] = &[
 
 macro_rules! regression {
     ($name:literal, $tell:expr) => {
-        aggregate($name, "float8 float8 -> float8", |_| {
+        aggregate!($name, fn(float8, float8) -> float8, |_| {
             Box::new(Regression {
                 tell: $tell,
                 ..Regression::default()
@@ -46,7 +46,7 @@ macro_rules! regression {
 }
 
 const REGRESSION: &[Definition] = &[
-    aggregate("regr_count", "float8 float8 -> int8", |_| {
+    aggregate!("regr_count", fn(float8, float8) -> int8, |_| {
         Box::new(Regression {
             count_only: true,
             ..Regression::default()

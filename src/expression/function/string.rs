@@ -5,179 +5,143 @@
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{append, check_value, spend};
 use pyql_types::{MAXIMUM_BYTES, Type, Value, text as text_io, unicode};
 
-use super::arguments::{bytes, int, text};
-use super::definition::{Definition, scalar};
+use super::arguments::text;
+use super::definition::{Definition, scalar, untyped};
 use super::{Call, Intrinsic};
 use crate::evaluate::cast;
 
 pub(super) const TABLES: &[&[Definition]] = &[CASE, LENGTHS, PARTS, EDITS, BYTES, JOINS];
 
-/// Defines a function of one text that returns a text.
-macro_rules! plain {
-    ($name:literal, $body:expr) => {
-        scalar($name, "text -> text", |_, arguments| {
-            let body: fn(&str) -> Result<String> = $body;
-            Ok(Value::text(body(text(&arguments[0])?)?))
-        })
-    };
-}
-
+#[rustfmt::skip]
 const CASE: &[Definition] = &[
-    plain!("lower", lower),
-    plain!("upper", |source| {
+    scalar!("lower", fn(text) -> text, lower),
+    scalar!("upper", fn(text) -> text, |source| {
         rewrite(source, |c, out| out.push(unicode::to_upper(c)))
     }),
-    plain!("initcap", capitalise),
-    plain!("reverse", reverse),
-    plain!("quote_ident", |name| {
+    scalar!("initcap", fn(text) -> text, capitalise),
+    scalar!("reverse", fn(text) -> text, reverse),
+    scalar!("quote_ident", fn(text) -> text, |name| {
         check_value(2 * name.len())?;
         Ok(quote_identifier(name))
     }),
-    plain!("quote_literal", checked_literal),
-    scalar("quote_literal", "anyelement -> text", |call, arguments| {
-        let literal = checked_literal(&as_text(call, arguments, 0)?)?;
-        Ok(Value::text(literal))
-    })
-    .stable(),
-    scalar("quote_nullable", "text -> text", quote_nullable).lenient(),
-    scalar("quote_nullable", "anyelement -> text", quote_nullable)
-        .lenient()
-        .stable(),
+    scalar!("quote_literal", fn(text) -> text, checked_literal),
+    scalar!("quote_literal", fn(Call, anyelement) -> text, |call, value| {
+        checked_literal(&as_text(call, value, 0)?)
+    }).stable(),
+    scalar!("quote_nullable", fn(Call, raw<text>) -> text, quote_nullable).lenient(),
+    scalar!("quote_nullable", fn(Call, anyelement) -> text, quote_nullable).lenient().stable(),
 ];
 
+#[rustfmt::skip]
 const LENGTHS: &[Definition] = &[
-    scalar("length", "text -> int4", characters).intrinsic(Intrinsic::CharLength),
-    scalar("length", "bpchar -> int4", characters_unpadded).intrinsic(Intrinsic::CharLength),
-    scalar("char_length", "text -> int4", characters).intrinsic(Intrinsic::CharLength),
-    scalar("char_length", "bpchar -> int4", characters_unpadded).intrinsic(Intrinsic::CharLength),
-    scalar("character_length", "text -> int4", characters).intrinsic(Intrinsic::CharLength),
-    scalar("character_length", "bpchar -> int4", characters_unpadded)
+    scalar!("length", fn(text) -> int4, characters).intrinsic(Intrinsic::CharLength),
+    scalar!("length", fn(bpchar) -> int4, characters_unpadded).intrinsic(Intrinsic::CharLength),
+    scalar!("char_length", fn(text) -> int4, characters).intrinsic(Intrinsic::CharLength),
+    scalar!("char_length", fn(bpchar) -> int4, characters_unpadded)
         .intrinsic(Intrinsic::CharLength),
-    scalar("textlen", "text -> int4", characters),
-    scalar("octet_length", "text -> int4", |_, a| {
-        Ok(Value::Int(text(&a[0])?.len() as i64))
-    })
-    .intrinsic(Intrinsic::OctetLength),
-    scalar("octet_length", "bpchar -> int4", |call, a| {
-        Ok(Value::Int(padded(call, &a[0], 0)?.len() as i64))
-    })
-    .intrinsic(Intrinsic::OctetLength),
-    scalar("bit_length", "text -> int4", |_, a| {
-        Ok(Value::Int(text(&a[0])?.len() as i64 * 8))
+    scalar!("character_length", fn(text) -> int4, characters).intrinsic(Intrinsic::CharLength),
+    scalar!("character_length", fn(bpchar) -> int4, characters_unpadded)
+        .intrinsic(Intrinsic::CharLength),
+    scalar!("textlen", fn(text) -> int4, characters),
+    scalar!("octet_length", fn(text) -> int4, |text| Ok(text.len() as i64))
+        .intrinsic(Intrinsic::OctetLength),
+    scalar!("octet_length", fn(Call, raw<bpchar>) -> int4, |call, text| {
+        Ok(padded(call, text, 0)?.len() as i64)
+    }).intrinsic(Intrinsic::OctetLength),
+    scalar!("bit_length", fn(text) -> int4, |text| Ok(text.len() as i64 * 8)),
+    scalar!("ascii", fn(text) -> int4, |text| {
+        let first = text.chars().next();
+        Ok(first.map_or(0, |c| i64::from(u32::from(c))))
     }),
-    scalar("ascii", "text -> int4", |_, a| {
-        let first = text(&a[0])?.chars().next();
-        Ok(Value::Int(first.map_or(0, |c| i64::from(u32::from(c)))))
-    }),
-    scalar("chr", "int4 -> text", character),
+    scalar!("chr", fn(int4) -> text, character),
 ];
 
+#[rustfmt::skip]
 const PARTS: &[Definition] = &[
-    scalar("substring", "text int4 -> text", substring).intrinsic(Intrinsic::Substring),
-    scalar("substring", "text int4 int4 -> text", substring).intrinsic(Intrinsic::Substring),
-    // `name[0]` returns a character of a value of type `name`, counted from 0.
-    scalar("pyql_letter", "name int4 -> char", letter).unlisted(),
-    scalar("substr", "text int4 -> text", substring).intrinsic(Intrinsic::Substring),
-    scalar("substr", "text int4 int4 -> text", substring).intrinsic(Intrinsic::Substring),
-    scalar("left", "text int4 -> text", left).intrinsic(Intrinsic::Left),
-    scalar("right", "text int4 -> text", right),
-    scalar("split_part", "text text int4 -> text", split_part),
-    scalar("strpos", "text text -> int4", position),
-    scalar("position", "text text -> int4", position),
-    scalar("starts_with", "text text -> bool", |_, a| {
-        Ok(Value::Bool(text(&a[0])?.starts_with(&**text(&a[1])?)))
-    })
-    .operator("^@"),
-    scalar("btrim", "text -> text", |_, a| trim(a, true, true)).intrinsic(Intrinsic::Trim),
-    scalar("btrim", "text text -> text", |_, a| trim(a, true, true)).intrinsic(Intrinsic::Trim),
-    scalar("ltrim", "text -> text", |_, a| trim(a, true, false)).intrinsic(Intrinsic::TrimStart),
-    scalar("ltrim", "text text -> text", |_, a| trim(a, true, false))
-        .intrinsic(Intrinsic::TrimStart),
-    scalar("rtrim", "text -> text", |_, a| trim(a, false, true)).intrinsic(Intrinsic::TrimEnd),
-    scalar("rtrim", "text text -> text", |_, a| trim(a, false, true)).intrinsic(Intrinsic::TrimEnd),
-];
-
-const EDITS: &[Definition] = &[
-    scalar("replace", "text text text -> text", replace),
-    scalar("translate", "text text text -> text", translate),
-    scalar("overlay", "text text int4 -> text", overlay),
-    scalar("overlay", "text text int4 int4 -> text", overlay),
-    scalar("repeat", "text int4 -> text", repeat),
-    scalar("lpad", "text int4 -> text", |_, a| pad(a, true)),
-    scalar("lpad", "text int4 text -> text", |_, a| pad(a, true)),
-    scalar("rpad", "text int4 -> text", |_, a| pad(a, false)),
-    scalar("rpad", "text int4 text -> text", |_, a| pad(a, false)),
-];
-
-const BYTES: &[Definition] = &[
-    scalar("length", "bytea -> int4", octets).intrinsic(Intrinsic::CharLength),
-    scalar("octet_length", "bytea -> int4", octets).intrinsic(Intrinsic::OctetLength),
-    scalar("bit_length", "bytea -> int4", |_, a| {
-        Ok(Value::Int(bytes(&a[0])?.len() as i64 * 8))
-    }),
-    scalar("substring", "bytea int4 -> bytea", substring_bytes).intrinsic(Intrinsic::Substring),
-    scalar("substring", "bytea int4 int4 -> bytea", substring_bytes)
+    scalar!("substring", fn(text, int4, optional<int4>) -> text, substring)
         .intrinsic(Intrinsic::Substring),
-    scalar("substr", "bytea int4 -> bytea", substring_bytes).intrinsic(Intrinsic::Substring),
-    scalar("substr", "bytea int4 int4 -> bytea", substring_bytes).intrinsic(Intrinsic::Substring),
-    scalar("position", "bytea bytea -> int4", position_bytes),
-    scalar("get_byte", "bytea int4 -> int4", get_byte),
-    scalar("set_byte", "bytea int4 int4 -> bytea", set_byte),
-    scalar("byteacat", "bytea bytea -> bytea", |_, a| {
-        let left = bytes(&a[0])?;
-        let right = bytes(&a[1])?;
+    // `name[0]` returns a character of a value of type `name`, counted from 0.
+    scalar!("pyql_letter", fn(name, int4) -> char, letter).unlisted(),
+    scalar!("substr", fn(text, int4, optional<int4>) -> text, substring)
+        .intrinsic(Intrinsic::Substring),
+    scalar!("left", fn(text, int4) -> text, left).intrinsic(Intrinsic::Left),
+    scalar!("right", fn(text, int4) -> text, right),
+    scalar!("split_part", fn(text, text, int4) -> text, split_part),
+    scalar!("strpos", fn(text, text) -> int4, position),
+    scalar!("position", fn(text, text) -> int4, position),
+    scalar!("starts_with", fn(text, text) -> bool, |left, right| Ok(left.starts_with(right)))
+        .operator("^@"),
+    scalar!("btrim", fn(text, optional<text>) -> text, |source, set| trim(source, set, true, true))
+        .intrinsic(Intrinsic::Trim),
+    scalar!("ltrim", fn(text, optional<text>) -> text, |source, set| {
+        trim(source, set, true, false)
+    }).intrinsic(Intrinsic::TrimStart),
+    scalar!("rtrim", fn(text, optional<text>) -> text, |source, set| {
+        trim(source, set, false, true)
+    }).intrinsic(Intrinsic::TrimEnd),
+];
+
+#[rustfmt::skip]
+const EDITS: &[Definition] = &[
+    scalar!("replace", fn(raw<text>, text, text) -> raw<text>, replace),
+    scalar!("translate", fn(text, text, text) -> text, translate),
+    scalar!("overlay", fn(text, text, int4, optional<int4>) -> text, overlay),
+    scalar!("repeat", fn(text, int4) -> text, repeat),
+    scalar!("lpad", fn(text, int4, optional<text>) -> text, |source, length, fill| {
+        pad(source, length, fill, true)
+    }),
+    scalar!("rpad", fn(text, int4, optional<text>) -> text, |source, length, fill| {
+        pad(source, length, fill, false)
+    }),
+];
+
+#[rustfmt::skip]
+const BYTES: &[Definition] = &[
+    scalar!("length", fn(bytea) -> int4, octets).intrinsic(Intrinsic::CharLength),
+    scalar!("octet_length", fn(bytea) -> int4, octets).intrinsic(Intrinsic::OctetLength),
+    scalar!("bit_length", fn(bytea) -> int4, |bytes| Ok(bytes.len() as i64 * 8)),
+    scalar!("substring", fn(bytea, int4, optional<int4>) -> bytea, substring_bytes)
+        .intrinsic(Intrinsic::Substring),
+    scalar!("substr", fn(bytea, int4, optional<int4>) -> bytea, substring_bytes)
+        .intrinsic(Intrinsic::Substring),
+    scalar!("position", fn(bytea, bytea) -> int4, position_bytes),
+    scalar!("get_byte", fn(bytea, int4) -> int4, get_byte),
+    scalar!("set_byte", fn(bytea, int4, int4) -> bytea, set_byte),
+    scalar!("byteacat", fn(bytea, bytea) -> bytea, |left, right| {
         check_length(left.len() + right.len())?;
         check_value(left.len() + right.len())?;
-        Ok(Value::Bytes([&**left, &**right].concat().into()))
-    })
-    .operator("||"),
+        Ok([left, right].concat())
+    }).operator("||"),
 ];
 
+#[rustfmt::skip]
 const JOINS: &[Definition] = &[
-    scalar("textcat", "text text -> text", |_, a| {
-        join(text(&a[0])?, text(&a[1])?)
-    })
-    .operator("||"),
-    scalar("textanycat", "text anynonarray -> text", |call, a| {
-        join(text(&a[0])?, &as_text(call, a, 1)?)
-    })
-    .operator("||")
-    .stable(),
-    scalar("anytextcat", "anynonarray text -> text", |call, a| {
-        join(&as_text(call, a, 0)?, text(&a[1])?)
-    })
-    .operator("||")
-    .stable(),
-    scalar("concat", "variadic any -> text", |call, a| {
-        concat(call, a, 0, "")
-    })
-    .lenient()
-    .stable()
-    .immutable_for_plain_types(),
-    scalar(
-        "concat_ws",
-        "text variadic any -> text",
-        |call, a| match &a[0] {
+    scalar!("textcat", fn(text, text) -> text, join).operator("||"),
+    scalar!("textanycat", fn(Call, text, anynonarray) -> text, |call, text, value| {
+        join(text, &as_text(call, value, 1)?)
+    }).operator("||").stable(),
+    scalar!("anytextcat", fn(Call, anynonarray, text) -> text, |call, value, text| {
+        join(&as_text(call, value, 0)?, text)
+    }).operator("||").stable(),
+    scalar!("concat", fn(Call, variadic<any>) -> raw<text>, |call, values| {
+        concat(call, values, 0, "")
+    }).lenient().stable().immutable_for_plain_types(),
+    untyped!("concat_ws", fn(text, variadic<any>) -> text, |call, a| {
+        match &a[0] {
             Value::Null => Ok(Value::Null),
             separator => concat(call, a, 1, text(separator)?),
-        },
-    )
-    .lenient()
-    .stable()
-    .immutable_for_plain_types(),
+        }
+    }).lenient().stable().immutable_for_plain_types(),
 ];
 
-/// Casts an argument to text. The result is empty for NULL or a missing
-/// argument.
-pub(super) fn as_text(call: &Call<'_>, arguments: &[Value], place: usize) -> Result<String> {
-    let Some(value) = arguments.get(place) else {
-        return Ok(String::new());
-    };
+/// Casts the argument with this index to text. The result is empty for NULL.
+fn as_text(call: &Call<'_>, value: &Value, place: usize) -> Result<String> {
     let from = call.argument_type(place);
     match cast::cast(value.clone(), from, &Type::Text, true, call.context)? {
         Value::Text(text) => Ok(text.to_string()),
@@ -220,13 +184,13 @@ pub(super) fn check_length(bytes: usize) -> Result<()> {
     }
 }
 
-fn join(left: &str, right: &str) -> Result<Value> {
+fn join(left: &str, right: &str) -> Result<String> {
     check_length(left.len() + right.len())?;
     check_value(left.len() + right.len())?;
     let mut joined = String::with_capacity(left.len() + right.len());
     joined.push_str(left);
     joined.push_str(right);
-    Ok(Value::text(joined))
+    Ok(joined)
 }
 
 fn concat(call: &Call<'_>, arguments: &[Value], from: usize, separator: &str) -> Result<Value> {
@@ -343,28 +307,27 @@ fn checked_literal(text: &str) -> Result<String> {
     Ok(quote_literal(text))
 }
 
-fn quote_nullable(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    Ok(Value::text(match &arguments[0] {
+fn quote_nullable(call: &Call<'_>, text: &Value) -> Result<Arc<str>> {
+    Ok(Arc::from(match text {
         Value::Null => "NULL".to_owned(),
-        _ => checked_literal(&as_text(call, arguments, 0)?)?,
+        _ => checked_literal(&as_text(call, text, 0)?)?,
     }))
 }
 
-fn characters(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    Ok(Value::Int(text(&arguments[0])?.chars().count() as i64))
+fn characters(text: &str) -> Result<i64> {
+    Ok(text.chars().count() as i64)
 }
 
-fn characters_unpadded(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let plain = text(&arguments[0])?.trim_end_matches(' ');
-    Ok(Value::Int(plain.chars().count() as i64))
+fn characters_unpadded(text: &str) -> Result<i64> {
+    let plain = text.trim_end_matches(' ');
+    Ok(plain.chars().count() as i64)
 }
 
-fn octets(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    Ok(Value::Int(bytes(&arguments[0])?.len() as i64))
+fn octets(bytes: &[u8]) -> Result<i64> {
+    Ok(bytes.len() as i64)
 }
 
-fn character(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let code = int(&arguments[0])?;
+fn character(code: i64) -> Result<String> {
     let error = |text: String| Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, text));
     if code < 0 {
         return Err(Error::new(
@@ -376,7 +339,7 @@ fn character(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         return error("null character not permitted".to_owned());
     }
     match u32::try_from(code).ok().and_then(char::from_u32) {
-        Some(c) => Ok(Value::text(c.to_string())),
+        Some(c) => Ok(c.to_string()),
         None if code > 0x10_ffff => error(format!(
             "requested character too large for encoding: {code}"
         )),
@@ -388,11 +351,9 @@ fn character(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 /// Returns the offset and length of a substring. `start` is counted from 1, and
 /// can be before the text, as in PostgreSQL.
-fn part(arguments: &[Value]) -> Result<(usize, usize)> {
-    let start = int(&arguments[1])?;
-    let end = match arguments.get(2) {
+fn part(start: i64, length: Option<i64>) -> Result<(usize, usize)> {
+    let end = match length {
         Some(length) => {
-            let length = int(length)?;
             if length < 0 {
                 return Err(Error::new(
                     SqlState::SUBSTRING_ERROR,
@@ -407,10 +368,9 @@ fn part(arguments: &[Value]) -> Result<(usize, usize)> {
     Ok(((first - 1) as usize, (end - first).max(0) as usize))
 }
 
-fn substring(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let source = text(&arguments[0])?;
-    let (skip, take) = part(arguments)?;
-    Ok(Value::text(slice(source, skip, take)))
+fn substring(source: &str, start: i64, length: Option<i64>) -> Result<Arc<str>> {
+    let (skip, take) = part(start, length)?;
+    Ok(slice(source, skip, take).into())
 }
 
 /// Returns `take` characters after the first `skip` ones.
@@ -427,51 +387,43 @@ fn slice(source: &str, skip: usize, take: usize) -> &str {
 
 /// Returns a character of a name. After its end, a name has zero bytes up to
 /// its fixed width; after that, the result is NULL.
-fn letter(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let name = text(&arguments[0])?.as_bytes();
-    let place = usize::try_from(int(&arguments[1])?).unwrap_or(usize::MAX);
+fn letter(name: &str, place: i64) -> Result<Option<Arc<str>>> {
+    let name = name.as_bytes();
+    let place = usize::try_from(place).unwrap_or(usize::MAX);
     Ok(match name.get(place) {
-        Some(byte) if byte.is_ascii() => Value::text(char::from(*byte).to_string()),
-        Some(byte) => Value::text(format!("\\{byte:o}")),
-        None if place < NAME_WIDTH => Value::text(""),
-        None => Value::Null,
+        Some(byte) if byte.is_ascii() => Some(char::from(*byte).to_string().into()),
+        Some(byte) => Some(format!("\\{byte:o}").into()),
+        None if place < NAME_WIDTH => Some("".into()),
+        None => None,
     })
 }
 
 /// The size of the type `name` in bytes.
 const NAME_WIDTH: usize = 64;
 
-fn substring_bytes(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let source = bytes(&arguments[0])?;
-    let (skip, take) = part(arguments)?;
+fn substring_bytes(source: &[u8], start: i64, length: Option<i64>) -> Result<Arc<[u8]>> {
+    let (skip, take) = part(start, length)?;
     let rest = source.get(skip..).unwrap_or_default();
-    Ok(Value::Bytes(rest[..take.min(rest.len())].into()))
+    Ok(rest[..take.min(rest.len())].into())
 }
 
-fn left(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let source = text(&arguments[0])?;
-    let count = int(&arguments[1])?;
+fn left(source: &str, count: i64) -> Result<Arc<str>> {
     let take = match count {
         0.. => count,
         _ => (source.chars().count() as i64 + count).max(0),
     };
-    Ok(Value::text(slice(source, 0, take as usize)))
+    Ok(slice(source, 0, take as usize).into())
 }
 
-fn right(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let source = text(&arguments[0])?;
-    let count = int(&arguments[1])?;
+fn right(source: &str, count: i64) -> Result<Arc<str>> {
     let skip = match count {
         0.. => (source.chars().count() as i64 - count).max(0),
         _ => -count,
     };
-    Ok(Value::text(slice(source, skip as usize, usize::MAX)))
+    Ok(slice(source, skip as usize, usize::MAX).into())
 }
 
-fn split_part(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let source = text(&arguments[0])?;
-    let separator = text(&arguments[1])?;
-    let field = int(&arguments[2])?;
+fn split_part(source: &str, separator: &str, field: i64) -> Result<Arc<str>> {
     if field == 0 {
         return Err(Error::new(
             SqlState::INVALID_PARAMETER_VALUE,
@@ -480,57 +432,49 @@ fn split_part(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     }
     if separator.is_empty() {
         let whole = matches!(field, 1 | -1);
-        return Ok(Value::text(if whole { &**source } else { "" }));
+        return Ok(Arc::from(if whole { source } else { "" }));
     }
     let place = field.unsigned_abs() as usize - 1;
     let part = if field > 0 {
-        source.split(&**separator).nth(place)
+        source.split(separator).nth(place)
     } else {
         // Separators are always searched from the left, even if parts are
         // counted from the right.
-        let parts = source.split(&**separator).count();
+        let parts = source.split(separator).count();
         let place = parts.checked_sub(place + 1);
-        place.and_then(|place| source.split(&**separator).nth(place))
+        place.and_then(|place| source.split(separator).nth(place))
     };
-    Ok(Value::text(part.unwrap_or_default()))
+    Ok(part.unwrap_or_default().into())
 }
 
-fn position(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let source = text(&arguments[0])?;
-    let wanted = text(&arguments[1])?;
-    Ok(Value::Int(match source.find(&**wanted) {
+fn position(source: &str, wanted: &str) -> Result<i64> {
+    Ok(match source.find(wanted) {
         Some(at) => source[..at].chars().count() as i64 + 1,
         None => 0,
-    }))
+    })
 }
 
-fn position_bytes(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let source = bytes(&arguments[0])?;
-    let wanted = bytes(&arguments[1])?;
+fn position_bytes(source: &[u8], wanted: &[u8]) -> Result<i64> {
     if wanted.is_empty() {
-        return Ok(Value::Int(1));
+        return Ok(1);
     }
     for (at, window) in source.windows(wanted.len()).enumerate() {
         if window[0] == wanted[0] {
             spend(1 + wanted.len() / 8)?;
-            if window == &**wanted {
-                return Ok(Value::Int(at as i64 + 1));
+            if window == wanted {
+                return Ok(at as i64 + 1);
             }
         }
     }
-    Ok(Value::Int(0))
+    Ok(0)
 }
 
 /// Character sets up to this number of bytes are searched directly, without a
 /// hash set.
 const FEW_CHARACTERS: usize = 32;
 
-fn trim(arguments: &[Value], start: bool, end: bool) -> Result<Value> {
-    let mut source: &str = text(&arguments[0])?;
-    let set = match arguments.get(1) {
-        Some(set) => text(set)?,
-        None => " ",
-    };
+fn trim(mut source: &str, set: Option<&str>, start: bool, end: bool) -> Result<Arc<str>> {
+    let set = set.unwrap_or(" ");
     // A long set is converted to a hash set, so that it is not searched for
     // each character.
     let known: HashSet<char> = if set.len() > FEW_CHARACTERS {
@@ -557,37 +501,34 @@ fn trim(arguments: &[Value], start: bool, end: bool) -> Result<Value> {
         source = &source[..part + source[part..].trim_end_matches(in_set).len()];
     }
     check_value(source.len())?;
-    Ok(Value::text(source))
+    Ok(source.into())
 }
 
-fn replace(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let source = text(&arguments[0])?;
-    let from = text(&arguments[1])?;
-    let to = text(&arguments[2])?;
+fn replace(original: &Value, from: &str, to: &str) -> Result<Value> {
+    let source = text(original)?;
     if from.is_empty() {
-        return Ok(arguments[0].clone());
+        return Ok(original.clone());
     }
     let mut out = String::new();
     let mut done = 0;
-    for (at, _) in source.match_indices(&**from) {
+    for (at, _) in source.match_indices(from) {
         append(&mut out, &source[done..at])?;
         append(&mut out, to)?;
         check_length(out.len())?;
         done = at + from.len();
     }
     if done == 0 {
-        return Ok(arguments[0].clone());
+        return Ok(original.clone());
     }
     append(&mut out, &source[done..])?;
     check_length(out.len())?;
     Ok(Value::text(out))
 }
 
-fn translate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let source = text(&arguments[0])?;
-    let mut to = text(&arguments[2])?.chars();
+fn translate(source: &str, characters: &str, to: &str) -> Result<Arc<str>> {
+    let mut to = to.chars();
     let mut changed: HashMap<char, Option<char>> = HashMap::new();
-    for from in text(&arguments[1])?.chars() {
+    for from in characters.chars() {
         // If a character occurs several times, the first occurrence counts.
         let to = to.next();
         changed.entry(from).or_insert(to);
@@ -595,23 +536,17 @@ fn translate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let translated = rewrite(source, |c, out| {
         out.extend(changed.get(&c).copied().unwrap_or(Some(c)));
     });
-    translated.map(Value::text)
+    translated.map(Arc::from)
 }
 
-fn overlay(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let source = text(&arguments[0])?;
-    let new = text(&arguments[1])?;
-    let start = int(&arguments[2])?;
+fn overlay(source: &str, new: &str, start: i64, length: Option<i64>) -> Result<Arc<str>> {
     if start <= 0 {
         return Err(Error::new(
             SqlState::SUBSTRING_ERROR,
             "negative substring length not allowed",
         ));
     }
-    let length = match arguments.get(3) {
-        Some(length) => int(length)?,
-        None => new.chars().count() as i64,
-    };
+    let length = length.unwrap_or_else(|| new.chars().count() as i64);
     if i32::try_from(start + length).is_err() {
         return Err(super::integer::out_of_range(&Type::Int4));
     }
@@ -619,27 +554,22 @@ fn overlay(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let resume = (start - 1 + length).max(0);
     let after = slice(source, resume as usize, usize::MAX);
     check_value(before.len() + new.len() + after.len())?;
-    Ok(Value::text([before, new, after].concat()))
+    Ok([before, new, after].concat().into())
 }
 
-fn repeat(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let source = text(&arguments[0])?;
-    let count = int(&arguments[1])?.max(0) as usize;
+fn repeat(source: &str, count: i64) -> Result<String> {
+    let count = count.max(0) as usize;
     check_length(source.len().saturating_mul(count))?;
     check_value(source.len() * count)?;
-    Ok(Value::text(source.repeat(count)))
+    Ok(source.repeat(count))
 }
 
-fn pad(arguments: &[Value], before: bool) -> Result<Value> {
-    let source = text(&arguments[0])?;
-    let length = int(&arguments[1])?.max(0) as usize;
-    let fill: &str = match arguments.get(2) {
-        Some(fill) => text(fill)?,
-        None => " ",
-    };
+fn pad(source: &str, length: i64, fill: Option<&str>, before: bool) -> Result<Arc<str>> {
+    let length = length.max(0) as usize;
+    let fill = fill.unwrap_or(" ");
     let present = source.chars().count();
     if present >= length || fill.is_empty() {
-        return Ok(Value::text(slice(source, 0, length)));
+        return Ok(slice(source, 0, length).into());
     }
     check_length(length.saturating_mul(char::MAX_LEN_UTF8))?;
     let missing = length - present;
@@ -647,7 +577,7 @@ fn pad(arguments: &[Value], before: bool) -> Result<Value> {
     check_value(source.len() + fill.len() * missing.div_ceil(characters))?;
     let mut padding = fill.repeat(missing / characters);
     padding.push_str(slice(fill, 0, missing % characters));
-    Ok(Value::text(if before {
+    Ok(Arc::from(if before {
         padding + source
     } else {
         [source, padding.as_str()].concat()
@@ -661,26 +591,23 @@ fn index_error(index: i64, length: usize) -> Error {
     )
 }
 
-fn get_byte(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let source = bytes(&arguments[0])?;
-    let index = int(&arguments[1])?;
+fn get_byte(source: &[u8], index: i64) -> Result<i64> {
     let found = usize::try_from(index).ok().and_then(|at| source.get(at));
     match found {
-        Some(byte) => Ok(Value::Int(i64::from(*byte))),
+        Some(byte) => Ok(i64::from(*byte)),
         None => Err(index_error(index, source.len())),
     }
 }
 
-fn set_byte(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let mut source = bytes(&arguments[0])?.to_vec();
-    let index = int(&arguments[1])?;
+fn set_byte(source: &[u8], index: i64, new: i64) -> Result<Arc<[u8]>> {
+    let mut source = source.to_vec();
     let length = source.len();
     let place = usize::try_from(index)
         .ok()
         .and_then(|at| source.get_mut(at));
     match place {
-        Some(byte) => *byte = int(&arguments[2])? as u8,
+        Some(byte) => *byte = new as u8,
         None => return Err(index_error(index, length)),
     }
-    Ok(Value::Bytes(source.into()))
+    Ok(source.into())
 }

@@ -8,7 +8,7 @@ use pyql_catalog::properties::INTERVAL_FIELDS;
 use pyql_catalog::schema::Namespace;
 use pyql_types::{Numeric, Type, Value};
 
-use super::arguments::{array, boolean, int, numeric, text};
+use super::arguments::{array, boolean, int};
 use super::array::one_dimensional;
 use super::definition::{Definition, scalar};
 use super::{Call, Intrinsic, names, oids, type_names};
@@ -19,234 +19,170 @@ pub(super) const TABLES: &[&[Definition]] = &[SESSION, TYPES, VISIBLE, UNKNOWN, 
 /// The version of PostgreSQL that is reported to clients.
 pub const SERVER_VERSION: &str = "15.8";
 
+#[rustfmt::skip]
 const SESSION: &[Definition] = &[
-    scalar("version", "-> text", |_, _| {
+    scalar!("version", fn() -> text, || {
         let own = env!("CARGO_PKG_VERSION");
-        Ok(Value::text(format!(
-            "PostgreSQL {SERVER_VERSION} (pyql {own})"
-        )))
-    })
-    .stable(),
-    scalar("current_user", "-> name", user).stable().keyword(),
-    scalar("session_user", "-> name", |call, _| {
-        Ok(Value::text(super::roles::session_user(call.context)))
-    })
-    .stable()
-    .keyword(),
-    scalar("current_role", "-> name", user).stable().keyword(),
-    scalar("user", "-> name", user).stable().keyword(),
-    scalar("getpgusername", "-> name", user).stable(),
-    scalar("current_database", "-> name", database).stable(),
-    scalar("current_catalog", "-> name", database)
-        .stable()
-        .keyword(),
-    scalar("current_schema", "-> name", |call, _| {
+        Ok(format!("PostgreSQL {SERVER_VERSION} (pyql {own})"))
+    }).stable(),
+    scalar!("current_user", fn(Call) -> name, user).stable().keyword(),
+    scalar!("session_user", fn(Call) -> name, |call| Ok(super::roles::session_user(call.context)))
+        .stable().keyword(),
+    scalar!("current_role", fn(Call) -> name, user).stable().keyword(),
+    scalar!("user", fn(Call) -> name, user).stable().keyword(),
+    scalar!("getpgusername", fn(Call) -> name, user).stable(),
+    scalar!("current_database", fn(Call) -> name, database).stable(),
+    scalar!("current_catalog", fn(Call) -> name, database).stable().keyword(),
+    scalar!("current_schema", fn(Call) -> raw<name>, |call| {
         let first = names::search_path(call.context).into_iter().next();
         Ok(first.map_or(Value::Null, schema))
-    })
-    .stable()
-    .keyword(),
-    scalar("current_schemas", "bool -> name[]", |call, a| {
-        let path = if boolean(&a[0])? {
+    }).stable().keyword(),
+    scalar!("current_schemas", fn(Call, bool) -> [name], |call, with_implicit| {
+        let path = if with_implicit {
             names::searched(call.context)
         } else {
             names::search_path(call.context)
         };
         let schemas = path.into_iter().map(schema);
         Ok(one_dimensional(Type::Name, schemas.collect()))
-    })
-    .stable(),
-    scalar("current_setting", "text -> text", setting).stable(),
-    scalar("current_setting", "text bool -> text", setting).stable(),
+    }).stable(),
+    scalar!("current_setting", fn(Call, text, optional<raw<bool>>) -> text, setting).stable(),
     // The session waits, so that no thread of an engine is blocked.
-    scalar("pg_sleep", "float8 -> void", sleep)
-        .volatile()
-        .intrinsic(Intrinsic::Sleep),
-    scalar("pg_sleep_for", "interval -> void", sleep)
-        .volatile()
-        .intrinsic(Intrinsic::Sleep),
-    scalar("pg_sleep_until", "timestamptz -> void", sleep)
-        .volatile()
-        .intrinsic(Intrinsic::Sleep),
-    scalar("pg_backend_pid", "-> int4", |call, _| {
+    scalar!("pg_sleep", fn(raw<float8>) -> void, sleep).volatile().intrinsic(Intrinsic::Sleep),
+    scalar!("pg_sleep_for", fn(raw<interval>) -> void, sleep)
+        .volatile().intrinsic(Intrinsic::Sleep),
+    scalar!("pg_sleep_until", fn(raw<timestamptz>) -> void, sleep)
+        .volatile().intrinsic(Intrinsic::Sleep),
+    scalar!("pg_backend_pid", fn(Call) -> int4, |call| {
         match call.context.variables.get("pyql.backend_pid") {
-            Some(pid) => Ok(pid.parse().map_or(Value::Null, Value::Int)),
-            None => Ok(Value::Null),
+            Some(pid) => Ok(pid.parse::<i64>().ok()),
+            None => Ok(None),
         }
-    })
-    .stable(),
-    scalar("pg_is_in_recovery", "-> bool", |_, _| {
-        Ok(Value::Bool(false))
-    })
-    .stable(),
-    scalar("pg_is_wal_replay_paused", "-> bool", |_, _| {
-        Ok(Value::Bool(false))
-    })
-    .stable(),
-    scalar("pg_client_encoding", "-> name", |call, _| {
+    }).stable(),
+    scalar!("pg_is_in_recovery", fn() -> bool, || Ok(false)).stable(),
+    scalar!("pg_is_wal_replay_paused", fn() -> bool, || Ok(false)).stable(),
+    scalar!("pg_client_encoding", fn(Call) -> name, |call| {
         let encoding = call.context.variables.get("client_encoding");
-        Ok(Value::text(encoding.unwrap_or_else(|| "UTF8".to_owned())))
-    })
-    .stable(),
-    scalar("getdatabaseencoding", "-> name", |_, _| {
-        Ok(Value::text("UTF8"))
-    })
-    .stable(),
-    scalar("pg_my_temp_schema", "-> oid", |call, _| {
+        Ok(encoding.unwrap_or_else(|| "UTF8".to_owned()))
+    }).stable(),
+    scalar!("getdatabaseencoding", fn() -> name, || Ok("UTF8")).stable(),
+    scalar!("pg_my_temp_schema", fn(Call) -> oid, |call| {
         let own = call.context.schema.namespace_named("pg_temp");
-        Ok(Value::Int(own.map_or(0, |it| it.oid().into())))
-    })
-    .stable(),
-    scalar("pg_get_userbyid", "oid -> name", |call, a| {
-        let oid = int(&a[0])?;
+        Ok(own.map_or(0, |it| it.oid().into()))
+    }).stable(),
+    scalar!("pg_get_userbyid", fn(Call, oid) -> raw<name>, |call, oid| {
         let found = u32::try_from(oid).ok();
         let name = found.and_then(|oid| names::role_name(oid, &call.context.catalog.users));
         Ok(name.map_or_else(|| Value::text(format!("unknown (OID={oid})")), Value::text))
-    })
-    .stable(),
+    }).stable(),
 ];
 
 fn schema(namespace: Namespace) -> Value {
     Value::text(namespace.name())
 }
 
-fn sleep(_: &Call<'_>, _: &[Value]) -> Result<Value> {
+fn sleep(_: &Value) -> Result<Value> {
     Err(Error::unsupported("pg_sleep() beside other expressions"))
 }
 
+#[rustfmt::skip]
 const TYPES: &[Definition] = &[
-    scalar("pg_typeof", "any -> regtype", |call, _| {
-        Ok(Value::Int(call.argument_type(0).oid().into()))
-    })
-    .lenient()
-    .stable(),
-    scalar("format_type", "oid int4 -> text", format_type)
-        .lenient()
-        .stable(),
-    scalar("oidvectortypes", "oidvector -> text", |call, a| {
-        let oids = array(&a[0])?.values.iter();
+    scalar!("pg_typeof", fn(Call, any) -> regtype, |call, _| {
+        Ok(i64::from(call.argument_type(0).oid()))
+    }).lenient().stable(),
+    scalar!("format_type", fn(Call, raw<oid>, raw<int4>) -> text, format_type).lenient().stable(),
+    scalar!("oidvectortypes", fn(Call, oidvector) -> text, |call, value| {
+        let oids = array(value)?.values.iter();
         let names = oids.map(|oid| Ok(type_names::of_oid(int(oid)?, call.context)));
-        Ok(Value::text(names.collect::<Result<Vec<_>>>()?.join(", ")))
-    })
-    .stable(),
-    scalar("to_regclass", "text -> regclass", |call, a| {
-        to_reg(call, a, &Type::Regclass)
-    })
-    .stable(),
-    scalar("to_regtype", "text -> regtype", |call, a| {
-        to_reg(call, a, &Type::Regtype)
-    })
-    .stable(),
-    scalar("to_regproc", "text -> regproc", |call, a| {
-        to_reg(call, a, &Type::Regproc)
-    })
-    .stable(),
-    scalar("to_regprocedure", "text -> regprocedure", |call, a| {
-        to_reg(call, a, &Type::Regprocedure)
-    })
-    .stable(),
-    scalar("to_regoperator", "text -> regoperator", |call, a| {
-        to_reg(call, a, &Type::Regoperator)
-    })
-    .stable(),
-    scalar("to_regrole", "text -> regrole", |call, a| {
-        to_reg(call, a, &Type::Regrole)
-    })
-    .stable(),
-    scalar("to_regnamespace", "text -> regnamespace", |call, a| {
-        to_reg(call, a, &Type::Regnamespace)
-    })
-    .stable(),
-    scalar("pg_collation_for", "any -> text", |call, _| {
+        Ok(names.collect::<Result<Vec<_>>>()?.join(", "))
+    }).stable(),
+    scalar!("to_regclass", fn(Call, text) -> regclass, |call, name| {
+        to_reg(call, name, &Type::Regclass)
+    }).stable(),
+    scalar!("to_regtype", fn(Call, text) -> regtype, |call, name| {
+        to_reg(call, name, &Type::Regtype)
+    }).stable(),
+    scalar!("to_regproc", fn(Call, text) -> regproc, |call, name| {
+        to_reg(call, name, &Type::Regproc)
+    }).stable(),
+    scalar!("to_regprocedure", fn(Call, text) -> regprocedure, |call, name| {
+        to_reg(call, name, &Type::Regprocedure)
+    }).stable(),
+    scalar!("to_regoperator", fn(Call, text) -> regoperator, |call, name| {
+        to_reg(call, name, &Type::Regoperator)
+    }).stable(),
+    scalar!("to_regrole", fn(Call, text) -> regrole, |call, name| {
+        to_reg(call, name, &Type::Regrole)
+    }).stable(),
+    scalar!("to_regnamespace", fn(Call, text) -> regnamespace, |call, name| {
+        to_reg(call, name, &Type::Regnamespace)
+    }).stable(),
+    scalar!("pg_collation_for", fn(Call, any) -> text, |call, _| {
         Ok(if call.argument_type(0).is_string() {
-            Value::text("\"C\"")
+            Some("\"C\"")
         } else {
-            Value::Null
+            None
         })
-    })
-    .lenient()
-    .stable(),
-    scalar("num_nulls", "variadic any -> int4", |_, a| {
-        Ok(Value::Int(
-            a.iter().filter(|value| value.is_null()).count() as i64
-        ))
-    })
-    .lenient(),
-    scalar("num_nonnulls", "variadic any -> int4", |_, a| {
-        Ok(Value::Int(
-            a.iter().filter(|value| !value.is_null()).count() as i64,
-        ))
-    })
-    .lenient(),
+    }).lenient().stable(),
+    scalar!("num_nulls", fn(variadic<any>) -> int4, |values| {
+        Ok(values.iter().filter(|value| value.is_null()).count() as i64)
+    }).lenient(),
+    scalar!("num_nonnulls", fn(variadic<any>) -> int4, |values| {
+        Ok(values.iter().filter(|value| !value.is_null()).count() as i64)
+    }).lenient(),
 ];
 
+#[rustfmt::skip]
 const VISIBLE: &[Definition] = &[
-    scalar("pg_table_is_visible", "oid -> bool", table_is_visible).stable(),
-    scalar("pg_type_is_visible", "oid -> bool", |call, a| {
-        let ty = type_names::with_oid(int(&a[0])?, call.context);
-        Ok(Value::Bool(ty.is_none_or(|ty| {
-            type_names::is_visible(&ty, call.context)
-        })))
-    })
-    .stable(),
-    scalar("pg_operator_is_visible", "oid -> bool", |call, a| {
-        let found = oids::operator_function(int(&a[0])?);
+    scalar!("pg_table_is_visible", fn(Call, oid) -> bool, table_is_visible).stable(),
+    scalar!("pg_type_is_visible", fn(Call, oid) -> bool, |call, oid| {
+        let ty = type_names::with_oid(oid, call.context);
+        Ok(ty.is_none_or(|ty| type_names::is_visible(&ty, call.context)))
+    }).stable(),
+    scalar!("pg_operator_is_visible", fn(Call, oid) -> raw<bool>, |call, oid| {
+        let found = oids::operator_function(oid);
         Ok(member_is_visible(call, found.map(|it| it.extension)))
-    })
-    .stable(),
-    scalar("pg_opclass_is_visible", "oid -> bool", |call, a| {
-        let oid = int(&a[0])?;
+    }).stable(),
+    scalar!("pg_opclass_is_visible", fn(Call, oid) -> raw<bool>, |call, oid| {
         let found = OperatorClass::all().find(|it| i64::from(it.oid) == oid);
         Ok(member_is_visible(call, found.map(|it| it.extension)))
-    })
-    .stable(),
-    scalar("pg_opfamily_is_visible", "oid -> bool", |call, a| {
-        let oid = int(&a[0])?;
+    }).stable(),
+    scalar!("pg_opfamily_is_visible", fn(Call, oid) -> raw<bool>, |call, oid| {
         let found = OperatorClass::all().find(|it| i64::from(it.family) == oid);
         Ok(member_is_visible(call, found.map(|it| it.extension)))
-    })
-    .stable(),
-    scalar("pg_collation_is_visible", "oid -> bool", yes).stable(),
-    scalar("pg_conversion_is_visible", "oid -> bool", yes).stable(),
-    scalar("pg_statistics_obj_is_visible", "oid -> bool", yes).stable(),
-    scalar("pg_ts_config_is_visible", "oid -> bool", yes).stable(),
-    scalar("pg_ts_dict_is_visible", "oid -> bool", yes).stable(),
-    scalar("pg_ts_parser_is_visible", "oid -> bool", yes).stable(),
-    scalar("pg_ts_template_is_visible", "oid -> bool", yes).stable(),
-    scalar("pg_is_other_temp_schema", "oid -> bool", |_, _| {
-        Ok(Value::Bool(false))
-    })
-    .stable(),
-    scalar("pg_relation_is_publishable", "regclass -> bool", yes).stable(),
+    }).stable(),
+    scalar!("pg_collation_is_visible", fn(oid) -> bool, yes).stable(),
+    scalar!("pg_conversion_is_visible", fn(oid) -> bool, yes).stable(),
+    scalar!("pg_statistics_obj_is_visible", fn(oid) -> bool, yes).stable(),
+    scalar!("pg_ts_config_is_visible", fn(oid) -> bool, yes).stable(),
+    scalar!("pg_ts_dict_is_visible", fn(oid) -> bool, yes).stable(),
+    scalar!("pg_ts_parser_is_visible", fn(oid) -> bool, yes).stable(),
+    scalar!("pg_ts_template_is_visible", fn(oid) -> bool, yes).stable(),
+    scalar!("pg_is_other_temp_schema", fn(oid) -> bool, |_| Ok(false)).stable(),
+    scalar!("pg_relation_is_publishable", fn(regclass) -> bool, yes).stable(),
 ];
 
 /// Functions about files and scans, for which there is no information.
 const UNKNOWN: &[Definition] = &[
     // As in PostgreSQL, the built-in tablespaces have no location.
-    scalar("pg_tablespace_location", "oid -> text", |_, _| {
-        Ok(Value::text(""))
-    })
-    .stable(),
-    scalar("pg_relation_filepath", "regclass -> text", null).stable(),
-    scalar("pg_relation_filenode", "regclass -> oid", null).stable(),
-    scalar("pg_stat_get_numscans", "oid -> int8", null).stable(),
+    scalar!("pg_tablespace_location", fn(oid) -> text, |_| { Ok("") }).stable(),
+    scalar!("pg_relation_filepath", fn(regclass) -> raw<text>, null).stable(),
+    scalar!("pg_relation_filenode", fn(regclass) -> raw<oid>, null).stable(),
+    scalar!("pg_stat_get_numscans", fn(oid) -> raw<int8>, null).stable(),
 ];
 
+#[rustfmt::skip]
 const SIZES: &[Definition] = &[
-    scalar("pg_size_pretty", "int8 -> text", |_, a| {
-        pretty_size(&Numeric::from_i64(int(&a[0])?))
-    }),
-    scalar("pg_size_pretty", "numeric -> text", |_, a| {
-        pretty_size(numeric(&a[0])?)
-    }),
+    scalar!("pg_size_pretty", fn(int8) -> text, |number| pretty_size(&Numeric::from_i64(number))),
+    scalar!("pg_size_pretty", fn(numeric) -> text, pretty_size),
 ];
 
-fn user(call: &Call<'_>, _: &[Value]) -> Result<Value> {
-    Ok(Value::Text(Arc::clone(&call.context.actor.name)))
+fn user(call: &Call<'_>) -> Result<Arc<str>> {
+    Ok(Arc::clone(&call.context.actor.name))
 }
 
-fn database(call: &Call<'_>, _: &[Value]) -> Result<Value> {
-    Ok(Value::Text(Arc::clone(&call.context.database)))
+fn database(call: &Call<'_>) -> Result<Arc<str>> {
+    Ok(Arc::clone(&call.context.database))
 }
 
 /// Whether an object of this extension, or of none, is found without its schema. NULL if there is no object.
@@ -255,25 +191,24 @@ fn member_is_visible(call: &Call<'_>, extension: Option<Option<&str>>) -> Value 
     prefix.map_or(Value::Null, |it| Value::Bool(it.is_empty()))
 }
 
-fn yes(_: &Call<'_>, _: &[Value]) -> Result<Value> {
-    Ok(Value::Bool(true))
+fn yes(_: i64) -> Result<bool> {
+    Ok(true)
 }
 
-fn null(_: &Call<'_>, _: &[Value]) -> Result<Value> {
+fn null(_: i64) -> Result<Value> {
     Ok(Value::Null)
 }
 
-fn setting(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let name = text(&arguments[0])?;
-    let missing_ok = matches!(arguments.get(1), Some(flag) if boolean(flag)?);
+fn setting(call: &Call<'_>, name: &str, missing_ok: Option<&Value>) -> Result<Option<Arc<str>>> {
+    let missing_ok = matches!(missing_ok, Some(flag) if boolean(flag)?);
     let changed = call
         .context
         .effects
         .as_ref()
         .and_then(|it| it.setting(name));
     match changed.or_else(|| call.context.variables.get(name)) {
-        Some(value) => Ok(Value::text(value)),
-        None if missing_ok => Ok(Value::Null),
+        Some(value) => Ok(Some(value.into())),
+        None if missing_ok => Ok(None),
         None => Err(Error::new(
             SqlState::UNDEFINED_OBJECT,
             format!("unrecognized configuration parameter \"{name}\""),
@@ -281,22 +216,22 @@ fn setting(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     }
 }
 
-fn format_type(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let oid = match &arguments[0] {
-        Value::Null => return Ok(Value::Null),
+fn format_type(call: &Call<'_>, type_oid: &Value, modifier: &Value) -> Result<Option<Arc<str>>> {
+    let oid = match type_oid {
+        Value::Null => return Ok(None),
         oid => int(oid)?,
     };
-    let modifier = match &arguments[1] {
+    let modifier = match modifier {
         Value::Null => None,
         modifier => Some(int(modifier)? as i32),
     };
     if oid == 0 {
-        return Ok(Value::text("-"));
+        return Ok(Some("-".into()));
     }
     let Some(ty) = type_names::with_oid(oid, call.context) else {
-        return Ok(Value::text(names::valueless_name(oid).unwrap_or("???")));
+        return Ok(Some(names::valueless_name(oid).unwrap_or("???").into()));
     };
-    Ok(Value::text(match modifier {
+    Ok(Some(Arc::from(match modifier {
         None => type_names::of_oid(oid, call.context),
         Some(modifier) => {
             let is_interval = matches!(ty.element(), Type::Interval(_));
@@ -309,32 +244,30 @@ fn format_type(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
                 None => shown,
             }
         }
-    }))
+    })))
 }
 
 /// Looks up a name. Returns NULL if there is no such object.
-fn to_reg(call: &Call<'_>, arguments: &[Value], ty: &Type) -> Result<Value> {
-    let name = text(&arguments[0])?;
+fn to_reg(call: &Call<'_>, name: &str, ty: &Type) -> Result<Option<i64>> {
     if matches!(ty, Type::Regrole | Type::Regnamespace)
         && super::names::split_name(name)?.len() != 1
     {
         return Err(Error::new(SqlState::INVALID_NAME, "invalid name syntax"));
     }
     match read_reg(name, ty, call.context) {
-        Ok(oid) => Ok(Value::Int(oid)),
+        Ok(oid) => Ok(Some(oid)),
         Err(error) if error.state() == SqlState::INVALID_NAME => Err(error),
-        Err(_) => Ok(Value::Null),
+        Err(_) => Ok(None),
     }
 }
 
-fn table_is_visible(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let visible = names::relation_is_visible(int(&arguments[0])?, call.context);
-    Ok(visible.map_or(Value::Null, Value::Bool))
+fn table_is_visible(call: &Call<'_>, oid: i64) -> Result<Option<bool>> {
+    Ok(names::relation_is_visible(oid, call.context))
 }
 
 /// Formats a number of bytes in the largest unit in which it is at least ten.
 /// Halves are rounded away from zero.
-fn pretty_size(bytes: &Numeric) -> Result<Value> {
+fn pretty_size(bytes: &Numeric) -> Result<String> {
     const UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];
     /// Sizes below this limit are printed in bytes. For larger units, the size
     /// is kept in half units, and the limit is twice as large.
@@ -349,7 +282,7 @@ fn pretty_size(bytes: &Numeric) -> Result<Value> {
                 let away = Numeric::from_i64(size.signum().into());
                 size = size.add(&away)?.div_trunc(&Numeric::from_i64(2))?;
             }
-            return Ok(Value::text(format!("{size} {unit}")));
+            return Ok(format!("{size} {unit}"));
         }
         // One additional bit is kept for rounding at the end.
         let divisor = if halves { 1024 } else { 512 };

@@ -13,10 +13,10 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::actor::Actor;
 use pyql_catalog::schema::Schema;
-use pyql_types::{Numeric, Type, Value, text};
+use pyql_types::{Numeric, Type, Value, hstore, text};
 
 use super::rows::all_rows;
-use super::{ArgumentTypes, Call, FunctionBody, resolve, signature};
+use super::{ArgumentTypes, Call, FunctionBody, resolve};
 use crate::coerce::{Strength, coerce};
 use crate::context::{Context, constant_context};
 use crate::evaluate::{NoScope, cast, evaluate};
@@ -164,17 +164,10 @@ impl Reader<'_> {
 }
 
 fn type_named(name: &str) -> Type {
-    let word = match name.strip_prefix('_') {
-        Some(element) => format!("{element}[]"),
-        None => name.to_owned(),
-    };
-    match signature::parse(&format!("{word} -> bool"))
-        .expect(name)
-        .arguments
-        .pop()
-    {
-        Some(super::Parameter::Of(ty)) => ty,
-        other => panic!("{name} is {other:?}"),
+    match name.strip_prefix('_').or(name.strip_suffix("[]")) {
+        Some(element) => Type::Array(Box::new(type_named(element))),
+        None if name == hstore::NAME => Type::Defined(hstore::definition()),
+        None => Type::named(name).expect(name),
     }
 }
 

@@ -7,49 +7,30 @@ use pyql_types::datetime::zone::Zone;
 use pyql_types::modifier;
 use pyql_types::{Interval, Type, Value};
 
-use super::arguments::{date, int, interval, text};
 use super::datetime::{date_part, extract, interval_zone};
-use super::definition::{Definition, scalar};
+use super::definition::{Definition, scalar, untyped};
 use super::{Call, Intrinsic};
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar("current_time", "-> timetz", current)
-        .stable()
-        .keyword(),
-    scalar("current_time", "int4 -> timetz", current)
-        .stable()
-        .keyword(),
-    scalar("extract", "text timetz -> numeric", extract).intrinsic(Intrinsic::Extract),
-    scalar("date_part", "text timetz -> float8", date_part),
-    scalar("timetz_pl_interval", "timetz interval -> timetz", |_, a| {
-        shifted(&a[0], interval(&a[1])?)
-    })
-    .operator("+"),
-    scalar("interval_pl_timetz", "interval timetz -> timetz", |_, a| {
-        shifted(&a[1], interval(&a[0])?)
-    })
-    .operator("+"),
-    scalar("timetz_mi_interval", "timetz interval -> timetz", |_, a| {
-        shifted(&a[0], interval(&a[1])?.neg()?)
-    })
-    .operator("-"),
-    scalar("datetimetz_pl", "date timetz -> timestamptz", |_, a| {
-        on_date(&a[0], &a[1])
-    })
-    .operator("+"),
-    scalar("timetzdate_pl", "timetz date -> timestamptz", |_, a| {
-        on_date(&a[1], &a[0])
-    })
-    .operator("+"),
-    scalar("timezone", "text timetz -> timetz", |call, a| {
-        in_zone(call, timetz(&a[1])?.utc(), &Zone::of(text(&a[0])?)?)
-    })
-    .stable()
-    .intrinsic(Intrinsic::AtTimeZone),
-    scalar("timezone", "interval timetz -> timetz", |call, a| {
-        in_zone(call, timetz(&a[1])?.utc(), &interval_zone(call, &a[0])?)
-    })
-    .intrinsic(Intrinsic::AtTimeZone),
+    scalar!("current_time", fn(Call, optional<int4>) -> timetz, current).stable().keyword(),
+    untyped!("extract", fn(text, timetz) -> numeric, extract).intrinsic(Intrinsic::Extract),
+    untyped!("date_part", fn(text, timetz) -> float8, date_part),
+    scalar!("timetz_pl_interval", fn(timetz, interval) -> timetz, shifted).operator("+"),
+    scalar!("interval_pl_timetz", fn(interval, timetz) -> timetz, |by, time| shifted(time, by))
+        .operator("+"),
+    scalar!("timetz_mi_interval", fn(timetz, interval) -> timetz, |time, interval| {
+        shifted(time, interval.neg()?)
+    }).operator("-"),
+    scalar!("datetimetz_pl", fn(date, timetz) -> timestamptz, on_date).operator("+"),
+    scalar!("timetzdate_pl", fn(timetz, date) -> timestamptz, |time, day| on_date(day, time))
+        .operator("+"),
+    scalar!("timezone", fn(Call, text, timetz) -> timetz, |call, zone, time| {
+        in_zone(call, timetz(time)?.utc(), &Zone::of(zone)?)
+    }).stable().intrinsic(Intrinsic::AtTimeZone),
+    scalar!("timezone", fn(Call, raw<interval>, timetz) -> timetz, |call, interval, time| {
+        in_zone(call, timetz(time)?.utc(), &interval_zone(call, interval)?)
+    }).intrinsic(Intrinsic::AtTimeZone),
 ]];
 
 fn timetz(value: &Value) -> Result<Timetz> {
@@ -59,10 +40,9 @@ fn timetz(value: &Value) -> Result<Timetz> {
     }
 }
 
-fn current(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn current(call: &Call<'_>, digits: Option<i64>) -> Result<Value> {
     let zone = Zone::of(&call.context.settings.time_zone)?;
     let now = in_zone(call, call.context.transaction_time, &zone)?;
-    let digits = arguments.first().map(int).transpose()?;
     modifier::fit(
         now,
         &Type::Timetz(digits.map(|it| it.clamp(0, 6) as u8)),
@@ -80,6 +60,6 @@ fn shifted(time: &Value, by: Interval) -> Result<Value> {
     Timetz::new(time_plus_interval(time.time(), &by), time.offset()).map(Value::Timetz)
 }
 
-fn on_date(day: &Value, time: &Value) -> Result<Value> {
-    date_plus_time(date(day)?, timetz(time)?.utc()).map(Value::Timestamptz)
+fn on_date(day: i32, time: &Value) -> Result<i64> {
+    date_plus_time(day, timetz(time)?.utc())
 }

@@ -8,16 +8,13 @@ use pyql_base::limits::{check_value, spend};
 use pyql_types::{Type, Value, unicode};
 
 use super::Call;
-use super::arguments::{float, text};
 use super::array::one_dimensional;
 use super::definition::{Definition, scalar};
 
-const NUMBER: &str = "text text -> float4";
-const TEST: &str = "text text -> bool";
-
+#[rustfmt::skip]
 pub(super) const TABLE: &[Definition] = &[
-    scalar("show_trgm", "text -> text[]", |_, a| {
-        let mut all: Vec<[u8; 3]> = distinct(&a[0])?.into_iter().map(compact).collect();
+    scalar!("show_trgm", fn(text) -> [text], |text| {
+        let mut all: Vec<[u8; 3]> = distinct(text)?.into_iter().map(compact).collect();
         // PostgreSQL sorts them as signed bytes.
         all.sort_unstable_by_key(|bytes| bytes.map(u8::cast_signed));
         Ok(one_dimensional(
@@ -25,73 +22,54 @@ pub(super) const TABLE: &[Definition] = &[
             all.into_iter().map(printed).collect(),
         ))
     }),
-    scalar("set_limit", "float4 -> float4", |call, a| {
-        let value = (float(&a[0])? as f32).to_string();
+    scalar!("set_limit", fn(Call, float4) -> float4, |call, x| {
+        let value = (x as f32).to_string();
         call.effects()?
             .set("pg_trgm.similarity_threshold", Some(&value), false)?;
-        Ok(a[0].clone())
-    })
-    .with_effects(),
-    scalar("show_limit", "-> float4", |call, _| {
-        Ok(real(Whole.threshold(call) as f32))
-    })
-    .stable(),
-    scalar("similarity", NUMBER, |_, a| {
-        Whole.similarity(&a[0], &a[1]).map(real)
+        Ok(x)
+    }).with_effects(),
+    scalar!("show_limit", fn(Call) -> float4, |call| Ok(f64::from(Whole.threshold(call) as f32)))
+        .stable(),
+    scalar!("similarity", fn(text, text) -> float4, |left, right| {
+        Whole.similarity(left, right).map(f64::from)
     }),
-    scalar("similarity_op", TEST, |call, a| {
-        Whole.is_similar(call, &a[0], &a[1])
-    })
-    .operator("%")
-    .stable(),
-    scalar("similarity_dist", NUMBER, |_, a| {
-        Whole.distance(&a[0], &a[1])
-    })
-    .operator("<->"),
-    scalar("word_similarity", NUMBER, |_, a| {
-        Part.similarity(&a[0], &a[1]).map(real)
+    scalar!("similarity_op", fn(Call, text, text) -> bool, |call, left, right| {
+        Whole.is_similar(call, left, right)
+    }).operator("%").stable(),
+    scalar!("similarity_dist", fn(text, text) -> float4, |left, right| Whole.distance(left, right))
+        .operator("<->"),
+    scalar!("word_similarity", fn(text, text) -> float4, |left, right| {
+        Part.similarity(left, right).map(f64::from)
     }),
-    scalar("word_similarity_op", TEST, |call, a| {
-        Part.is_similar(call, &a[0], &a[1])
-    })
-    .operator("<%")
-    .stable(),
-    scalar("word_similarity_dist_op", NUMBER, |_, a| {
-        Part.distance(&a[0], &a[1])
-    })
-    .operator("<<->"),
-    scalar("word_similarity_commutator_op", TEST, |call, a| {
-        Part.is_similar(call, &a[1], &a[0])
-    })
-    .operator("%>")
-    .stable(),
-    scalar("word_similarity_dist_commutator_op", NUMBER, |_, a| {
-        Part.distance(&a[1], &a[0])
-    })
-    .operator("<->>"),
-    scalar("strict_word_similarity", NUMBER, |_, a| {
-        Words.similarity(&a[0], &a[1]).map(real)
+    scalar!("word_similarity_op", fn(Call, text, text) -> bool, |call, left, right| {
+        Part.is_similar(call, left, right)
+    }).operator("<%").stable(),
+    scalar!("word_similarity_dist_op", fn(text, text) -> float4, |left, right| {
+        Part.distance(left, right)
+    }).operator("<<->"),
+    scalar!("word_similarity_commutator_op", fn(Call, text, text) -> bool, |call, left, right| {
+        Part.is_similar(call, right, left)
+    }).operator("%>").stable(),
+    scalar!("word_similarity_dist_commutator_op", fn(text, text) -> float4, |left, right| {
+        Part.distance(right, left)
+    }).operator("<->>"),
+    scalar!("strict_word_similarity", fn(text, text) -> float4, |left, right| {
+        Words.similarity(left, right).map(f64::from)
     }),
-    scalar("strict_word_similarity_op", TEST, |call, a| {
-        Words.is_similar(call, &a[0], &a[1])
-    })
-    .operator("<<%")
-    .stable(),
-    scalar("strict_word_similarity_dist_op", NUMBER, |_, a| {
-        Words.distance(&a[0], &a[1])
-    })
-    .operator("<<<->"),
-    scalar("strict_word_similarity_commutator_op", TEST, |call, a| {
-        Words.is_similar(call, &a[1], &a[0])
-    })
-    .operator("%>>")
-    .stable(),
-    scalar(
-        "strict_word_similarity_dist_commutator_op",
-        NUMBER,
-        |_, a| Words.distance(&a[1], &a[0]),
-    )
-    .operator("<->>>"),
+    scalar!("strict_word_similarity_op", fn(Call, text, text) -> bool, |call, left, right| {
+        Words.is_similar(call, left, right)
+    }).operator("<<%").stable(),
+    scalar!("strict_word_similarity_dist_op", fn(text, text) -> float4, |left, right| {
+        Words.distance(left, right)
+    }).operator("<<<->"),
+    scalar!(
+        "strict_word_similarity_commutator_op",
+        fn(Call, text, text) -> bool,
+        |call, left, right| Words.is_similar(call, right, left),
+    ).operator("%>>").stable(),
+    scalar!("strict_word_similarity_dist_commutator_op", fn(text, text) -> float4, |left, right| {
+        Words.distance(right, left)
+    }).operator("<->>>"),
 ];
 
 /// The work that adding a trigram to a set counts as.
@@ -110,7 +88,7 @@ enum Extent {
 }
 
 impl Extent {
-    fn similarity(self, first: &Value, second: &Value) -> Result<f32> {
+    fn similarity(self, first: &str, second: &str) -> Result<f32> {
         let wanted = distinct(first)?;
         if self != Whole {
             return self.best_part(&wanted, &trigrams(second)?);
@@ -144,13 +122,13 @@ impl Extent {
         Ok(best)
     }
 
-    fn distance(self, first: &Value, second: &Value) -> Result<Value> {
-        Ok(real(1.0 - self.similarity(first, second)?))
+    fn distance(self, first: &str, second: &str) -> Result<f64> {
+        Ok(f64::from(1.0 - self.similarity(first, second)?))
     }
 
-    fn is_similar(self, call: &Call<'_>, first: &Value, second: &Value) -> Result<Value> {
+    fn is_similar(self, call: &Call<'_>, first: &str, second: &str) -> Result<bool> {
         let similarity = f64::from(self.similarity(first, second)?);
-        Ok(Value::Bool(similarity >= self.threshold(call)))
+        Ok(similarity >= self.threshold(call))
     }
 
     fn threshold(self, call: &Call<'_>) -> f64 {
@@ -165,8 +143,7 @@ impl Extent {
 }
 
 /// The trigrams of a text in order. Each word has two blanks before it and one after it.
-fn trigrams(value: &Value) -> Result<Vec<Trigram>> {
-    let text = text(value)?;
+fn trigrams(text: &str) -> Result<Vec<Trigram>> {
     check_value(text.chars().count() * size_of::<Trigram>())?;
     let mut all = Vec::new();
     let mut last = [' '; 3];
@@ -210,7 +187,7 @@ fn printed(bytes: [u8; 3]) -> Value {
     Value::text(format!("0x{first:02x}{second:02x}{third:02x}"))
 }
 
-fn distinct(value: &Value) -> Result<BTreeSet<Trigram>> {
+fn distinct(value: &str) -> Result<BTreeSet<Trigram>> {
     let mut set = BTreeSet::new();
     for trigram in trigrams(value)? {
         spend(TRIGRAM_UNITS)?;
@@ -221,8 +198,4 @@ fn distinct(value: &Value) -> Result<BTreeSet<Trigram>> {
 
 fn ratio(shared: usize, one: &BTreeSet<Trigram>, other: &BTreeSet<Trigram>) -> f32 {
     shared as f32 / (one.len() + other.len() - shared).max(1) as f32
-}
-
-fn real(number: f32) -> Value {
-    Value::Float(number.into())
 }

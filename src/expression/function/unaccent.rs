@@ -4,26 +4,20 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{check_value, spend};
-use pyql_types::Value;
 use unicode_normalization::char::{decompose_canonical, decompose_compatible};
 
-use super::arguments::text;
 use super::definition::{Definition, scalar};
 
+#[rustfmt::skip]
 pub(super) const TABLE: &[Definition] = &[
-    scalar("unaccent", "text -> text", |_, a| unaccent(text(&a[0])?))
-        .stable()
-        .immutable_for_plain_types(),
-    scalar("unaccent", "text text -> text", |_, a| {
-        let dictionary = text(&a[0])?;
-        if &**dictionary != "unaccent" && !dictionary.ends_with(".unaccent") {
+    scalar!("unaccent", fn(text) -> text, unaccent).stable().immutable_for_plain_types(),
+    scalar!("unaccent", fn(text, text) -> text, |dictionary, text| {
+        if dictionary != "unaccent" && !dictionary.ends_with(".unaccent") {
             let message = format!("text search dictionary \"{dictionary}\" does not exist");
             return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));
         }
-        unaccent(text(&a[1])?)
-    })
-    .stable()
-    .immutable_for_plain_types(),
+        unaccent(text)
+    }).stable().immutable_for_plain_types(),
 ];
 
 /// Characters without a suitable decomposition, each followed by its replacement and `;`.
@@ -35,7 +29,7 @@ const REPLACED: &str = "ÆAE;æae;ÐD;ðd;ØO;øo;ÞTH;þth;ßss;ẞSS;ĐD;đd;�
 /// The work that one character counts as.
 const CHARACTER_UNITS: usize = 16;
 
-fn unaccent(text: &str) -> Result<Value> {
+fn unaccent(text: &str) -> Result<String> {
     check_value(text.len() * 2)?;
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {
@@ -48,7 +42,7 @@ fn unaccent(text: &str) -> Result<Value> {
             decompose(character, &mut out);
         }
     }
-    Ok(Value::text(out))
+    Ok(out)
 }
 
 fn decompose(character: char, out: &mut String) {

@@ -14,28 +14,21 @@ use pyql_types::array::check_size;
 use pyql_types::{Array, Type, Value, row_bytes};
 
 use super::arguments::int;
-use super::definition::{Definition, aggregate, scalar};
+use super::definition::{Definition, aggregate, untyped};
 use super::{Accumulator, ArgumentTypes, Call, FunctionBody, FunctionRef, registry};
 use crate::invocation::Invocation;
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    aggregate("pyql_gather", "variadic any -> record[]", |_| {
-        Box::new(Gathered::default())
-    })
-    .lenient()
-    .unlisted(),
-    scalar("pyql_aggregate", FOLD, |call, a| fold(call, a, true))
-        .lenient()
-        .stable()
-        .unlisted(),
+    aggregate!("pyql_gather", fn(variadic<any>) -> [record], |_| Box::new(Gathered::default()))
+        .lenient().unlisted(),
+    untyped!("pyql_aggregate", fn(oid, any, variadic<any>) -> text, |call, a| fold(call, a, true))
+        .lenient().stable().unlisted(),
     // The caller passes its result to a final function that needs the session.
-    scalar("pyql_aggregate_state", FOLD, |call, a| fold(call, a, false))
-        .lenient()
-        .stable()
-        .unlisted(),
+    untyped!("pyql_aggregate_state", fn(oid, any, variadic<any>) -> text, |call, a| {
+        fold(call, a, false)
+    }).lenient().stable().unlisted(),
 ]];
-
-const FOLD: &str = "oid any variadic any -> text";
 
 /// The work that one row counts as, besides that of the functions.
 const ROW_UNITS: usize = 64;

@@ -5,14 +5,15 @@ use pyql_base::limits::spend;
 use pyql_types::{Type, Value};
 
 use super::arguments::text;
-use super::definition::{Definition, scalar};
+use super::definition::{Definition, untyped};
 use super::{ArgumentTypes, Call, FunctionBody, Intrinsic, json_build, string, system, template};
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] =
-    &[&[scalar("pyql_spread", "text variadic any -> text", spread)
-        .lenient()
-        .stable()
-        .unlisted()]];
+    &[&[
+        untyped!("pyql_spread", fn(text, variadic<any>) -> text, spread)
+            .lenient().stable().unlisted(),
+    ]];
 
 /// The topics that have functions of any number of any values.
 const TOPICS: [&[&[Definition]]; 4] = [
@@ -30,12 +31,7 @@ fn spread(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     };
     let name = &**text(name)?;
     let mut all = TOPICS.into_iter().flatten().copied().flatten();
-    let signature = if before.is_empty() {
-        "variadic any"
-    } else {
-        "text variadic any"
-    };
-    let found = all.find(|it| it.name == name && it.signature.starts_with(signature));
+    let found = all.find(|it| it.name == name && it.variadic_index() == Some(before.len().min(1)));
     let found = found.ok_or_else(unknown)?;
     let FunctionBody::Scalar(body) = found.body else {
         return Err(unknown());

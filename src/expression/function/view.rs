@@ -5,40 +5,37 @@ use pyql_catalog::trigger::Event;
 use pyql_types::Value;
 use pyql_types::id::{ColumnId, TableId};
 
-use super::arguments::{int, text};
-use super::definition::{Definition, scalar};
+use super::arguments::int;
+use super::definition::{Definition, scalar, untyped};
 use super::{Call, names, shown};
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar("pg_get_viewdef", "oid -> text", by_oid).stable(),
-    scalar("pg_get_viewdef", "oid bool -> text", by_oid).stable(),
-    scalar("pg_get_viewdef", "oid int4 -> text", by_oid).stable(),
-    scalar("pg_get_viewdef", "text -> text", by_name).stable(),
-    scalar("pg_get_viewdef", "text bool -> text", by_name).stable(),
-    scalar("pg_get_ruledef", "oid -> text", rule).stable(),
-    scalar("pg_get_ruledef", "oid bool -> text", rule).stable(),
-    scalar("pg_relation_is_updatable", "regclass bool -> int4", events).stable(),
-    scalar(
-        "pg_column_is_updatable",
-        "regclass int2 bool -> bool",
-        is_assignable,
-    )
-    .stable(),
+    untyped!("pg_get_viewdef", fn(oid, optional<bool>) -> text, by_oid).stable(),
+    untyped!("pg_get_viewdef", fn(oid, int4) -> text, by_oid).stable(),
+    scalar!("pg_get_viewdef", fn(Call, text, optional<raw<bool>>) -> raw<text>, by_name).stable(),
+    scalar!("pg_get_ruledef", fn(Call, oid, optional<raw<bool>>) -> text, rule).stable(),
+    scalar!("pg_relation_is_updatable", fn(Call, regclass, raw<bool>) -> int4, events).stable(),
+    scalar!("pg_column_is_updatable", fn(Call, regclass, int2, raw<bool>) -> bool, is_assignable)
+        .stable(),
 ]];
 
-fn relation(oid: &Value) -> Result<TableId> {
-    Ok(TableId(u32::try_from(int(oid)?).unwrap_or_default()))
+fn relation(oid: i64) -> Result<TableId> {
+    Ok(TableId(u32::try_from(oid).unwrap_or_default()))
 }
 
 fn by_oid(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    Ok(definition(call, relation(&arguments[0])?, arguments.get(1)))
+    Ok(definition(
+        call,
+        relation(int(&arguments[0])?)?,
+        arguments.get(1),
+    ))
 }
 
-fn by_name(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let name = text(&arguments[0])?;
+fn by_name(call: &Call<'_>, name: &str, style: Option<&Value>) -> Result<Value> {
     let oid =
         names::relation_oid(name, call.context)?.ok_or_else(|| names::unknown_relation(name))?;
-    Ok(definition(call, TableId(oid), arguments.get(1)))
+    Ok(definition(call, TableId(oid), style))
 }
 
 fn definition(call: &Call<'_>, id: TableId, style: Option<&Value>) -> Value {
@@ -52,31 +49,30 @@ fn definition(call: &Call<'_>, id: TableId, style: Option<&Value>) -> Value {
     })
 }
 
-fn rule(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn rule(call: &Call<'_>, oid: i64, is_pretty: Option<&Value>) -> Result<Option<String>> {
     let schema = &call.context.schema;
-    let oid = int(&arguments[0])?;
     let view = schema.views.values().find(|it| i64::from(it.rule.0) == oid);
     let Some((view, heading)) = view.and_then(|it| Some((it, schema.heading(it.id)?))) else {
-        return Ok(Value::Null);
+        return Ok(None);
     };
-    let pretty = arguments.get(1) == Some(&Value::Bool(true));
+    let pretty = is_pretty == Some(&Value::Bool(true));
     let name = if pretty {
         names::shown_name(heading.namespace, &heading.name, call.context)
     } else {
         names::full_name(heading.namespace, &heading.name)
     };
     let query = shown::view_query(view, call.context, pretty, 0);
-    Ok(Value::text(format!(
+    Ok(Some(format!(
         "CREATE RULE \"_RETURN\" AS\n    ON SELECT TO {name} DO INSTEAD {query}"
     )))
 }
 
 /// Returns a bit for each kind of write that a relation takes.
-fn events(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn events(call: &Call<'_>, oid: i64, with_triggers: &Value) -> Result<i64> {
     let schema = &call.context.schema;
-    let id = relation(&arguments[0])?;
+    let id = relation(oid)?;
     let by_trigger =
-        |event| arguments[1] == Value::Bool(true) && schema.has_instead_trigger(id, event);
+        |event| *with_triggers == Value::Bool(true) && schema.has_instead_trigger(id, event);
     let kinds = [
         (4, schema.is_insertable(id) || by_trigger(Event::Update)),
         (8, schema.is_insertable(id) || by_trigger(Event::Insert)),
@@ -85,19 +81,15 @@ fn events(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             schema.is_writable(id, None) || by_trigger(Event::Delete),
         ),
     ];
-    Ok(Value::Int(
-        kinds.iter().filter(|it| it.1).map(|it| it.0).sum(),
-    ))
+    Ok(kinds.iter().filter(|it| it.1).map(|it| it.0).sum())
 }
 
-fn is_assignable(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let id = relation(&arguments[0])?;
-    let number = u16::try_from(int(&arguments[1])?);
+fn is_assignable(call: &Call<'_>, oid: i64, column: i64, with_triggers: &Value) -> Result<bool> {
+    let id = relation(oid)?;
+    let number = u16::try_from(column);
     let schema = &call.context.schema;
     let events = [Event::Update, Event::Delete];
-    let by_triggers = arguments[2] == Value::Bool(true)
+    let by_triggers = *with_triggers == Value::Bool(true)
         && events.iter().all(|it| schema.has_instead_trigger(id, *it));
-    Ok(Value::Bool(number.is_ok_and(|it| {
-        by_triggers || schema.is_writable(id, Some(ColumnId(it)))
-    })))
+    Ok(number.is_ok_and(|it| by_triggers || schema.is_writable(id, Some(ColumnId(it)))))
 }

@@ -6,30 +6,23 @@ use pyql_types::{Numeric, Value};
 
 use super::definition::{Definition, scalar, window};
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    window("row_number", "-> int8"),
-    window("rank", "-> int8"),
-    window("dense_rank", "-> int8"),
-    window("percent_rank", "-> float8"),
-    window("cume_dist", "-> float8"),
-    window("ntile", "int4 -> int4"),
-    window("lag", "anyelement -> anyelement"),
-    window("lag", "anyelement int4 -> anyelement"),
-    window("lag", "anycompatible int4 anycompatible -> anycompatible"),
-    window("lead", "anyelement -> anyelement"),
-    window("lead", "anyelement int4 -> anyelement"),
-    window("lead", "anycompatible int4 anycompatible -> anycompatible"),
-    window("first_value", "anyelement -> anyelement"),
-    window("last_value", "anyelement -> anyelement"),
-    window("nth_value", "anyelement int4 -> anyelement"),
-    scalar("pyql_millionths", "numeric -> int8", |_, a| {
-        millionths(&a[0]).map(Value::Int)
-    })
-    .unlisted(),
-    scalar("pyql_millionths", "interval -> int8", |_, a| {
-        millionths(&a[0]).map(Value::Int)
-    })
-    .unlisted(),
+    window!("row_number", fn() -> int8),
+    window!("rank", fn() -> int8),
+    window!("dense_rank", fn() -> int8),
+    window!("percent_rank", fn() -> float8),
+    window!("cume_dist", fn() -> float8),
+    window!("ntile", fn(int4) -> int4),
+    window!("lag", fn(anyelement, optional<int4>) -> anyelement),
+    window!("lag", fn(anycompatible, int4, anycompatible) -> anycompatible),
+    window!("lead", fn(anyelement, optional<int4>) -> anyelement),
+    window!("lead", fn(anycompatible, int4, anycompatible) -> anycompatible),
+    window!("first_value", fn(anyelement) -> anyelement),
+    window!("last_value", fn(anyelement) -> anyelement),
+    window!("nth_value", fn(anyelement, int4) -> anyelement),
+    scalar!("pyql_millionths", fn(raw<numeric>) -> int8, millionths).unlisted(),
+    scalar!("pyql_millionths", fn(raw<interval>) -> int8, millionths).unlisted(),
 ]];
 
 /// Converts a number or an interval to an integer, with which an engine can compute the bounds of

@@ -12,57 +12,50 @@ use pyql_types::packed::jsonpath::Path;
 use pyql_types::{Value, json};
 
 use super::arguments::text;
-use super::definition::{Definition, rows, scalar};
+use super::definition::{Definition, untyped, untyped_rows};
 use super::memo::Memo;
 use super::rows::one_column;
 
 use walk::{Walk, count, is_of_data};
 
-/// Defines a function with and without its optional arguments.
+/// Defines a function whose optional arguments are the variables and `silent`.
 macro_rules! with_options {
-    ($kind:ident, $name:literal, $result:literal, $body:expr) => {
-        &[
-            $kind($name, concat!("jsonb jsonpath -> ", $result), $body),
-            $kind($name, concat!("jsonb jsonpath jsonb -> ", $result), $body),
-            $kind(
-                $name,
-                concat!("jsonb jsonpath jsonb bool -> ", $result),
-                $body,
-            ),
-        ]
+    ($kind:ident, $name:literal, $result:ident, $body:expr) => {
+        &[$kind!(
+            $name,
+            fn(jsonb, jsonpath, optional<jsonb>, optional<bool>) -> $result,
+            $body
+        )]
     };
 }
 
+#[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[
-    with_options!(scalar, "jsonb_path_exists", "bool", |_, a| exists(
+    with_options!(untyped, "jsonb_path_exists", bool, |_, a| exists(
         a,
         is_silent(a)
     )),
-    with_options!(scalar, "jsonb_path_match", "bool", |_, a| holds(
+    with_options!(untyped, "jsonb_path_match", bool, |_, a| holds(
         a,
         is_silent(a)
     )),
-    with_options!(rows, "jsonb_path_query", "jsonb", |_, a| {
+    with_options!(untyped_rows, "jsonb_path_query", jsonb, |_, a| {
         one_column(query(a, is_silent(a))?.into_iter().map(jsonb))
     }),
-    with_options!(scalar, "jsonb_path_query_array", "jsonb", |_, a| {
+    with_options!(untyped, "jsonb_path_query_array", jsonb, |_, a| {
         Ok(jsonb(format!("[{}]", query(a, is_silent(a))?.join(", "))))
     }),
-    with_options!(scalar, "jsonb_path_query_first", "jsonb", |_, a| {
+    with_options!(untyped, "jsonb_path_query_first", jsonb, |_, a| {
         Ok(query(a, is_silent(a))?
             .into_iter()
             .next()
             .map_or(Value::Null, jsonb))
     }),
     &[
-        scalar("jsonb_path_exists_opr", "jsonb jsonpath -> bool", |_, a| {
-            exists(a, true)
-        })
-        .operator("@?"),
-        scalar("jsonb_path_match_opr", "jsonb jsonpath -> bool", |_, a| {
-            holds(a, true)
-        })
-        .operator("@@"),
+        untyped!("jsonb_path_exists_opr", fn(jsonb, jsonpath) -> bool, |_, a| exists(a, true))
+            .operator("@?"),
+        untyped!("jsonb_path_match_opr", fn(jsonb, jsonpath) -> bool, |_, a| holds(a, true))
+            .operator("@@"),
     ],
 ];
 

@@ -10,7 +10,6 @@ use pyql_types::{Array, Type, Value};
 
 use super::similar::{parts, similar_to_escape};
 use super::{Expression, Match, find_all};
-use crate::function::arguments::{int, text};
 use crate::function::definition::{Definition, rows, scalar};
 use crate::function::rows::one_column;
 use crate::function::string::{check_length, padded};
@@ -18,150 +17,107 @@ use crate::function::{Call, Intrinsic};
 
 pub(in crate::function) const TABLES: &[&[Definition]] = &[OPERATORS, FUNCTIONS];
 
+#[rustfmt::skip]
 const OPERATORS: &[Definition] = &[
-    scalar("textregexeq", "text text -> bool", |call, a| {
-        test(call, a, false, true)
-    })
-    .operator("~"),
-    scalar("textregexne", "text text -> bool", |call, a| {
-        test(call, a, false, false)
-    })
-    .operator("!~"),
-    scalar("texticregexeq", "text text -> bool", |call, a| {
-        test(call, a, true, true)
-    })
-    .operator("~*"),
-    scalar("texticregexne", "text text -> bool", |call, a| {
-        test(call, a, true, false)
-    })
-    .operator("!~*"),
-    scalar("nameregexeq", "name text -> bool", |call, a| {
-        test(call, a, false, true)
-    })
-    .operator("~"),
-    scalar("nameregexne", "name text -> bool", |call, a| {
-        test(call, a, false, false)
-    })
-    .operator("!~"),
-    scalar("nameicregexeq", "name text -> bool", |call, a| {
-        test(call, a, true, true)
-    })
-    .operator("~*"),
-    scalar("nameicregexne", "name text -> bool", |call, a| {
-        test(call, a, true, false)
-    })
-    .operator("!~*"),
-    scalar("bpcharregexeq", "bpchar text -> bool", |call, a| {
-        test(call, a, false, true)
-    })
-    .operator("~"),
-    scalar("bpcharregexne", "bpchar text -> bool", |call, a| {
-        test(call, a, false, false)
-    })
-    .operator("!~"),
-    scalar("bpcharicregexeq", "bpchar text -> bool", |call, a| {
-        test(call, a, true, true)
-    })
-    .operator("~*"),
-    scalar("bpcharicregexne", "bpchar text -> bool", |call, a| {
-        test(call, a, true, false)
-    })
-    .operator("!~*"),
+    scalar!("textregexeq", fn(Call, raw<text>, text) -> bool, |call, source, pattern| {
+        test(call, source, pattern, false, true)
+    }).operator("~"),
+    scalar!("textregexne", fn(Call, raw<text>, text) -> bool, |call, source, pattern| {
+        test(call, source, pattern, false, false)
+    }).operator("!~"),
+    scalar!("texticregexeq", fn(Call, raw<text>, text) -> bool, |call, source, pattern| {
+        test(call, source, pattern, true, true)
+    }).operator("~*"),
+    scalar!("texticregexne", fn(Call, raw<text>, text) -> bool, |call, source, pattern| {
+        test(call, source, pattern, true, false)
+    }).operator("!~*"),
+    scalar!("nameregexeq", fn(Call, raw<name>, text) -> bool, |call, source, pattern| {
+        test(call, source, pattern, false, true)
+    }).operator("~"),
+    scalar!("nameregexne", fn(Call, raw<name>, text) -> bool, |call, source, pattern| {
+        test(call, source, pattern, false, false)
+    }).operator("!~"),
+    scalar!("nameicregexeq", fn(Call, raw<name>, text) -> bool, |call, source, pattern| {
+        test(call, source, pattern, true, true)
+    }).operator("~*"),
+    scalar!("nameicregexne", fn(Call, raw<name>, text) -> bool, |call, source, pattern| {
+        test(call, source, pattern, true, false)
+    }).operator("!~*"),
+    scalar!("bpcharregexeq", fn(Call, raw<bpchar>, text) -> bool, |call, source, pattern| {
+        test(call, source, pattern, false, true)
+    }).operator("~"),
+    scalar!("bpcharregexne", fn(Call, raw<bpchar>, text) -> bool, |call, source, pattern| {
+        test(call, source, pattern, false, false)
+    }).operator("!~"),
+    scalar!("bpcharicregexeq", fn(Call, raw<bpchar>, text) -> bool, |call, source, pattern| {
+        test(call, source, pattern, true, true)
+    }).operator("~*"),
+    scalar!("bpcharicregexne", fn(Call, raw<bpchar>, text) -> bool, |call, source, pattern| {
+        test(call, source, pattern, true, false)
+    }).operator("!~*"),
 ];
 
+#[rustfmt::skip]
 const FUNCTIONS: &[Definition] = &[
-    scalar("regexp_like", "text text -> bool", |_, a| like(a)),
-    scalar("regexp_like", "text text text -> bool", |_, a| like(a)),
-    scalar("regexp_match", "text text -> text[]", first_match),
-    scalar("regexp_match", "text text text -> text[]", first_match),
-    rows("regexp_matches", "text text -> text[]", all_matches),
-    rows("regexp_matches", "text text text -> text[]", all_matches),
-    scalar("regexp_replace", "text text text -> text", replace),
-    scalar("regexp_replace", "text text text text -> text", replace),
-    scalar(
+    scalar!("regexp_like", fn(text, text, optional<text>) -> bool, like),
+    scalar!("regexp_match", fn(text, text, optional<text>) -> [text], first_match),
+    rows!("regexp_matches", fn(text, text, optional<text>) -> [text], all_matches),
+    scalar!("regexp_replace", fn(text, text, text, optional<text>) -> text, replace),
+    scalar!(
         "regexp_replace",
-        "text text text int4 -> text",
+        fn(text, text, text, int4, optional<int4>, optional<text>) -> text,
         replace_from,
     ),
-    scalar(
-        "regexp_replace",
-        "text text text int4 int4 -> text",
-        replace_from,
-    ),
-    scalar(
-        "regexp_replace",
-        "text text text int4 int4 text -> text",
-        replace_from,
-    ),
-    scalar("regexp_count", "text text -> int4", count),
-    scalar("regexp_count", "text text int4 -> int4", count),
-    scalar("regexp_count", "text text int4 text -> int4", count),
-    scalar("regexp_substr", "text text -> text", substr),
-    scalar("regexp_substr", "text text int4 -> text", substr),
-    scalar("regexp_substr", "text text int4 int4 -> text", substr),
-    scalar("regexp_substr", "text text int4 int4 text -> text", substr),
-    scalar(
+    scalar!("regexp_count", fn(text, text, optional<int4>, optional<text>) -> int4, count),
+    scalar!(
         "regexp_substr",
-        "text text int4 int4 text int4 -> text",
-        substr,
+        fn(text, text, optional<int4>, optional<int4>, optional<text>, optional<int4>) -> raw<text>,
+        substr
     ),
-    scalar("regexp_instr", "text text -> int4", instr),
-    scalar("regexp_instr", "text text int4 -> int4", instr),
-    scalar("regexp_instr", "text text int4 int4 -> int4", instr),
-    scalar("regexp_instr", "text text int4 int4 int4 -> int4", instr),
-    scalar(
+    scalar!(
         "regexp_instr",
-        "text text int4 int4 int4 text -> int4",
-        instr,
+        fn(
+            text,
+            text,
+            optional<int4>,
+            optional<int4>,
+            optional<int4>,
+            optional<text>,
+            optional<int4>,
+        ) -> int4,
+        instr
     ),
-    scalar(
-        "regexp_instr",
-        "text text int4 int4 int4 text int4 -> int4",
-        instr,
-    ),
-    scalar(
-        "regexp_split_to_array",
-        "text text -> text[]",
-        split_to_array,
-    ),
-    scalar(
-        "regexp_split_to_array",
-        "text text text -> text[]",
-        split_to_array,
-    ),
-    rows("regexp_split_to_table", "text text -> text", split_to_rows),
-    rows(
-        "regexp_split_to_table",
-        "text text text -> text",
-        split_to_rows,
-    ),
-    scalar("substring", "text text -> text", substring).intrinsic(Intrinsic::Substring),
-    scalar("substring", "text text text -> text", substring_similar)
+    scalar!("regexp_split_to_array", fn(text, text, optional<text>) -> [text], split_to_array),
+    rows!("regexp_split_to_table", fn(text, text, optional<text>) -> text, split_to_rows),
+    scalar!("substring", fn(text, text) -> text, substring).intrinsic(Intrinsic::Substring),
+    scalar!("substring", fn(text, text, text) -> text, substring_similar)
         .intrinsic(Intrinsic::Substring),
-    scalar("similar_to_escape", "text -> text", |_, a| {
-        similar_to_escape(text(&a[0])?, Some("\\"))
+    scalar!("similar_to_escape", fn(text) -> raw<text>, |source| {
+        similar_to_escape(source, Some("\\"))
     }),
-    scalar("similar_to_escape", "text text -> text", |_, a| {
-        similar_to_escape(text(&a[0])?, Some(text(&a[1])?))
+    scalar!("similar_to_escape", fn(text, text) -> raw<text>, |source, pattern| {
+        similar_to_escape(source, Some(pattern))
     }),
 ];
 
-fn test(call: &Call<'_>, arguments: &[Value], ignore_case: bool, wanted: bool) -> Result<Value> {
+fn test(
+    call: &Call<'_>,
+    source: &Value,
+    pattern: &str,
+    ignore_case: bool,
+    wanted: bool,
+) -> Result<bool> {
     let flags = Flags {
         ignore_case,
         ..Flags::default()
     };
-    let source = padded(call, &arguments[0], 0)?;
-    let expression = Expression::get(text(&arguments[1])?, flags, &source)?;
-    Ok(Value::Bool(expression.is_match(&source) == wanted))
+    let source = padded(call, source, 0)?;
+    let expression = Expression::get(pattern, flags, &source)?;
+    Ok(expression.is_match(&source) == wanted)
 }
 
-/// Returns the flags from an argument, or the default flags if it is missing.
-fn flags(arguments: &[Value], place: usize) -> Result<Flags> {
-    match arguments.get(place) {
-        Some(value) => Flags::parse(text(value)?),
-        None => Ok(Flags::default()),
-    }
+fn parse_flags(letters: Option<&str>) -> Result<Flags> {
+    letters.map_or(Ok(Flags::default()), Flags::parse)
 }
 
 fn without_global(function: &str, flags: Flags) -> Result<Flags> {
@@ -175,11 +131,10 @@ fn without_global(function: &str, flags: Flags) -> Result<Flags> {
     }
 }
 
-fn like(arguments: &[Value]) -> Result<Value> {
-    let flags = without_global("regexp_like", flags(arguments, 2)?)?;
-    let source = text(&arguments[0])?;
-    let expression = Expression::get(text(&arguments[1])?, flags, source)?;
-    Ok(Value::Bool(expression.is_match(source)))
+fn like(source: &str, pattern: &str, letters: Option<&str>) -> Result<bool> {
+    let flags = without_global("regexp_like", parse_flags(letters)?)?;
+    let expression = Expression::get(pattern, flags, source)?;
+    Ok(expression.is_match(source))
 }
 
 fn array(values: Vec<Value>) -> Value {
@@ -197,24 +152,22 @@ fn captured(expression: &Expression, source: &str, found: &Match) -> Value {
     array(groups.collect())
 }
 
-fn first_match(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let flags = flags(arguments, 2)?;
+fn first_match(source: &str, pattern: &str, letters: Option<&str>) -> Result<Value> {
+    let flags = parse_flags(letters)?;
     if flags.global {
         return Err(without_global("regexp_match", flags)
             .err()
             .unwrap_or_else(|| Error::internal("the global option was refused"))
             .hint("Use the regexp_matches function instead."));
     }
-    let source = text(&arguments[0])?;
-    let expression = Expression::get(text(&arguments[1])?, flags, source)?;
+    let expression = Expression::get(pattern, flags, source)?;
     let found = expression.find(source, 0)?;
     Ok(found.map_or(Value::Null, |found| captured(&expression, source, &found)))
 }
 
-fn all_matches(_: &Call<'_>, arguments: &[Value]) -> Result<Vec<Vec<Value>>> {
-    let flags = flags(arguments, 2)?;
-    let source = text(&arguments[0])?;
-    let expression = Expression::get(text(&arguments[1])?, flags, source)?;
+fn all_matches(source: &str, pattern: &str, letters: Option<&str>) -> Result<Vec<Vec<Value>>> {
+    let flags = parse_flags(letters)?;
+    let expression = Expression::get(pattern, flags, source)?;
     let limit = if flags.global { usize::MAX } else { 1 };
     let found = find_all(&expression, source, 0, limit)?;
     let row = |found| {
@@ -224,23 +177,21 @@ fn all_matches(_: &Call<'_>, arguments: &[Value]) -> Result<Vec<Vec<Value>>> {
     found.iter().map(row).collect()
 }
 
-fn substring(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let source = text(&arguments[0])?;
-    let expression = Expression::get(text(&arguments[1])?, Flags::default(), source)?;
+fn substring(source: &str, pattern: &str) -> Result<Option<Arc<str>>> {
+    let expression = Expression::get(pattern, Flags::default(), source)?;
     let Some(found) = expression.find(source, 0)? else {
-        return Ok(Value::Null);
+        return Ok(None);
     };
     let place = usize::from(expression.groups() > 0);
     Ok(match found.0.get(place).copied().flatten() {
-        Some((start, end)) => Value::text(&source[start..end]),
-        None => Value::Null,
+        Some((start, end)) => Some(Arc::from(&source[start..end])),
+        None => None,
     })
 }
 
 /// SUBSTRING … SIMILAR: the longest text between the separators, after the shortest before them.
-fn substring_similar(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let source = text(&arguments[0])?;
-    let mut parts = parts(text(&arguments[1])?, Some(text(&arguments[2])?))?;
+fn substring_similar(source: &str, pattern: &str, escape: &str) -> Result<Option<Arc<str>>> {
+    let mut parts = parts(pattern, Some(escape))?;
     if parts.len() == 1 {
         parts.insert(0, String::new());
     }
@@ -259,16 +210,20 @@ fn substring_similar(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         for end in cuts(start).rev() {
             spend(source.len())?;
             if after.is_match(&source[end..]) && wanted.is_match(&source[start..end]) {
-                return Ok(Value::text(&source[start..end]));
+                return Ok(Some(Arc::from(&source[start..end])));
             }
         }
     }
-    Ok(Value::Null)
+    Ok(None)
 }
 
-fn replace(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let option = arguments.get(3).map(text).transpose()?;
-    if let Some(option) = option
+fn replace(
+    source: &str,
+    pattern: &str,
+    replacement: &str,
+    letters: Option<&str>,
+) -> Result<String> {
+    if let Some(option) = letters
         && option.starts_with(|c: char| c.is_ascii_digit())
     {
         return Err(Error::new(
@@ -280,35 +235,35 @@ fn replace(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         )
         .hint("If you meant to use regexp_replace() with a start parameter, cast the fourth argument to integer explicitly."));
     }
-    let flags = flags(arguments, 3)?;
-    let source = text(&arguments[0])?;
-    let expression = Expression::get(text(&arguments[1])?, flags, source)?;
+    let flags = parse_flags(letters)?;
+    let expression = Expression::get(pattern, flags, source)?;
     let limit = if flags.global { usize::MAX } else { 1 };
     let found = find_all(&expression, source, 0, limit)?;
-    replaced(source, &found, text(&arguments[2])?)
+    replaced(source, &found, replacement)
 }
 
 /// Evaluates regexp_replace with the start, the number of the match (0 for all)
 /// and flags.
-fn replace_from(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let source = text(&arguments[0])?;
-    let from = start(source, arguments, 3)?;
-    let nth = match arguments.get(4) {
-        Some(value) => int(value)?,
-        None => 1,
-    };
-    let nth = not_negative("n", nth)?;
-    let flags = flags(arguments, 5)?;
-    let expression = Expression::get(text(&arguments[1])?, flags, source)?;
+fn replace_from(
+    source: &str,
+    pattern: &str,
+    replacement: &str,
+    start: i64,
+    nth: Option<i64>,
+    letters: Option<&str>,
+) -> Result<String> {
+    let from = offset(source, Some(start))?;
+    let nth = not_negative("n", nth.unwrap_or(1))?;
+    let expression = Expression::get(pattern, parse_flags(letters)?, source)?;
     let limit = if nth == 0 { usize::MAX } else { nth };
     let mut found = find_all(&expression, source, from, limit)?;
     if nth > 0 {
         found = found.drain(..).skip(nth - 1).collect();
     }
-    replaced(source, &found, text(&arguments[2])?)
+    replaced(source, &found, replacement)
 }
 
-fn replaced(source: &str, found: &[Match], with: &str) -> Result<Value> {
+fn replaced(source: &str, found: &[Match], with: &str) -> Result<String> {
     let with = pieces(with);
     let mut out = String::with_capacity(source.len());
     let mut done = 0;
@@ -329,7 +284,7 @@ fn replaced(source: &str, found: &[Match], with: &str) -> Result<Value> {
         check_length(out.len())?;
     }
     append(&mut out, &source[done..])?;
-    Ok(Value::text(out))
+    Ok(out)
 }
 
 /// A part of the replacement for a match.
@@ -372,20 +327,17 @@ fn invalid_parameter(name: &str, value: i64) -> Error {
     )
 }
 
-fn positive(arguments: &[Value], place: usize, name: &str) -> Result<usize> {
-    match arguments.get(place) {
-        None => Ok(1),
-        Some(value) => match int(value)? {
-            value @ 1.. => Ok(value as usize),
-            value => Err(invalid_parameter(name, value)),
-        },
+fn positive(name: &str, value: Option<i64>) -> Result<usize> {
+    match value.unwrap_or(1) {
+        value @ 1.. => Ok(value as usize),
+        value => Err(invalid_parameter(name, value)),
     }
 }
 
 /// Returns the start argument as a byte offset, which is after the end of the
 /// text if the argument is too large.
-fn start(source: &str, arguments: &[Value], place: usize) -> Result<usize> {
-    let start = positive(arguments, place, "start")?;
+fn offset(source: &str, start: Option<i64>) -> Result<usize> {
+    let start = positive("start", start)?;
     let mut offsets = source
         .char_indices()
         .map(|(at, _)| at)
@@ -393,69 +345,76 @@ fn start(source: &str, arguments: &[Value], place: usize) -> Result<usize> {
     Ok(offsets.nth(start - 1).unwrap_or(source.len() + 1))
 }
 
-fn count(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let source = text(&arguments[0])?;
-    let from = start(source, arguments, 2)?;
-    let flags = without_global("regexp_count", flags(arguments, 3)?)?;
-    let expression = Expression::get(text(&arguments[1])?, flags, source)?;
+fn count(source: &str, pattern: &str, start: Option<i64>, letters: Option<&str>) -> Result<i64> {
+    let from = offset(source, start)?;
+    let flags = without_global("regexp_count", parse_flags(letters)?)?;
+    let expression = Expression::get(pattern, flags, source)?;
     let found = find_all(&expression, source, from, usize::MAX)?;
-    Ok(Value::Int(found.len() as i64))
+    Ok(found.len() as i64)
 }
 
 /// Finds the n-th match for regexp_substr and regexp_instr. Returns the byte
 /// range of the match or of one of its groups.
 fn nth_match(
-    arguments: &[Value],
     function: &str,
-    flags_at: usize,
-    group_at: usize,
+    source: &str,
+    pattern: &str,
+    start: Option<i64>,
+    nth: Option<i64>,
+    flags: Option<&str>,
+    group: Option<i64>,
 ) -> Result<Option<(usize, usize)>> {
-    let source = text(&arguments[0])?;
-    let from = start(source, arguments, 2)?;
-    let nth = positive(arguments, 3, "n")?;
-    let flags = without_global(function, flags(arguments, flags_at)?)?;
-    let group = match arguments.get(group_at) {
-        Some(value) => not_negative("subexpr", int(value)?)?,
-        None => 0,
-    };
-    let expression: Rc<Expression> = Expression::get(text(&arguments[1])?, flags, source)?;
+    let from = offset(source, start)?;
+    let nth = positive("n", nth)?;
+    let flags = without_global(function, parse_flags(flags)?)?;
+    let group = not_negative("subexpr", group.unwrap_or(0))?;
+    let expression: Rc<Expression> = Expression::get(pattern, flags, source)?;
     let found = find_all(&expression, source, from, nth)?;
     let found = found.into_iter().nth(nth - 1);
     Ok(found.and_then(|found| found.0.get(group).copied().flatten()))
 }
 
-fn substr(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let range = nth_match(arguments, "regexp_substr", 4, 5)?;
-    let source = text(&arguments[0])?;
+fn substr(
+    source: &str,
+    pattern: &str,
+    start: Option<i64>,
+    nth: Option<i64>,
+    flags: Option<&str>,
+    group: Option<i64>,
+) -> Result<Value> {
+    let range = nth_match("regexp_substr", source, pattern, start, nth, flags, group)?;
     Ok(range.map_or(Value::Null, |(start, end)| Value::text(&source[start..end])))
 }
 
-fn instr(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let end_option = match arguments.get(4) {
-        Some(value) => int(value)?,
-        None => 0,
-    };
+fn instr(
+    source: &str,
+    pattern: &str,
+    start: Option<i64>,
+    nth: Option<i64>,
+    end_option: Option<i64>,
+    flags: Option<&str>,
+    group: Option<i64>,
+) -> Result<i64> {
+    let end_option = end_option.unwrap_or(0);
     if !(0..=1).contains(&end_option) {
         return Err(invalid_parameter("endoption", end_option));
     }
-    let range = nth_match(arguments, "regexp_instr", 5, 6)?;
-    let source = text(&arguments[0])?;
-    Ok(Value::Int(match range {
+    let range = nth_match("regexp_instr", source, pattern, start, nth, flags, group)?;
+    Ok(match range {
         None => 0,
         Some((start, end)) => {
             let at = if end_option == 1 { end } else { start };
             source[..at].chars().count() as i64 + 1
         }
-    }))
+    })
 }
 
 /// The work that it takes to store one part of a text.
 const PART_UNITS: usize = 32;
 
-fn split(arguments: &[Value], function: &str) -> Result<Vec<Value>> {
-    let source = text(&arguments[0])?;
-    let flags = without_global(function, flags(arguments, 2)?)?;
-    let expression = Expression::get(text(&arguments[1])?, flags, source)?;
+fn split(source: &str, pattern: &str, letters: Option<&str>, function: &str) -> Result<Vec<Value>> {
+    let flags = without_global(function, parse_flags(letters)?)?;
+    let expression = Expression::get(pattern, flags, source)?;
     let mut parts = Vec::new();
     let mut done = 0;
     for found in find_all(&expression, source, 0, usize::MAX)? {
@@ -473,11 +432,11 @@ fn split(arguments: &[Value], function: &str) -> Result<Vec<Value>> {
     Ok(parts)
 }
 
-fn split_to_array(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    split(arguments, "regexp_split_to_array").map(array)
+fn split_to_array(source: &str, pattern: &str, letters: Option<&str>) -> Result<Value> {
+    split(source, pattern, letters, "regexp_split_to_array").map(array)
 }
 
-fn split_to_rows(_: &Call<'_>, arguments: &[Value]) -> Result<Vec<Vec<Value>>> {
-    let parts = split(arguments, "regexp_split_to_table")?;
+fn split_to_rows(source: &str, pattern: &str, letters: Option<&str>) -> Result<Vec<Vec<Value>>> {
+    let parts = split(source, pattern, letters, "regexp_split_to_table")?;
     one_column(parts)
 }

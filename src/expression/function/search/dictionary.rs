@@ -6,19 +6,11 @@ use pyql_types::packed::configuration::Configuration;
 use pyql_types::{Row, Value};
 
 use super::super::definition::{Definition, rows};
-use super::super::{Call, names};
+use super::super::names;
 
 pub(in crate::function) const TABLES: &[&[Definition]] = &[&[
-    rows(
-        "ts_token_type",
-        "oid -> (tokid int4, alias text, description text)",
-        token_types,
-    ),
-    rows(
-        "ts_token_type",
-        "text -> (tokid int4, alias text, description text)",
-        token_types,
-    ),
+    rows!("ts_token_type", fn(raw<oid>) -> (tokid: int4, alias: text, description: text), token_types),
+    rows!("ts_token_type", fn(raw<text>) -> (tokid: int4, alias: text, description: text), token_types),
 ]];
 
 /// The oid and the name of the only parser.
@@ -122,8 +114,8 @@ impl Dictionary {
     }
 }
 
-fn token_types(_: &Call<'_>, arguments: &[Value]) -> Result<Vec<Row>> {
-    let name = match &arguments[0] {
+fn token_types(value: &Value) -> Result<Vec<Row>> {
+    let name = match value {
         Value::Text(text) => built_in_name(text)?,
         Value::Int(oid) if *oid != i64::from(PARSER.0) => oid.to_string(),
         _ => PARSER.1.to_owned(),

@@ -9,12 +9,12 @@ use pyql_types::packed::tsquery::{Node, Operator, Query};
 use pyql_types::packed::tsquery_text::Part;
 use pyql_types::packed::tsvector::{Lexeme, Position, Vector, lexemes};
 use pyql_types::packed::{Kind, word};
-use pyql_types::{Row, Type, Value, json};
+use pyql_types::{Array, Row, Type, Value, json};
 
 use super::super::Call;
 use super::super::arguments::{array, int, text};
 use super::super::array::one_dimensional;
-use super::super::definition::{Definition, rows, scalar};
+use super::super::definition::{Definition, rows, scalar, untyped};
 use super::document::Document;
 use super::headline_options::Options;
 use super::matching::{Lexemes, vector_matches};
@@ -24,28 +24,23 @@ use crate::function::Intrinsic;
 /// Defines functions both with a configuration as their first argument, and with that of the
 /// session.
 macro_rules! configured {
-    ($($name:literal, $signature:literal, $body:expr;)*) => {
+    ($($name:literal, fn($($parameter:ty),*) -> $result:ty, $body:expr;)*) => {
         &[$(
-            scalar($name, concat!("regconfig ", $signature), |call, a| with_configuration(call, a, $body)),
-            scalar($name, $signature, |call, a| with_configuration(call, a, $body)).stable(),
+            untyped!($name, fn(regconfig, $($parameter),*) -> $result, |call, a| with_configuration(call, a, $body)),
+            untyped!($name, fn($($parameter),*) -> $result, |call, a| with_configuration(call, a, $body)).stable(),
         )*]
     };
 }
 
 /// Defines a ranking function with and without weights and flags.
+#[rustfmt::skip]
 macro_rules! ranking {
     ($name:literal, $method:path) => {
         &[
-            scalar($name, "tsvector tsquery -> float4", |_, a| {
+            untyped!($name, fn(tsvector, tsquery, optional<int4>) -> float4, |_, a| {
                 ranked(a, $method)
             }),
-            scalar($name, "tsvector tsquery int4 -> float4", |_, a| {
-                ranked(a, $method)
-            }),
-            scalar($name, "float4[] tsvector tsquery -> float4", |_, a| {
-                ranked(a, $method)
-            }),
-            scalar($name, "float4[] tsvector tsquery int4 -> float4", |_, a| {
+            untyped!($name, fn([float4], tsvector, tsquery, optional<int4>) -> float4, |_, a| {
                 ranked(a, $method)
             }),
         ]
@@ -62,116 +57,87 @@ pub(in crate::function) const TABLES: &[&[Definition]] = &[
 ];
 
 const CONFIGURED: &[Definition] = configured! {
-    "to_tsvector", "text -> tsvector", of_text;
-    "to_tsvector", "jsonb -> tsvector", of_json;
-    "to_tsquery", "text -> tsquery", |it, a| queries::with_operators(it, text(&a[0])?)?.pack();
-    "plainto_tsquery", "text -> tsquery", |it, a| queries::plain(it, text(&a[0])?)?.pack();
-    "phraseto_tsquery", "text -> tsquery", |it, a| queries::phrase(it, text(&a[0])?)?.pack();
-    "websearch_to_tsquery", "text -> tsquery", |it, a| queries::web(it, text(&a[0])?)?.pack();
-    "ts_headline", "text tsquery -> text", marked;
-    "ts_headline", "text tsquery text -> text", marked;
+    "to_tsvector", fn(text) -> tsvector, of_text;
+    "to_tsvector", fn(jsonb) -> tsvector, of_json;
+    "to_tsquery", fn(text) -> tsquery, |it, a| queries::with_operators(it, text(&a[0])?)?.pack();
+    "plainto_tsquery", fn(text) -> tsquery, |it, a| queries::plain(it, text(&a[0])?)?.pack();
+    "phraseto_tsquery", fn(text) -> tsquery, |it, a| queries::phrase(it, text(&a[0])?)?.pack();
+    "websearch_to_tsquery", fn(text) -> tsquery, |it, a| queries::web(it, text(&a[0])?)?.pack();
+    "ts_headline", fn(text, tsquery) -> text, marked;
+    "ts_headline", fn(text, tsquery, text) -> text, marked;
 };
 
+#[rustfmt::skip]
 const MATCHES: &[Definition] = &[
-    scalar("ts_match_vq", "tsvector tsquery -> bool", |_, a| {
-        is_match(&a[0], &a[1])
-    })
-    .operator("@@"),
-    scalar("ts_match_qv", "tsquery tsvector -> bool", |_, a| {
-        is_match(&a[1], &a[0])
-    })
-    .operator("@@"),
-    scalar("ts_match_tq", "text tsquery -> bool", |call, a| {
+    scalar!("ts_match_vq", fn(tsvector, tsquery) -> raw<bool>, is_match).operator("@@"),
+    scalar!("ts_match_qv", fn(tsquery, tsvector) -> raw<bool>, |query, vector| {
+        is_match(vector, query)
+    }).operator("@@"),
+    untyped!("ts_match_tq", fn(text, tsquery) -> bool, |call, a| {
         is_match(&with_configuration(call, a, of_text)?, &a[1])
-    })
-    .operator("@@")
-    .stable(),
-    scalar("ts_match_tt", "text text -> bool", |call, a| {
+    }).operator("@@").stable(),
+    untyped!("ts_match_tt", fn(text, text) -> bool, |call, a| {
         let query = queries::plain(call.context.settings.text_search, text(&a[1])?)?;
         vector_matches(&with_configuration(call, a, of_text)?, &query).map(Value::Bool)
-    })
-    .operator("@@")
-    .stable(),
-    scalar("get_current_ts_config", "-> regconfig", |call, _| {
+    }).operator("@@").stable(),
+    scalar!("get_current_ts_config", fn(Call) -> regconfig, |call| {
         Ok(call.context.settings.text_search.pack())
-    })
-    .stable(),
+    }).stable(),
 ];
 
+#[rustfmt::skip]
 const VECTORS: &[Definition] = &[
-    scalar("length", "tsvector -> int4", |_, a| {
-        Ok(Value::Int(lexemes(&a[0]).count() as i64))
-    })
-    .intrinsic(Intrinsic::CharLength),
-    scalar(
-        "tsvector_concat",
-        "tsvector tsvector -> tsvector",
-        concatenate,
-    )
-    .operator("||"),
-    scalar("strip", "tsvector -> tsvector", |_, a| {
-        rebuilt(&a[0], |_| Some(Vec::new()))
+    scalar!("length", fn(tsvector) -> int4, |vector| Ok(lexemes(vector).count() as i64))
+        .intrinsic(Intrinsic::CharLength),
+    untyped!("tsvector_concat", fn(tsvector, tsvector) -> tsvector, concatenate).operator("||"),
+    scalar!("strip", fn(tsvector) -> tsvector, |vector| rebuilt(vector, |_| Some(Vec::new()))),
+    scalar!("setweight", fn(tsvector, raw<char>, optional<[text]>) -> tsvector, set_weight),
+    scalar!("ts_delete", fn(tsvector, raw<text>) -> tsvector, |vector, lexeme| {
+        without(vector, std::slice::from_ref(lexeme))
     }),
-    scalar("setweight", "tsvector char -> tsvector", set_weight),
-    scalar("setweight", "tsvector char text[] -> tsvector", set_weight),
-    scalar("ts_delete", "tsvector text -> tsvector", |_, a| {
-        without(&a[0], &a[1..])
+    scalar!("ts_delete", fn(tsvector, [text]) -> tsvector, |vector, array| {
+        without(vector, &array.values)
     }),
-    scalar("ts_delete", "tsvector text[] -> tsvector", |_, a| {
-        without(&a[0], &array(&a[1])?.values)
-    }),
-    scalar("ts_filter", "tsvector char[] -> tsvector", with_weights),
-    scalar("array_to_tsvector", "text[] -> tsvector", of_array),
-    scalar("tsvector_to_array", "tsvector -> text[]", |_, a| {
-        let texts = Lexemes::of(&a[0])?
+    scalar!("ts_filter", fn(tsvector, raw<[char]>) -> tsvector, with_weights),
+    scalar!("array_to_tsvector", fn(raw<[text]>) -> tsvector, of_array),
+    scalar!("tsvector_to_array", fn(tsvector) -> [text], |vector| {
+        let texts = Lexemes::of(vector)?
             .0
             .into_iter()
             .map(|it| Value::text(it.text()));
         Ok(one_dimensional(Type::Text, texts.collect()))
     }),
-    rows(
-        "unnest",
-        "tsvector -> (lexeme text, positions int2[], weights text[])",
-        |_, a| Ok(Lexemes::of(&a[0])?.0.into_iter().map(row_of).collect()),
-    )
-    .intrinsic(Intrinsic::Unnest),
+    rows!("unnest", fn(tsvector) -> (lexeme: text, positions: [int2], weights: [text]), |vector| {
+        Ok(Lexemes::of(vector)?.0.into_iter().map(row_of).collect())
+    }).intrinsic(Intrinsic::Unnest),
 ];
 
+#[rustfmt::skip]
 const QUERIES: &[Definition] = &[
-    scalar("tsquery_and", "tsquery tsquery -> tsquery", |_, a| {
-        join(a, Operator::And)
-    })
-    .operator("&&"),
-    scalar("tsquery_or", "tsquery tsquery -> tsquery", |_, a| {
-        join(a, Operator::Or)
-    })
-    .operator("||"),
-    scalar("tsquery_phrase", "tsquery tsquery -> tsquery", |_, a| {
-        join(a, Operator::Phrase(1))
-    })
-    .operator("<->"),
-    scalar(
-        "tsquery_phrase",
-        "tsquery tsquery int4 -> tsquery",
-        |_, a| join(a, Operator::phrase(int(&a[2])?)?),
-    ),
-    scalar("tsquery_not", "tsquery -> tsquery", |_, a| {
-        Part::from(Query::of(&a[0])).negated()?.query().pack()
-    })
-    .operator("!!"),
-    scalar("numnode", "tsquery -> int4", |_, a| {
-        Ok(Value::Int(
-            Query::of(&a[0]).0.map_or(0, |it| it.size() as i64),
-        ))
+    scalar!("tsquery_and", fn(tsquery, tsquery) -> tsquery, |left, right| {
+        join(left, right, Operator::And)
+    }).operator("&&"),
+    scalar!("tsquery_or", fn(tsquery, tsquery) -> tsquery, |left, right| {
+        join(left, right, Operator::Or)
+    }).operator("||"),
+    scalar!("tsquery_phrase", fn(tsquery, tsquery) -> tsquery, |left, right| {
+        join(left, right, Operator::Phrase(1))
+    }).operator("<->"),
+    scalar!("tsquery_phrase", fn(tsquery, tsquery, int4) -> tsquery, |left, right, distance| {
+        join(left, right, Operator::phrase(distance)?)
     }),
-    scalar("tsq_mcontains", "tsquery tsquery -> bool", |_, a| {
-        Ok(has_words(&a[0], &a[1]))
-    })
-    .operator("@>"),
-    scalar("tsq_mcontained", "tsquery tsquery -> bool", |_, a| {
-        Ok(has_words(&a[1], &a[0]))
-    })
-    .operator("<@"),
+    scalar!("tsquery_not", fn(tsquery) -> tsquery, |query| {
+        Part::from(Query::of(query)).negated()?.query().pack()
+    }).operator("!!"),
+    scalar!("numnode", fn(tsquery) -> int4, |query| {
+        Ok(Query::of(query).0.map_or(0, |it| it.size() as i64))
+    }),
+    scalar!("tsq_mcontains", fn(tsquery, tsquery) -> bool, |left, right| {
+        Ok(has_words(left, right))
+    }).operator("@>"),
+    scalar!("tsq_mcontained", fn(tsquery, tsquery) -> bool, |left, right| {
+        Ok(has_words(right, left))
+    }).operator("<@"),
 ];
 
 fn with_configuration(
@@ -278,14 +244,10 @@ fn texts(values: &[Value]) -> HashSet<&str> {
         .collect()
 }
 
-fn set_weight(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let weight = weight(&arguments[1])?;
-    let chosen = arguments
-        .get(2)
-        .map(array)
-        .transpose()?
-        .map(|it| texts(&it.values));
-    rebuilt(&arguments[0], |lexeme| {
+fn set_weight(vector: &Value, letter: &Value, only: Option<&Array>) -> Result<Value> {
+    let weight = weight(letter)?;
+    let chosen = only.map(|it| texts(&it.values));
+    rebuilt(vector, |lexeme| {
         let is_chosen = chosen.as_ref().is_none_or(|it| it.contains(lexeme.text()));
         let changed = |it| {
             if is_chosen {
@@ -305,10 +267,10 @@ fn without(vector: &Value, unwanted: &[Value]) -> Result<Value> {
     })
 }
 
-fn with_weights(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let wanted = without_nulls(&arguments[1], "weight")?.iter().map(weight);
+fn with_weights(vector: &Value, weights: &Value) -> Result<Value> {
+    let wanted = without_nulls(weights, "weight")?.iter().map(weight);
     let wanted: HashSet<u8> = wanted.collect::<Result<_>>()?;
-    rebuilt(&arguments[0], |lexeme| {
+    rebuilt(vector, |lexeme| {
         let kept: Vec<_> = lexeme
             .positions()
             .filter(|it| wanted.contains(&it.weight))
@@ -317,9 +279,9 @@ fn with_weights(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     })
 }
 
-fn of_array(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn of_array(array: &Value) -> Result<Value> {
     let mut vector = Vector::default();
-    for lexeme in without_nulls(&arguments[0], "lexeme")? {
+    for lexeme in without_nulls(array, "lexeme")? {
         vector.add(text(lexeme)?, [])?;
     }
     vector.pack()
@@ -354,13 +316,13 @@ fn row_of(lexeme: Lexeme<'_>) -> Row {
     ]
 }
 
-fn join(arguments: &[Value], operator: Operator) -> Result<Value> {
-    let [left, right] = [0, 1].map(|at| Part::from(Query::of(&arguments[at])));
+fn join(left: &Value, right: &Value, operator: Operator) -> Result<Value> {
+    let [left, right] = [left, right].map(|it| Part::from(Query::of(it)));
     left.joined(operator, right)?.query().pack()
 }
 
 /// Whether a query has all lexemes of another, whatever their operators are.
-fn has_words(outer: &Value, inner: &Value) -> Value {
+fn has_words(outer: &Value, inner: &Value) -> bool {
     let words = |query: &Value| -> HashSet<String> {
         Query::of(query)
             .0
@@ -369,5 +331,5 @@ fn has_words(outer: &Value, inner: &Value) -> Value {
             .map(|it| it.text.clone())
             .collect()
     };
-    Value::Bool(words(inner).is_subset(&words(outer)))
+    words(inner).is_subset(&words(outer))
 }

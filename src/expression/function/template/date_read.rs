@@ -14,36 +14,29 @@ use pyql_types::{Type, Value, datetime};
 use super::date_fields::{DAYS, Field, Kind, MONTHS, ROMAN_MONTHS, Template};
 use super::date_write::iso_year_start;
 use super::{PIECE_UNITS, Piece};
-use crate::function::Call;
-use crate::function::arguments::text;
 use crate::function::definition::{Definition, scalar};
 
+#[rustfmt::skip]
 pub(in crate::function) const FUNCTIONS: &[Definition] = &[
-    scalar("to_date", "text text -> date", |_, a| {
-        let read = Reading::run(text(&a[0])?, text(&a[1])?)?;
-        read.offset(text(&a[0])?)?;
-        datetime::check_date(read.local(text(&a[0])?)?.0).map(Value::Date)
-    })
-    .stable(),
-    scalar(
-        "to_timestamp",
-        "text text -> timestamptz",
-        |call: &Call<'_>, a| {
-            let read = Reading::run(text(&a[0])?, text(&a[1])?)?;
-            let (days, time) = read.local(text(&a[0])?)?;
-            let local = days
-                .checked_mul(datetime::MICROSECONDS_PER_DAY)
-                .and_then(|midnight| midnight.checked_add(time))
-                .ok_or_else(|| out_of_range(text(&a[0]).map_or("", |t| t)))?;
-            let zone = match read.offset(text(&a[0])?)? {
-                Some(seconds) => Zone::Fixed(seconds),
-                None => Zone::of(&call.context.settings.time_zone)?,
-            };
-            let instant = Value::Timestamptz(zone.to_instant(local)?);
-            modifier::fit(instant, &Type::Timestamptz(read.precision), false)
-        },
-    )
-    .stable(),
+    scalar!("to_date", fn(text, text) -> date, |source, template| {
+        let read = Reading::run(source, template)?;
+        read.offset(source)?;
+        datetime::check_date(read.local(source)?.0)
+    }).stable(),
+    scalar!("to_timestamp", fn(Call, text, text) -> raw<timestamptz>, |call, source, template| {
+        let read = Reading::run(source, template)?;
+        let (days, time) = read.local(source)?;
+        let local = days
+            .checked_mul(datetime::MICROSECONDS_PER_DAY)
+            .and_then(|midnight| midnight.checked_add(time))
+            .ok_or_else(|| out_of_range(source))?;
+        let zone = match read.offset(source)? {
+            Some(seconds) => Zone::Fixed(seconds),
+            None => Zone::of(&call.context.settings.time_zone)?,
+        };
+        let instant = Value::Timestamptz(zone.to_instant(local)?);
+        modifier::fit(instant, &Type::Timestamptz(read.precision), false)
+    }).stable(),
 ];
 
 /// The values of the fields read so far. As in PostgreSQL, zero counts as no value, so that the

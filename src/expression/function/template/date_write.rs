@@ -2,41 +2,31 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
+use pyql_types::datetime;
 use pyql_types::datetime::zone::Zone;
 use pyql_types::datetime::{
     Civil, JULIAN_EPOCH_DAYS, MICROSECONDS_PER_HOUR, MICROSECONDS_PER_MINUTE,
     MICROSECONDS_PER_SECOND,
 };
-use pyql_types::{Value, datetime};
 
 use super::date_fields::{Case, DAYS, Field, Kind, MONTHS, ROMAN_MONTHS, Template};
 use super::{PIECE_UNITS, Piece, ordinal};
-use crate::function::Call;
-use crate::function::arguments::{interval, text, timestamp, timestamptz};
 use crate::function::definition::{Definition, scalar};
 
+#[rustfmt::skip]
 pub(in crate::function) const FUNCTIONS: &[Definition] = &[
-    scalar("to_char", "timestamp text -> text", |_, a| {
-        let at = timestamp(&a[0])?;
-        print(DateTimeParts::of_timestamp(at), text(&a[1])?)
-    })
-    .stable(),
-    scalar(
-        "to_char",
-        "timestamptz text -> text",
-        |call: &Call<'_>, a| {
-            let at = timestamptz(&a[0])?;
-            let zone = Zone::of(&call.context.settings.time_zone)?;
-            let mut parts = DateTimeParts::of_timestamp(zone.to_local(at)?);
-            if let Some(parts) = &mut parts {
-                parts.zone = Some((zone.offset_at(at), zone.abbreviation_at(at)));
-            }
-            print(parts, text(&a[1])?)
-        },
-    )
-    .stable(),
-    scalar("to_char", "interval text -> text", |_, a| {
-        let span = interval(&a[0])?;
+    scalar!("to_char", fn(timestamp, text) -> text, |at, template| {
+        print(DateTimeParts::of_timestamp(at), template)
+    }).stable(),
+    scalar!("to_char", fn(Call, timestamptz, text) -> text, |call, at, template| {
+        let zone = Zone::of(&call.context.settings.time_zone)?;
+        let mut parts = DateTimeParts::of_timestamp(zone.to_local(at)?);
+        if let Some(parts) = &mut parts {
+            parts.zone = Some((zone.offset_at(at), zone.abbreviation_at(at)));
+        }
+        print(parts, template)
+    }).stable(),
+    scalar!("to_char", fn(interval, text) -> text, |span, template| {
         let parts = DateTimeParts {
             year: i64::from(span.months / 12),
             month: i64::from(span.months % 12),
@@ -47,9 +37,8 @@ pub(in crate::function) const FUNCTIONS: &[Definition] = &[
             microseconds: span.microseconds % MICROSECONDS_PER_HOUR,
             zone: None,
         };
-        print(Some(parts), text(&a[1])?)
-    })
-    .stable(),
+        print(Some(parts), template)
+    }).stable(),
 ];
 
 /// The parts of a timestamp or an interval.
@@ -169,9 +158,9 @@ pub(super) fn iso_year_start(year: i32) -> i64 {
 
 /// Formats a value. The result is NULL if it is infinite or the template is
 /// empty.
-fn print(parts: Option<DateTimeParts>, template: &str) -> Result<Value> {
+fn print(parts: Option<DateTimeParts>, template: &str) -> Result<Option<String>> {
     let Some(parts) = parts.filter(|_| !template.is_empty()) else {
-        return Ok(Value::Null);
+        return Ok(None);
     };
     let mut out = String::new();
     for piece in &Template::of(template)?.pieces {
@@ -189,7 +178,7 @@ fn print(parts: Option<DateTimeParts>, template: &str) -> Result<Value> {
             }
         }
     }
-    Ok(Value::text(out))
+    Ok(Some(out))
 }
 
 fn write(parts: &DateTimeParts, field: &Field, out: &mut String) -> Result<()> {

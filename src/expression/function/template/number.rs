@@ -8,25 +8,20 @@ use pyql_types::{Numeric, Type, Value};
 
 use super::{PIECE_UNITS, Piece, ordinal};
 use crate::function::Call;
-use crate::function::arguments::{float, int, numeric, text};
 use crate::function::definition::{Definition, scalar};
 use crate::function::memo::Memo;
 
+#[rustfmt::skip]
 pub(in crate::function) const FUNCTIONS: &[Definition] = &[
-    scalar("to_char", "int4 text -> text", |_, a| {
-        print(&Numeric::from_i64(int(&a[0])?), text(&a[1])?)
-    })
-    .stable(),
-    scalar("to_char", "int8 text -> text", |_, a| {
-        print(&Numeric::from_i64(int(&a[0])?), text(&a[1])?)
-    })
-    .stable(),
-    scalar("to_char", "numeric text -> text", |_, a| {
-        print(numeric(&a[0])?, text(&a[1])?)
-    })
-    .stable(),
-    scalar("to_char", "float4 text -> text", print_float).stable(),
-    scalar("to_char", "float8 text -> text", print_float).stable(),
+    scalar!("to_char", fn(int4, text) -> raw<text>, |number, template| {
+        print(&Numeric::from_i64(number), template)
+    }).stable(),
+    scalar!("to_char", fn(int8, text) -> raw<text>, |number, template| {
+        print(&Numeric::from_i64(number), template)
+    }).stable(),
+    scalar!("to_char", fn(numeric, text) -> raw<text>, print).stable(),
+    scalar!("to_char", fn(Call, float4, text) -> raw<text>, print_float).stable(),
+    scalar!("to_char", fn(Call, float8, text) -> raw<text>, print_float).stable(),
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -207,9 +202,8 @@ impl Template {
 }
 
 /// Formats a float. It has no more digits than the precision of its type.
-fn print_float(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let value = float(&arguments[0])?;
-    let mut template = Rc::unwrap_or_clone(Template::of(text(&arguments[1])?)?);
+fn print_float(call: &Call<'_>, value: f64, template: &str) -> Result<Value> {
+    let mut template = Rc::unwrap_or_clone(Template::of(template)?);
     let (digits, exact) = match call.argument_type(0) {
         Type::Float4 => (6, Numeric::from_f32(value as f32)),
         _ => (15, Numeric::from_f64(value)),

@@ -2,22 +2,18 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
-use pyql_types::{Numeric, Value};
+use pyql_types::Numeric;
 
 use super::number::{Field, Template};
 use super::{PIECE_UNITS, Piece};
-use crate::function::arguments::text;
 use crate::function::definition::{Definition, scalar};
 
 pub(in crate::function) const FUNCTIONS: &[Definition] =
-    &[scalar("to_number", "text text -> numeric", |_, a| {
-        read(text(&a[0])?, text(&a[1])?)
-    })
-    .stable()];
+    &[scalar!("to_number", fn(text, text) -> numeric, read).stable()];
 
-fn read(source: &str, template: &str) -> Result<Value> {
+fn read(source: &str, template: &str) -> Result<Option<Numeric>> {
     if template.is_empty() {
-        return Ok(Value::Null);
+        return Ok(None);
     }
     let template = Template::of(template)?;
     let mut rest = source;
@@ -79,9 +75,9 @@ fn read(source: &str, template: &str) -> Result<Value> {
     }
     if template.shift > 0 {
         let part = Numeric::from_i64(10).power(&Numeric::from_i64(-(template.shift as i64)))?;
-        return Ok(Value::Numeric(value.mul(&part)?));
+        return Ok(Some(value.mul(&part)?));
     }
-    Ok(Value::Numeric(value))
+    Ok(Some(value))
 }
 
 fn overflow(places: usize, scale: usize) -> Error {

@@ -5,19 +5,16 @@ use pyql_base::limits::append;
 use pyql_types::Value;
 
 use crate::function::arguments::{int, text};
-use crate::function::definition::{Definition, scalar};
+use crate::function::definition::{Definition, untyped};
 use crate::function::string::{check_length, print, quote_identifier, quote_literal};
 use crate::function::{Call, Intrinsic};
 
+#[rustfmt::skip]
 pub(in crate::function) const FUNCTIONS: &[Definition] = &[
-    scalar("format", "text -> text", format_text)
-        .stable()
-        .lenient()
-        .intrinsic(Intrinsic::Format),
-    scalar("format", "text variadic any -> text", format_text)
-        .stable()
-        .lenient()
-        .intrinsic(Intrinsic::Format),
+    untyped!("format", fn(text) -> text, format_text)
+        .stable().lenient().intrinsic(Intrinsic::Format),
+    untyped!("format", fn(text, variadic<any>) -> text, format_text)
+        .stable().lenient().intrinsic(Intrinsic::Format),
 ];
 
 /// The maximum width of a field.
