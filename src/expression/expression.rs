@@ -6,7 +6,7 @@ use std::sync::Arc;
 use pyql_parser::keywords::{Exclusion, FrameUnits};
 use pyql_types::{Type, Value};
 
-use super::function::FunctionRef;
+use super::function::{FunctionRef, TypedArguments};
 use super::query::{Query, RelationId};
 
 /// An expression and its type.
@@ -177,6 +177,12 @@ pub enum FrameBound {
     CurrentRow,
     Following(Expression),
     UnboundedFollowing,
+}
+
+impl<T: AsRef<[Expression]> + Sync> TypedArguments for T {
+    fn type_at(&self, index: usize) -> Option<&Type> {
+        self.as_ref().get(index).map(|argument| &argument.ty)
+    }
 }
 
 impl Expression {

@@ -23,35 +23,16 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
         ],
     ),
     (
-        "a register names all that define an entry of it, and they look others up in it",
-        &[
-            (
-                "expression/function/built_in.rs",
-                "expression/function/registry.rs",
-            ),
-            (
-                "expression/function/oids.rs",
-                "expression/function/registry.rs",
-            ),
-            (
-                "expression/function/shown.rs",
-                "expression/function/registry.rs",
-            ),
-            (
-                "expression/function/user_aggregate.rs",
-                "expression/function/registry.rs",
-            ),
-        ],
+        "the registry is built from all functions, and some of those look others up in it",
+        &[(
+            "expression/function/registry.rs",
+            "expression/function/topics.rs",
+        )],
     ),
     (
         "one definition that refers to itself: an expression holds a query, a value holds values",
         &[
             ("planner/bind/grouping_sets.rs", "planner/bind/select.rs"),
-            ("expression/expression.rs", "expression/function/mod.rs"),
-            (
-                "expression/function/string.rs",
-                "expression/evaluate/cast.rs",
-            ),
             ("expression/query.rs", "expression/expression.rs"),
             ("planner/statement.rs", "planner/memory_table.rs"),
             ("planner/statement.rs", "planner/lib.rs"),

@@ -324,7 +324,7 @@ impl<S: Scope + ?Sized> Evaluator<'_, S> {
     ) -> Result<Value> {
         let call = Call {
             context: self.context,
-            arguments: ArgumentTypes::Expressions(arguments),
+            arguments: ArgumentTypes::Expressions(&arguments),
             result_type,
         };
         match arguments {

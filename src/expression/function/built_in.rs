@@ -4,7 +4,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::{Namespace, Schema};
 use pyql_types::Type;
 
-use super::string::quote_identifier;
+use super::quote::quote_identifier;
 use super::{Function, Parameter, Returns, names, oids, registry, type_names};
 use crate::context::Context;
 use crate::procedure::Procedure;

@@ -16,7 +16,7 @@ use pyql_types::id::{ColumnId, ObjectId, TableId};
 use super::arguments::{boolean, int};
 use super::definition::{Definition, scalar, untyped};
 use super::partition_text::bound_text;
-use super::string::{quote_identifier, quote_literal};
+use super::quote::{quote_identifier, quote_literal};
 use super::{Call, built_in, names, routine_text, shown};
 use crate::context::Context;
 use crate::procedure::Procedure;

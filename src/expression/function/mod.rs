@@ -2,7 +2,7 @@
 //! PostgreSQL's name, and one implementation in Rust, which the evaluator and
 //! the SQLite engine share.
 //!
-//! The definitions are in tables, one file per topic. `registry` reads them
+//! The definitions are in tables, one file per topic, which `topics` lists. `registry` reads them
 //! once, and `resolve` chooses among them by PostgreSQL's rules.
 //!
 //! # Adding a function
@@ -70,6 +70,7 @@ pub mod partition_text;
 pub mod parts;
 mod point;
 mod privilege;
+mod quote;
 mod range;
 pub(crate) mod records;
 mod reduce;
@@ -94,6 +95,7 @@ mod template;
 #[cfg(test)]
 pub(crate) mod tests;
 mod timetz;
+mod topics;
 mod trigram;
 pub mod type_names;
 mod unaccent;
@@ -113,7 +115,6 @@ use pyql_types::{Row, Type, Value};
 
 use crate::context::Context;
 use crate::effects::Effects;
-use crate::expression::Expression;
 use crate::replay::Repetition;
 
 pub use intrinsic::{Intrinsic, RoutineCall};
@@ -256,9 +257,14 @@ pub struct Call<'a> {
 /// The types of a call's arguments, in the form that the caller has.
 #[derive(Clone, Copy)]
 pub enum ArgumentTypes<'a> {
-    Expressions(&'a [Expression]),
+    Expressions(&'a dyn TypedArguments),
     Types(&'a [Type]),
     Pair(&'a Type, &'a Type),
+}
+
+/// The argument expressions of a call, of which a function sees only the types.
+pub trait TypedArguments: Sync {
+    fn type_at(&self, index: usize) -> Option<&Type>;
 }
 
 #[derive(Clone, Copy)]
@@ -311,7 +317,7 @@ impl Call<'_> {
     /// argument.
     pub fn argument_type(&self, index: usize) -> &Type {
         let ty = match self.arguments {
-            ArgumentTypes::Expressions(expressions) => expressions.get(index).map(|e| &e.ty),
+            ArgumentTypes::Expressions(expressions) => expressions.type_at(index),
             ArgumentTypes::Types(types) => types.get(index),
             ArgumentTypes::Pair(left, right) => [left, right].get(index).copied(),
         };

@@ -13,7 +13,7 @@ use pyql_types::id::UserId;
 use pyql_types::packed::Kind;
 
 use super::oids;
-use super::string::quote_identifier;
+use super::quote::quote_identifier;
 use crate::context::Context;
 
 /// The role that owns the system relations.

@@ -9,7 +9,7 @@ use pyql_types::id::TableId;
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value, text};
 
-use super::string::quote_identifier;
+use super::quote::quote_identifier;
 use crate::stored;
 
 /// A part of a key as canonical text over the columns of its table.

@@ -8,7 +8,7 @@ use pyql_catalog::schema::{Namespace, Table};
 use pyql_catalog::trigger::{Event, Trigger};
 
 use super::definition::{Definition, scalar};
-use super::string::{quote_identifier, quote_literal};
+use super::quote::{quote_identifier, quote_literal};
 use super::{Call, names, oids, shown, type_names};
 use crate::context::Context;
 use crate::procedure::Procedure;

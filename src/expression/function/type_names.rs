@@ -6,7 +6,7 @@ use pyql_types::Type;
 use pyql_types::id::TableId;
 
 use super::names;
-use super::string::quote_identifier;
+use super::quote::quote_identifier;
 use crate::context::Context;
 
 pub(super) fn with_oid(oid: i64, context: &Context) -> Option<Type> {
