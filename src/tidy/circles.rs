@@ -33,7 +33,6 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
         "one definition that refers to itself: an expression holds a query, a value holds values",
         &[
             ("planner/bind/grouping_sets.rs", "planner/bind/select.rs"),
-            ("expression/query.rs", "expression/expression.rs"),
             ("planner/statement.rs", "planner/memory_table.rs"),
             ("planner/statement.rs", "planner/lib.rs"),
         ],
