@@ -231,7 +231,7 @@ fn concatenate(a: &Value, b: &Value) -> Result<Value> {
 fn dimension(array: &Array, wanted: i64, tell: fn(i32, i32) -> i64) -> Result<Value> {
     let found = usize::try_from(wanted - 1)
         .ok()
-        .and_then(|place| array.dimensions.get(place));
+        .and_then(|index| array.dimensions.get(index));
     Ok(found.map_or(Value::Null, |it| Value::Int(tell(it.0, it.1))))
 }
 

@@ -96,8 +96,8 @@ fn shifted(bits: &Value, left: i64) -> Result<Value> {
 
 /// The bits from a position up to another, which both count from 1 and may be outside.
 fn between(bits: &[bool], from: i64, to: i64) -> &[bool] {
-    let place = |it: i64| (it - 1).clamp(0, bits.len() as i64) as usize;
-    bits.get(place(from)..place(to)).unwrap_or_default()
+    let offset = |it: i64| (it - 1).clamp(0, bits.len() as i64) as usize;
+    bits.get(offset(from)..offset(to)).unwrap_or_default()
 }
 
 fn substring(bits: &Value, from: i64, length: Option<i64>) -> Result<Value> {
@@ -139,8 +139,8 @@ fn position(bits: &Value, wanted: &Value) -> Result<i64> {
 
 fn set_bit(bits: &Value, position: i64, bit: i64) -> Result<Value> {
     let mut bits = listed(bits)?;
-    let place = index(&bits, position)?;
-    bits[place] = match bit {
+    let offset = index(&bits, position)?;
+    bits[offset] = match bit {
         new @ (0 | 1) => new == 1,
         _ => {
             return Err(Error::new(

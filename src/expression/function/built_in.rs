@@ -13,9 +13,9 @@ const CITEXT: &str = "citext";
 
 /// The oids of the types that a function takes and returns.
 pub struct Types {
-    /// That of a variadic parameter is an array type.
+    /// The types of the parameters. A variadic parameter has an array type.
     pub arguments: Vec<u32>,
-    /// That of a single variadic argument.
+    /// The type of a single variadic argument.
     pub variadic: Option<u32>,
     pub result: u32,
 }
@@ -61,7 +61,7 @@ impl Types {
         }
     }
 
-    /// Those of a function that exists only by name.
+    /// Returns the types of a function that the catalogs list but that has no implementation.
     pub fn of_support(function: &oids::TypeFunction) -> Types {
         Types {
             arguments: function.arguments.iter().copied().map(type_oid).collect(),

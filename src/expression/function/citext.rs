@@ -55,14 +55,14 @@ fn rows_of_text(name: &str, call: &Call<'_>, arguments: &[Value]) -> Result<Vec<
     }
 }
 
-/// Puts `i` before the flags of a regular expression, which are at this place or missing.
-fn flagged(arguments: &[Value], place: usize) -> Result<Vec<Value>> {
+/// Puts `i` before the flags of a regular expression, which are at this index or missing.
+fn flagged(arguments: &[Value], index: usize) -> Result<Vec<Value>> {
     let flags = arguments
-        .get(place)
+        .get(index)
         .map(text)
         .transpose()?
         .map_or("", |it| it);
-    Ok([&arguments[..place], &[Value::text(format!("i{flags}"))]].concat())
+    Ok([&arguments[..index], &[Value::text(format!("i{flags}"))]].concat())
 }
 
 fn lower(value: &str) -> Result<Value> {

@@ -286,8 +286,8 @@ fn truncate(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 fn integers<const N: usize>(arguments: &[Value]) -> Result<[i32; N]> {
     let mut out = [0; N];
-    for (place, value) in out.iter_mut().zip(arguments) {
-        *place = int4(value)?;
+    for (slot, value) in out.iter_mut().zip(arguments) {
+        *slot = int4(value)?;
     }
     Ok(out)
 }

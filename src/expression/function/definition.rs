@@ -202,7 +202,7 @@ impl Definition {
         self.changes_state()
     }
 
-    /// Marks a function of which a call too many would be noticed.
+    /// Marks a function with side effects, whose calls must not be repeated.
     pub(super) const fn changes_state(mut self) -> Definition {
         self.changes_state = true;
         self.volatile()

@@ -98,9 +98,9 @@ const BTREE: i64 = 403;
 /// Returns a property of an index column, as for any B-tree.
 fn column_property(call: &Call<'_>, oid: i64, number: i64, property: &str) -> Result<Option<bool>> {
     let found = find_index(call.context, oid, false);
-    let place = usize::try_from(number - 1);
+    let position = usize::try_from(number - 1);
     let columns = found.as_ref().map(|index| index.columns.as_slice());
-    let Some((_, order)) = columns.zip(place.ok()).and_then(|(all, at)| all.get(at)) else {
+    let Some((_, order)) = columns.zip(position.ok()).and_then(|(all, at)| all.get(at)) else {
         return Ok(None);
     };
     let descends = order.contains("DESC");
@@ -181,7 +181,7 @@ struct Shown<'a> {
     include: &'a [ColumnId],
     predicate: Option<String>,
     method: IndexMethod,
-    /// What follows each column for its collation and operator class. May be empty.
+    /// The SQL for the collation and operator class of each column. May be empty.
     classes: Vec<String>,
     parameters: Parameters,
 }
@@ -306,10 +306,14 @@ fn index_definition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     if column != 0 {
         let found = usize::try_from(column - 1)
             .ok()
-            .and_then(|place| index.columns.get(place));
+            .and_then(|position| index.columns.get(position));
         let included = usize::try_from(column - 1)
             .ok()
-            .and_then(|place| index.include.get(place.checked_sub(index.columns.len())?))
+            .and_then(|position| {
+                index
+                    .include
+                    .get(position.checked_sub(index.columns.len())?)
+            })
             .map(|id| column_name(index.table, *id));
         let key = match &included {
             Some(name) => name,

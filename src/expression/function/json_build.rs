@@ -82,11 +82,11 @@ fn value_in_lines(call: &Call<'_>, array: &Value, is_pretty: bool) -> Result<Val
 
 fn build_array(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let mut out = String::from("[");
-    for (place, value) in arguments.iter().enumerate() {
-        if place > 0 {
+    for (index, value) in arguments.iter().enumerate() {
+        if index > 0 {
             out.push_str(", ");
         }
-        let ty = call.argument_type(place);
+        let ty = call.argument_type(index);
         build::write_value(
             &named(value, ty, Some(call.context)),
             ty,
@@ -114,16 +114,16 @@ fn build_object(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         )));
     }
     let mut out = String::from("{");
-    for (place, pair) in arguments.chunks(2).enumerate() {
-        if place > 0 {
+    for (index, pair) in arguments.chunks(2).enumerate() {
+        if index > 0 {
             out.push_str(", ");
         }
         if pair[0].is_null() {
-            let error = format!("argument {} cannot be null", place * 2 + 1);
+            let error = format!("argument {} cannot be null", index * 2 + 1);
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, error)
                 .hint("Object keys should be text."));
         }
-        let types = [0, 1].map(|side| call.argument_type(place * 2 + side));
+        let types = [0, 1].map(|side| call.argument_type(index * 2 + side));
         write_pair(pair, types, Some(call.context), call.io(), &mut out)?;
     }
     out.push('}');
@@ -233,7 +233,7 @@ struct Printing {
 
 impl Printing {
     fn new(call: &Call<'_>) -> Printing {
-        let has_names = (0..2).any(|place| prints_names(call.argument_type(place)));
+        let has_names = (0..2).any(|index| prints_names(call.argument_type(index)));
         Printing {
             settings: Arc::clone(&call.context.settings),
             transaction_time: call.context.transaction_time,

@@ -143,7 +143,7 @@ pub struct Function {
     pub has_effects: bool,
     /// Whether it can use rights outside the data cluster, or those of an admin.
     pub is_outward: bool,
-    /// Whether a call too many would be noticed, as with `nextval`.
+    /// Whether it has side effects, like `nextval`, so that a call must not be repeated.
     pub changes_state: bool,
     /// Whether all sessions compute the same result from strings and integers, although it is stable.
     pub is_immutable_for_plain_types: bool,
@@ -161,7 +161,7 @@ pub struct Function {
 pub enum Visibility {
     /// In `pg_catalog`, or in the schema of its extension.
     Normal,
-    /// Also without a schema while its extension does not exist.
+    /// Like `Normal`, and also by its unqualified name while its extension does not exist.
     Unqualified,
     /// In any schema.
     Everywhere,

@@ -38,7 +38,7 @@ const SESSIONS: &[Definition] = &[
     scalar!("pg_stat_clear_snapshot", fn() -> void, || Ok(Value::text(""))).volatile(),
 ];
 
-/// They are volatile so that the node with the session evaluates them.
+/// Functions that describe the connection. They are volatile so that the session's node runs them.
 #[rustfmt::skip]
 const CONNECTION: &[Definition] = &[
     scalar!("inet_client_addr", fn(Call) -> inet, |call| Ok(host(call.effects()?.addresses().0)))

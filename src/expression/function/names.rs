@@ -498,7 +498,7 @@ pub fn pseudo_type_oid(text: &str) -> Option<u32> {
         .filter(|it| !STORED_IN_INDEXES.contains(it))
 }
 
-/// Those of [`CATALOG_TYPES`] that are no pseudo-types: operator classes name them.
+/// The [`CATALOG_TYPES`] that are not pseudo-types. Operator classes refer to them.
 const STORED_IN_INDEXES: [u32; 2] = [603, 3642];
 
 pub fn type_oid(text: &str) -> Result<u32> {

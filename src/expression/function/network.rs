@@ -17,7 +17,7 @@ macro_rules! hardware {
                 bytewise(
                     value,
                     value,
-                    |place, byte, _| if place < 3 { byte } else { 0 },
+                    |index, byte, _| if index < 3 { byte } else { 0 },
                 )
             }),
             scalar!(concat!(stringify!($ty), "_not"), fn($ty) -> $ty, |value| {
@@ -137,7 +137,7 @@ const FUNCTIONS: &[Definition] = &[
         bytewise(
             value,
             value,
-            |place, byte, _| if place == 0 { byte | 2 } else { byte },
+            |index, byte, _| if index == 0 { byte | 2 } else { byte },
         )
     }),
 ];
@@ -229,10 +229,10 @@ fn abbreviated(network: Network) -> String {
     }
 }
 
-/// Computes each byte of a hardware address from its place and the bytes of the arguments.
+/// Computes each byte of a hardware address from its index and the bytes of the arguments.
 fn bytewise(first: &Value, last: &Value, join: fn(usize, u8, u8) -> u8) -> Result<Value> {
     let pairs = mac::bytes(first).iter().zip(mac::bytes(last)).enumerate();
-    let bytes: Vec<u8> = pairs.map(|(place, (a, b))| join(place, *a, *b)).collect();
+    let bytes: Vec<u8> = pairs.map(|(index, (a, b))| join(index, *a, *b)).collect();
     mac::pack(&bytes, first.kind().unwrap_or(Kind::Macaddr))
 }
 

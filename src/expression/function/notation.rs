@@ -91,10 +91,10 @@ fn unescape(source: &str) -> Result<String> {
     let mut out = String::with_capacity(source.len());
     let mut units: Vec<u16> = Vec::new();
     let mut rest = source;
-    while let Some(place) = rest.find('\\') {
-        flush(&mut units, !rest[..place].is_empty(), &mut out)?;
-        out.push_str(&rest[..place]);
-        rest = &rest[place + 1..];
+    while let Some(offset) = rest.find('\\') {
+        flush(&mut units, !rest[..offset].is_empty(), &mut out)?;
+        out.push_str(&rest[..offset]);
+        rest = &rest[offset + 1..];
         if let Some(after) = rest.strip_prefix('\\') {
             flush(&mut units, true, &mut out)?;
             out.push('\\');

@@ -65,7 +65,7 @@ impl Percentile {
                 format!("percentile value {fraction} is not between 0 and 1"),
             ));
         }
-        let value = |place: f64| &self.values[(place as usize).min(self.values.len() - 1)];
+        let value = |position: f64| &self.values[(position as usize).min(self.values.len() - 1)];
         if !self.continuous {
             let row = (fraction * self.values.len() as f64).ceil();
             return Ok(value((row - 1.0).max(0.0)).clone());

@@ -71,7 +71,7 @@ impl Member {
     }
 }
 
-/// What follows PARTITION BY.
+/// Returns the partition key as the SQL after PARTITION BY.
 pub fn key_text(id: TableId, context: &Context) -> Option<String> {
     let (key, table) = context
         .schema

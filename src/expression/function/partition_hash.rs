@@ -21,7 +21,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[untyped!(
 .lenient()]];
 
 const SEED: i64 = 0x7a5b_2236_7996_dcfd;
-/// What is added to the hash of each part when they are combined.
+/// The constant that is added to the hash of each key column when the hashes are combined.
 const SPREAD: u64 = 0x49a0_f4dd_15e5_a8e3;
 
 pub fn is_hashable(ty: &Type) -> bool {

@@ -20,7 +20,7 @@ pub fn part_text(table: &Table, part: &KeyPart, schema: &Schema) -> String {
     }
 }
 
-/// What follows PARTITION OF and its table.
+/// Returns the bound of a partition as SQL: `FOR VALUES …` or `DEFAULT`.
 pub fn bound_text(schema: &Schema, table: TableId, io: Io<'_>) -> Option<String> {
     let (parent, bound) = schema.partition_parent(table)?;
     let parts = parts_of(schema, parent)?;

@@ -122,9 +122,9 @@ fn assign(call: &Call<'_>, old: &Value, ranges: &[Bounds], source: &[Value]) -> 
 
 /// Takes the bounds that are left out from the array.
 fn completed(ranges: &[Bounds], array: &[Range<i64>]) -> Result<Vec<Range<i64>>> {
-    let range = |place: usize| {
-        let (first, last) = ranges.get(place).copied().unwrap_or_default();
-        let own = array.get(place);
+    let range = |index: usize| {
+        let (first, last) = ranges.get(index).copied().unwrap_or_default();
+        let own = array.get(index);
         match (
             first.or(own.map(|it| it.start)),
             last.or(own.map(|it| it.end - 1)),
@@ -161,16 +161,16 @@ fn offset(mut number: usize, part: &[Range<i64>], whole: &[Range<i64>]) -> usize
 
 fn set_field(call: &Call<'_>, record: &Value, new: &Value, number: &Value) -> Result<Value> {
     let ty = call.result_type;
-    let place = int(number)? as usize;
+    let index = int(number)? as usize;
     let mut values = match record {
         Value::Record(values) => values.to_vec(),
         _ => vec![Value::Null; ty.fields().map_or(0, |it| it.len())],
     };
     let fits = ty
-        .field(place)
+        .field(index)
         .is_some_and(|(_, ty)| ty.same_base(call.argument_type(1)));
     *values
-        .get_mut(place)
+        .get_mut(index)
         .filter(|_| fits)
         .ok_or_else(|| refused("no such field"))? = new.clone();
     Ok(Value::Record(values.into()))

@@ -83,7 +83,7 @@ const ADMIN_OPTION: &str = " WITH ADMIN OPTION";
 /// The privileges of a role on an object, and those that it may grant.
 type Held = (Privileges, Privileges);
 
-/// What everybody has.
+/// Returns privileges that every role has, without the grant option.
 fn open(privileges: Privileges) -> Held {
     (privileges, Privileges::NONE)
 }
@@ -163,7 +163,8 @@ fn relation(call: &Call<'_>, argument: &Value) -> Result<i64> {
     }
 }
 
-/// What a role has on a relation: `own` unless it is one of the system. `None` if there is none.
+/// Returns a role's privileges on a relation, or `None` if the relation does not exist. Every role
+/// can read system relations; `own` supplies the privileges on the others.
 fn on_relation(call: &Call<'_>, oid: i64, own: impl Fn(TableId) -> Held) -> Option<Held> {
     Some(
         if names::relation_namespace(oid, call.context)?.is_system() {

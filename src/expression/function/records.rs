@@ -158,15 +158,15 @@ fn composite(call: &Call<'_>, object: &str, ty: &Type, base: &Value) -> Result<V
         Kind::Array => return refused("an array"),
         _ => return refused("a scalar"),
     }
-    let values = fields.iter().enumerate().map(|(place, (name, ty))| {
+    let values = fields.iter().enumerate().map(|(index, (name, ty))| {
         match (navigate::field(object, name), base) {
             (Some(part), Value::Record(base))
                 if ty.is_composite() && navigate::kind(part) == Kind::Object =>
             {
-                composite(call, part, ty, base.get(place).unwrap_or(&Value::Null))
+                composite(call, part, ty, base.get(index).unwrap_or(&Value::Null))
             }
             (Some(part), _) => converted(call, part, ty),
-            (None, Value::Record(base)) => Ok(base.get(place).cloned().unwrap_or(Value::Null)),
+            (None, Value::Record(base)) => Ok(base.get(index).cloned().unwrap_or(Value::Null)),
             (None, _) => Ok(Value::Null),
         }
     });

@@ -20,7 +20,7 @@ pub fn named(name: &str, context: &Context) -> Result<Role> {
     }
 }
 
-/// The same for a name in a statement, which may be CURRENT_USER or the like.
+/// Finds the role that a statement names, which can be a keyword such as CURRENT_USER.
 pub fn specified(name: &str, context: &Context) -> Result<Role> {
     match name {
         "current_user" | "current_role" => context

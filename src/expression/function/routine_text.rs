@@ -84,7 +84,7 @@ pub fn default(parameter: &Parameter, context: &Context) -> Option<String> {
     Some(shown::definition(parameter.default.as_ref()?, None, context, false).text)
 }
 
-/// What follows RETURNS.
+/// Returns the result type of a routine as the SQL after RETURNS.
 pub(super) fn result(routine: &Routine, context: &Context) -> Option<String> {
     let columns = routine
         .parameters

@@ -27,12 +27,12 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         one_column(split(a)?.unwrap_or_default())
     }).lenient(),
     // Returns a field of a record. The binder determines its type.
-    scalar!("pyql_field", fn(record, int4) -> raw<text>, |value, place| {
+    scalar!("pyql_field", fn(record, int4) -> raw<text>, |value, index| {
         let Value::Record(fields) = value else {
             return Err(Error::internal("a field of what is no record"));
         };
-        let place = usize::try_from(place).unwrap_or(usize::MAX);
-        Ok(fields.get(place).cloned().unwrap_or(Value::Null))
+        let index = usize::try_from(index).unwrap_or(usize::MAX);
+        Ok(fields.get(index).cloned().unwrap_or(Value::Null))
     }).intrinsic(Intrinsic::Field).unlisted(),
     // Stands for a column of the key of a cursor's row, until the session puts in the value.
     untyped!("pyql_cursor_key", fn(text, int4) -> text, |_, _| {
@@ -134,9 +134,9 @@ pub fn all_rows(
     arguments: &[Value],
 ) -> Option<Result<Vec<Row>>> {
     let listed = |series: Series| {
-        let row = |(place, value): (usize, Result<Value>)| {
+        let row = |(index, value): (usize, Result<Value>)| {
             spend(ROW_UNITS)?;
-            if place < MAXIMUM_ROWS {
+            if index < MAXIMUM_ROWS {
                 Ok(vec![value?])
             } else {
                 Err(too_many())
@@ -206,7 +206,7 @@ fn numerics(_: &Call<'_>, arguments: &[Value]) -> Result<Series> {
 fn subscripts(array: &Array, wanted: i64, is_reversed: Option<&Value>) -> Result<Vec<Vec<Value>>> {
     let found = usize::try_from(wanted - 1)
         .ok()
-        .and_then(|place| array.dimensions.get(place));
+        .and_then(|index| array.dimensions.get(index));
     let Some((length, lower)) = found else {
         return Ok(Vec::new());
     };

@@ -53,7 +53,7 @@ fn sequence(call: &Call<'_>, value: &Value) -> Result<ObjectId> {
     }
 }
 
-/// Also fails unless the user has one of these privileges on the sequence.
+/// Finds a sequence, and fails unless the user has one of these privileges on it.
 fn allowed(call: &Call<'_>, value: &Value, wanted: Privileges) -> Result<ObjectId> {
     let id = sequence(call, value)?;
     let context = call.context;

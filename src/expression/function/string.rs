@@ -143,8 +143,8 @@ const JOINS: &[Definition] = &[
 ];
 
 /// Casts the argument with this index to text. The result is empty for NULL.
-fn as_text(call: &Call<'_>, value: &Value, place: usize) -> Result<String> {
-    let from = call.argument_type(place);
+fn as_text(call: &Call<'_>, value: &Value, index: usize) -> Result<String> {
+    let from = call.argument_type(index);
     match cast::cast(value.clone(), from, &Type::Text, true, call.context)? {
         Value::Text(text) => Ok(text.to_string()),
         _ => Ok(String::new()),
@@ -158,9 +158,9 @@ pub(super) fn print(call: &Call<'_>, value: &Value, ty: &Type, out: &mut String)
 }
 
 /// Returns a `char(n)` value with its trailing blanks, which are not stored.
-pub(super) fn padded<'a>(call: &Call<'_>, value: &'a Value, place: usize) -> Result<Cow<'a, str>> {
+pub(super) fn padded<'a>(call: &Call<'_>, value: &'a Value, index: usize) -> Result<Cow<'a, str>> {
     let plain = text(value)?;
-    let Type::Char(Some(width)) = call.argument_type(place) else {
+    let Type::Char(Some(width)) = call.argument_type(index) else {
         return Ok(Cow::Borrowed(plain));
     };
     let missing = (*width as usize).saturating_sub(plain.chars().count());
@@ -198,14 +198,14 @@ fn join(left: &str, right: &str) -> Result<String> {
 fn concat(call: &Call<'_>, arguments: &[Value], from: usize, separator: &str) -> Result<Value> {
     let mut out = String::new();
     let mut first = true;
-    for (place, value) in arguments.iter().enumerate().skip(from) {
+    for (index, value) in arguments.iter().enumerate().skip(from) {
         if value.is_null() {
             continue;
         }
         if !std::mem::take(&mut first) {
             append(&mut out, separator)?;
         }
-        match (value, call.argument_type(place)) {
+        match (value, call.argument_type(index)) {
             // Texts are appended unchanged. Other values have their output
             // format: a bool is `t`, unlike in a cast to text.
             (Value::Text(text), Type::Text | Type::Varchar(_) | Type::Unknown) => {
@@ -351,13 +351,13 @@ fn slice(source: &str, skip: usize, take: usize) -> &str {
 
 /// Returns a character of a name. After its end, a name has zero bytes up to
 /// its fixed width; after that, the result is NULL.
-fn letter(name: &str, place: i64) -> Result<Option<Arc<str>>> {
+fn letter(name: &str, index: i64) -> Result<Option<Arc<str>>> {
     let name = name.as_bytes();
-    let place = usize::try_from(place).unwrap_or(usize::MAX);
-    Ok(match name.get(place) {
+    let index = usize::try_from(index).unwrap_or(usize::MAX);
+    Ok(match name.get(index) {
         Some(byte) if byte.is_ascii() => Some(char::from(*byte).to_string().into()),
         Some(byte) => Some(format!("\\{byte:o}").into()),
-        None if place < NAME_WIDTH => Some("".into()),
+        None if index < NAME_WIDTH => Some("".into()),
         None => None,
     })
 }
@@ -398,15 +398,15 @@ fn split_part(source: &str, separator: &str, field: i64) -> Result<Arc<str>> {
         let whole = matches!(field, 1 | -1);
         return Ok(Arc::from(if whole { source } else { "" }));
     }
-    let place = field.unsigned_abs() as usize - 1;
+    let index = field.unsigned_abs() as usize - 1;
     let part = if field > 0 {
-        source.split(separator).nth(place)
+        source.split(separator).nth(index)
     } else {
         // Separators are always searched from the left, even if parts are
         // counted from the right.
         let parts = source.split(separator).count();
-        let place = parts.checked_sub(place + 1);
-        place.and_then(|place| source.split(separator).nth(place))
+        let index = parts.checked_sub(index + 1);
+        index.and_then(|index| source.split(separator).nth(index))
     };
     Ok(part.unwrap_or_default().into())
 }
@@ -566,10 +566,10 @@ fn get_byte(source: &[u8], index: i64) -> Result<i64> {
 fn set_byte(source: &[u8], index: i64, new: i64) -> Result<Arc<[u8]>> {
     let mut source = source.to_vec();
     let length = source.len();
-    let place = usize::try_from(index)
+    let position = usize::try_from(index)
         .ok()
         .and_then(|at| source.get_mut(at));
-    match place {
+    match position {
         Some(byte) => *byte = new as u8,
         None => return Err(index_error(index, length)),
     }

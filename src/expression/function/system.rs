@@ -274,9 +274,9 @@ fn pretty_size(bytes: &Numeric) -> Result<String> {
     const LIMIT: i64 = 10 * 1024;
     let mut size = bytes.clone();
     let mut halves = false;
-    for (place, unit) in UNITS.iter().enumerate() {
+    for (index, unit) in UNITS.iter().enumerate() {
         let limit = if halves { LIMIT * 2 - 1 } else { LIMIT };
-        let last = place + 1 == UNITS.len();
+        let last = index + 1 == UNITS.len();
         if last || size.abs().compare(&Numeric::from_i64(limit)).is_lt() {
             if halves {
                 let away = Numeric::from_i64(size.signum().into());

@@ -99,7 +99,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// In lax mode, errors after the first item do not count.
+    /// Whether a term has any item. In lax mode, errors after the first item are ignored.
     pub(super) fn exists(self, term: &Term) -> Result<bool> {
         if let (Term::Sign(_, signed), false) = (term, self.is_strict) {
             // Items that are no numbers are skipped, since their values are not needed.
@@ -215,7 +215,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// In lax mode, any other item counts as an array of itself.
+    /// Returns the elements of an array. In lax mode, any other item is an array of one element.
     fn elements(self, item: &Json) -> Option<&[Json]> {
         match item {
             Json::Array(elements) => Some(elements),

@@ -182,8 +182,8 @@ fn substring(source: &str, pattern: &str) -> Result<Option<Arc<str>>> {
     let Some(found) = expression.find(source, 0)? else {
         return Ok(None);
     };
-    let place = usize::from(expression.groups() > 0);
-    Ok(match found.0.get(place).copied().flatten() {
+    let index = usize::from(expression.groups() > 0);
+    Ok(match found.0.get(index).copied().flatten() {
         Some((start, end)) => Some(Arc::from(&source[start..end])),
         None => None,
     })

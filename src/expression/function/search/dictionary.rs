@@ -16,12 +16,12 @@ pub(in crate::function) const TABLES: &[&[Definition]] = &[&[
 /// The oid and the name of the only parser.
 pub const PARSER: (u32, &str) = (3722, "default");
 
-/// What becomes of a type of tokens.
+/// The dictionary that handles a type of token.
 #[derive(Clone, Copy)]
 enum Token {
-    /// It goes to the dictionary of the language.
+    /// The dictionary of the language.
     Word,
-    /// It goes to the simple dictionary.
+    /// The simple dictionary.
     Other,
     Skipped,
 }

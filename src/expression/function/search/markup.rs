@@ -16,7 +16,7 @@ pub(super) fn entity(text: Text<'_>, at: usize) -> Option<usize> {
     text.mark(end?, ";")
 }
 
-/// Also says whether a script or style begins or ends with the tag.
+/// Returns the end of a tag, and updates `is_in_script` if it opens or closes a script or style.
 pub(super) fn tag(text: Text<'_>, at: usize, is_in_script: &mut bool) -> Option<usize> {
     if text.has(at, "<!--") {
         let mut end = at + 4;

@@ -23,7 +23,7 @@ impl<'a> Lexemes<'a> {
         Ok(Lexemes(tsvector::lexemes(vector).collect()))
     }
 
-    /// Those whose text fits a word.
+    /// Returns the lexemes that match a word of a query.
     pub(super) fn find(&self, word: &Word) -> &[Lexeme<'a>] {
         let rest = &self.0[self.0.partition_point(|it| it.bytes < word.text.as_bytes())..];
         &rest[..rest.partition_point(|it| word.accepts_text(it.bytes))]

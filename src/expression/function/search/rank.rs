@@ -11,7 +11,7 @@ use pyql_types::{Array, Value};
 
 use super::matching::{Lexemes, matches};
 
-/// What the weights D, C, B and A count as.
+/// The factors for the weights D, C, B and A.
 pub(super) type Weights = [f32; 4];
 
 pub(super) const DEFAULT_WEIGHTS: Weights = [0.1, 0.2, 0.4, 1.0];

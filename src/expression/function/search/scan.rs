@@ -2,7 +2,7 @@
 
 use pyql_types::unicode::{is_alphanumeric, is_mark};
 
-/// What a piece of a text is.
+/// The type of a token.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Class {
     /// Letters only.

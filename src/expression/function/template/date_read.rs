@@ -239,13 +239,13 @@ impl Source<'_> {
         let here = here.to_ascii_lowercase();
         // Longer names are tried first, since VIII starts with VII.
         let mut order: Vec<usize> = (0..names.len()).collect();
-        order.sort_by_key(|place| std::cmp::Reverse(names[*place].len()));
-        for place in order {
-            let name = names[place].to_ascii_lowercase();
+        order.sort_by_key(|index| std::cmp::Reverse(names[*index].len()));
+        for index in order {
+            let name = names[index].to_ascii_lowercase();
             let length = short.map_or(name.len(), |short| short.min(name.len()));
             if here.starts_with(&name[..length]) {
                 self.rest = &self.rest[length..];
-                return Ok(place as i64);
+                return Ok(index as i64);
             }
         }
         let word = self.rest.split(|c: char| c.is_ascii_whitespace()).next();
@@ -261,13 +261,13 @@ impl Reading {
         let whole = source;
         let mut source = Source { rest: source };
         let mut extra = 0_i64;
-        for (place, piece) in template.pieces.iter().enumerate() {
+        for (index, piece) in template.pieces.iter().enumerate() {
             if source.rest.is_empty() {
                 break;
             }
             spend(PIECE_UNITS)?;
             let is_field = matches!(piece, Piece::Field(_));
-            if !template.exact && (is_field || place == 0) {
+            if !template.exact && (is_field || index == 0) {
                 extra += source.blanks() as i64;
             }
             match piece {
@@ -291,7 +291,7 @@ impl Reading {
                     }
                 }
                 Piece::Field(field) => {
-                    let open = field.fill || !digits_follow(field, template.pieces.get(place + 1));
+                    let open = field.fill || !digits_follow(field, template.pieces.get(index + 1));
                     if field.kind == Kind::ZoneHours {
                         // A minus that was skipped beyond the template's separators is the sign.
                         let skipped = &whole[..whole.len() - source.rest.len()];

@@ -109,12 +109,12 @@ impl Formatter<'_> {
     }
 
     fn take(&mut self, position: Option<usize>) -> Result<usize> {
-        let place = position.unwrap_or(self.last + 1);
-        if place >= self.arguments.len() {
+        let index = position.unwrap_or(self.last + 1);
+        if index >= self.arguments.len() {
             return Err(invalid("too few arguments for format()"));
         }
-        self.last = place;
-        Ok(place)
+        self.last = index;
+        Ok(index)
     }
 
     fn specifier(&mut self, out: &mut String) -> Result<()> {
@@ -128,13 +128,13 @@ impl Formatter<'_> {
         if let Some(rest) = self.rest.strip_prefix('*') {
             self.rest = rest;
             let from = self.position()?;
-            let place = self.take(from)?;
-            width = match &self.arguments[place] {
+            let index = self.take(from)?;
+            width = match &self.arguments[index] {
                 Value::Null => 0,
-                Value::Int(_) => int(&self.arguments[place])?,
+                Value::Int(_) => int(&self.arguments[index])?,
                 other => {
                     let mut shown = String::new();
-                    print(self.call, other, self.call.argument_type(place), &mut shown);
+                    print(self.call, other, self.call.argument_type(index), &mut shown);
                     shown.parse().map_err(|_| {
                         Error::new(
                             SqlState::INVALID_TEXT_REPRESENTATION,
@@ -155,15 +155,15 @@ impl Formatter<'_> {
                     .hint("For a single \"%\" use \"%%\"."),
             );
         }
-        let place = self.take(position)?;
-        let shown = self.show(kind, place)?;
+        let index = self.take(position)?;
+        let shown = self.show(kind, index)?;
         pad(&shown, width, left, out)
     }
 
-    fn show(&self, kind: char, place: usize) -> Result<String> {
-        let value = &self.arguments[place];
+    fn show(&self, kind: char, index: usize) -> Result<String> {
+        let value = &self.arguments[index];
         let mut shown = String::new();
-        print(self.call, value, self.call.argument_type(place), &mut shown);
+        print(self.call, value, self.call.argument_type(index), &mut shown);
         match (kind, value.is_null()) {
             ('s', _) => Ok(shown),
             ('L', true) => Ok("NULL".to_owned()),
