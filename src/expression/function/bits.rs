@@ -77,7 +77,7 @@ fn trim(source: &[u8], set: &[u8], start: bool, end: bool) -> Result<Arc<[u8]>> 
 }
 
 fn overlay(source: &[u8], new: &[u8], start: i64, length: Option<i64>) -> Result<Arc<[u8]>> {
-    let length = length.unwrap_or_else(|| new.len() as i64);
+    let length = length.unwrap_or(new.len() as i64);
     if start <= 0 {
         return Err(Error::new(
             SqlState::SUBSTRING_ERROR,

@@ -148,10 +148,8 @@ fn monitor<'a>(call: &'a Call<'_>) -> Result<&'a dyn Monitor> {
 }
 
 fn interrupt(call: &Call<'_>, process: i64, how: Interrupt) -> Result<bool> {
-    let found = call
-        .effects()?
-        .interrupt(process as i32, how, &call.context.calling.authors);
-    found
+    call.effects()?
+        .interrupt(process as i32, how, &call.context.calling.authors)
 }
 
 fn terminate(call: &Call<'_>, process: i64, timeout: Option<&Value>) -> Result<bool> {

@@ -5,7 +5,6 @@ use pyql_types::Value;
 use pyql_types::packed::network::Network;
 use pyql_types::packed::{Kind, mac};
 
-use super::arguments::int;
 use super::definition::{Definition, scalar};
 
 /// Defines the functions that both types of hardware addresses have.

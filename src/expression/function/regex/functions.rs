@@ -183,10 +183,8 @@ fn substring(source: &str, pattern: &str) -> Result<Option<Arc<str>>> {
         return Ok(None);
     };
     let index = usize::from(expression.groups() > 0);
-    Ok(match found.0.get(index).copied().flatten() {
-        Some((start, end)) => Some(Arc::from(&source[start..end])),
-        None => None,
-    })
+    let range = found.0.get(index).copied().flatten();
+    Ok(range.map(|(start, end)| Arc::from(&source[start..end])))
 }
 
 /// SUBSTRING … SIMILAR: the longest text between the separators, after the shortest before them.
