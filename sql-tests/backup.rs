@@ -19,7 +19,7 @@ use crate::endpoints::{answer, becomes, run};
 use crate::nodes::Group;
 
 /// Objects whose state a restore could lose.
-const BANK: &str = include_str!("backup/bank.sql");
+pub(crate) const BANK: &str = include_str!("backup/bank.sql");
 
 /// Runs the program as a user, in a directory of its own.
 pub(crate) struct Tool {

@@ -26,6 +26,7 @@ mod endpoints;
 mod fairness;
 mod faults;
 mod full;
+mod fuzz;
 mod grammar;
 mod heal;
 mod isolation;

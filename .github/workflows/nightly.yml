@@ -35,3 +35,20 @@ jobs:
         with:
           name: logs
           path: target/tmp/logs
+
+  fuzz:
+    runs-on: ubuntu-latest
+    container: rust:1.95-bookworm
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [parser, wire, log, backup]
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - run: sql-tests/fuzz/run ${{ matrix.target }} -max_total_time=1200
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: inputs-${{ matrix.target }}
+          path: target/tmp/fuzz/*-*

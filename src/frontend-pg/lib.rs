@@ -27,6 +27,8 @@ mod encode;
 mod error;
 mod fetch;
 mod frame;
+#[cfg(feature = "testing")]
+pub mod fuzz;
 mod introduction;
 mod message;
 mod named;

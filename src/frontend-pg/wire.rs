@@ -469,10 +469,7 @@ fn limit(tag: u8) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
-    use crate::message::{Bind, Execute, Parse, Target};
 
     fn wire(bytes: &[u8]) -> Wire {
         let mut wire = Wire::new(Box::new(tokio::io::empty()));
@@ -537,17 +534,5 @@ mod tests {
             assert_eq!(wire(bytes).sync_follows().await.unwrap(), expected);
         }
         assert!(wire(b"S\0\0").sync_follows().await.is_err());
-    }
-
-    proptest! {
-        #[test]
-        fn no_bytes_panic(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
-            let mut wire = wire(&bytes);
-            while let Ok(Some(_)) = wire.buffered() {}
-            let _ = Parse::decode(&bytes);
-            let _ = Bind::decode(&bytes);
-            let _ = Execute::decode(&bytes);
-            let _ = Target::decode(&bytes, "CLOSE");
-        }
     }
 }

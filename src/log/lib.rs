@@ -13,6 +13,8 @@
 //! statement.
 
 pub mod command;
+#[cfg(feature = "testing")]
+pub mod fuzz;
 
 mod apply;
 mod budget;
