@@ -68,6 +68,7 @@ mod privileges;
 mod procedure;
 mod properties;
 mod query;
+mod record_type;
 mod recursion;
 mod redefine_type;
 mod returning;
@@ -87,6 +88,7 @@ mod storage_parameter;
 
 mod subquery;
 mod table;
+mod targets;
 mod temporary;
 mod ties;
 mod trigger;
@@ -132,8 +134,8 @@ use super::statement::Statement as Planned;
 use super::{Plan, reach, reads};
 
 pub use canonical::mean_the_same;
-pub use composite::row_type;
 pub use lone::{argument, canonical_expression, table_expression};
+pub use record_type::row_type;
 use scope::{CommonEntry, Scope};
 pub use trigger_condition::{NEW, OLD, trigger_condition};
 pub use variable::plan_in_script;
@@ -228,7 +230,7 @@ struct Binder<'a> {
     /// The value of [`copied_queries`] when planning began.
     copied_before: usize,
     /// The fields of those columns that are records.
-    records: HashMap<(RelationId, usize), composite::Fields>,
+    records: HashMap<(RelationId, usize), record_type::Fields>,
     /// FROM items for `SET (a, b) = (SELECT …)` with a volatile query. Each has
     /// one row for each row that is written, so that the query runs once per
     /// row.
@@ -286,12 +288,8 @@ impl<'a> Binder<'a> {
     }
 
     fn statement(&mut self, statement: &Statement) -> Result<(Planned, Vec<OutputColumn>)> {
-        // WITH may contain writing statements only at the top level.
-        if !self.compound
-            && let Some((with, main)) = compound::writing_with(statement)
-        {
-            self.identifies_rows = true;
-            return self.compound(with, &main);
+        if let Some(compound) = self.try_compound(statement) {
+            return compound;
         }
         self.identifies_rows |= matches!(statement, Statement::Update(_) | Statement::Delete(_));
         match statement {
@@ -641,40 +639,6 @@ impl<'a> Binder<'a> {
     ) -> Result<Expression> {
         let places = vec![place; arguments.len()];
         self.call_at(resolved, arguments, &places)
-    }
-
-    /// Like [`Binder::call`], but with a place for each argument, which errors
-    /// refer to.
-    fn call_at(
-        &mut self,
-        resolved: resolve::Resolved,
-        arguments: Vec<Expression>,
-        places: &[Place],
-    ) -> Result<Expression> {
-        self.check_outward(&resolved.function)?;
-        let arguments = self.call_arguments(&resolved.arguments, arguments, places)?;
-        let arguments = call::padded_for(&resolved.result, arguments);
-        self.comparable_rows(resolved.function, &arguments, places)?;
-        let ty = self.with_fields(resolved.function, &arguments, resolved.result);
-        Ok(Expression {
-            kind: ExpressionKind::Call {
-                function: resolved.function,
-                arguments,
-            },
-            ty,
-        })
-    }
-
-    fn call_arguments(
-        &mut self,
-        types: &[Type],
-        arguments: Vec<Expression>,
-        places: &[Place],
-    ) -> Result<Vec<Expression>> {
-        let pairs = arguments.into_iter().zip(types).zip(places);
-        pairs
-            .map(|((argument, ty), place)| self.coerce(argument, ty, Strength::Implicit, *place))
-            .collect()
     }
 }
 

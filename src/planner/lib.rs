@@ -23,72 +23,18 @@ pub mod statement;
 mod testing;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
 use pyql_catalog::actor::Actor;
 use pyql_catalog::authors::Authors;
 use pyql_expression::query::{OutputColumn, Query};
 use pyql_expression::visit;
-use pyql_parser::script;
-use pyql_types::Type;
 use pyql_types::id::{SchemaVersion, TableId};
 
 use evaluation::Evaluation;
 use statement::Statement;
-
-/// A planned statement.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    /// The SQL text of the statement, to plan it again after a schema change.
-    /// Empty for PYQL.
-    pub text: Arc<str>,
-    pub statement: Statement,
-    /// The types of `$1` and following, inferred or specified by the client.
-    pub parameters: Vec<Type>,
-    /// The names of the parameters, if the statement is part of a script.
-    pub variables: Option<Arc<[script::Named]>>,
-    /// The result columns; empty if the statement returns no rows.
-    pub columns: Vec<OutputColumn>,
-    /// The user tables that the statement reads or writes.
-    pub tables: Vec<TableId>,
-    /// The partitioned ones among them, each with all tables below it.
-    pub partitions: BTreeMap<TableId, Vec<TableId>>,
-    /// Whether the statement uses system relations.
-    pub system: bool,
-    /// Whether it shows or resets what followers know of their reads.
-    pub concerns_followers: bool,
-    /// Whether a query in the statement, at any depth, has FOR UPDATE or a
-    /// similar clause.
-    pub locking: bool,
-    /// Whether it has WHERE CURRENT OF, so that [`cursor::positioned`] must complete it.
-    pub uses_cursor: bool,
-    /// Whether it may call routines that need the session, also by triggers.
-    pub needs_session: bool,
-    /// Whether one of those in its own expressions may change something.
-    pub calls_writer: bool,
-    /// Whether checks or generated columns call such routines.
-    pub checks_in_session: bool,
-    /// The version of the schema that the statement was planned with.
-    pub schema_version: SchemaVersion,
-    /// The `search_path` with which names were resolved.
-    pub search_path: Vec<String>,
-    /// The role whose rights were checked and applied; `None` if it needs none.
-    pub actor: Option<Arc<Actor>>,
-    /// Those who have written the stored code that the statement runs.
-    pub authors: Authors,
-    pub derived: Derived,
-}
-
-/// Values derived from a plan, computed when they are first needed.
-#[derive(Clone, Debug, Default)]
-pub struct Derived {
-    query: OnceLock<Arc<Query>>,
-    evaluation: OnceLock<Arc<Evaluation>>,
-    tables_read: OnceLock<BTreeSet<TableId>>,
-    is_stable: OnceLock<bool>,
-    has_effects: OnceLock<bool>,
-}
+pub use statement::{Derived, Plan};
 
 impl Plan {
     /// Fails if the result columns differ from those of an earlier plan of the

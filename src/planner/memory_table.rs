@@ -14,6 +14,7 @@ use pyql_types::Type;
 use pyql_types::id::{ColumnId, TableId};
 
 use super::evaluation::{from_table, of_select, plain, whole_row};
+use super::statement::MemoryQuery;
 
 /// The ids of these tables count down from here, so that they do not collide
 /// with those of stored tables.
@@ -22,14 +23,6 @@ const LAST_ID: u32 = u32::MAX - 1;
 /// Returns the id of the plan's in-memory table with this number.
 pub fn id(number: u32) -> TableId {
     TableId(LAST_ID - number)
-}
-
-/// A query that evaluates expressions over rows in memory on a replica.
-#[derive(Clone, Debug)]
-pub struct MemoryQuery {
-    /// The ids of the in-memory tables, one for each relation.
-    pub tables: Vec<TableId>,
-    pub query: Arc<Query>,
 }
 
 /// Defines a table with columns of these types.

@@ -1,24 +1,88 @@
-//! The planned statements.
+//! Plans and their statements. Some statements contain other plans.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+mod write;
 
-use pyql_base::error::{Error, SqlState, StatementNotice};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+
+use pyql_base::error::StatementNotice;
+use pyql_catalog::actor::Actor;
+use pyql_catalog::authors::Authors;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::routine::Routine;
 use pyql_catalog::schema::Table;
 use pyql_catalog::temporary::OnCommit;
 use pyql_expression::expression::Expression;
 use pyql_expression::procedure::Procedure;
-use pyql_expression::query::{CommonTable, From, OutputColumn, Query, RelationId};
+use pyql_expression::query::{OutputColumn, Query, RelationId};
 use pyql_parser::admin::AdminStatement;
 use pyql_parser::command::{SessionStatement, TransactionStatement};
 use pyql_parser::keywords::{CopyForce, CopyFormat, CopyHeader, ExplainFormat};
+use pyql_parser::script;
+use pyql_types::Type;
 use pyql_types::encoding::Encoding;
-use pyql_types::id::{ColumnId, ObjectId, TableId};
+use pyql_types::id::{ColumnId, ObjectId, SchemaVersion, TableId};
 
-use super::Plan;
-use super::memory_table::MemoryQuery;
+use super::evaluation::Evaluation;
+
+pub use write::{
+    CheckedRow, ConflictUpdate, Delete, Insert, InsertColumn, InsertSource, MemoryQuery,
+    OnConflict, Returning, Update, ViewCheck,
+};
+
+/// A planned statement.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// The SQL text of the statement, to plan it again after a schema change.
+    /// Empty for PYQL.
+    pub text: Arc<str>,
+    pub statement: Statement,
+    /// The types of `$1` and following, inferred or specified by the client.
+    pub parameters: Vec<Type>,
+    /// The names of the parameters, if the statement is part of a script.
+    pub variables: Option<Arc<[script::Named]>>,
+    /// The result columns; empty if the statement returns no rows.
+    pub columns: Vec<OutputColumn>,
+    /// The user tables that the statement reads or writes.
+    pub tables: Vec<TableId>,
+    /// The partitioned ones among them, each with all tables below it.
+    pub partitions: BTreeMap<TableId, Vec<TableId>>,
+    /// Whether the statement uses system relations.
+    pub system: bool,
+    /// Whether it shows or resets what followers know of their reads.
+    pub concerns_followers: bool,
+    /// Whether a query in the statement, at any depth, has FOR UPDATE or a
+    /// similar clause.
+    pub locking: bool,
+    /// Whether it has WHERE CURRENT OF, so that [`positioned`](crate::cursor::positioned)
+    /// must complete it.
+    pub uses_cursor: bool,
+    /// Whether it may call routines that need the session, also by triggers.
+    pub needs_session: bool,
+    /// Whether one of those in its own expressions may change something.
+    pub calls_writer: bool,
+    /// Whether checks or generated columns call such routines.
+    pub checks_in_session: bool,
+    /// The version of the schema that the statement was planned with.
+    pub schema_version: SchemaVersion,
+    /// The `search_path` with which names were resolved.
+    pub search_path: Vec<String>,
+    /// The role whose rights were checked and applied; `None` if it needs none.
+    pub actor: Option<Arc<Actor>>,
+    /// Those who have written the stored code that the statement runs.
+    pub authors: Authors,
+    pub derived: Derived,
+}
+
+/// Values derived from a plan, computed when they are first needed.
+#[derive(Clone, Debug, Default)]
+pub struct Derived {
+    pub(super) query: OnceLock<Arc<Query>>,
+    pub(super) evaluation: OnceLock<Arc<Evaluation>>,
+    pub(super) tables_read: OnceLock<BTreeSet<TableId>>,
+    pub(super) is_stable: OnceLock<bool>,
+    pub(super) has_effects: OnceLock<bool>,
+}
 
 #[derive(Clone, Debug)]
 pub enum Statement {
@@ -74,27 +138,9 @@ pub struct RoutineCall {
     /// A query that returns a value for each input.
     pub arguments: Arc<Plan>,
     /// As for a function with the same parameters.
-    pub result: pyql_types::Type,
+    pub result: Type,
     /// For each output the parameter of the statement that is its argument, if it is one.
     pub targets: Vec<Option<usize>>,
-}
-
-/// INSERT. Every row is complete: defaults and generated keys are included as
-/// expressions.
-#[derive(Clone, Debug)]
-pub struct Insert {
-    pub with: Vec<CommonTable>,
-    pub table: Arc<Table>,
-    /// Refers to the new row in RETURNING and to the existing row in ON
-    /// CONFLICT.
-    pub relation: RelationId,
-    pub source: InsertSource,
-    /// The columns that are computed after the others in each row of a VALUES
-    /// list.
-    pub defaults_last: Vec<usize>,
-    pub checks: Vec<ViewCheck>,
-    pub on_conflict: Option<OnConflict>,
-    pub returning: Option<Returning>,
 }
 
 /// A statement whose WITH contains writing statements, split into several
@@ -146,144 +192,6 @@ impl Compound {
     pub fn is_query(&self) -> bool {
         self.merge.is_none() && matches!(self.main(), Statement::Query(_))
     }
-}
-
-#[derive(Clone, Debug)]
-pub enum InsertSource {
-    /// Complete rows in the column order of the table.
-    Values(Vec<Vec<Expression>>),
-    /// For each column of the table, its position in the query's result or an
-    /// expression that is computed once per row.
-    Query {
-        query: Box<Query>,
-        /// Refers to a row of the result in `computed`.
-        results: RelationId,
-        /// Values that are computed when the row is inserted, with their
-        /// positions in the result.
-        computed: Vec<(usize, Expression)>,
-        columns: Vec<InsertColumn>,
-    },
-}
-
-impl InsertSource {
-    /// The columns that do not come from the query.
-    pub fn computed_columns(&mut self) -> impl Iterator<Item = &mut Expression> {
-        let columns = match self {
-            InsertSource::Query { columns, .. } => columns.as_mut_slice(),
-            InsertSource::Values(_) => &mut [],
-        };
-        columns.iter_mut().filter_map(|column| match column {
-            InsertColumn::Default(value) => Some(value),
-            InsertColumn::Result(_) => None,
-        })
-    }
-}
-
-#[derive(Clone, Debug)]
-pub enum InsertColumn {
-    /// A position in the query's result, which already has the column's type.
-    Result(usize),
-    /// A default or, in MERGE, an expression over the result.
-    Default(Expression),
-}
-
-#[derive(Clone, Debug)]
-pub struct OnConflict {
-    /// The unique indexes or the primary key that ON CONFLICT applies to.
-    /// `None` stands for all of them. Each has a condition over the parameters, on which it
-    /// may depend whether a partial index is meant.
-    pub target: Option<Vec<(ObjectId, Expression)>>,
-    /// `None` stands for DO NOTHING.
-    pub update: Option<ConflictUpdate>,
-}
-
-impl OnConflict {
-    /// The error if the target means no index.
-    pub fn no_arbiter() -> Error {
-        let message =
-            "there is no unique or exclusion constraint matching the ON CONFLICT specification";
-        Error::new(SqlState::INVALID_COLUMN_REFERENCE, message)
-    }
-}
-
-#[derive(Clone, Debug)]
-pub struct ConflictUpdate {
-    /// Refers to the row proposed for insertion.
-    pub excluded: RelationId,
-    pub set: Vec<(usize, Expression)>,
-    pub filter: Option<Expression>,
-    /// A query that returns the new values in the order of `set`, followed by
-    /// the condition. `None` if they can be computed from the two rows alone.
-    pub query: Option<MemoryQuery>,
-}
-
-#[derive(Clone, Debug)]
-pub struct Update {
-    pub with: Vec<CommonTable>,
-    pub table: Arc<Table>,
-    pub relation: RelationId,
-    pub alias: String,
-    /// A barrier that stands for the table, unless the statement sees all of its rows.
-    pub visible: Option<From>,
-    /// The positions of the columns and their new values, which have the
-    /// columns' types.
-    pub set: Vec<(usize, Expression)>,
-    pub checks: Vec<ViewCheck>,
-    pub from: Vec<From>,
-    pub filter: Option<Expression>,
-    pub returning: Option<Returning>,
-}
-
-#[derive(Clone, Debug)]
-pub struct Delete {
-    pub with: Vec<CommonTable>,
-    pub table: Arc<Table>,
-    pub relation: RelationId,
-    pub alias: String,
-    /// As in [`Update::visible`].
-    pub visible: Option<From>,
-    pub using: Vec<From>,
-    pub filter: Option<Expression>,
-    pub returning: Option<Returning>,
-}
-
-/// The rows of a write that a check applies to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CheckedRow {
-    /// Each that was written, for WITH CHECK OPTION. The others are for policies.
-    OfView,
-    /// Each that is about to be inserted or updated.
-    New,
-    /// The existing row of ON CONFLICT DO UPDATE, which a view must show.
-    ConflictingInView,
-    /// The same row for policies.
-    Conflicting,
-    /// What that row is about to become.
-    Upserted,
-    /// The existing row that MERGE is about to update or delete.
-    Merged,
-}
-
-/// The condition of a view WITH CHECK OPTION or of policies, which must be true for each row.
-#[derive(Clone, Debug)]
-pub struct ViewCheck {
-    pub row: CheckedRow,
-    /// That of the view or of a restrictive policy; empty for permissive ones.
-    pub name: String,
-    pub condition: Expression,
-    /// A query that returns the condition. `None` if it can be computed from the row alone.
-    pub query: Option<MemoryQuery>,
-}
-
-/// RETURNING: expressions over the written row and, for UPDATE and DELETE, over
-/// the other relations of the statement.
-#[derive(Clone, Debug)]
-pub struct Returning {
-    pub expressions: Vec<Expression>,
-    pub columns: Vec<OutputColumn>,
-    /// A query that returns the expressions. `None` if they can be computed
-    /// from the row alone.
-    pub query: Option<MemoryQuery>,
 }
 
 #[derive(Clone, Debug, Default)]

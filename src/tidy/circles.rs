@@ -13,31 +13,13 @@ use super::{is_test, sources, without_tests};
 
 /// Imports that run back, by why they are left so. Without them there is no
 /// circle; with each of them there is one.
-const BACKWARD: &[(&str, &[(&str, &str)])] = &[
-    (
-        "the file that owns a folder calls its parts, which use the types that it defines",
-        &[
-            ("planner/bind.rs", "planner/bind/call.rs"),
-            ("planner/bind.rs", "planner/bind/composite.rs"),
-            ("planner/bind.rs", "planner/bind/compound.rs"),
-        ],
-    ),
-    (
-        "the registry is built from all functions, and some of those look others up in it",
-        &[(
-            "expression/function/registry.rs",
-            "expression/function/topics.rs",
-        )],
-    ),
-    (
-        "one definition that refers to itself: an expression holds a query, a value holds values",
-        &[
-            ("planner/bind/grouping_sets.rs", "planner/bind/select.rs"),
-            ("planner/statement.rs", "planner/memory_table.rs"),
-            ("planner/statement.rs", "planner/lib.rs"),
-        ],
-    ),
-];
+const BACKWARD: &[(&str, &[(&str, &str)])] = &[(
+    "the registry is built from all functions, and some of those look others up in it",
+    &[(
+        "expression/function/registry.rs",
+        "expression/function/topics.rs",
+    )],
+)];
 
 type Path = Vec<String>;
 

@@ -8,8 +8,7 @@ use pyql_expression::evaluate::{RowScope, evaluate, evaluate_all};
 use pyql_expression::query::RelationId;
 use pyql_leader::refused::Refused;
 use pyql_planner::constraints::violation;
-use pyql_planner::memory_table::MemoryQuery;
-use pyql_planner::statement::{CheckedRow, Returning, ViewCheck};
+use pyql_planner::statement::{CheckedRow, MemoryQuery, Returning, ViewCheck};
 use pyql_types::{Row, Value};
 
 use super::evaluator::{Attempt, Done, Evaluator};

@@ -88,6 +88,40 @@ impl Binder<'_> {
         self.with_populated_domains(called)
     }
 
+    /// Like [`Binder::call`], but with a place for each argument, which errors
+    /// refer to.
+    pub(super) fn call_at(
+        &mut self,
+        resolved: Resolved,
+        arguments: Vec<Expression>,
+        places: &[Place],
+    ) -> Result<Expression> {
+        self.check_outward(&resolved.function)?;
+        let arguments = self.call_arguments(&resolved.arguments, arguments, places)?;
+        let arguments = padded_for(&resolved.result, arguments);
+        self.comparable_rows(resolved.function, &arguments, places)?;
+        let ty = self.with_fields(resolved.function, &arguments, resolved.result);
+        Ok(Expression {
+            kind: ExpressionKind::Call {
+                function: resolved.function,
+                arguments,
+            },
+            ty,
+        })
+    }
+
+    pub(super) fn call_arguments(
+        &mut self,
+        types: &[Type],
+        arguments: Vec<Expression>,
+        places: &[Place],
+    ) -> Result<Vec<Expression>> {
+        let pairs = arguments.into_iter().zip(types).zip(places);
+        pairs
+            .map(|((argument, ty), place)| self.coerce(argument, ty, Strength::Implicit, *place))
+            .collect()
+    }
+
     /// The defined type to which a call such as `mood('ok')` is a cast.
     fn called_type(&self, call: &Call, place: Place) -> Option<TypeName> {
         let is_plain = call.names.is_empty() && call.within.is_empty() && call.over.is_none();
@@ -453,7 +487,7 @@ pub(super) fn unpadded(result: &Type, arguments: &[Expression]) -> Type {
 
 /// Pads the arguments if the result is an array of bpchar, whose elements
 /// contain their trailing blanks.
-pub(super) fn padded_for(result: &Type, arguments: Vec<Expression>) -> Vec<Expression> {
+fn padded_for(result: &Type, arguments: Vec<Expression>) -> Vec<Expression> {
     match result {
         Type::Array(element) if **element == Type::Char(None) => {
             arguments.into_iter().map(coerce::padded).collect()

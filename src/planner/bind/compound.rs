@@ -21,7 +21,7 @@ use pyql_types::id::TableId;
 use super::Binder;
 use super::scope::{CommonEntry, ReferenceResult};
 use crate::evaluation::{of_select, plain};
-use crate::statement::{Compound, Statement as Planned, Step};
+use crate::statement::{Compound, MemoryQuery, Statement as Planned, Step};
 use crate::{Plan, memory_table};
 
 /// A part of the statement: a common table or, as the last part, the main
@@ -42,13 +42,23 @@ struct Part {
 }
 
 impl Binder<'_> {
+    /// Binds a statement if its WITH contains writing statements, which it may only at the top
+    /// level.
+    pub(super) fn try_compound(
+        &mut self,
+        statement: &Statement,
+    ) -> Option<Result<(Planned, Vec<OutputColumn>)>> {
+        if self.compound {
+            return None;
+        }
+        let (with, main) = writing_with(statement)?;
+        self.identifies_rows = true;
+        Some(self.compound(with, &main))
+    }
+
     /// Binds a statement whose WITH contains writing statements. `main` is the
     /// statement without its WITH.
-    pub(super) fn compound(
-        &mut self,
-        with: &With,
-        main: &Statement,
-    ) -> Result<(Planned, Vec<OutputColumn>)> {
+    fn compound(&mut self, with: &With, main: &Statement) -> Result<(Planned, Vec<OutputColumn>)> {
         let mut parts = Vec::with_capacity(with.tables.len() + 1);
         let outside = self.commons.len();
         self.compound = true;
@@ -263,7 +273,7 @@ impl Binder<'_> {
 
 /// Returns the statement's WITH if it contains writing statements, and the
 /// statement without it.
-pub(super) fn writing_with(statement: &Statement) -> Option<(&With, Statement)> {
+fn writing_with(statement: &Statement) -> Option<(&With, Statement)> {
     let with = match statement {
         Statement::Query(query) => query.with.as_ref(),
         Statement::Insert(insert) => insert.with.as_ref(),
@@ -336,7 +346,7 @@ fn runs_anyway(part: &Part) -> bool {
 }
 
 fn add_with(statement: &mut Planned, tables: Vec<CommonTable>) {
-    let later: Vec<&mut Option<memory_table::MemoryQuery>> = match statement {
+    let later: Vec<&mut Option<MemoryQuery>> = match statement {
         Planned::Query(query) => {
             query.with.splice(0..0, tables);
             return;

@@ -23,7 +23,7 @@ use pyql_types::{Type, Value};
 
 use super::Binder;
 use super::partial_aggregate::split;
-use super::select::Targets;
+use super::targets::Targets;
 
 /// The maximum number of grouping sets in a query and of keys in a CUBE, as in
 /// PostgreSQL.

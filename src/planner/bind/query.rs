@@ -14,7 +14,7 @@ use pyql_types::Type;
 
 use super::lock::lock_name;
 use super::scope::{Clause, CommonEntry, ReferenceResult, Scope};
-use super::select::Targets;
+use super::targets::Targets;
 use super::{Binder, output};
 
 impl Binder<'_> {

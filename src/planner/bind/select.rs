@@ -3,8 +3,7 @@
 use pyql_base::error::{Result, SqlState};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{
-    Body, CommonTable, Distinct, OutputColumn, Query as Bound, Select as BoundSelect, SortBy,
-    SortKey,
+    Body, CommonTable, Distinct, Query as Bound, Select as BoundSelect, SortBy, SortKey,
 };
 use pyql_parser::syntax;
 use pyql_parser::syntax::{Expr, Node, Place, Query, Select, SortItem, Target};
@@ -14,20 +13,11 @@ use super::grouping_sets::Grouping;
 use super::lock::has_window;
 use super::scope::{Clause, Scope};
 use super::set_call::{sort_by_rows, yields_rows};
+use super::targets::Targets;
 use super::{Binder, output};
 
 /// The maximum number of columns in a select list, as in PostgreSQL.
 const MAX_COLUMNS: usize = 1664;
-
-/// A bound select list with the place of each item.
-#[derive(Default)]
-pub(super) struct Targets {
-    pub(super) expressions: Vec<Expression>,
-    pub(super) columns: Vec<OutputColumn>,
-    pub(super) places: Vec<Place>,
-    /// The positions that GROUP BY refers to.
-    pub(super) grouped: std::collections::BTreeSet<usize>,
-}
 
 impl Binder<'_> {
     /// Binds a SELECT and the other clauses of its query in a new scope.
@@ -510,25 +500,6 @@ impl Binder<'_> {
             ));
         }
         Ok(Some(value))
-    }
-}
-
-impl Targets {
-    fn push(
-        &mut self,
-        expression: Expression,
-        name: String,
-        (origin, domain): (Option<(u32, u16)>, Option<Type>),
-        place: Place,
-    ) {
-        self.columns.push(OutputColumn {
-            name,
-            ty: expression.ty.clone(),
-            origin,
-            domain,
-        });
-        self.expressions.push(expression);
-        self.places.push(place);
     }
 }
 

@@ -1,0 +1,35 @@
+//! A select list after binding, which GROUP BY and ORDER BY refer to.
+
+use pyql_expression::expression::Expression;
+use pyql_expression::query::OutputColumn;
+use pyql_parser::syntax::Place;
+use pyql_types::Type;
+
+/// A bound select list with the place of each item.
+#[derive(Default)]
+pub(super) struct Targets {
+    pub(super) expressions: Vec<Expression>,
+    pub(super) columns: Vec<OutputColumn>,
+    pub(super) places: Vec<Place>,
+    /// The positions that GROUP BY refers to.
+    pub(super) grouped: std::collections::BTreeSet<usize>,
+}
+
+impl Targets {
+    pub(super) fn push(
+        &mut self,
+        expression: Expression,
+        name: String,
+        (origin, domain): (Option<(u32, u16)>, Option<Type>),
+        place: Place,
+    ) {
+        self.columns.push(OutputColumn {
+            name,
+            ty: expression.ty.clone(),
+            origin,
+            domain,
+        });
+        self.expressions.push(expression);
+        self.places.push(place);
+    }
+}
