@@ -8,6 +8,7 @@ use pyql_catalog::schema::Schema;
 use pyql_log::command::{PieceList, SchemaEntry};
 use pyql_types::id::{Index, ObjectId, TableId, TransactionId, UserId};
 use pyql_types::receipt::Receipt;
+use pyql_types::two_phase::Step;
 use pyql_types::write::Write;
 
 /// A request to the sequencer to log a transaction.
@@ -26,6 +27,14 @@ pub struct Order {
     /// restarted.
     pub counters: Vec<(ObjectId, Counter)>,
     pub receipt: Option<Arc<Receipt>>,
+}
+
+impl Order {
+    /// Whether it is a COMMIT PREPARED or ROLLBACK PREPARED.
+    pub fn finishes_prepared(&self) -> bool {
+        let phase = self.receipt.as_ref().and_then(|it| it.phase.as_ref());
+        phase.is_some_and(|phase| matches!(phase.step, Step::Finish(_)))
+    }
 }
 
 /// The changes of a transaction.

@@ -326,7 +326,10 @@ impl Worker {
                 return Err(Refused::Replan);
             }
         }
-        self.storage.take(order.growth)?;
+        // A prepared transaction was counted when it was prepared, and must be able to end.
+        if !order.finishes_prepared() {
+            self.storage.take(order.growth)?;
+        }
         let Some(read) = &order.read else {
             return Ok(());
         };
