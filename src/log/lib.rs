@@ -51,8 +51,9 @@ use openraft::error::{ClientWriteError, RaftError};
 use openraft::{BasicNode, Raft};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::{Instant, Runtime, TaskSet};
+use pyql_catalog::budget::Limit;
 use pyql_catalog::group::Format;
-use pyql_types::id::{Boot, ClusterId, Index, NodeId, Term, TransactionId};
+use pyql_types::id::{Boot, ClusterId, Index, NodeId, Term, TransactionId, UserId};
 use pyql_types::piece::Pieces;
 use pyql_types::receipt::Relayed;
 use tokio::sync::watch;
@@ -515,6 +516,13 @@ impl Log {
     /// The free and the total bytes of the log's disk, if they are known.
     pub fn disk_bytes(&self) -> Option<[u64; 2]> {
         self.machine.store().room().bytes()
+    }
+
+    /// The value of a limit for the data clusters of an owner. The default for storage depends
+    /// on this node's disk.
+    pub fn limit(&self, limit: Limit, owner: UserId) -> Option<u64> {
+        let disk = self.disk_bytes().map(|[_, total]| total);
+        self.with_state(|state| state.catalog.limit(limit, owner, disk))
     }
 
     /// Checks the free disk space at intervals.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::Result;
-use pyql_catalog::Catalog;
 use pyql_catalog::budget::Limit;
 use pyql_leader::storage::Allowance;
 use pyql_log::command::Command;
@@ -67,15 +66,7 @@ impl Budgets {
                 served.map_or(0, |it| it.sequencer.storage.measured().file_bytes)
             }
         });
-        (self.limit(&catalog, limit, owner), used.sum())
-    }
-
-    fn limit(&self, catalog: &Catalog, limit: Limit, owner: UserId) -> Option<u64> {
-        catalog.limit(
-            limit,
-            owner,
-            self.group.log.disk_bytes().map(|[_, total]| total),
-        )
+        (self.group.log.limit(limit, owner), used.sum())
     }
 
     /// Tells each sequencer how much the data clusters of its owner have left.
@@ -91,7 +82,7 @@ impl Budgets {
             }
         }
         for (owner, clusters) in by_owner {
-            let limit = self.limit(&catalog, Limit::StorageBytesPerUser, owner);
+            let limit = self.group.log.limit(Limit::StorageBytesPerUser, owner);
             for (definition, cluster) in clusters.iter().filter(|_| limit.is_some()) {
                 cluster.measure_storage(definition).await;
             }

@@ -169,9 +169,9 @@ impl OpenClusters {
     /// The room of a data cluster until it is measured: what the others of its owner have left.
     fn first_allowance(&self, definition: &Cluster) -> Option<Arc<Allowance>> {
         let catalog = self.group.catalog();
-        let disk = self.group.log.disk_bytes().map(|[_, total]| total);
-        let limit = catalog.limit(Limit::StorageBytesPerUser, definition.owner, disk)?;
-        let mut others = catalog.counted(Limit::StorageBytesPerUser, definition.owner);
+        let owner = definition.owner;
+        let limit = self.group.log.limit(Limit::StorageBytesPerUser, owner)?;
+        let mut others = catalog.counted(Limit::StorageBytesPerUser, owner);
         let shared =
             others.find_map(|other| self.get(other.id).ok()?.sequencer.storage.allowance());
         Some(shared.unwrap_or_else(|| Allowance::new(limit, 0)))

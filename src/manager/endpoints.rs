@@ -130,12 +130,9 @@ fn remote(
 fn expectation(group: &GroupHandle, cluster: ClusterId) -> Expectation {
     let log = group.log.clone();
     Box::new(move || {
-        let disk = log.disk_bytes().map(|[_, total]| total);
         log.with_state(|state| {
             let cluster = state.catalog.cluster(cluster)?;
-            let limit = state
-                .catalog
-                .limit(Limit::StorageBytesPerUser, cluster.owner, disk);
+            let limit = log.limit(Limit::StorageBytesPerUser, cluster.owner);
             let bytes_max = limit.map(|limit| limit.saturating_mul(COPY_FACTOR));
             Some(ExpectedCopy {
                 schema: cluster.schema.clone(),
