@@ -174,20 +174,16 @@ impl DataCluster {
         let storage = &self.sequencer.storage;
         let mut measured = storage.measured();
         // This is read first, so that a commit in between counts twice rather than not at all.
-        let prepared = self
-            .log
-            .with_signals(self.id, |signals| signals.prepared.all());
-        let prepared_bytes = prepared.iter().map(|transaction| transaction.growth).sum();
-        // A replica that came into sync may have another file.
-        let synced = definition.replicas.values().map(|replica| replica.since);
-        let last_change = synced.fold(definition.last_write, Ord::max);
+        let prepared_bytes = self.log.with_signals(self.id, |it| it.prepared.growth());
         let is_unwritten = definition.last_write <= definition.created_at;
         storage.await_measurement(if is_unwritten {
             measured.at
         } else {
             definition.last_write
         });
-        if !is_unwritten && last_change > measured.at {
+        if !is_unwritten
+            && measured.is_outdated(definition.last_write, definition.replicas.values())
+        {
             let at = self.replicas.stable();
             let own = self.clone();
             let sizes = move || {

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::budget::Limit;
+use pyql_catalog::{Replica, ReplicaState};
 use pyql_planner::constraints::Rules;
 use pyql_types::Row;
 use pyql_types::id::Index;
@@ -42,6 +43,20 @@ pub struct Measurement {
     pub prepared_bytes: u64,
     /// The part of the write-ahead log that open snapshots keep from being reused.
     pub retained_bytes: u64,
+}
+
+impl Measurement {
+    /// Whether the file may have changed since: by a write, or because a replica came into sync.
+    /// Other changes of state do not count, since the stable index of an idle data cluster never
+    /// reaches them.
+    pub fn is_outdated<'a>(
+        &self,
+        last_write: Index,
+        mut replicas: impl Iterator<Item = &'a Replica>,
+    ) -> bool {
+        last_write > self.at
+            || replicas.any(|it| it.state == ReplicaState::InSync && it.since > self.at)
+    }
 }
 
 /// The storage of one data cluster.
@@ -129,6 +144,9 @@ impl Storage {
 
     /// The bytes that a transaction may add now; `None` if there is no limit.
     pub fn room(&self) -> Option<u64> {
+        if !self.is_limited.load(Ordering::Relaxed) {
+            return None;
+        }
         let state = self.state.lock();
         let left = state.allowance.as_ref()?.left.load(Ordering::Relaxed);
         Some(left.saturating_add(state.free_bytes()))
@@ -166,6 +184,8 @@ impl Storage {
 
 #[cfg(test)]
 mod tests {
+    use pyql_types::id::{NodeId, ReplicaId};
+
     use super::*;
 
     fn insert(storage: &Storage) -> bool {
@@ -203,6 +223,31 @@ mod tests {
             });
             storage.allow(Some(Allowance::new(6000, storage.used())));
             assert_eq!(storage.take(0).is_ok(), is_admitted);
+        }
+    }
+
+    #[test]
+    fn only_writes_and_replicas_that_came_into_sync_outdate_a_measurement() {
+        let place = pyql_catalog::Place::Embedded(NodeId(1));
+        for (last_write, state, since, is_outdated) in [
+            (5, ReplicaState::InSync, 5, false),
+            (6, ReplicaState::InSync, 5, true),
+            (5, ReplicaState::InSync, 6, true),
+            (5, ReplicaState::OutOfSync, 6, false),
+        ] {
+            let replica = Replica {
+                id: ReplicaId(1),
+                endpoint: uuid::Uuid::nil(),
+                engine: place.engine(),
+                place: place.clone(),
+                state,
+                incarnation: None,
+                since: Index(since),
+                lost_votes_at: Vec::new(),
+                reason: None,
+            };
+            let seen = measured(5, 0, 0).is_outdated(Index(last_write), [&replica].into_iter());
+            assert_eq!(seen, is_outdated);
         }
     }
 

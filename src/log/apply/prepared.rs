@@ -31,6 +31,11 @@ impl Prepared {
         self.open.values().map(|(_, it)| it.clone()).collect()
     }
 
+    /// The estimated bytes that they add to a replica when they commit.
+    pub fn growth(&self) -> u64 {
+        self.open.values().map(|(_, it)| it.growth).sum()
+    }
+
     pub(super) fn note(&mut self, index: Index, by: TransactionId, phase: &Phase) {
         self.finished.retain(|it| it.index > phase.stable);
         match &phase.step {
