@@ -72,6 +72,40 @@ CREATE FUNCTION count_of(one item) RETURNS int LANGUAGE sql AS 'SELECT one.count
 SELECT count_of('(1,a)');
 SELECT count_of(ROW(-1, 'a'));
 
+-- So they do for untyped polymorphic arguments, hstore, %ROWTYPE and the results of functions.
+CREATE EXTENSION hstore;
+CREATE TABLE lots (counts positive[], items item[]);
+INSERT INTO lots VALUES ('{1}', '{"(1,a)"}');
+SELECT array_append(counts, '2'), array_append(counts, -1), counts || '{3}', items || '{"(2,b)"}' FROM lots;
+SELECT array_append(counts, '-1') FROM lots;
+SELECT array_replace(counts, '1', '-1') FROM lots;
+SELECT counts || '{-1}' FROM lots;
+SELECT array_prepend('(0,a)', items) FROM lots;
+CREATE FUNCTION other_of(anyarray, anyelement) RETURNS text LANGUAGE sql AS 'SELECT $2::text';
+SELECT other_of(counts, '2') FROM lots;
+SELECT other_of(counts, '-1') FROM lots;
+SELECT * FROM populate_record(NULL::item, 'count => 1, name => a');
+SELECT populate_record(NULL::item, 'count => -1, name => a');
+SELECT populate_record(NULL::item, 'count => 1');
+SELECT items[1] #= 'count => 2' FROM lots;
+SELECT items[1] #= 'name => NULL' FROM lots;
+SELECT ROW(2, 'kept')::small_item #= 'count => 11';
+CREATE TABLE crate (count positive, name required);
+INSERT INTO crate VALUES (1, 'a');
+SELECT NULL::crate #= 'count => -1, name => a';
+DO $$ DECLARE r crate%ROWTYPE; BEGIN r.count := -1; END $$;
+DO $$ DECLARE r item%ROWTYPE; BEGIN r.name := NULL; END $$;
+DO $$ DECLARE r crate%ROWTYPE; BEGIN SELECT -1, 'a' INTO r; END $$;
+DO $$ DECLARE r crate%ROWTYPE; c pg_class%ROWTYPE; BEGIN SELECT * INTO r FROM crate WHERE false; r.count := 2; RAISE NOTICE '%', r; END $$;
+CREATE FUNCTION crates(n int) RETURNS SETOF crate LANGUAGE sql AS 'SELECT n::positive, ''a''::required UNION ALL SELECT crate.* FROM lots LEFT JOIN crate ON false';
+SELECT * FROM crates(1) ORDER BY 1;
+CREATE FUNCTION made(n int) RETURNS SETOF crate LANGUAGE sql AS 'SELECT n, ''a''';
+SELECT * FROM made(1);
+SELECT * FROM made(-1);
+CREATE FUNCTION counts_of(n int) RETURNS positive[] LANGUAGE sql AS 'SELECT ARRAY[n]';
+SELECT counts_of(1);
+SELECT counts_of(-1);
+
 -- Work that starts again takes the values of a sequence once.
 CREATE SEQUENCE counter;
 CREATE TABLE numbered AS SELECT nextval('counter') AS n FROM generate_series(1, 5000);

@@ -50,8 +50,8 @@ pub enum Declared {
     /// That of the only column of a query, which is not run. Of several queries, the first counts
     /// that can be planned.
     Column(Vec<Query>),
-    /// The columns of such a query.
-    Row(Vec<Query>),
+    /// The columns of such a query, and a query whose only column has their composite type.
+    Row(Vec<Query>, Query),
     /// The columns of whatever row is assigned.
     Record,
     /// It is another name of a variable.

@@ -64,6 +64,7 @@ mod part;
 mod partial_aggregate;
 mod partition;
 mod policy;
+mod polymorphic_domains;
 mod privileges;
 mod procedure;
 mod properties;
@@ -138,6 +139,7 @@ pub use lone::{argument, canonical_expression, table_expression};
 pub use record_type::row_type;
 use scope::{CommonEntry, Scope};
 pub use trigger_condition::{NEW, OLD, trigger_condition};
+pub(crate) use typed_value::has_domain;
 pub use variable::plan_in_script;
 
 /// The maximum depth of nested expressions and queries.

@@ -11,6 +11,7 @@ use pyql_types::hstore::{Hstore, Pair, pair};
 use pyql_types::{Array, Row, Type, Value, json, text as text_io};
 
 use super::Call;
+use super::Intrinsic;
 use super::arguments::{array, text};
 use super::array::one_dimensional;
 use super::definition::{Definition, rows, scalar};
@@ -22,7 +23,7 @@ pub(super) const TABLE: &[Definition] = &[
     scalar!("hstore", fn(raw<[text]>, raw<[text]>) -> hstore, of_arrays).lenient(),
     scalar!("hstore", fn(Call, record) -> hstore, of_record).stable(),
     scalar!("populate_record", fn(Call, anyelement, hstore) -> anyelement, populate)
-        .operator("#=").lenient().stable(),
+        .operator("#=").intrinsic(Intrinsic::PopulateRecord).lenient().stable(),
     scalar!("fetchval", fn(hstore, raw<text>) -> raw<text>, |store, key| {
         Ok(fetch(&read(store)?, key))
     }).operator("->"),

@@ -32,7 +32,7 @@ pub enum Intrinsic {
     Unnest,
     /// Compares a value with the elements of an array.
     ArraySearch,
-    /// Builds rows like its first argument from the JSON in its second.
+    /// Builds rows like its first argument from the JSON or hstore in its second.
     PopulateRecord,
 
     SetConfig,

@@ -206,10 +206,11 @@ impl<'a> Parser<'a> {
         }
         // The second query is for composite types, and for tables that the user may not read.
         if self.take_keyword("rowtype") {
-            return Ok(Declared::Row(vec![
+            let columns = vec![
                 format!("SELECT * FROM {path}"),
                 format!("SELECT (NULL::{path}).*"),
-            ]));
+            ];
+            return Ok(Declared::Row(columns, format!("SELECT NULL::{path}")));
         }
         self.expect_keyword("type")?;
         let Some(table) = self.text[start..last].trim_end().strip_suffix('.') else {

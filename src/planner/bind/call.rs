@@ -97,7 +97,13 @@ impl Binder<'_> {
         places: &[Place],
     ) -> Result<Expression> {
         self.check_outward(&resolved.function)?;
-        let arguments = self.call_arguments(&resolved.arguments, arguments, places)?;
+        // A comparison passes no argument on, and needs plain constants to use an index.
+        let inferred = match resolved.result {
+            Type::Bool => Vec::new(),
+            _ => self.inferred_types(&resolved.function.arguments, &arguments),
+        };
+        let mut arguments = self.call_arguments(&resolved.arguments, arguments, places)?;
+        self.guard_inferred(&mut arguments, &inferred)?;
         let arguments = padded_for(&resolved.result, arguments);
         self.comparable_rows(resolved.function, &arguments, places)?;
         let ty = self.with_fields(resolved.function, &arguments, resolved.result);

@@ -73,6 +73,8 @@ impl Binder<'_> {
         {
             return None;
         }
+        // A row that already has the type of the result was checked when it was made.
+        let is_checked = body.ty.is_composite() && body.ty.same_base(result);
         let body = binder
             .coerce(body.clone(), result, Strength::Explicit, Place(0))
             .ok()?;
@@ -80,9 +82,9 @@ impl Binder<'_> {
             .binding
             .schema
             .type_with(routine.result)
-            .filter(Type::is_domain)
+            .filter(|it| it.is_domain() || !is_checked)
         {
-            Some(domain) => binder.guarded(body, &domain).ok()?,
+            Some(declared) => binder.guarded(body, &declared).ok()?,
             None => body,
         };
         let mut room = PARTS_MAX;

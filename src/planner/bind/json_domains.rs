@@ -1,5 +1,5 @@
 //! Checks the domains in the rows that `json_to_record`, `json_populate_record` and similar
-//! functions build from JSON.
+//! functions build from JSON or hstore.
 
 use pyql_base::error::Result;
 use pyql_expression::expression::{Expression, ExpressionKind, Guard, GuardPart};
@@ -45,10 +45,12 @@ impl Binder<'_> {
         else {
             return Ok(call);
         };
-        let own = || self.binding.schema.type_with(base.ty.oid());
-        let Some(declared) = self.domain_of(base).or_else(own) else {
+        let Some(declared) = self.declared_type_of(base) else {
             return Ok(call);
         };
+        if json.ty.is_hstore() {
+            return self.guarded(call, &declared);
+        }
         let is_null = match &base.kind {
             ExpressionKind::Checked { operand, .. } => operand.is_null_constant(),
             _ => base.is_null_constant(),

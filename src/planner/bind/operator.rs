@@ -96,7 +96,8 @@ impl Binder<'_> {
         let resolved = self
             .visible_operator(symbol, &types)
             .map_err(|error| error.with_position(self.position(place)))?;
-        self.call_at(resolved, vec![left, right], places)
+        let called = self.call_at(resolved, vec![left, right], places)?;
+        self.with_populated_domains(called)
     }
 
     /// Compares two rows column by column.

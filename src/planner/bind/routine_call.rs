@@ -211,11 +211,18 @@ impl<'a> Binder<'a> {
         let schema = self.binding.schema;
         let count = fit.routine.passed().count();
         let mut given: Vec<Vec<Expression>> = vec![Vec::new(); count];
+        let parameters = fit.parameters(schema).unwrap_or_default();
+        let inferred = self.inferred_types(&parameters, &arguments);
+        let mut converted = Vec::with_capacity(arguments.len());
         for (at, argument) in arguments.into_iter().enumerate() {
-            given[fit.inputs[at]].push(match &chosen.arguments[at] {
+            converted.push(match &chosen.arguments[at] {
                 Type::Record => argument,
                 ty => self.coerce(argument, ty, Strength::Implicit, places[at])?,
             });
+        }
+        self.guard_inferred(&mut converted, &inferred)?;
+        for (at, argument) in converted.into_iter().enumerate() {
+            given[fit.inputs[at]].push(argument);
         }
         let mut complete = Vec::with_capacity(count);
         for (input, mut given) in fit.routine.passed().zip(given) {

@@ -17,7 +17,7 @@ use super::{Binder, Binding};
 
 impl Binding<'_> {
     /// Binds the constraints of the domains in a type.
-    pub(super) fn guard(&self, declared: &Type) -> Result<Guard> {
+    pub(crate) fn guard(&self, declared: &Type) -> Result<Guard> {
         let mut parts = Vec::new();
         for (place, part) in declared.parts().into_iter().enumerate() {
             let inner = self.guard(part)?;
@@ -185,6 +185,12 @@ impl Binder<'_> {
         })
     }
 
+    /// The type of a value with its domains, also those of its fields.
+    pub(super) fn declared_type_of(&self, value: &Expression) -> Option<Type> {
+        let own = || self.binding.schema.type_with(value.ty.oid());
+        self.domain_of(value).or_else(own)
+    }
+
     /// The domain that all values have.
     pub(super) fn common_domain<'e>(
         &self,
@@ -237,7 +243,7 @@ pub(super) fn as_element(domain: Option<Type>) -> Option<Type> {
     array.element().as_domain()
 }
 
-fn has_domain(ty: &Type) -> bool {
+pub(crate) fn has_domain(ty: &Type) -> bool {
     ty.is_domain() || ty.parts().into_iter().any(has_domain)
 }
 

@@ -6,7 +6,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::coerce::{Strength, can_coerce, coerce};
 use pyql_expression::evaluate::cast::prints_names;
 use pyql_expression::evaluate::evaluate;
-use pyql_expression::expression::Expression;
+use pyql_expression::expression::{Expression, GuardPart};
 use pyql_parser::script::{Declaration, Declared, Query, Target};
 use pyql_types::packed::Kind;
 use pyql_types::{Type, Value, array, text};
@@ -14,7 +14,7 @@ use pyql_types::{Type, Value, array, text};
 use super::variables::{Place, Typed, Variable, field_at, fields};
 use super::{Script, null};
 use crate::Plan;
-use crate::bind::{Binding, row_type};
+use crate::bind::{Binding, has_domain, row_type};
 
 impl Script<'_> {
     pub(super) async fn declare(
@@ -39,18 +39,7 @@ impl Script<'_> {
                     .add(Variable::alias(&declaration.name, place).under(label));
                 return Ok(());
             }
-            Declared::Row(queries) => {
-                let plan = self.plan_first(queries)?;
-                (
-                    Type::Row(
-                        plan.columns
-                            .iter()
-                            .map(|it| (it.name.clone(), it.ty.clone()))
-                            .collect(),
-                    ),
-                    None,
-                )
-            }
+            Declared::Row(queries, composite) => self.declared_row(queries, composite)?,
             Declared::Column(queries) => {
                 let plan = self.plan_first(queries)?;
                 let column = plan
@@ -76,6 +65,27 @@ impl Script<'_> {
             ..Variable::new(&declaration.name, ty, Value::Null).under(label)
         });
         self.set((self.variables.count() - 1, None), initial)
+    }
+
+    /// The type of a `%ROWTYPE` variable, and the composite type if its fields have domains.
+    fn declared_row(
+        &mut self,
+        queries: &[Query],
+        composite: &Query,
+    ) -> Result<(Type, Option<Type>)> {
+        let plan = self.plan_first(queries)?;
+        let columns = plan.columns.iter();
+        let ty = Type::Row(columns.map(|it| (it.name.clone(), it.ty.clone())).collect());
+        if self.context.schema.types.is_empty() {
+            return Ok((ty, None));
+        }
+        // A system relation has no composite type.
+        let typed = self.plan(composite).ok();
+        let declared = typed.and_then(|(typed, _)| Some(typed.columns.first()?.ty.clone()));
+        let constrained = declared
+            .filter(|it| it.is_composite() && it.parts().len() == plan.columns.len())
+            .filter(has_domain);
+        Ok((ty, constrained))
     }
 
     /// The plan of the first query that has one, or else the error of the first.
@@ -244,6 +254,8 @@ impl Script<'_> {
             (Some(declared), Some(field)) if !declared.is_domain() => {
                 self.check(field_at(&value, field), declared.parts()[field])?
             }
+            // A query that finds no row leaves all fields NULL, whatever their domains.
+            (Some(declared), None) if declared.is_composite() && has_only_nulls(&value) => {}
             (Some(declared), _) => self.check(value.clone(), declared)?,
             (None, _) => {}
         }
@@ -252,15 +264,40 @@ impl Script<'_> {
     }
 
     /// Checks the constraints of the domains in a type.
-    pub(super) fn check(&self, value: Value, declared: &Type) -> Result<()> {
+    fn check(&self, value: Value, declared: &Type) -> Result<()> {
+        let value = Expression::constant(value, declared.base());
+        let checked = self.binding().checked_as(value, declared)?;
+        evaluate(&checked, &[] as &[Value], &self.context).map(drop)
+    }
+
+    /// Checks the domains in the results of a routine. The NULL fields of rows are left out: an
+    /// outer join or an unassigned field may have made them, which PostgreSQL does not check.
+    pub(super) fn check_results(&self, results: &[Value], declared: &Type) -> Result<()> {
+        let guard = self.binding().guard(declared)?;
         let context = &*self.context;
-        let binding = Binding {
-            schema: &context.schema,
-            system: &context.system,
-            context,
+        let check = |result: &Value| match result {
+            Value::Record(fields) if declared.is_composite() => {
+                guard.parts.iter().try_for_each(|part| match part {
+                    GuardPart::Field(at, inner) => match fields.get(*at) {
+                        None | Some(Value::Null) => Ok(()),
+                        Some(field) => inner.check(field, context),
+                    },
+                    _ => Ok(()),
+                })
+            }
+            _ => guard.check(result, context),
         };
-        let checked = binding.checked_as(Expression::constant(value, declared.base()), declared)?;
-        evaluate(&checked, &[] as &[Value], context).map(drop)
+        results
+            .iter()
+            .try_for_each(|result| context.limits.run(|| check(result)))
+    }
+
+    fn binding(&self) -> Binding<'_> {
+        Binding {
+            schema: &self.context.schema,
+            system: &self.context.system,
+            context: &self.context,
+        }
     }
 
     /// Converts a value as an assignment of SQL does, or else by way of its text.
@@ -304,4 +341,8 @@ impl Script<'_> {
         };
         Ok((!value.is_null()).then(|| text::to_text(&value, &ty, self.context.io())))
     }
+}
+
+fn has_only_nulls(row: &Value) -> bool {
+    matches!(row, Value::Record(fields) if fields.iter().all(Value::is_null))
 }

@@ -12,6 +12,7 @@ use super::Script;
 use super::host::Host;
 use super::program::Program;
 use super::variables::{Typed, Variable, field_at, fields};
+use crate::bind::has_domain;
 
 /// Runs a routine. Returns one value, unless it returns a set.
 pub async fn call(
@@ -157,13 +158,9 @@ impl Script<'_> {
             .context
             .schema
             .type_with(routine.result)
-            .filter(Type::is_domain)
+            .filter(has_domain)
         {
-            Some(domain) => self
-                .output
-                .values
-                .iter()
-                .try_for_each(|it| self.check(it.clone(), &domain)),
+            Some(declared) => self.check_results(&self.output.values, &declared),
             None => Ok(()),
         }
     }

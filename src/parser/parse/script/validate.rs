@@ -72,7 +72,7 @@ impl<'a> Scope<'a> {
         }
         self.visible.push(Variable {
             name,
-            is_row: matches!(declaration.ty, Declared::Record | Declared::Row(_)),
+            is_row: matches!(declaration.ty, Declared::Record | Declared::Row(..)),
             declaration: Some(declaration),
         });
         Ok(())
