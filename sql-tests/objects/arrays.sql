@@ -79,3 +79,15 @@ SELECT * FROM blanks ORDER BY id;
 \d blanks
 -- COPY removes the trailing blanks of a single bpchar, so a restored dump would differ.
 ALTER TABLE blanks DROP single;
+
+-- A bpchar without a length keeps the blanks of a char(n), however it is written.
+CREATE TABLE widened (id int PRIMARY KEY, c bpchar, code char(4));
+INSERT INTO widened VALUES (1, 'a', 'x'), (2, 'b'::char(3), 'y');
+INSERT INTO widened SELECT id + 2, code, code FROM widened;
+SELECT id, octet_length(c) FROM widened ORDER BY id;
+UPDATE widened SET c = c::char(10) WHERE id < 3;
+UPDATE widened SET c = c::char(2000) WHERE id = 3;
+UPDATE widened SET c = code::char(6) WHERE id = 4;
+SELECT id, octet_length(c) FROM widened ORDER BY id;
+INSERT INTO widened VALUES (1, 'z', 'z') ON CONFLICT (id) DO UPDATE SET c = excluded.code RETURNING octet_length(c);
+DROP TABLE widened;

@@ -36,7 +36,13 @@ pub fn coerce(
     strength: Strength,
     io: Io<'_>,
 ) -> Result<Expression> {
-    if strength != Strength::Implicit && pads_elements(&expression.ty, to) {
+    // A bpchar without a length stores the blanks that a char(n) only implies.
+    let stores_blanks = strength == Strength::Assignment
+        && matches!(
+            (&expression.ty, to),
+            (Type::Char(Some(_)), Type::Char(None))
+        );
+    if stores_blanks || strength != Strength::Implicit && pads_elements(&expression.ty, to) {
         return Ok(cast_to(expression, to, strength));
     }
     if expression.ty == *to || (expression.ty.same_base(to) && to.modifier() == -1) {
