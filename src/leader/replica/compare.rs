@@ -200,7 +200,7 @@ impl Replicas {
         match self.runtime.timeout(PIECE_MAX, hashed).await {
             Ok(Ok(hash)) => Heard::Hash(Some(hash)),
             Ok(Err(Fault::Tampered(reason))) => {
-                tracing::warn!(cluster = %self.cluster, %replica, reason, "rows cannot be read");
+                self.warn(&peer.member, "rows cannot be read", &reason);
                 Heard::Hash(None)
             }
             Ok(Err(Fault::WrongPosition(position))) => {

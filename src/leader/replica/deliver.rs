@@ -571,7 +571,7 @@ impl Replicas {
         let is_locked = matches!(fault, Fault::Locked { .. });
         match fault {
             Fault::StaleTerm(term) => {
-                tracing::warn!(cluster = %self.cluster, %term, "a later leader delivers");
+                self.warn(member, "a later leader delivers", &format!("term {term}"));
                 false
             }
             Fault::WrongPosition(position) if position.applied >= request.after => true,

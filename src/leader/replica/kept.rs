@@ -46,7 +46,7 @@ impl Replicas {
                 tracing::warn!(cluster = %self.cluster, replica = %member.id, rows, "differing rows are kept");
             }
             Err(fault) => {
-                tracing::warn!(cluster = %self.cluster, replica = %member.id, %fault, "differing rows are not kept");
+                self.warn(member, "differing rows are not kept", &fault.to_string());
             }
         }
     }

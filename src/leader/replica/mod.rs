@@ -23,6 +23,7 @@ mod rest;
 pub(crate) mod tally;
 mod verify;
 mod void;
+mod warnings;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -106,6 +107,7 @@ pub struct Member {
     /// other replicas.
     pub damaged: AtomicBool,
     status: Mutex<Status>,
+    warnings: warnings::Warnings,
     /// The incarnation in `status`, which every read needs; 0 while it is
     /// unknown.
     incarnation: AtomicU64,
@@ -304,6 +306,7 @@ impl Replicas {
             in_flight: AtomicUsize::new(0),
             damaged: AtomicBool::new(false),
             status: Mutex::default(),
+            warnings: warnings::Warnings::default(),
             incarnation: AtomicU64::new(0),
             is_followed,
         });
@@ -597,7 +600,7 @@ impl Replicas {
         if barred {
             tracing::error!(cluster = %self.cluster, replica = %member.id, reason, "lost its third vote within an hour: it stays out until an operator has it repaired");
         } else {
-            tracing::warn!(cluster = %self.cluster, replica = %member.id, reason, "out of sync");
+            self.warn(member, "out of sync", &reason);
         }
         member.update(|status| status.leaving.get_or_insert(Leaving::Held).to_owned());
         let logged = self
@@ -618,6 +621,13 @@ impl Replicas {
         member.update(|status| status.leaving = None);
         self.decide_votes();
         true
+    }
+
+    /// Logs a failure of a replica, unless the same was logged a short while ago.
+    fn warn(&self, member: &Member, message: &'static str, reason: &str) {
+        if let Some(omitted) = member.warnings.admit(message, reason, self.runtime.now()) {
+            tracing::warn!(cluster = %self.cluster, replica = %member.id, reason, omitted, "{message}");
+        }
     }
 
     /// Proposes the new state of a replica to the log. Returns `false` if it is

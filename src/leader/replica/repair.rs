@@ -53,7 +53,7 @@ impl Replicas {
                     Fault::Unreachable(_) | Fault::PairedElsewhere(_) | Fault::StaleTerm(_)
                 );
                 if !self.is_stalled() && !away {
-                    tracing::warn!(cluster = %self.cluster, replica = %member.id, %fault, "repair failed");
+                    self.warn(member, "repair failed", &fault.to_string());
                 }
                 // A replica with a new incarnation, or one that returns, may still
                 // replay the log. After any other failure it must be copied.
