@@ -353,6 +353,10 @@ const LARGE: &[&str] = &[
     "INSERT INTO wide VALUES (1, repeat('x', 500000000) || repeat('y', 500000000))",
     "INSERT INTO wide VALUES (1, array_replace(array_fill('a'::text, ARRAY[900]), 'a', repeat('x', 1000000)))",
     "INSERT INTO wide SELECT generate_series(1, 900); UPDATE wide SET id = -id, a = repeat('x', 1000000) || id",
+    "DO $$ BEGIN EXECUTE 'SELECT jsonb_build_object(1, $1' || repeat(', 1, $1', 48) || ')'
+       USING repeat('x', 10000000); END $$",
+    "DO $$ BEGIN EXECUTE 'SELECT json_build_array($1' || repeat(', $1', 98) || ')'
+       USING repeat('x', 10000000); END $$",
 ];
 
 pub(crate) async fn large_values_stop_nobody() -> Vec<String> {

@@ -20,7 +20,9 @@ use pyql_types::{Array, Type, Value, nested};
 
 use super::context::Context;
 use super::expression::{Expression, ExpressionKind};
-use super::function::{ArgumentTypes, Call, Function, FunctionBody, FunctionRef, Volatility};
+use super::function::{
+    ArgumentTypes, Call, Function, FunctionBody, FunctionRef, Parameter, Volatility,
+};
 use super::query::RelationId;
 use crate::function::Intrinsic;
 
@@ -289,6 +291,7 @@ fn invoke(function: &Function, values: &[Value], call: &Call<'_>) -> Result<Valu
     match function.body {
         FunctionBody::Scalar(body) => {
             limits::spend(CALL_UNITS + values.iter().map(handled_units).sum::<usize>())?;
+            check_copies(function, values)?;
             let run = || nested::checked(body(call, values)?, call.result_type);
             match &call.context.calling.replay {
                 Some(replay)
@@ -304,6 +307,16 @@ fn invoke(function: &Function, values: &[Value], call: &Call<'_>) -> Result<Valu
             function.name
         ))),
     }
+}
+
+/// Checks the memory for functions such as `concat` and `json_build_array`, which copy any number
+/// of arguments into their result. These may all be one value, which is allocated only once.
+fn check_copies(function: &Function, values: &[Value]) -> Result<()> {
+    let takes_any = function.variadic && function.arguments.last() == Some(&Parameter::Any);
+    if !takes_any || function.calls_routine() {
+        return Ok(());
+    }
+    limits::check_allocation(values.iter().map(Value::heap_bytes).sum())
 }
 
 struct Evaluator<'a, S: ?Sized> {
