@@ -30,6 +30,7 @@ pub(crate) async fn run(data: &Path) -> Vec<String> {
     checks.definitions().await;
     checks.point_writes().await;
     checks.storage().await;
+    checks.held_snapshot().await;
     for number in 0..16 {
         checks.admin(&format!("CREATE DATABASE more{number}")).await;
     }
@@ -226,6 +227,44 @@ impl Checks<'_> {
         let large = "CREATE TABLE t AS SELECT repeat('x', 1000000) FROM generate_series(1, 7)";
         self.expect(&ida, large, "53400").await;
         self.admin("DROP DATABASE fresh WITH (FORCE)").await;
+    }
+
+    /// A snapshot that exhausts the limit stops all writes, but prepared transactions can end.
+    async fn held_snapshot(&mut self) {
+        self.admin("CREATE DATABASE held OWNER ida").await;
+        self.admin("CALL pyql.set_limit('storage_bytes_per_user', 1000000000, 'ida')")
+            .await;
+        let ida = self.client("ida", "held").await;
+        self.expect(&ida, "CREATE TABLE t (id int PRIMARY KEY, a text)", "")
+            .await;
+        for id in [1, 2] {
+            let prepare =
+                format!("BEGIN; INSERT INTO t VALUES ({id}); PREPARE TRANSACTION 'p{id}'");
+            self.expect(&ida, &prepare, "").await;
+        }
+        let reader = self.client("ida", "held").await;
+        let read = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM t";
+        self.expect(&reader, read, "").await;
+        // More than the usual size of the write-ahead log.
+        for id in 10..22 {
+            let insert = format!("INSERT INTO t VALUES ({id}, repeat('x', 4000000))");
+            self.expect(&ida, &insert, "").await;
+        }
+        self.admin("CALL pyql.set_limit('storage_bytes_per_user', 1000, 'ida')")
+            .await;
+        let deadline = Instant::now() + MEASURED_MAX;
+        let rewrite = "UPDATE t SET a = '' WHERE id = 10";
+        while ida.batch_execute(rewrite).await.is_ok() {
+            assert!(Instant::now() < deadline, "the snapshot does not count");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        self.expect(&ida, "DELETE FROM t WHERE id = 11", "53400")
+            .await;
+        self.expect(&ida, "COMMIT PREPARED 'p1'", "").await;
+        self.expect(&ida, "ROLLBACK PREPARED 'p2'", "").await;
+        let kept = "SELECT string_agg(id::text, ',') FROM t WHERE id < 10";
+        self.expect_text(&ida, kept, "1").await;
+        self.admin("DROP DATABASE held WITH (FORCE)").await;
     }
 
     async fn storage(&mut self) {
