@@ -193,6 +193,7 @@ mod tests {
             (SqlState::UNDEFINED_COLUMN, 400),
             (SqlState::UNIQUE_VIOLATION, 400),
             (SqlState::FEATURE_NOT_SUPPORTED, 400),
+            (SqlState::CONFIGURATION_LIMIT_EXCEEDED, 403),
             (SqlState::CANNOT_CONNECT_NOW, 503),
             (SqlState::QUERY_CANCELED, 408),
             (SqlState::OUTCOME_UNKNOWN, 504),
