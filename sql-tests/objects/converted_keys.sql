@@ -22,6 +22,13 @@ COPY padded FROM STDIN;
 l	k 	m  
 \.
 SELECT id::text, parent::text, to_json(note) FROM padded ORDER BY 1;
+CREATE TABLE unpadded (id char(3) PRIMARY KEY, code char(3), copied bpchar GENERATED ALWAYS AS (code) STORED UNIQUE);
+INSERT INTO unpadded VALUES ('a', 'x');
+ALTER TABLE unpadded ALTER id TYPE bpchar;
+INSERT INTO unpadded VALUES ('a', 'y') ON CONFLICT DO NOTHING;
+SELECT id::text FROM unpadded WHERE copied = 'x';
+SELECT count(*) FROM unpadded;
+DROP TABLE unpadded;
 CREATE TYPE "Role" AS ENUM ('a');
 SELECT "Role" 'a', public."Role" 'a';
 -- Dumps must name the operators of extensions with their schema.

@@ -593,6 +593,22 @@ impl Table {
         self.indexes.iter().any(Index::is_exclusion)
     }
 
+    /// Whether a column is part of a primary, unique or foreign key.
+    pub fn is_in_key(&self, column: ColumnId) -> bool {
+        let uniques = self
+            .indexes
+            .iter()
+            .filter(|it| it.unique || it.is_exclusion());
+        self.primary_key().is_some_and(|it| it.contains(&column))
+            || self
+                .foreign_keys
+                .iter()
+                .any(|it| it.columns.contains(&column))
+            || uniques
+                .flat_map(|it| &it.columns)
+                .any(|it| it.key == IndexKey::Column(column))
+    }
+
     /// The columns of the declared primary key, which may be deferrable.
     pub fn primary_key(&self) -> Option<Vec<ColumnId>> {
         if let PrimaryKey::Declared { columns, .. } = &self.key {

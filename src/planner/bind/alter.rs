@@ -485,7 +485,6 @@ impl Definer<'_> {
     ) -> Result<()> {
         let column = self.column(table, name)?.clone();
         let ty = self.type_name(ty)?;
-        let place = table.position(column.id).unwrap_or_default();
 
         if column.generated.is_some() && using.is_some() {
             let message = "cannot specify USING when altering type of generated column";
@@ -493,23 +492,7 @@ impl Definer<'_> {
         }
         self.check_type_change(table, &column, &ty)?;
         self.check_indexed_type(table, column.id, &ty.base())?;
-        let (value, at) = match using {
-            Some(expr) => {
-                let value = self.binder(Some(table), Clause::Transform, |binder| {
-                    binder.expression(expr)
-                })?;
-                (value, expr.place)
-            }
-            None => {
-                let own = Expression::column(TABLE_RELATION, place, column.ty.clone());
-                (own, name.place)
-            }
-        };
-        convertible(&value, &column, &ty, using.is_some())?;
-        let value = self.binder(Some(table), Clause::Transform, |binder| {
-            binder.coerce(value, &ty, Strength::Assignment, at)
-        })?;
-
+        let value = self.converted_value(table, (name, &column), &ty, using)?;
         let default = self.converted_default(&column, &ty)?;
         let original = self.in_original(&value, table)?;
         // A volatile value is computed only once, when the column is filled.
@@ -548,6 +531,39 @@ impl Definer<'_> {
             })?;
         }
         self.recheck(table.id, &column)
+    }
+
+    /// Binds the value that a column gets with a new type.
+    fn converted_value(
+        &self,
+        table: &Arc<Table>,
+        (name, column): (&Name, &Column),
+        ty: &Type,
+        using: Option<&Expr>,
+    ) -> Result<Expression> {
+        let place = table.position(column.id).unwrap_or_default();
+        let (value, at) = match using {
+            Some(expr) => {
+                let value = self.binder(Some(table), Clause::Transform, |binder| {
+                    binder.expression(expr)
+                })?;
+                (value, expr.place)
+            }
+            None => {
+                let own = Expression::column(TABLE_RELATION, place, column.ty.clone());
+                (own, name.place)
+            }
+        };
+        convertible(&value, column, ty, using.is_some())?;
+        self.binder(Some(table), Clause::Transform, |binder| {
+            // Engines compare keys by their bytes, so these are stored without trailing blanks.
+            let is_padded = *ty == Type::Char(None) && matches!(value.ty, Type::Char(_));
+            let value = match is_padded && table.is_in_key(column.id) {
+                true => binder.coerce(value, &Type::Text, Strength::Explicit, at)?,
+                false => value,
+            };
+            binder.coerce(value, ty, Strength::Assignment, at)
+        })
     }
 
     fn converted_default(&self, column: &Column, ty: &Type) -> Result<Option<StoredSql>> {

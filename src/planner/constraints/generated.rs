@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pyql_base::error::Result;
-use pyql_catalog::schema::{IndexKey, Table};
+use pyql_catalog::schema::Table;
 use pyql_expression::coerce::{Strength, coerce};
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::{RowScope, Total};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::RelationId;
 use pyql_expression::visit;
-use pyql_types::id::ColumnId;
 use pyql_types::{Row, Type};
 
 use crate::bind;
@@ -31,13 +30,14 @@ pub struct Generated {
 impl Generated {
     pub(super) fn of(table: &Arc<Table>, binding: &Binding<'_>) -> Result<Generated> {
         let mut all = Generated::default();
+        // Keys are trimmed before generated columns read them, and again if they are generated.
+        let keys = table
+            .visible()
+            .filter(|(_, it)| it.ty == Type::Char(None) && table.is_in_key(it.id));
+        let (generated, plain): (Vec<_>, Vec<_>) = keys.partition(|(_, it)| it.generated.is_some());
+        let trim = |(place, _)| (place, trimmed(place), OWN_ROW);
+        all.values.extend(plain.into_iter().map(trim));
         for (place, column) in table.visible() {
-            if column.ty == Type::Char(None)
-                && column.generated.is_none()
-                && is_in_key(table, column.id)
-            {
-                all.values.push((place, trimmed(place), OWN_ROW));
-            }
             let Some(text) = &column.generated else {
                 continue;
             };
@@ -52,6 +52,7 @@ impl Generated {
             visit::columns(&value, &mut |_, input| all.involved.extend([input]));
             all.values.push((place, value, relation));
         }
+        all.values.extend(generated.into_iter().map(trim));
         Ok(all)
     }
 
@@ -73,21 +74,6 @@ impl Generated {
         }
         Ok(())
     }
-}
-
-fn is_in_key(table: &Table, column: ColumnId) -> bool {
-    let uniques = table
-        .indexes
-        .iter()
-        .filter(|it| it.unique || it.is_exclusion());
-    table.primary_key().is_some_and(|it| it.contains(&column))
-        || table
-            .foreign_keys
-            .iter()
-            .any(|it| it.columns.contains(&column))
-        || uniques
-            .flat_map(|it| &it.columns)
-            .any(|it| it.key == IndexKey::Column(column))
 }
 
 /// A column of plain bpchar without its trailing blanks, since engines compare keys by their bytes.
