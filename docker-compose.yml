@@ -1,4 +1,4 @@
-# The sandbox of containers: three nodes, a MariaDB that brings the sample tables and stays
+# The sandbox of containers: three nodes, a MariaDB that provides the sample tables and stays
 # a replica of them, and a PostgreSQL database and a SQLite file as further replicas. See
 # "docker compose" in README.md.
 

@@ -1,4 +1,4 @@
-//! Logins, and the effect of changed passwords and access rights on open
+//! Logins, and the effect of changed passwords and access privileges on open
 //! sessions.
 
 pub(crate) mod budgets;

@@ -164,7 +164,7 @@ async fn ask(client: &Client, query: &str) -> Result<Vec<String>, (String, Strin
                 SimpleQueryMessage::Row(row) => Some(row),
                 _ => None,
             });
-            let cells = rows.flat_map(|row| (0..row.len()).map(|place| row.get(place)));
+            let cells = rows.flat_map(|row| (0..row.len()).map(|position| row.get(position)));
             Ok(cells
                 .map(|cell| cell.unwrap_or("NULL").to_owned())
                 .collect())

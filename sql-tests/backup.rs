@@ -4,7 +4,7 @@
 mod hostile;
 mod moments;
 mod old;
-mod places;
+mod stores;
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -98,9 +98,9 @@ impl Tool {
 
     /// Backs up `company`, and returns the name of the backup.
     #[track_caller]
-    pub(crate) fn backup(&self, place: &str) -> String {
+    pub(crate) fn backup(&self, store: &str) -> String {
         let printed = self.says(
-            &format!("backup --cluster company --to {place}"),
+            &format!("backup --cluster company --to {store}"),
             "backed up",
         );
         printed
@@ -207,7 +207,7 @@ async fn a_backup_under_load_is_restored_through_any_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backups_and_restores_respect_rights() {
+async fn backups_and_restores_respect_privileges() {
     let first = Sandbox::start();
     let users = "CREATE USER ann PASSWORD 'abcd1234'; CREATE USER ben PASSWORD 'abcd1234'";
     run(&admin(&first, "pyql").await, users).await;
@@ -247,7 +247,7 @@ async fn backups_and_restores_respect_rights() {
         (&ann, "own --at 2020-01-01", "only admins"),
         (&ann, "own", "must be member of role \"ben\""),
         (&root, "company --replace", "name it demo/company"),
-        (&root, "own", "could run with the rights of \"admin\""),
+        (&root, "own", "could run with the privileges of \"admin\""),
     ] {
         user.fails(&format!("restore --from here --cluster {target}"), refusal);
     }

@@ -82,7 +82,7 @@ pub(crate) async fn large_transactions(data: &Path) -> Vec<String> {
     if all {
         refused(&client, &mut findings).await;
         statements(&client, &mut findings).await;
-        pieces_are_deleted(data, &client, &mut findings).await;
+        chunks_are_deleted(data, &client, &mut findings).await;
     }
     killed(&mut sandbox, &mut findings).await;
     side_by_side(&sandbox, &mut findings).await;
@@ -276,8 +276,8 @@ async fn statements(client: &Client, findings: &mut Findings) {
     findings.expect(sum, one(client, sum).await, "90000");
 }
 
-/// The log deletes the pieces of a transaction that was rolled back.
-async fn pieces_are_deleted(data: &Path, client: &Client, findings: &mut Findings) {
+/// The log deletes the chunks of a transaction that was rolled back.
+async fn chunks_are_deleted(data: &Path, client: &Client, findings: &mut Findings) {
     run(client, "BEGIN").await;
     let copied = copy(client, 1_000_000, 1_060_000, true).await;
     findings.expect("copied for a rollback", copied.is_ok().to_string(), "true");

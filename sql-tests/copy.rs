@@ -132,11 +132,11 @@ pub(crate) async fn run(sandbox: &Sandbox) -> Vec<String> {
             other => wrong.push(format!("{statement}: {other:?}")),
         }
     }
-    for (statement, data, state, place) in REFUSED {
+    for (statement, data, state, location) in REFUSED {
         let error = copy_in(&client, statement, data).await.err();
         let told = error.as_ref().and_then(|error| error.as_db_error());
         let told = told.map(|error| (error.code().code(), error.where_().unwrap_or("")));
-        if told != Some((*state, *place)) {
+        if told != Some((*state, *location)) {
             wrong.push(format!("{statement}: {told:?}"));
         }
     }

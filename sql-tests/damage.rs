@@ -117,10 +117,10 @@ pub(crate) async fn lost_replicas_name_a_way_out(data: &Path) -> Vec<String> {
     fill(data, &client).await;
     drop(client);
     assert!(tokio::task::block_in_place(|| sandbox.terminate()));
-    let place = data.join("replicas");
+    let location = data.join("replicas");
     let kept = data.join("kept");
-    copy(&place, &kept);
-    clear(&place);
+    copy(&location, &kept);
+    clear(&location);
     let mut wrong = Vec::new();
     sandbox.restart();
     let client = sandbox.client().await;
@@ -149,7 +149,7 @@ pub(crate) async fn lost_replicas_name_a_way_out(data: &Path) -> Vec<String> {
     // A single file is sufficient, under the name of any replica.
     let one = files(&kept, ".db").pop().expect("there were files");
     let name = one.file_name().expect("a file has a name");
-    std::fs::copy(&one, place.join(name)).expect("it can be copied");
+    std::fs::copy(&one, location.join(name)).expect("it can be copied");
     sandbox.restart();
     let client = sandbox.client().await;
     if !replicas::heals(&client, HEAL_MAX).await {
@@ -161,7 +161,7 @@ pub(crate) async fn lost_replicas_name_a_way_out(data: &Path) -> Vec<String> {
     }
     drop(client);
     sandbox.kill();
-    clear(&place);
+    clear(&location);
     sandbox.restart();
     let system = sandbox.client_as("demo", "demo1234", "pyql").await;
     let system = system.expect("the system answers");
@@ -406,18 +406,18 @@ pub(crate) async fn a_kill_at_the_first_start_leaves_a_sandbox(data: &Path) -> V
     drop(Sandbox::on(&data.join("whole")));
     let whole = began.elapsed();
     for step in 0..KILLS {
-        let place = data.join(step.to_string());
+        let location = data.join(step.to_string());
         let mut started = std::process::Command::new(env!("CARGO_BIN_EXE_pyql"))
             .args(["sandbox", "--pg", "127.0.0.1:0", "--http", "127.0.0.1:0"])
             .arg("--data")
-            .arg(&place)
+            .arg(&location)
             .stdout(std::process::Stdio::null())
             .spawn()
             .expect("pyql starts");
         tokio::time::sleep(whole * (step + 1) / KILLS).await;
         let _ = started.kill();
         let _ = started.wait();
-        let sandbox = Sandbox::on(&place);
+        let sandbox = Sandbox::on(&location);
         let client = sandbox.client().await;
         for (table, rows) in SAMPLES {
             let sql = format!("SELECT count(*) FROM {table}");

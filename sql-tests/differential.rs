@@ -238,8 +238,8 @@ async fn work(
     let mut stage = Stage::open(ours, theirs).await?;
     let mut wrong = Vec::new();
     loop {
-        let place = next.fetch_add(1, Ordering::Relaxed);
-        let Some(&seed) = seeds.get(place) else {
+        let position = next.fetch_add(1, Ordering::Relaxed);
+        let Some(&seed) = seeds.get(position) else {
             return Ok(wrong);
         };
         let case = case(seed, &read, &written);
@@ -293,13 +293,13 @@ fn case(seed: u64, read: &[Relation], written: &[Relation]) -> Case {
 /// Removes, repeats or moves a word.
 fn damage(text: &str, generator: &mut Generator<'_>) -> String {
     let mut words: Vec<&str> = text.split(' ').collect();
-    let place = generator.random.random_range(0..words.len());
+    let position = generator.random.random_range(0..words.len());
     match generator.random.random_range(0..3) {
-        0 => drop(words.remove(place)),
-        1 => words.insert(place, words[place]),
+        0 => drop(words.remove(position)),
+        1 => words.insert(position, words[position]),
         _ => {
             let other = generator.random.random_range(0..words.len());
-            words.swap(place, other);
+            words.swap(position, other);
         }
     }
     words.join(" ")

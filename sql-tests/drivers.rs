@@ -109,14 +109,14 @@ pub(crate) fn python() -> Result<PathBuf, String> {
 fn environment(name: &str, packages: &[&str], imports: &str) -> Result<PathBuf, String> {
     static INSTALLING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
     let _alone = INSTALLING.lock();
-    let place = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-    let python = place.join("bin/python");
+    let location = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    let python = location.join("bin/python");
     let installed = |python: &Path| {
         let check = Command::new(python).args(["-c", imports]).output();
         check.is_ok_and(|output| output.status.success())
     };
     if !installed(&python) {
-        finish(Command::new("python3").args(["-m", "venv"]).arg(&place))?;
+        finish(Command::new("python3").args(["-m", "venv"]).arg(&location))?;
         let install = ["-m", "pip", "install", "--quiet"];
         finish(Command::new(&python).args(install).args(packages))?;
     }

@@ -44,15 +44,15 @@ pub(crate) use faults::{faults_lose_nothing, interference_is_repaired};
 pub(crate) use files::{faults_of_files, files_join};
 pub(crate) use joining::databases_join;
 pub(crate) use journey::the_original_journey;
-pub(crate) use large::large_tables_arrive;
+pub(crate) use large::large_tables_are_copied;
 pub(crate) use mixed::{clients_of_mixed, replicas_agree};
 pub(crate) use network::networks_lose_nothing;
 pub(crate) use objects::listings::{listings_match, pgadmin_works};
 pub(crate) use objects::objects_match;
 pub(crate) use resume::joins_resume;
-pub(crate) use typed::types_are_brought;
+pub(crate) use typed::types_are_imported;
 
-/// The time limit for a program to join, and for replicas to be repaired.
+/// The time limit for an agent to join, and for replicas to be repaired.
 const REACH_MAX: Duration = Duration::from_secs(60);
 
 /// The pause between two looks at a state.
@@ -85,7 +85,7 @@ impl Engine {
 }
 
 /// A node and database servers, whose databases join data clusters.
-struct Place {
+struct Testbed {
     node: Sandbox,
     /// Started when it is first needed.
     server: OnceLock<Postgres>,
@@ -98,19 +98,19 @@ struct Place {
     directory: tempfile::TempDir,
 }
 
-impl Place {
-    async fn start() -> Place {
-        Place::start_with(&[]).await
+impl Testbed {
+    async fn start() -> Testbed {
+        Testbed::start_with(&[]).await
     }
 
     /// Starts the node with further flags.
-    async fn start_with(extra: &[&str]) -> Place {
+    async fn start_with(extra: &[&str]) -> Testbed {
         let directory = tempfile::tempdir().expect("a directory can be made");
         let password = format!("--admin-password={PASSWORD}");
         let flags = ["--peer", "127.0.0.1:0", "--init", &password];
         let flags = Vec::from_iter(flags.iter().chain(extra).map(|flag| (*flag).to_owned()));
         let node = Sandbox::node(&directory.path().join("node"), &flags);
-        Place {
+        Testbed {
             token: join_token(&node).await,
             node,
             failures: parking_lot::Mutex::default(),
@@ -121,10 +121,10 @@ impl Place {
         }
     }
 
-    async fn with(engine: Engine) -> Place {
-        Place {
+    async fn with(engine: Engine) -> Testbed {
+        Testbed {
             engine,
-            ..Place::start().await
+            ..Testbed::start().await
         }
     }
 
@@ -146,7 +146,7 @@ impl Place {
         name: &str,
         cluster: &str,
         extra: &[&str],
-    ) -> Result<Program, String> {
+    ) -> Result<Agent, String> {
         match engine {
             Engine::Postgres => drop(self.create(name, "").await),
             Engine::Mysql => self.mysql().create(name, ""),
@@ -216,14 +216,14 @@ impl Place {
         database
     }
 
-    /// Starts the program beside a database, which joins the data cluster of the
-    /// same name. Returns the program's messages if it ends.
-    async fn join(&self, name: &str, extra: &[&str]) -> Result<Program, String> {
+    /// Starts the agent beside a database, which joins the data cluster of the
+    /// same name. Returns the agent's messages if it ends.
+    async fn join(&self, name: &str, extra: &[&str]) -> Result<Agent, String> {
         self.join_as(name, name, extra).await
     }
 
-    /// Starts the program beside a database, which joins a data cluster.
-    async fn join_as(&self, name: &str, cluster: &str, extra: &[&str]) -> Result<Program, String> {
+    /// Starts the agent beside a database, which joins a data cluster.
+    async fn join_as(&self, name: &str, cluster: &str, extra: &[&str]) -> Result<Agent, String> {
         let database = self.engine.url(self.port_of(self.engine), name);
         self.join_at(&database, name, cluster, extra).await
     }
@@ -234,19 +234,19 @@ impl Place {
         name: &str,
         cluster: &str,
         extra: &[&str],
-    ) -> Result<Program, String> {
+    ) -> Result<Agent, String> {
         let url = self.node.url();
         let joins = ["--cluster-svc", &url, "--cluster", cluster];
         let token = ["--join-token", &self.token];
         let flags = [&joins[..], &token, extra].concat();
-        let mut program = self.serve(database, name, &flags);
-        let joined = program.says("It joined data cluster").await;
-        joined.map(|()| program)
+        let mut agent = self.serve(database, name, &flags);
+        let joined = agent.says("It joined data cluster").await;
+        joined.map(|()| agent)
     }
 
-    /// Starts the program beside a database.
-    fn serve(&self, database: &str, name: &str, extra: &[&str]) -> Program {
-        Program::start(database, &self.directory.path().join(name), extra)
+    /// Starts the agent beside a database.
+    fn serve(&self, database: &str, name: &str, extra: &[&str]) -> Agent {
+        Agent::start(database, &self.directory.path().join(name), extra)
     }
 
     /// Waits until all replicas of a data cluster are in sync. Returns how long that
@@ -301,14 +301,14 @@ impl Place {
 }
 
 /// A running `pyql rest`.
-pub(crate) struct Program {
+pub(crate) struct Agent {
     child: Child,
     log: PathBuf,
 }
 
-impl Program {
-    pub(crate) fn start(database: &str, data: &Path, extra: &[&str]) -> Program {
-        Program::spawn(|command| {
+impl Agent {
+    pub(crate) fn start(database: &str, data: &Path, extra: &[&str]) -> Agent {
+        Agent::spawn(|command| {
             command
                 .args(["--db", database, "--data"])
                 .arg(data)
@@ -316,7 +316,7 @@ impl Program {
         })
     }
 
-    fn spawn(configure: impl FnOnce(&mut Command) -> &mut Command) -> Program {
+    fn spawn(configure: impl FnOnce(&mut Command) -> &mut Command) -> Agent {
         let log = cluster::log_path();
         let file = std::fs::File::create(&log).expect("a log can be made");
         let mut command = Command::new(env!("CARGO_BIN_EXE_pyql"));
@@ -325,10 +325,10 @@ impl Program {
             .stderr(file)
             .spawn()
             .expect("pyql starts");
-        Program { child, log }
+        Agent { child, log }
     }
 
-    /// Waits until the program has printed a text. Returns its messages if it ends.
+    /// Waits until the agent has printed a text. Returns its messages if it ends.
     async fn says(&mut self, expected: &str) -> Result<(), String> {
         let began = Instant::now();
         loop {
@@ -350,7 +350,7 @@ impl Program {
     }
 }
 
-impl Drop for Program {
+impl Drop for Agent {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

@@ -5,7 +5,7 @@ mod targets;
 
 use std::path::{Path, PathBuf};
 
-use pyql_backup::format::{Header, Kind, Part};
+use pyql_backup::format::{BackupPart, Header, PartKind};
 use pyql_base::runtime::STACK_BYTES;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -115,7 +115,10 @@ async fn messages(client: &tokio_postgres::Client) -> Corpus {
             let length = (value.len() as u32).to_be_bytes();
             let messages = [
                 message(b'P', &[&b"\0SELECT $1\0\0\x01"[..], &oid].concat()),
-                message(b'B', &[b"\0\0\0\0\0\x01", &length[..], value, b"\0\0"].concat()),
+                message(
+                    b'B',
+                    &[b"\0\0\0\0\0\x01", &length[..], value, b"\0\0"].concat(),
+                ),
                 message(b'D', b"P\0"),
                 message(b'E', &[0; 5]),
             ];
@@ -156,12 +159,12 @@ fn backups() -> Corpus {
     let mut start = Vec::new();
     let mut corpus = Corpus::new();
     while let Ok((header, length)) = Header::parse(rest) {
-        let part = Part::open(rest.split_off(..length).expect("it is whole"));
+        let part = BackupPart::open(rest.split_off(..length).expect("it is whole"));
         let content = part.and_then(|part| part.content()).expect("it is intact");
         match header.kind {
-            Kind::Head | Kind::Definitions => start.extend([&content, NEXT_PART].concat()),
-            Kind::Rows => corpus.push([&start[..], &content].concat()),
-            Kind::End => {}
+            PartKind::Head | PartKind::Definitions => start.extend([&content, NEXT_PART].concat()),
+            PartKind::Rows => corpus.push([&start[..], &content].concat()),
+            PartKind::End => {}
         }
     }
     corpus

@@ -219,9 +219,9 @@ pub(crate) async fn damage_is_repaired(data: &Path) -> Vec<String> {
     let of_one = all.map(|damage| (damage, 1));
     let of_two = [(Damage::Delete, 2), (Damage::Write, 2)];
     for idle in [false, true] {
-        for (place, (damage, count)) in of_one.into_iter().chain(of_two).enumerate() {
+        for (position, (damage, count)) in of_one.into_iter().chain(of_two).enumerate() {
             let files: Vec<PathBuf> = (0..count)
-                .map(|nth| replicas::file(data, (place + nth) % 3))
+                .map(|nth| replicas::file(data, (position + nth) % 3))
                 .collect();
             if let Some(load) = &load {
                 load.wrong_reads_allowed
@@ -273,7 +273,7 @@ async fn missing_at_start(sandbox: &mut Sandbox, data: &Path) -> Vec<String> {
         sandbox.kill();
         let files: Vec<PathBuf> = missing
             .iter()
-            .map(|place| replicas::file(data, *place))
+            .map(|position| replicas::file(data, *position))
             .collect();
         for file in files {
             std::fs::remove_file(file).expect("it was there");
@@ -307,7 +307,9 @@ pub(crate) async fn the_last_replica_is_not_removed(data: &Path) -> Vec<String> 
     let client = sandbox.client().await;
     make_tables(&client).await;
     let mut wrong = Vec::new();
-    let files: Vec<PathBuf> = (0..3).map(|place| replicas::file(data, place)).collect();
+    let files: Vec<PathBuf> = (0..3)
+        .map(|position| replicas::file(data, position))
+        .collect();
     // A directory with the name of the file: the replica can neither be opened
     // nor replaced.
     for file in &files {

@@ -64,8 +64,8 @@ pub(crate) async fn run(sandbox: &Sandbox) -> Vec<String> {
     }
     let mut found = vec![None; cases.len()];
     for results in workers.join_all().await {
-        for (place, result) in results {
-            found[place] = Some(result);
+        for (position, result) in results {
+            found[position] = Some(result);
         }
     }
     let mut used = BTreeSet::new();
@@ -93,8 +93,8 @@ async fn work(
     let mut theirs = Stage::new(theirs);
     let mut found = Vec::new();
     loop {
-        let place = next.fetch_add(1, Ordering::Relaxed);
-        let Some(case) = cases.get(place) else {
+        let position = next.fetch_add(1, Ordering::Relaxed);
+        let Some(case) = cases.get(position) else {
             return found;
         };
         let mut result = Ok(None);
@@ -105,22 +105,22 @@ async fn work(
                 break;
             }
         }
-        found.push((place, result));
+        found.push((position, result));
     }
 }
 
 /// `None` if both transcripts are equal, or the declared difference if they
 /// differ in that way; otherwise an error with both transcripts.
 fn compare(case: &Case, ours: &Transcript, theirs: &Transcript) -> Found {
-    let Some(place) = ours.first_difference(theirs) else {
+    let Some(position) = ours.first_difference(theirs) else {
         return Ok(None);
     };
     for difference in case.spec.differences.iter().filter(|d| d.concerns(case)) {
-        if ours.shows_at(place, &difference.step, &difference.outcome)
+        if ours.shows_at(position, &difference.step, &difference.outcome)
             && difference
                 .later
                 .iter()
-                .all(|(step, outcome)| ours.shows(place, step, outcome))
+                .all(|(step, outcome)| ours.shows(position, step, outcome))
         {
             return Ok(Some(difference.clone()));
         }
@@ -130,8 +130,8 @@ fn compare(case: &Case, ours: &Transcript, theirs: &Transcript) -> Found {
         case.spec.name,
         case.level,
         case.order.join(" "),
-        ours.text(place),
-        theirs.text(place)
+        ours.text(position),
+        theirs.text(position)
     ))
 }
 

@@ -387,7 +387,7 @@ pub(crate) async fn large_values_stop_nobody() -> Vec<String> {
     for (round, work_mem) in ["50MB", "10GB"].into_iter().enumerate() {
         let set = format!("SET work_mem = '{work_mem}'");
         client.batch_execute(&set).await.expect("a limit is set");
-        let chosen = |(place, _): &(usize, _)| all || place % 4 == 2 * round;
+        let chosen = |(position, _): &(usize, _)| all || position % 4 == 2 * round;
         for (_, sql) in LARGE.iter().enumerate().filter(chosen) {
             let found = state(&client, sql).await;
             if found != "53200" {

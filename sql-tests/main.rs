@@ -77,7 +77,7 @@ async fn scripts_on_a_node_that_does_not_lead() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn errors_name_the_places_of_literals() {
+async fn errors_name_the_positions_of_literals() {
     let sandbox = Sandbox::start();
     report(&literals::run(&sandbox).await);
 }
@@ -132,17 +132,17 @@ fn the_console_s_routes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_rest_program_over_sqlite() {
+async fn the_agent_over_sqlite() {
     report(&standalone::over_sqlite().await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_rest_program_over_postgresql() {
+async fn the_agent_over_postgresql() {
     report(&standalone::over_postgresql().await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_rest_program_over_mysql() {
+async fn the_agent_over_mysql() {
     report(&standalone::over_mysql().await);
 }
 
@@ -169,8 +169,8 @@ async fn interrupted_joins_resume() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn types_are_brought() {
-    let wrong = endpoints::types_are_brought().await;
+async fn types_are_imported() {
+    let wrong = endpoints::types_are_imported().await;
     report(&wrong.unwrap_or_else(|error| vec![error]));
 }
 
@@ -313,7 +313,7 @@ async fn faults_of_a_joined_file_lose_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rights_that_change_hold_at_once() {
+async fn privileges_that_change_hold_at_once() {
     let sandbox = Sandbox::start();
     report(&access::run(&sandbox).await);
 }
@@ -403,8 +403,8 @@ fn seed() -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; runs with ./test all"]
-async fn large_tables_arrive_in_joined_databases() {
-    report(&endpoints::large_tables_arrive().await);
+async fn large_tables_are_copied_to_joined_databases() {
+    report(&endpoints::large_tables_are_copied().await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

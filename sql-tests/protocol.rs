@@ -202,14 +202,14 @@ fn mutate(bytes: &mut Vec<u8>, chance: &mut StdRng) {
         return;
     }
     for _ in 0..chance.random_range(1..4) {
-        let place = chance.random_range(0..bytes.len());
+        let offset = chance.random_range(0..bytes.len());
         match chance.random_range(0..6) {
-            0 => bytes[place] = chance.random(),
-            1 => bytes[place] ^= 1 << chance.random_range(0..8),
-            2 => bytes.truncate(place.max(1)),
-            3 => bytes.insert(place, chance.random()),
+            0 => bytes[offset] = chance.random(),
+            1 => bytes[offset] ^= 1 << chance.random_range(0..8),
+            2 => bytes.truncate(offset.max(1)),
+            3 => bytes.insert(offset, chance.random()),
             4 => {
-                let again = bytes[place..].to_vec();
+                let again = bytes[offset..].to_vec();
                 bytes.extend(again);
             }
             _ => {

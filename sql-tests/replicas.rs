@@ -20,17 +20,17 @@ pub(crate) fn file(data: &Path, replica: usize) -> PathBuf {
     paths.swap_remove(replica)
 }
 
-/// The content of a replica: its chain, and the sorted rows of each table.
+/// The content of a replica: its running checksum, and the sorted rows of each table.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Content {
-    chain: Vec<u8>,
+    checksum: Vec<u8>,
     tables: BTreeMap<String, Vec<String>>,
 }
 
 pub(crate) fn content(path: &Path) -> Content {
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE;
     let file = Connection::open_with_flags(path, flags).expect("a replica's file opens");
-    let chain = file.query_row("SELECT chain FROM _pyql_position", [], |row| row.get(0));
+    let checksum = file.query_row("SELECT chain FROM _pyql_position", [], |row| row.get(0));
     let names = "SELECT name FROM sqlite_schema WHERE type = 'table' AND sql NOT LIKE 'CREATE VIRTUAL%' \
                  AND name NOT LIKE '\\_pyql\\_%' ESCAPE '\\' AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\'";
     let mut names = file.prepare(names).expect("the schema is readable");
@@ -41,7 +41,7 @@ pub(crate) fn content(path: &Path) -> Content {
         .map(|name| (name.clone(), rows(&file, &name)))
         .collect();
     Content {
-        chain: chain.expect("a replica has a chain"),
+        checksum: checksum.expect("a replica has a running checksum"),
         tables,
     }
 }
@@ -52,7 +52,7 @@ fn rows(file: &Connection, table: &str) -> Vec<String> {
         .expect("a table is readable");
     let width = select.column_count();
     let line = |row: &rusqlite::Row<'_>| {
-        let values = (0..width).map(|place| row.get::<_, rusqlite::types::Value>(place));
+        let values = (0..width).map(|position| row.get::<_, rusqlite::types::Value>(position));
         Ok(format!("{:?}", values.collect::<Result<Vec<_>, _>>()?))
     };
     let mut rows: Vec<String> = select
@@ -69,9 +69,9 @@ pub(crate) fn differences(data: &Path) -> Vec<String> {
     let mut wrong = Vec::new();
     for replica in 1..3 {
         let other = content(&file(data, replica));
-        if first.chain != other.chain {
+        if first.checksum != other.checksum {
             wrong.push(format!(
-                "replica {replica} and replica 0 have different chains"
+                "replica {replica} and replica 0 have different running checksums"
             ));
         }
         for (table, rows) in &first.tables {

@@ -78,7 +78,11 @@ async fn simple(client: &Client, sql: &str) -> Result<Output, tokio_postgres::Er
         match message {
             SimpleQueryMessage::RowDescription(described) => columns = Some(described.len()),
             SimpleQueryMessage::Row(row) => {
-                rows.push((0..row.len()).map(|place| shown(row.get(place))).collect());
+                rows.push(
+                    (0..row.len())
+                        .map(|position| shown(row.get(position)))
+                        .collect(),
+                );
             }
             SimpleQueryMessage::CommandComplete(count) => affected = count,
             _ => {}
@@ -135,8 +139,8 @@ async fn extended(client: &Client, sql: &str) -> Result<Output, tokio_postgres::
     let mut rows = Vec::new();
     for row in client.query(&statement, &[]).await? {
         let mut values = Vec::with_capacity(types.len());
-        for (place, ty) in types.iter().enumerate() {
-            let Raw(raw) = row.get(place);
+        for (position, ty) in types.iter().enumerate() {
+            let Raw(raw) = row.get(position);
             values.push(match raw {
                 None => shown(None),
                 Some(raw) => {

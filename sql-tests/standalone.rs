@@ -1,4 +1,4 @@
-//! The program `pyql rest`: the same requests over SQLite, PostgreSQL and MariaDB, which
+//! The agent `pyql rest`: the same requests over SQLite, PostgreSQL and MariaDB, which
 //! must give the same answers.
 
 use std::io::{BufRead, BufReader};
@@ -16,7 +16,7 @@ use crate::rest;
 /// The time limit for an answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
-/// A table that exists before the program is started.
+/// A table that exists before the agent is started.
 const EXISTING: &str = "CREATE TABLE old (id integer PRIMARY KEY, made timestamp, day date,
     amount numeric(20, 5), doc json, name varchar(20) UNIQUE)";
 
@@ -111,7 +111,7 @@ POST /table/a%5C%22%60 {"$1\\": 1} => 200 message
 GET /table/a%5C%22%60/1 => 200 {"data": [{"$1\\": 1}]}
 "#;
 
-/// The flags that set the user of a [`Program`].
+/// The flags that set the user of a [`Agent`].
 pub(crate) const USER: [&str; 4] = ["--user", "demo", "--password", "demo1234"];
 
 /// Runs all requests on an SQLite file.
@@ -163,21 +163,21 @@ let sql = "SELECT concat('KILL ', id, ';') FROM information_schema.processlist W
 server.run("mysql", &server.run("mysql", sql));
 }).await;
     server.run("company", OF_MYSQL);
-    let program = Program::start(&url, &directory.path().join("data"), &[]);
-    wrong.extend(program.check_all(OF_MYSQL_REQUESTS).await);
+    let agent = Agent::start(&url, &directory.path().join("data"), &[]);
+    wrong.extend(agent.check_all(OF_MYSQL_REQUESTS).await);
     let ahead = server.run("company", "SELECT made > now() FROM Own WHERE Id = 2");
     assert_eq!(ahead, "0", "a default has the server's time zone");
     wrong
 }
 
-/// Sends all requests to a new program, and some more after `disconnect`, which may
+/// Sends all requests to a new agent, and some more after `disconnect`, which may
 /// end its connections, and after a restart. Returns the differences.
 async fn run(url: &str, directory: &Path, disconnect: impl AsyncFn()) -> Vec<String> {
     let data = directory.join("data");
-    let mut program = Program::start(url, &data, &USER);
+    let mut agent = Agent::start(url, &data, &USER);
     let mut wrong = Vec::new();
     for table in rest::tables() {
-        let answer = program
+        let answer = agent
             .send("POST", "/table/create", Some(table.to_string()))
             .await;
         if answer.0 != 200 {
@@ -187,42 +187,42 @@ async fn run(url: &str, directory: &Path, disconnect: impl AsyncFn()) -> Vec<Str
     for (table, rows) in rest::rows() {
         for row in rows {
             let path = format!("/table/{table}/insert");
-            let answer = program.send("POST", &path, Some(row.to_string())).await;
+            let answer = agent.send("POST", &path, Some(row.to_string())).await;
             if answer.0 != 200 {
                 wrong.push(format!("{row}: {answer:?}"));
             }
         }
     }
-    wrong.extend(program.check_all(REQUESTS).await);
-    wrong.extend(program.joins().await);
-    wrong.extend(program.authentication().await);
-    let uuid = program.send("GET", "//pyql/node", None).await;
+    wrong.extend(agent.check_all(REQUESTS).await);
+    wrong.extend(agent.joins().await);
+    wrong.extend(agent.authentication().await);
+    let uuid = agent.send("GET", "//pyql/node", None).await;
     disconnect().await;
-    wrong.extend(program.check("GET /table/stocks/1 => 200 data").await);
-    if !program.ends_cleanly() {
-        wrong.push("the program does not end cleanly".to_owned());
+    wrong.extend(agent.check("GET /table/stocks/1 => 200 data").await);
+    if !agent.ends_cleanly() {
+        wrong.push("the agent does not end cleanly".to_owned());
     }
     // The user, the key and the database's uuid are kept.
-    let token = std::mem::take(&mut program.auth);
-    program = Program::start(url, &data, &[]);
-    program.auth = token;
-    wrong.extend(program.check("GET /table/stocks/1 => 200 data").await);
-    let again = program.send("GET", "//pyql/node", None).await;
+    let token = std::mem::take(&mut agent.auth);
+    agent = Agent::start(url, &data, &[]);
+    agent.auth = token;
+    wrong.extend(agent.check("GET /table/stocks/1 => 200 data").await);
+    let again = agent.send("GET", "//pyql/node", None).await;
     if uuid.0 != 200 || uuid != again {
         wrong.push(format!("the uuid changes: {uuid:?} {again:?}"));
     }
     wrong
 }
 
-pub(crate) struct Program {
+pub(crate) struct Agent {
     child: Child,
     client: Client,
     base: String,
     auth: String,
 }
 
-impl Program {
-    pub(crate) fn start(url: &str, data: &Path, extra: &[&str]) -> Program {
+impl Agent {
+    pub(crate) fn start(url: &str, data: &Path, extra: &[&str]) -> Agent {
         let mut child = Command::new(env!("CARGO_BIN_EXE_pyql"))
             .args(["rest", "--db", url, "--http", "127.0.0.1:0", "--data"])
             .arg(data)
@@ -233,13 +233,13 @@ impl Program {
         let out = child.stdout.take().expect("its output is piped");
         let mut line = String::new();
         let read = BufReader::new(out).read_line(&mut line);
-        read.expect("the program prints its address");
+        read.expect("the agent prints its address");
         let address = line
             .split_once("http://")
             .and_then(|(_, it)| it.split_once('/'));
         let (address, _) = address.unwrap_or_else(|| panic!("no address: {line}"));
         let client = crate::cluster::http_builder().timeout(ANSWER_LIMIT).build();
-        Program {
+        Agent {
             child,
             client: client.expect("the client's settings are valid"),
             base: format!("http://{address}"),
@@ -342,7 +342,7 @@ impl Program {
         wrong
     }
 
-    /// Sends SIGTERM, and returns whether the program ends without an error.
+    /// Sends SIGTERM, and returns whether the agent ends without an error.
     fn ends_cleanly(&mut self) -> bool {
         let pid = self.child.id().to_string();
         let _ = Command::new("kill").args(["-TERM", &pid]).status();
@@ -350,7 +350,7 @@ impl Program {
     }
 }
 
-impl Drop for Program {
+impl Drop for Agent {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

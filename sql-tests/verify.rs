@@ -71,15 +71,15 @@ fn flip_all(file: &Path, fact: u32) -> usize {
         let Ok(bytes) = std::fs::read(&path) else {
             continue;
         };
-        let places: Vec<usize> = memchr::memmem::find_iter(&bytes, &wanted).collect();
-        found += places.len();
-        if places.is_empty() {
+        let offsets: Vec<usize> = memchr::memmem::find_iter(&bytes, &wanted).collect();
+        found += offsets.len();
+        if offsets.is_empty() {
             continue;
         }
         let opened = std::fs::OpenOptions::new().write(true).open(&path);
         let opened = opened.expect("a replica's file opens");
         let before = opened.metadata().and_then(|it| it.modified());
-        for at in places {
+        for at in offsets {
             let written = opened.write_all_at(b"e", at as u64 + 3);
             written.expect("a byte can be written");
         }
@@ -148,11 +148,12 @@ pub(crate) async fn silent_damage_is_repaired(data: &Path) -> Vec<String> {
     make_tables(&client).await;
     let mut wrong = Vec::new();
     let mut load = Some(Load::start(&sandbox).await);
-    // Each replica loses at most two votes, because a third one would bar it.
-    for (place, fact) in [(0, 7), (1, 8999), (2, 4097)] {
-        let noticed = flip_and_notice(&sandbox, &client, replicas::file(data, place), fact).await;
-        wrong.extend(healed(&client, noticed, &format!("fact {fact} of {place}")).await);
-        if place == 1
+    // Each replica diverges at most twice, because a third time would quarantine it.
+    for (position, fact) in [(0, 7), (1, 8999), (2, 4097)] {
+        let noticed =
+            flip_and_notice(&sandbox, &client, replicas::file(data, position), fact).await;
+        wrong.extend(healed(&client, noticed, &format!("fact {fact} of {position}")).await);
+        if position == 1
             && let Some(load) = load.take()
         {
             let (written, met) = load.stop().await;
@@ -165,10 +166,10 @@ pub(crate) async fn silent_damage_is_repaired(data: &Path) -> Vec<String> {
         "DELETE FROM facts WHERE id = 'key9000'",
         "INSERT INTO facts VALUES ('kez', 'made up')",
     ];
-    for (place, statement) in edits.into_iter().enumerate() {
+    for (position, statement) in edits.into_iter().enumerate() {
         drop(client);
         sandbox.kill();
-        edit(&replicas::file(data, place), statement);
+        edit(&replicas::file(data, position), statement);
         sandbox.restart();
         client = sandbox.client().await;
         let noticed = is_noticed(&sandbox, &client).await;
@@ -273,8 +274,8 @@ pub(crate) async fn two_damaged_replicas_are_told_apart(data: &Path) -> Vec<Stri
 }
 
 /// With two replicas, the one that has been in sync for longer wins. The
-/// differing rows of the other are kept for the operator, and the third lost
-/// vote within an hour bars it.
+/// differing rows of the other are kept for the operator, and the third
+/// divergence within an hour quarantines it.
 pub(crate) async fn a_lost_tie_keeps_the_differing_rows(data: &Path) -> Vec<String> {
     let sandbox = Sandbox::with(data, &["--replicas", "2"].map(str::to_owned));
     let client = sandbox.client().await;
@@ -295,17 +296,17 @@ pub(crate) async fn a_lost_tie_keeps_the_differing_rows(data: &Path) -> Vec<Stri
         if let Err(error) = client.execute(mark, &[&i64::from(fact)]).await {
             wrong.push(format!("a write after the replica was removed: {error:?}"));
         }
-        let wanted = if time == 3 { "barred" } else { "in_sync" };
+        let wanted = if time == 3 { "quarantined" } else { "in_sync" };
         if !comes_to(&client, wanted).await {
             let states = replicas::states(&client).await;
-            wrong.push(format!("after lost vote {time}: {states:?}"));
+            wrong.push(format!("after divergence {time}: {states:?}"));
             return wrong;
         }
         let kept = sandbox_kept(&client).await;
         let held = format!("\"fact\":\"face-{fact}-");
         let agreed = format!("\"fact\":\"fact-{fact}-");
         let shown = |row: &(String, String)| row.0.contains(&held) && row.1.contains(&agreed);
-        // A barred replica is not replaced by a copy, so there is nothing to
+        // A quarantined replica is not replaced by a copy, so there is nothing to
         // keep.
         let more = if time == 3 { 0 } else { 1 };
         if kept.len() != before + more || more == 1 && !kept.iter().any(shown) {

@@ -18,11 +18,11 @@ fn sources() -> Vec<(PathBuf, String)> {
                 folders.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 let text = std::fs::read_to_string(&path).expect("a source can be read");
-                let place = path
+                let relative_path = path
                     .strip_prefix(&root)
                     .expect("it lies under src")
                     .to_owned();
-                found.push((place, text));
+                found.push((relative_path, text));
             }
         }
     }
@@ -37,15 +37,15 @@ fn without_tests(text: &str) -> &str {
         .unwrap_or(text)
 }
 
-fn is_test(place: &Path) -> bool {
-    let name = place
+fn is_test(relative_path: &Path) -> bool {
+    let name = relative_path
         .file_stem()
         .and_then(|stem| stem.to_str())
         .unwrap_or_default();
-    let mut folders = place.components().map(|part| part.as_os_str());
+    let mut folders = relative_path.components().map(|part| part.as_os_str());
     let inside = folders.any(|folder| folder == "tests" || folder == "conformance");
     inside
-        || place.starts_with("simulation")
+        || relative_path.starts_with("simulation")
         || matches!(name, "tests" | "cases" | "conformance" | "tidy")
         || name.ends_with("_tests")
 }
@@ -55,7 +55,7 @@ fn every_file_says_what_it_is() {
     let silent: Vec<_> = sources()
         .into_iter()
         .filter(|(_, text)| !text.starts_with("//!"))
-        .map(|(place, _)| place)
+        .map(|(relative_path, _)| relative_path)
         .collect();
     assert!(silent.is_empty(), "files without a `//!` head: {silent:?}");
 }
@@ -64,8 +64,8 @@ fn every_file_says_what_it_is() {
 fn files_keep_one_subject() {
     let large: Vec<_> = sources()
         .into_iter()
-        .filter(|(place, _)| !is_test(place))
-        .map(|(place, text)| (place, without_tests(&text).lines().count()))
+        .filter(|(relative_path, _)| !is_test(relative_path))
+        .map(|(relative_path, text)| (relative_path, without_tests(&text).lines().count()))
         .filter(|(_, lines)| *lines > FILE_LINES_MAX)
         .collect();
     assert!(
@@ -80,7 +80,7 @@ fn no_should_panic() {
     let found: Vec<_> = sources()
         .into_iter()
         .filter(|(_, text)| text.contains(marker))
-        .map(|(place, _)| place)
+        .map(|(relative_path, _)| relative_path)
         .collect();
     assert!(found.is_empty(), "say what is returned instead: {found:?}");
 }

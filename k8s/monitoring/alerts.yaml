@@ -83,8 +83,8 @@ groups:
         annotations:
           summary: "Replica {{ $labels.replica }} is not in sync."
           description: "pyql status shows the reason and the progress of its repair."
-      - alert: PyqlReplicaBarred
-        expr: max by (namespace, job, replica) (pyql_replica_state{state="barred"})
+      - alert: PyqlReplicaQuarantined
+        expr: max by (namespace, job, replica) (pyql_replica_state{state="quarantined"})
         for: 1m
         labels:
           severity: critical

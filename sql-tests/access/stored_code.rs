@@ -1,5 +1,5 @@
 //! Every statement that acts outside one database, against every way in which Eve can have her code
-//! run by the admin or with the admin's rights.
+//! run by the admin or with the admin's privileges.
 
 use super::Checks;
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pyql_backup::format::{Definitions, Header, Kind, Part};
+use pyql_backup::format::{BackupPart, Definitions, Header, PartKind};
 use pyql_base::msgpack;
 use pyql_catalog::partition::Bound;
 use pyql_catalog::privilege::Role;
@@ -28,7 +28,7 @@ async fn parts(sandbox: &Sandbox, tool: &Tool) -> Parts {
     let mut parts = Vec::new();
     let mut rest = &bytes[..];
     while let Ok((header, length)) = Header::parse(rest) {
-        let part = Part::open(rest.split_off(..length).expect("it is whole"));
+        let part = BackupPart::open(rest.split_off(..length).expect("it is whole"));
         parts.push((
             header,
             part.and_then(|it| it.content()).expect("it is intact"),
@@ -136,7 +136,7 @@ fn with_definitions(parts: &Parts, change: impl FnOnce(&mut Definitions)) -> Par
 /// Replaces a text in the rows by one of the same length.
 fn with_rows(parts: &Parts, old: &[u8], new: &[u8]) -> Parts {
     let mut parts = parts.clone();
-    for (_, content) in parts.iter_mut().filter(|it| it.0.kind == Kind::Rows) {
+    for (_, content) in parts.iter_mut().filter(|it| it.0.kind == PartKind::Rows) {
         if let Some(at) = memchr::memmem::find(content, old) {
             content[at..at + new.len()].copy_from_slice(new);
         }
@@ -158,9 +158,9 @@ async fn forged_backups_are_refused() {
         let schema = Arc::make_mut(&mut it.schema);
         let admin = UserId(uuid::Uuid::new_v4());
         let function = schema.routines.keys().next().expect("it is there").0;
-        let mut rights = schema.rights_of(function).clone();
-        rights.owner = Some(Role::User(admin));
-        schema.rights.insert(function, Arc::new(rights));
+        let mut privileges = schema.privileges_of(function).clone();
+        privileges.owner = Some(Role::User(admin));
+        schema.privileges.insert(function, Arc::new(privileges));
         it.roles.insert(admin, "admin".to_owned());
     });
     tool.fails(forge(&tool, &of_admin), "must be member of role \"admin\"");
@@ -195,8 +195,8 @@ async fn random_changes_of_a_backup_do_no_harm() {
         let content = &mut forged[1].1;
         let is_value =
             |at: &usize| content[*at] < 0x20 || content[*at] >= 0xc2 || content[at - 2] == 0xcd;
-        let places = Vec::from_iter((2..content.len()).filter(is_value));
-        content[places[random.random_range(0..places.len())]] ^= 1 << random.random_range(0..3);
+        let offsets = Vec::from_iter((2..content.len()).filter(is_value));
+        content[offsets[random.random_range(0..offsets.len())]] ^= 1 << random.random_range(0..3);
         if tool.run(forge(&tool, &forged)).is_ok() {
             for sql in [
                 "CALL transfer()",

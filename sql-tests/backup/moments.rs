@@ -38,11 +38,11 @@ async fn a_moment_is_restored_from_the_kept_log() {
     let (mut sandbox, tool) = start(&directory, &["--keep-log=1h"]).await;
     let company = sandbox.client().await;
     let mut moments = Vec::new();
-    let in_pieces = "INSERT INTO long SELECT repeat('y', 300000) FROM generate_series(1, 4)";
+    let in_chunks = "INSERT INTO long SELECT repeat('y', 300000) FROM generate_series(1, 4)";
     for sql in [
         BANK,
         "CALL transfer()",
-        in_pieces,
+        in_chunks,
         "ALTER TABLE audit ADD n serial; CALL transfer()",
     ] {
         run(&company, sql).await;

@@ -130,17 +130,18 @@ impl Answer {
                 "number of rows".to_owned()
             })
         } else if self.columns != theirs.columns {
-            let by = |place: usize| {
-                let ours = &self.columns[place];
-                let theirs = &theirs.columns[place];
+            let by = |position: usize| {
+                let ours = &self.columns[position];
+                let theirs = &theirs.columns[position];
                 match (ours.0 == theirs.0, ours.1 == theirs.1) {
                     (true, true) => "type modifier",
                     (_, false) => "type",
                     (false, _) => "name",
                 }
             };
-            let place = (0..self.columns.len()).find(|at| self.columns[*at] != theirs.columns[*at]);
-            place.map(|place| format!("{} of a column", by(place)))
+            let position =
+                (0..self.columns.len()).find(|at| self.columns[*at] != theirs.columns[*at]);
+            position.map(|position| format!("{} of a column", by(position)))
         } else {
             (self.tags != theirs.tags).then(|| "command tag".to_owned())
         }
@@ -191,8 +192,8 @@ fn bind(parameters: &[String]) -> Vec<u8> {
 
 fn oids(body: &[u8]) -> Vec<u32> {
     let count = usize::from(u16::from_be_bytes(number(body, 0)));
-    let places = (0..count).map(|place| 2 + 4 * place);
-    places
+    let positions = (0..count).map(|position| 2 + 4 * position);
+    positions
         .map(|at| u32::from_be_bytes(number(body, at)))
         .collect()
 }

@@ -3,7 +3,7 @@
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::forms::{self, Form, Piece, Ty};
+use super::forms::{self, Form, Segment, Ty};
 use super::query::Relation;
 use super::tree::{Role, Tree};
 
@@ -119,10 +119,10 @@ impl<'a> Generator<'a> {
     pub(super) fn fill(&mut self, form: &Form, scope: &Scope<'_>, depth: u32) -> Vec<Tree> {
         let mut same: Option<String> = None;
         let mut parts = Vec::new();
-        for piece in &form.pieces {
-            parts.push(match piece {
-                Piece::Text(text) => Tree::text(text),
-                Piece::Same(ty) => {
+        for segment in &form.segments {
+            parts.push(match segment {
+                Segment::Text(text) => Tree::text(text),
+                Segment::Same(ty) => {
                     let text = match same.take() {
                         Some(text) => text,
                         None => self.expression(ty, scope, depth.saturating_sub(1)).render(),
@@ -130,7 +130,7 @@ impl<'a> Generator<'a> {
                     same = Some(text.clone());
                     Tree::Text(text)
                 }
-                Piece::Choice(words) => {
+                Segment::Choice(words) => {
                     let word = self.one_of(words);
                     match forms::type_named(word) {
                         Some(ty) => self.expression(ty, scope, depth.saturating_sub(1)),

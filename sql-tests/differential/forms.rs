@@ -42,11 +42,11 @@ static FORMS: LazyLock<BTreeMap<(String, String), Vec<Form>>> = LazyLock::new(re
 /// A line of the file.
 #[derive(Debug)]
 pub(super) struct Form {
-    pub(super) pieces: Vec<Piece>,
+    pub(super) segments: Vec<Segment>,
 }
 
 #[derive(Debug)]
-pub(super) enum Piece {
+pub(super) enum Segment {
     Text(String),
     /// One of several words. The name of a type stands for an expression of
     /// this type.
@@ -273,7 +273,7 @@ fn read() -> BTreeMap<(String, String), Vec<Form>> {
 
 /// Parses a form with placeholders in braces.
 pub(super) fn parse(text: &str) -> Form {
-    let mut pieces = Vec::new();
+    let mut segments = Vec::new();
     let mut rest = text;
     let mut plain = String::new();
     while let Some(at) = rest.find(['{', '\'']) {
@@ -288,16 +288,16 @@ pub(super) fn parse(text: &str) -> Form {
             continue;
         }
         let (inner, after) = until_brace(behind);
-        pieces.push(Piece::Text(std::mem::take(&mut plain)));
-        pieces.push(match inner.strip_prefix('#') {
-            Some(ty) => Piece::Same(type_named(ty).expect("a type")),
-            None => Piece::Choice(words(inner)),
+        segments.push(Segment::Text(std::mem::take(&mut plain)));
+        segments.push(match inner.strip_prefix('#') {
+            Some(ty) => Segment::Same(type_named(ty).expect("a type")),
+            None => Segment::Choice(words(inner)),
         });
         rest = after;
     }
     plain.push_str(rest);
-    pieces.push(Piece::Text(plain));
-    Form { pieces }
+    segments.push(Segment::Text(plain));
+    Form { segments }
 }
 
 /// Splits the text at the closing brace. Braces in strings are ignored.

@@ -30,9 +30,9 @@ pub(super) fn read() -> Vec<Known> {
     let entries = include_str!("known.txt").split("\n== ").skip(1);
     let entries = entries.map(|entry| {
         let mut known = Known::default();
-        for (place, line) in entry.lines().enumerate() {
+        for (position, line) in entry.lines().enumerate() {
             match line.split_once(": ") {
-                _ if place == 0 => known.name = line.to_owned(),
+                _ if position == 0 => known.name = line.to_owned(),
                 Some(("kind", text)) => known.kind = Some(text),
                 Some(("section", text)) => known.section = Some(text),
                 Some(("feature", text)) => known.feature = Some(text),

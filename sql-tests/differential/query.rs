@@ -174,8 +174,8 @@ impl Generator<'_> {
 
     /// Replaces one column by a set-returning function.
     fn spread(&mut self, wanted: &[Ty], scope: &Scope<'_>, outputs: &mut [Tree]) {
-        let place = self.random.random_range(0..wanted.len());
-        let forms = forms::of("set", wanted[place]);
+        let position = self.random.random_range(0..wanted.len());
+        let forms = forms::of("set", wanted[position]);
         if !forms.is_empty() {
             let scope = Scope {
                 columns: scope.columns,
@@ -183,7 +183,7 @@ impl Generator<'_> {
             };
             let form = self.one_of(forms);
             let parts = self.fill(form, &scope, 1);
-            outputs[place] = Tree::Part(Role::Feature("set in select list"), parts);
+            outputs[position] = Tree::Part(Role::Feature("set in select list"), parts);
         }
     }
 

@@ -115,17 +115,17 @@ impl Case {
             ..self.clone()
         };
         let mut smaller = Vec::new();
-        for place in 0..self.steps.len() {
+        for position in 0..self.steps.len() {
             if self.steps.len() > 1 {
                 let mut steps = self.steps.clone();
-                steps.remove(place);
+                steps.remove(position);
                 smaller.push(with(steps));
             }
         }
-        for (place, step) in self.steps.iter().enumerate() {
+        for (position, step) in self.steps.iter().enumerate() {
             for statement in step.statement.smaller() {
                 let mut steps = self.steps.clone();
-                steps[place].statement = statement;
+                steps[position].statement = statement;
                 smaller.push(with(steps));
             }
         }

@@ -127,8 +127,8 @@ impl Tree {
             Role::Query => parts.iter().for_each(|part| part.hoist(*role, &mut cut)),
             Role::Fixed | Role::Feature(_) => {}
         }
-        for (place, part) in parts.iter().enumerate() {
-            path.push(place);
+        for (position, part) in parts.iter().enumerate() {
+            path.push(position);
             part.cuts(path, cuts);
             path.pop();
         }
@@ -147,9 +147,9 @@ impl Tree {
 
     fn with(&self, path: &[usize], by: Tree) -> Tree {
         match (self, path.split_first()) {
-            (Tree::Part(role, parts), Some((place, path))) => {
+            (Tree::Part(role, parts), Some((position, path))) => {
                 let mut parts = parts.clone();
-                parts[*place] = parts[*place].with(path, by);
+                parts[*position] = parts[*position].with(path, by);
                 Tree::Part(*role, parts)
             }
             _ => by,
@@ -161,8 +161,8 @@ impl Tree {
 pub(super) fn list(parts: Vec<Tree>, separator: &str) -> Vec<Tree> {
     let last = parts.len().saturating_sub(1);
     let parts = parts.into_iter().enumerate();
-    let parts = parts.map(|(place, part)| {
-        if place == last {
+    let parts = parts.map(|(position, part)| {
+        if position == last {
             part
         } else {
             Tree::Part(Role::Optional, vec![part, Tree::text(separator)])

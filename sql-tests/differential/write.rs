@@ -173,8 +173,8 @@ impl Generator<'_> {
             let rows = (0..self.random.random_range(1..4)).map(|_| {
                 let values = chosen.iter().map(|(name, ty)| self.value(name, ty, &scope));
                 let mut row = vec![Tree::text("(")];
-                for (place, value) in values.enumerate() {
-                    let separator = if place == 0 { "" } else { ", " };
+                for (position, value) in values.enumerate() {
+                    let separator = if position == 0 { "" } else { ", " };
                     row.extend([Tree::text(separator), value]);
                 }
                 row.push(Tree::text(")"));

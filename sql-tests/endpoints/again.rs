@@ -1,6 +1,6 @@
 //! Databases that join again, in other circumstances than at first.
 
-use super::{Place, becomes, check, run};
+use super::{Testbed, becomes, check, run};
 
 const TABLES: &str = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2);
     CREATE TABLE u (id int PRIMARY KEY, t int REFERENCES t (id)); INSERT INTO u VALUES (5, 2)";
@@ -8,26 +8,26 @@ const TABLES: &str = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES 
 const BOTH: [(&str, &str); 1] = [("SELECT u.id FROM u JOIN t ON t.id = u.t", "5")];
 
 pub(crate) async fn databases_join_again() -> Result<Vec<String>, String> {
-    let place = Place::start().await;
+    let testbed = Testbed::start().await;
     let mut wrong = Vec::new();
-    place.create("server", TABLES).await;
-    place.create_file("file", TABLES);
-    let server = format!("postgres://test@127.0.0.1:{}/server", place.port());
-    let file = format!("sqlite:{}", place.file("file").display());
-    let successor = Place::start().await;
+    testbed.create("server", TABLES).await;
+    testbed.create_file("file", TABLES);
+    let server = format!("postgres://test@127.0.0.1:{}/server", testbed.port());
+    let file = format!("sqlite:{}", testbed.file("file").display());
+    let successor = Testbed::start().await;
     for (url, name) in [(&server, "server"), (&file, "file")] {
-        let join = async |place: &Place, flag| {
-            let program = place
+        let join = async |testbed: &Testbed, flag| {
+            let agent = testbed
                 .join_at(url, name, name, &["--action=init", flag])
                 .await?;
-            place.is_in_sync(name).await.map(|_| program)
+            testbed.is_in_sync(name).await.map(|_| agent)
         };
-        join(&place, "--tables=t").await?;
+        join(&testbed, "--tables=t").await?;
         // Its foreign key has followed the old table.
-        join(&place, "--tables=t,u").await?;
-        check(&place.client(name).await, &BOTH, &mut wrong).await;
+        join(&testbed, "--tables=t,u").await?;
+        check(&testbed.client(name).await, &BOTH, &mut wrong).await;
         check(
-            &place.client(name).await,
+            &testbed.client(name).await,
             &[("DELETE FROM t", "23503")],
             &mut wrong,
         )
@@ -43,30 +43,30 @@ pub(crate) async fn databases_join_again() -> Result<Vec<String>, String> {
         join(&successor, "--replace").await?;
         check(&successor.client(name).await, &BOTH, &mut wrong).await;
     }
-    wrong.extend(replaces(&place).await?);
-    wrong.extend(made_again(&place).await?);
+    wrong.extend(replaces(&testbed).await?);
+    wrong.extend(made_again(&testbed).await?);
     Ok(wrong)
 }
 
 /// Of two tables, one has a name of the data cluster's. The other refers to it.
-async fn replaces(place: &Place) -> Result<Vec<String>, String> {
-    run(&place.client("pyql").await, "CREATE DATABASE clash").await;
-    let client = place.client("clash").await;
+async fn replaces(testbed: &Testbed) -> Result<Vec<String>, String> {
+    run(&testbed.client("pyql").await, "CREATE DATABASE clash").await;
+    let client = testbed.client("clash").await;
     let mut wrong = Vec::new();
     run(
         &client,
         "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (2)",
     )
     .await;
-    let database = place.create("clash", TABLES).await;
+    let database = testbed.create("clash", TABLES).await;
     let user = "REVOKE CREATE ON SCHEMA public FROM public; CREATE USER weak;
         GRANT ALL ON DATABASE clash TO weak; GRANT ALL ON t, u TO weak";
-    let weak = format!("postgres://weak@127.0.0.1:{}/clash", place.port());
+    let weak = format!("postgres://weak@127.0.0.1:{}/clash", testbed.port());
     let flags = ["--action=init", "--replace"];
     let create = "GRANT CREATE ON SCHEMA public TO weak";
     for (grant, advice) in [(user, create), (create, "GRANT test TO weak")] {
         run(&database, grant).await;
-        let report = place.join_at(&weak, "clash", "clash", &flags).await.err();
+        let report = testbed.join_at(&weak, "clash", "clash", &flags).await.err();
         if !report.as_ref().is_some_and(|it| it.contains(advice)) {
             wrong.push(format!("no advice to {advice}: {report:?}"));
         }
@@ -77,14 +77,18 @@ async fn replaces(place: &Place) -> Result<Vec<String>, String> {
         "INSERT INTO u VALUES (6, 1); CREATE SEQUENCE tickets",
     )
     .await;
-    let report = place.join("clash", &flags).await.err().unwrap_or_default();
+    let report = testbed
+        .join("clash", &flags)
+        .await
+        .err()
+        .unwrap_or_default();
     if !report.contains("violates foreign key") {
         wrong.push(format!("a row without a parent: {report}"));
     }
     let all = "SELECT relname FROM pg_class WHERE relnamespace = 'public'::regnamespace ORDER BY 1";
     check(&client, &[(all, "t t_pkey")], &mut wrong).await;
     run(&database, "DELETE FROM u WHERE id = 6; INSERT INTO u SELECT generate_series(10, 200); SELECT setval('tickets', 4)").await;
-    let _program = place.join("clash", &flags).await?;
+    let _agent = testbed.join("clash", &flags).await?;
     let next = ("SELECT count(*), nextval('tickets') FROM u", "192 5");
     check(
         &client,
@@ -93,34 +97,34 @@ async fn replaces(place: &Place) -> Result<Vec<String>, String> {
     )
     .await;
     check(&client, &BOTH, &mut wrong).await;
-    wrong.extend(place.differences("clash", &["t", "u"]).await);
+    wrong.extend(testbed.differences("clash", &["t", "u"]).await);
     let granted = "SELECT has_table_privilege('weak', 't', 'SELECT'), has_table_privilege('weak', 'u', 'SELECT')";
     check(&database, &[(granted, "t t")], &mut wrong).await;
     Ok(wrong)
 }
 
 /// The database is dropped and made again. Later the token is no longer valid.
-async fn made_again(place: &Place) -> Result<Vec<String>, String> {
+async fn made_again(testbed: &Testbed) -> Result<Vec<String>, String> {
     run(
-        &place.database("postgres").await,
+        &testbed.database("postgres").await,
         "DROP DATABASE clash (FORCE)",
     )
     .await;
-    let database = place.create("clash", "").await;
-    let program = place.join("clash", &[]).await?;
+    let database = testbed.create("clash", "").await;
+    let agent = testbed.join("clash", &[]).await?;
     becomes(&database, BOTH[0].0, BOTH[0].1).await;
     let count = "SELECT count(*) FROM pyql.replicas";
     let mut wrong = Vec::new();
-    check(&place.client("clash").await, &[(count, "2")], &mut wrong).await;
-    drop(program);
-    let url = format!("postgres://test@127.0.0.1:{}/clash", place.port());
+    check(&testbed.client("clash").await, &[(count, "2")], &mut wrong).await;
+    drop(agent);
+    let url = format!("postgres://test@127.0.0.1:{}/clash", testbed.port());
     let flags = [
         "--cluster-svc",
-        &place.node.url(),
+        &testbed.node.url(),
         "--cluster=clash",
         "--join-token=expired",
     ];
-    place
+    testbed
         .serve(&url, "clash", &flags)
         .says("the replica is served")
         .await?;

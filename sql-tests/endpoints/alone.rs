@@ -7,7 +7,7 @@ use serde_json::json;
 use sqllogictest::AsyncDB;
 use tokio_postgres::Client;
 
-use super::{Engine, LOOK_EVERY, Place, Program, REACH_MAX, answer, becomes, check, run};
+use super::{Agent, Engine, LOOK_EVERY, REACH_MAX, Testbed, answer, becomes, check, run};
 use crate::cluster;
 use crate::isolation::postgres::Postgres;
 use crate::nodes::{self, Group, PASSWORD, join_token};
@@ -16,7 +16,7 @@ use crate::scripts::{Connection, Protocol, selected};
 /// The time in which a database takes over when another one is lost.
 const LOSS_MAX: Duration = Duration::from_secs(10);
 
-/// The tables that the database brings.
+/// The tables that are imported from the database.
 const TABLES: &str = "
 CREATE TABLE parents (id int PRIMARY KEY, name text UNIQUE, size numeric(8, 2));
 CREATE TABLE children (id serial PRIMARY KEY, parent int REFERENCES parents ON DELETE CASCADE, at date);
@@ -71,28 +71,28 @@ const STATEMENTS: &[&str] = &[
 const FOUNDS: [&str; 3] = ["--action", "init", "--no-embedded"];
 
 pub(crate) async fn databases_alone() -> Vec<String> {
-    let place = Place::start().await;
-    place.create("solo", TABLES).await;
-    let first = match place.join("solo", &FOUNDS).await {
-        Ok(program) => program,
+    let testbed = Testbed::start().await;
+    testbed.create("solo", TABLES).await;
+    let first = match testbed.join("solo", &FOUNDS).await {
+        Ok(agent) => agent,
         Err(report) => return vec![report],
     };
-    run(&place.client("pyql").await, "CREATE DATABASE embedded").await;
-    let alone = place.client("solo").await;
-    let embedded = place.client("embedded").await;
+    run(&testbed.client("pyql").await, "CREATE DATABASE embedded").await;
+    let alone = testbed.client("solo").await;
+    let embedded = testbed.client("embedded").await;
     run(&embedded, TABLES).await;
     consists_of(&alone, "postgres in_sync").await;
     let mut wrong = compare(&alone, &embedded).await;
-    wrong.extend(super::objects::survives_backup(&place, "solo").err());
-    wrong.extend(on_a_file(&place).await);
-    wrong.extend(isolation(&place).await);
-    wrong.extend(look_ups(&place, &alone).await);
+    wrong.extend(super::objects::survives_backup(&testbed, "solo").err());
+    wrong.extend(on_a_file(&testbed).await);
+    wrong.extend(isolation(&testbed).await);
+    wrong.extend(look_ups(&testbed, &alone).await);
     wrong.extend(limit(&alone).await);
-    wrong.extend(with_embedded(&place, &alone).await);
+    wrong.extend(with_embedded(&testbed, &alone).await);
     // Another database is filled from the first one, and takes over.
-    place.create("second", "").await;
-    let _second = match place.join_as("second", "solo", &[]).await {
-        Ok(program) => program,
+    testbed.create("second", "").await;
+    let _second = match testbed.join_as("second", "solo", &[]).await {
+        Ok(agent) => agent,
         Err(report) => return vec![report],
     };
     consists_of(&alone, "postgres in_sync postgres in_sync").await;
@@ -110,18 +110,18 @@ pub(crate) async fn databases_alone() -> Vec<String> {
 }
 
 /// A data cluster that lives on a SQLite file alone gives the same answers, too.
-async fn on_a_file(place: &Place) -> Vec<String> {
-    let admin = place.client("pyql").await;
+async fn on_a_file(testbed: &Testbed) -> Vec<String> {
+    let admin = testbed.client("pyql").await;
     run(&admin, "CREATE DATABASE filed").await;
     run(&admin, "CREATE DATABASE unfiled").await;
-    let alone = place.client("filed").await;
-    let embedded = place.client("unfiled").await;
+    let alone = testbed.client("filed").await;
+    let embedded = testbed.client("unfiled").await;
     let own = answer(&alone, "SELECT id FROM pyql.replicas").await;
-    place.create_file("filed", "");
-    let url = format!("sqlite:{}", place.file("filed").display());
-    let joined = place.join_at(&url, "filed", "filed", &["--no-embedded"]);
-    let _program = match joined.await {
-        Ok(program) => program,
+    testbed.create_file("filed", "");
+    let url = format!("sqlite:{}", testbed.file("filed").display());
+    let joined = testbed.join_at(&url, "filed", "filed", &["--no-embedded"]);
+    let _agent = match joined.await {
+        Ok(agent) => agent,
         Err(report) => return vec![report],
     };
     let others = format!("SELECT id > {own}, state FROM pyql.replicas");
@@ -139,19 +139,19 @@ async fn on_a_file(place: &Place) -> Vec<String> {
 }
 
 /// The nodes get replicas for a while, which answer although nothing is written.
-async fn with_embedded(place: &Place, client: &Client) -> Option<String> {
+async fn with_embedded(testbed: &Testbed, client: &Client) -> Option<String> {
     let count = "SELECT count(*) FROM parents";
     let before = answer(client, count).await;
-    set_embedded(place, true).await;
+    set_embedded(testbed, true).await;
     consists_of(client, "postgres in_sync sqlite in_sync").await;
     let found = answer(client, count).await;
-    set_embedded(place, false).await;
+    set_embedded(testbed, false).await;
     consists_of(client, "postgres in_sync").await;
     (found != before).then(|| format!("embedded replicas have {found}, not {before} rows"))
 }
 
-async fn set_embedded(place: &Place, embedded: bool) {
-    let url = format!("{}/cluster/solo/embedded", place.node.url());
+async fn set_embedded(testbed: &Testbed, embedded: bool) {
+    let url = format!("{}/cluster/solo/embedded", testbed.node.url());
     let request = cluster::http()
         .post(url)
         .json(&json!({"embedded": embedded}));
@@ -167,12 +167,12 @@ pub(super) async fn consists_of(client: &Client, expected: &str) {
 
 /// Clients look up rows of a table that is too large to be fetched whole, by keys and by
 /// an index, while they change them.
-pub(super) async fn look_ups(place: &Place, client: &Client) -> Vec<String> {
+pub(super) async fn look_ups(testbed: &Testbed, client: &Client) -> Vec<String> {
     let table = "CREATE TABLE wide (id int PRIMARY KEY, part int, v int, filler text); CREATE INDEX ON wide (part);
         INSERT INTO wide SELECT i, i % 2, i, repeat('x', 1000) FROM generate_series(1, 1200) AS i";
     run(client, table).await;
     let one = async |first: i32| {
-        let client = place.client("solo").await;
+        let client = testbed.client("solo").await;
         let mut wrong = Vec::new();
         for id in first..first + 15 {
             // With more than a column, the query runs on a fetched row.
@@ -227,7 +227,7 @@ pub(crate) async fn alone_behind_nodes(seed: u64) -> Vec<String> {
     ];
     let database = format!("postgres://test@127.0.0.1:{}/postgres", server.port);
     let directory = tempfile::tempdir().expect("a directory can be made");
-    let _program = Program::start(&database, &directory.path().join("rest"), &joins);
+    let _agent = Agent::start(&database, &directory.path().join("rest"), &joins);
     consists_of(&group.nodes[0].client().await, "postgres in_sync").await;
     let mut wrong = nodes::a_follower_serves_like_the_leader(&group).await;
     let follower = async || group.nodes[1].client().await;
@@ -252,9 +252,9 @@ async fn compare(alone: &Client, embedded: &Client) -> Vec<String> {
 
 /// A transaction that reads one snapshot does not see later writes, and fails if it
 /// has read what another one has changed.
-async fn isolation(place: &Place) -> Vec<String> {
-    let one = place.client("solo").await;
-    let other = place.client("solo").await;
+async fn isolation(testbed: &Testbed) -> Vec<String> {
+    let one = testbed.client("solo").await;
+    let other = testbed.client("solo").await;
     let steps = [
         (&one, "BEGIN ISOLATION LEVEL SERIALIZABLE", ""),
         (&one, "SELECT size FROM parents WHERE id = 20", "5.00"),
@@ -318,19 +318,19 @@ const ALWAYS: [&str; 9] = [
 
 /// Runs the scripts of all other tests in a data cluster that lives on one database.
 pub(crate) async fn scripts_alone(engine: Engine) -> Vec<String> {
-    let place = Place::start().await;
-    let admin = place.client("pyql").await;
+    let testbed = Testbed::start().await;
+    let admin = testbed.client("pyql").await;
     run(&admin, "CREATE USER demo PASSWORD 'demo1234'").await;
     run(&admin, "CREATE DATABASE scripts").await;
-    let _program = match place
+    let _agent = match testbed
         .join_new(engine, "scripts", "scripts", &["--no-embedded"])
         .await
     {
-        Ok(program) => program,
+        Ok(agent) => agent,
         Err(report) => return vec![report],
     };
     run(&admin, "ALTER DATABASE scripts OWNER TO demo").await;
-    let login = || async { place.node.client_as("demo", "demo1234", "scripts").await };
+    let login = || async { testbed.node.client_as("demo", "demo1234", "scripts").await };
     let client = login().await.expect("the user can log in");
     consists_of(&client, &format!("{} in_sync", engine.name())).await;
     let connect = || async { Ok(Connection::new(login().await?, Protocol::Extended)) };

@@ -9,10 +9,10 @@ use tokio_postgres::Client;
 use super::alone::consists_of;
 use super::files::{address, ask, value};
 use super::proxy::Proxy;
-use super::{Place, answer, becomes, check, run};
+use super::{Testbed, answer, becomes, check, run};
 use crate::cluster;
 
-/// The tables that the PostgreSQL database brings.
+/// The tables that are imported from the PostgreSQL database.
 const TABLES: &str = "
 CREATE TABLE items (id serial PRIMARY KEY, name text);
 CREATE TABLE prices (item int REFERENCES items, price numeric(8, 2));
@@ -39,36 +39,36 @@ INSERT INTO rooms VALUES (1); INSERT INTO booked VALUES (1, '[1,5)')";
 /// The maximum time until a file that was removed has ordinary tables.
 const RELEASE_MAX: Duration = Duration::from_secs(20);
 
-/// The local user of the programs.
+/// The local user of the agents.
 const USER: (&str, &str) = ("demo", "demo1234");
 const LOGIN: [&str; 4] = ["--user", USER.0, "--password", USER.1];
 
-/// A program that serves a database without having been told of a data cluster.
+/// An agent that serves a database without having been told of a data cluster.
 pub(super) struct Served {
-    _program: super::Program,
+    _agent: super::Agent,
     pub(super) address: String,
     pub(super) token: String,
 }
 
 impl Served {
-    pub(super) async fn start(place: &Place, database: &str, name: &str) -> Served {
-        let mut program = place.serve(database, name, &LOGIN);
-        let ready = program.says("pyql rest is ready").await;
-        ready.expect("the program starts");
-        let address = address(&program);
+    pub(super) async fn start(testbed: &Testbed, database: &str, name: &str) -> Served {
+        let mut agent = testbed.serve(database, name, &LOGIN);
+        let ready = agent.says("pyql rest is ready").await;
+        ready.expect("the agent starts");
+        let address = address(&agent);
         let url = format!("http://{address}/auth/token/local");
         let (_, answer) = ask("GET", &url, USER, None).await;
         let token = answer["PYQL_LOCAL_SERVICE_TOKEN"].as_str();
         Served {
             token: token.expect("a token").to_owned(),
-            _program: program,
+            _agent: agent,
             address,
         }
     }
 
     /// Lets the nodes call it through a proxy that decrypts their calls.
-    pub(super) async fn intercept(&mut self, place: &Place, name: &str) -> Arc<Proxy> {
-        let secret = std::fs::read(place.directory.path().join(name).join("token_key"));
+    pub(super) async fn intercept(&mut self, testbed: &Testbed, name: &str) -> Arc<Proxy> {
+        let secret = std::fs::read(testbed.directory.path().join(name).join("token_key"));
         let address: SocketAddr = self.address.parse().expect("it is an address");
         let proxy =
             Proxy::decrypting(address.port(), &secret.expect("it has a key"), &self.token).await;
@@ -84,16 +84,16 @@ impl Served {
 }
 
 pub(crate) async fn databases_join_over_sql() -> Vec<String> {
-    let place = Place::start().await;
-    place.create("called", TABLES).await;
-    let admin = place.client("pyql").await;
+    let testbed = Testbed::start().await;
+    testbed.create("called", TABLES).await;
+    let admin = testbed.client("pyql").await;
     run(&admin, "CREATE DATABASE called").await;
     run(&admin, "CREATE USER ann PASSWORD 'ann12345'").await;
     run(&admin, "GRANT SHARE ON DATABASE called TO ann").await;
-    let url = format!("postgres://test@127.0.0.1:{}/called", place.port());
-    let database = Served::start(&place, &url, "called").await;
-    let client = place.client("called").await;
-    let mut wrong = refused(&place, &database, &client).await;
+    let url = format!("postgres://test@127.0.0.1:{}/called", testbed.port());
+    let database = Served::start(&testbed, &url, "called").await;
+    let client = testbed.client("called").await;
+    let mut wrong = refused(&testbed, &database, &client).await;
     // Drivers send the arguments apart from the statement.
     let call = "CALL pyql.join($1, $2, embedded => false)";
     let joined = client
@@ -106,7 +106,7 @@ pub(crate) async fn databases_join_over_sql() -> Vec<String> {
     let sums = "SELECT count(*), sum(price) FROM items JOIN prices ON item = id";
     check(&client, &[(sums, "300 11287.50")], &mut wrong).await;
     wrong.extend(large_entries(&client).await);
-    wrong.extend(file(&place, &client).await);
+    wrong.extend(file(&testbed, &client).await);
     if cluster::has_logged(&database.token) {
         wrong.push("a token is in a log".to_owned());
     }
@@ -114,17 +114,17 @@ pub(crate) async fn databases_join_over_sql() -> Vec<String> {
 }
 
 /// Calls that change nothing.
-async fn refused(place: &Place, database: &Served, client: &Client) -> Vec<String> {
+async fn refused(testbed: &Testbed, database: &Served, client: &Client) -> Vec<String> {
     let mut wrong = Vec::new();
     let call = database.call("");
-    let ann = place.node.client_as("ann", "ann12345", "called").await;
+    let ann = testbed.node.client_as("ann", "ann12345", "called").await;
     check(
         &ann.expect("ann can log in"),
         &[(call.as_str(), "42501")],
         &mut wrong,
     )
     .await;
-    let system = place.client("pyql").await;
+    let system = testbed.client("pyql").await;
     check(&system, &[(call.as_str(), "42809")], &mut wrong).await;
     let in_block = format!("BEGIN; {call}");
     let expected = [(in_block.as_str(), "25001"), ("ROLLBACK", "")];
@@ -168,8 +168,8 @@ async fn large_entries(client: &Client) -> Vec<String> {
 }
 
 /// The databases that have left treat [`OBJECTS`] as the data cluster did.
-async fn released(place: &Place, wrong: &mut Vec<String>) {
-    let database = place.database("called").await;
+async fn released(testbed: &Testbed, wrong: &mut Vec<String>) {
+    let database = testbed.database("called").await;
     becomes(&database, "SELECT pg_typeof(credit) FROM users", "amount").await;
     let expected = [
         (
@@ -189,7 +189,7 @@ async fn released(place: &Place, wrong: &mut Vec<String>) {
     check(&database, &expected, wrong).await;
     let tags = || {
         value(
-            &place.file("called"),
+            &testbed.file("called"),
             "SELECT tags FROM users WHERE name = 'ANN'",
         )
     };
@@ -204,11 +204,11 @@ async fn released(place: &Place, wrong: &mut Vec<String>) {
 
 /// A file joins, which has a table that the data cluster has, too. Then both
 /// databases leave.
-async fn file(place: &Place, client: &Client) -> Vec<String> {
-    place.create_file("called", OTHERS);
-    let path = place.file("called");
+async fn file(testbed: &Testbed, client: &Client) -> Vec<String> {
+    testbed.create_file("called", OTHERS);
+    let path = testbed.file("called");
     let url = format!("sqlite:{}", path.display());
-    let file = Served::start(place, &url, "called-file").await;
+    let file = Served::start(testbed, &url, "called-file").await;
     let mut wrong = Vec::new();
     let call = file.call("");
     let replaces = file.call(", replace => true");
@@ -236,6 +236,6 @@ async fn file(place: &Place, client: &Client) -> Vec<String> {
     check(client, &expected, &mut wrong).await;
     consists_of(client, "sqlite in_sync sqlite in_sync").await;
     run(client, &remove(endpoints[2])).await;
-    released(place, &mut wrong).await;
+    released(testbed, &mut wrong).await;
     wrong
 }

@@ -1,7 +1,7 @@
 //! Situations in which the original pyql-cluster lost writes or stopped serving.
 
 use super::faults::{Load, found, repaired};
-use super::{Place, answer, becomes, check, run};
+use super::{Testbed, answer, becomes, check, run};
 
 /// After this, the database refuses a certain write, and cannot be loaded again.
 const SPOIL: &str = "ALTER TABLE idle ADD CHECK (id > 0); CREATE SEQUENCE loads;
@@ -16,12 +16,12 @@ const IS_BEHIND: (&str, &str) = (
 );
 
 pub(crate) async fn faults_of_the_original() -> Result<Vec<String>, String> {
-    let mut place = Place::start().await;
+    let mut testbed = Testbed::start().await;
     let mut wrong = Vec::new();
-    let program = found(&place, "old").await;
-    let client = place.client("old").await;
-    let database = place.database("old").await;
-    let load = Load::start(&place, "old", 0).await;
+    let agent = found(&testbed, "old").await;
+    let client = testbed.client("old").await;
+    let database = testbed.database("old").await;
+    let load = Load::start(&testbed, "old", 0).await;
     run(&database, SPOIL).await;
     // A write that one replica refuses is not acknowledged while that one counts as in sync.
     check(
@@ -40,10 +40,10 @@ pub(crate) async fn faults_of_the_original() -> Result<Vec<String>, String> {
     .await;
     // No write is lost or doubled between the copy and the log.
     run(&database, "DROP EVENT TRIGGER refuse").await;
-    wrong.extend(repaired(&place, "old", load).await);
+    wrong.extend(repaired(&testbed, "old", load).await);
     // Writes whose order matters have the same order everywhere.
     let append = async |letter| {
-        let client = place.client("old").await;
+        let client = testbed.client("old").await;
         for _ in 0..30 {
             run(
                 &client,
@@ -53,10 +53,10 @@ pub(crate) async fn faults_of_the_original() -> Result<Vec<String>, String> {
         }
     };
     tokio::join!(append('a'), append('b'), append('c'));
-    wrong.extend(place.differences("old", &["idle"]).await);
+    wrong.extend(testbed.differences("old", &["idle"]).await);
     // After a stop of everything, the node needs no dead endpoint, and the log decides which
     // rows are right, not the time of their last change.
-    drop(program);
+    drop(agent);
     run(
         &client,
         "CREATE TABLE young AS SELECT 1 AS a; DELETE FROM idle WHERE id > 3",
@@ -64,13 +64,13 @@ pub(crate) async fn faults_of_the_original() -> Result<Vec<String>, String> {
     .await;
     let all = "SELECT id, v, a FROM idle, young ORDER BY id";
     let rows = answer(&client, all).await;
-    place.node.kill();
-    place.accept_direct_writes("old").await;
+    testbed.node.kill();
+    testbed.accept_direct_writes("old").await;
     run(&database, "UPDATE idle SET v = 'more recent'").await;
-    place.node.restart();
-    let client = place.client("old").await;
+    testbed.node.restart();
+    let client = testbed.client("old").await;
     check(&client, &[(all, &rows), IS_BEHIND], &mut wrong).await;
-    let _program = place.join("old", &[]).await?;
+    let _agent = testbed.join("old", &[]).await?;
     becomes(&database, all, &rows).await;
     check(&client, &[(all, &rows)], &mut wrong).await;
     Ok(wrong)

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::{Engine, Place, answer, run};
+use super::{Engine, Testbed, answer, run};
 
 const INIT: &str = "--action=init";
 
@@ -149,10 +149,10 @@ fn assert_has(text: &str, parts: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mysql_schemas_are_mended_and_brought() {
-    let place = Place::with(Engine::Mysql).await;
-    let server = place.mysql();
-    let url = place.mysql().url("shop");
+async fn mysql_schemas_are_mended_and_imported() {
+    let testbed = Testbed::with(Engine::Mysql).await;
+    let server = testbed.mysql();
+    let url = testbed.mysql().url("shop");
     server.create("shop", include_str!("doctor/carried.sql"));
     let tables = server.run("shop", "SHOW TABLES");
     assert_has(&doctor(&url, 0), &NOTED);
@@ -164,7 +164,7 @@ async fn mysql_schemas_are_mended_and_brought() {
     // Only MySQL fails without this mode.
     assert_has(&report, &["ALLOW_INVALID_DATES'; ALTER TABLE `dated`"]);
     assert_eq!(refusals(&report).len(), REFUSED.len(), "{report}");
-    let said = place
+    let said = testbed
         .join("shop", &[INIT])
         .await
         .err()
@@ -175,12 +175,12 @@ async fn mysql_schemas_are_mended_and_brought() {
     }
     doctor(&url, 0);
 
-    let mut program = place.join("shop", &[INIT]).await.expect("it joins");
-    program
+    let mut agent = testbed.join("shop", &[INIT]).await.expect("it joins");
+    agent
         .says(NOTED[3])
         .await
         .expect("the join reports the same");
-    let client = place.client("shop").await;
+    let client = testbed.client("shop").await;
     run(&client, "SET timezone = 'UTC'").await;
     for (sql, expected) in ANSWERS {
         assert_eq!(answer(&client, sql).await, expected, "{sql}");
@@ -196,7 +196,7 @@ async fn mysql_schemas_are_mended_and_brought() {
             "{change}: {error:?}"
         );
     }
-    place
+    testbed
         .is_in_sync("shop")
         .await
         .expect("it becomes a replica");
@@ -209,54 +209,54 @@ async fn mysql_schemas_are_mended_and_brought() {
     );
     assert_has(&doctor(&url, 0), &["In its data cluster already"]);
 
-    no_write_is_lost(&place).await;
-    requirements_are_mended(&place);
+    no_write_is_lost(&testbed).await;
+    requirements_are_mended(&testbed);
 }
 
-/// A program writes until its table is moved. Its child table is brought by a later join.
-async fn no_write_is_lost(place: &Place) {
+/// A program writes until its table is moved. Its child table is imported by a later join.
+async fn no_write_is_lost(testbed: &Testbed) {
     let tables = "CREATE TABLE visits (id int AUTO_INCREMENT PRIMARY KEY);
         CREATE TABLE later (id int, FOREIGN KEY (id) REFERENCES visits (id));
         INSERT INTO visits VALUES (1); INSERT INTO later VALUES (1);
         DELIMITER //
         CREATE PROCEDURE visit() LOOP INSERT INTO visits VALUES (NULL); DO sleep(0.001); END LOOP//";
-    let server = place.mysql();
+    let server = testbed.mysql();
     server.create("busy", tables);
     let mut writer = server
         .client("mariadb")
         .args(["busy", "-e", "CALL visit"])
         .spawn()
         .expect("the client starts");
-    let program = place
+    let agent = testbed
         .join("busy", &[INIT, "--tables", "visits"])
         .await
         .expect("it joins");
     assert!(!writer.wait().expect("it ends").success());
     let written = server.run("busy", "SELECT count(*) FROM _pyql_kept_visits");
-    let client = place.client("busy").await;
+    let client = testbed.client("busy").await;
     assert_eq!(
         answer(&client, "SELECT count(*) FROM visits").await,
         written
     );
-    place
+    testbed
         .is_in_sync("busy")
         .await
         .expect("it becomes a replica");
-    drop(program);
-    let _program = place
+    drop(agent);
+    let _agent = testbed
         .join("busy", &[INIT, "--tables", "later"])
         .await
-        .expect("it brings another table");
+        .expect("another table is imported");
     let parent = "SELECT confrelid::regclass, id FROM pg_constraint, later WHERE contype = 'f'";
     assert_eq!(answer(&client, parent).await, "visits 1");
     assert_eq!(
-        place.differences("busy", &["visits", "later"]).await,
+        testbed.differences("busy", &["visits", "later"]).await,
         [""; 0]
     );
 }
 
-fn requirements_are_mended(place: &Place) {
-    let server = place.mysql();
+fn requirements_are_mended(testbed: &Testbed) {
+    let server = testbed.mysql();
     let weak = "CREATE USER weak@localhost IDENTIFIED BY 'sesame'; GRANT SELECT ON plain.* TO weak@localhost;
         SET GLOBAL max_allowed_packet = 1048576; SET GLOBAL read_only = ON";
     server.create("plain", weak);
@@ -276,19 +276,19 @@ fn requirements_are_mended(place: &Place) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_and_sqlite_are_mended() {
-    let place = Place::start().await;
+    let testbed = Testbed::start().await;
     let tables = "CREATE UNLOGGED TABLE \"T\" (a int, p polygon); CREATE VIEW v AS SELECT a FROM \"T\";
         CREATE TABLE u (a int PRIMARY KEY, EXCLUDE (a WITH =)); CREATE TABLE heir () INHERITS (u);
         CREATE SCHEMA o; CREATE TABLE o.child (a int REFERENCES u); CREATE PUBLICATION p FOR TABLE ONLY u;
         ALTER TABLE \"T\" FORCE ROW LEVEL SECURITY, ADD CHECK (a > 0) NOT VALID;
         CREATE TRIGGER g BEFORE UPDATE ON u FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger();
         CREATE RULE r AS ON DELETE TO u DO INSTEAD NOTHING";
-    let database = place.create("old", tables).await;
-    let url = Engine::Postgres.url(place.port(), "old");
+    let database = testbed.create("old", tables).await;
+    let url = Engine::Postgres.url(testbed.port(), "old");
     run(&database, &statements(&doctor(&url, 1)).concat()).await;
     assert_has(&doctor(&url, 0), &["table T (a integer, p text)"]);
 
-    let path = place.directory.path().join("file.db");
+    let path = testbed.directory.path().join("file.db");
     let url = format!("sqlite:{}", path.display());
     doctor(&url, 1);
     assert!(!path.exists());
@@ -308,11 +308,11 @@ async fn postgresql_and_sqlite_are_mended() {
     change("UPDATE t SET d = 5");
     drop(file);
     doctor(&url, 0);
-    let _program = place
+    let _agent = testbed
         .join_at(&url, "file", "file", &[INIT])
         .await
         .expect("it joins");
-    let client = place.client("file").await;
+    let client = testbed.client("file").await;
     run(&client, "INSERT INTO t (a) VALUES (7)").await;
     assert_eq!(
         answer(&client, "SELECT b FROM t ORDER BY a").await,

@@ -1,4 +1,4 @@
-//! What others in the network can see of programs and of joins, and what they can do.
+//! What others in the network can see of agents and of joins, and what they can do.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,13 +8,13 @@ use std::time::Instant;
 use pyql_auth::token;
 use pyql_catalog::group::Format;
 use pyql_peer::joining::tls_client;
-use pyql_peer::keys::{Caller, Expected, Key};
+use pyql_peer::keys::{CallerKeys, ExpectedPeer, Key};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::alone::consists_of;
 use super::called::Served;
 use super::proxy::Proxy;
-use super::{LOOK_EVERY, Place, REACH_MAX, answer, becomes, run};
+use super::{LOOK_EVERY, REACH_MAX, Testbed, answer, becomes, run};
 use crate::cluster::{Sandbox, http};
 
 const ROW: &str = "a confidential row";
@@ -36,8 +36,8 @@ fn saw<const N: usize>(proxy: &Proxy, texts: [&str; N]) -> [bool; N] {
     texts.map(|text| memchr::memmem::find(&bytes, text.as_bytes()).is_some())
 }
 
-fn file(place: &Place, name: &str) -> String {
-    format!("sqlite:{}/{name}.db", place.directory.path().display())
+fn file(testbed: &Testbed, name: &str) -> String {
+    format!("sqlite:{}/{name}.db", testbed.directory.path().display())
 }
 
 fn port(served: &Served) -> u16 {
@@ -80,8 +80,8 @@ async fn plain_call(port: u16, token: &str) -> u16 {
 
 /// A client that has the key of a token, but is no node.
 fn holder_of(token: Option<&str>) -> reqwest::Client {
-    let keys = token.map(|it| Caller::new(it, None).expect("a key"));
-    tls_client(REACH_MAX, Expected::Anybody, keys).expect("a client")
+    let keys = token.map(|it| CallerKeys::new(it, None).expect("a key"));
+    tls_client(REACH_MAX, ExpectedPeer::Anybody, keys).expect("a client")
 }
 
 /// The status for an empty call with TLS: 400 if the caller is accepted, and `None` if the
@@ -102,7 +102,7 @@ async fn tls_call(port: u16, token: Option<&str>) -> Option<u16> {
     call_by(&holder_of(token), port).await
 }
 
-/// Waits until the program accepts the key of its token, or until it does not.
+/// Waits until the agent accepts the key of its token, or until it does not.
 async fn token_becomes(served: &Served, is_accepted: bool) {
     let began = Instant::now();
     while tls_call(port(served), Some(&served.token)).await != is_accepted.then_some(400) {
@@ -113,10 +113,10 @@ async fn token_becomes(served: &Served, is_accepted: bool) {
 
 #[tokio::test]
 async fn calls_are_hidden_and_strangers_refused() {
-    let place = Place::start().await;
-    run(&place.client("pyql").await, "CREATE DATABASE shop").await;
-    let client = place.client("shop").await;
-    let mut served = Served::start(&place, &file(&place, "own"), "own").await;
+    let testbed = Testbed::start().await;
+    run(&testbed.client("pyql").await, "CREATE DATABASE shop").await;
+    let client = testbed.client("shop").await;
+    let mut served = Served::start(&testbed, &file(&testbed, "own"), "own").await;
     let direct = port(&served);
     let token = served.token.clone();
     let proxy = recorder(direct).await;
@@ -135,7 +135,7 @@ async fn calls_are_hidden_and_strangers_refused() {
     assert_eq!(answer(&client, "SELECT v FROM t WHERE id = 1").await, ROW);
     assert_eq!(saw(&proxy, [ROW, &token]), [false; 2]);
 
-    let other = Served::start(&place, &file(&place, "other"), "other").await;
+    let other = Served::start(&testbed, &file(&testbed, "other"), "other").await;
     assert_eq!(plain_call(direct, &token).await, 403);
     assert_eq!(tls_call(direct, Some(&token)).await, None);
     assert_eq!(tls_call(direct, Some(&other.token)).await, None);
@@ -153,7 +153,7 @@ async fn calls_are_hidden_and_strangers_refused() {
     }
 
     drop(served);
-    let again = Served::start(&place, &file(&place, "own"), "own").await;
+    let again = Served::start(&testbed, &file(&testbed, "own"), "own").await;
     assert_eq!(plain_call(port(&again), &token).await, 403);
     assert_eq!(tls_call(port(&again), Some(&token)).await, None);
     proxy.diverted.store(port(&again), SeqCst);
@@ -162,16 +162,16 @@ async fn calls_are_hidden_and_strangers_refused() {
 
 #[tokio::test]
 async fn the_token_only_introduces_the_nodes() {
-    let place = Place::start().await;
-    let other = Place::start().await;
+    let testbed = Testbed::start().await;
+    let other = Testbed::start().await;
     let mut clients = Vec::new();
-    for place in [&place, &other] {
-        run(&place.client("pyql").await, "CREATE DATABASE shop").await;
-        clients.push(place.client("shop").await);
+    for testbed in [&testbed, &other] {
+        run(&testbed.client("pyql").await, "CREATE DATABASE shop").await;
+        clients.push(testbed.client("shop").await);
     }
     let first = &clients[0];
     let second = &clients[1];
-    let start = async || Served::start(&place, &file(&place, "own"), "own").await;
+    let start = async || Served::start(&testbed, &file(&testbed, "own"), "own").await;
     let join = async |client, served: &Served| {
         run(client, &served.call(", replace => true")).await;
         consists_of(client, "sqlite in_sync sqlite in_sync").await;
@@ -190,8 +190,8 @@ async fn the_token_only_introduces_the_nodes() {
         "{refused:?}"
     );
 
-    // The program joins again: as it was, with a new token, and without any of its files.
-    let data = place.directory.path().join("own");
+    // The agent joins again: as it was, with a new token, and without any of its files.
+    let data = testbed.directory.path().join("own");
     for lost in ["", "token_key", "all"] {
         drop(served);
         match lost {
@@ -218,10 +218,10 @@ async fn the_token_only_introduces_the_nodes() {
 
 #[tokio::test]
 async fn agents_and_nodes_refuse_version_0_2_of_each_other() {
-    let place = Place::start().await;
-    run(&place.client("pyql").await, "CREATE DATABASE shop").await;
-    let client = place.client("shop").await;
-    let mut served = Served::start(&place, &file(&place, "own"), "own").await;
+    let testbed = Testbed::start().await;
+    run(&testbed.client("pyql").await, "CREATE DATABASE shop").await;
+    let client = testbed.client("shop").await;
+    let mut served = Served::start(&testbed, &file(&testbed, "own"), "own").await;
 
     let old_node =
         holder_of(Some(&served.token)).post(format!("https://{}/replica", served.address));
@@ -235,7 +235,7 @@ async fn agents_and_nodes_refuse_version_0_2_of_each_other() {
             .contains("pyql 0.1 or 0.2")
     );
 
-    let proxy = served.intercept(&place, "own").await;
+    let proxy = served.intercept(&testbed, "own").await;
     proxy.hides_format.store(true, SeqCst);
     let refusal = format!("{:?}", client.batch_execute(&served.call("")).await);
     assert!(refusal.contains("it runs pyql 0.1 or 0.2"), "{refusal}");
@@ -245,35 +245,35 @@ async fn agents_and_nodes_refuse_version_0_2_of_each_other() {
 
 #[tokio::test]
 async fn requests_to_join_are_hidden() {
-    let place = Place::start().await;
-    let proxy = recorder(place.node.http).await;
+    let testbed = Testbed::start().await;
+    let proxy = recorder(testbed.node.http).await;
     let url = format!("127.0.0.1:{}", proxy.port);
     let flags = [
         "--cluster-svc",
         &url,
         "--cluster=shop",
         "--join-token",
-        &place.token,
+        &testbed.token,
     ];
-    let start = || place.serve(&file(&place, "own"), "own", &flags);
+    let start = || testbed.serve(&file(&testbed, "own"), "own", &flags);
 
-    let stranger = Place::start().await;
+    let stranger = Testbed::start().await;
     proxy.diverted.store(stranger.node.http, SeqCst);
     start()
         .says("not from this group")
         .await
         .expect("it notices the other key");
     proxy.diverted.store(without_tls().await, SeqCst);
-    let mut program = start();
-    program
+    let mut agent = start();
+    agent
         .says("does not answer with TLS")
         .await
         .expect("it insists on TLS");
     proxy.diverted.store(0, SeqCst);
-    program.says("It joined").await.expect("it joins");
-    assert_eq!(saw(&proxy, [&place.token, "token", "/join"]), [false; 3]);
+    agent.says("It joined").await.expect("it joins");
+    assert_eq!(saw(&proxy, [&testbed.token, "token", "/join"]), [false; 3]);
 
-    let data = place.directory.path().join("second");
+    let data = testbed.directory.path().join("second");
     let flags = crate::nodes::join_flags(&url);
     let second = tokio::task::spawn_blocking(move || Sandbox::node(&data, &flags));
     let _second = second.await.expect("it joins");

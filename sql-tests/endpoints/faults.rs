@@ -1,4 +1,4 @@
-//! Faults of the program, of its server and of the database, while clients write.
+//! Faults of the agent, of its server and of the database, while clients write.
 //! The replica must be repaired, and no acknowledged write be lost or doubled.
 
 use std::process::Command;
@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tokio_postgres::Client;
 
 use super::alone::consists_of;
-use super::{Engine, LOOK_EVERY, Place, Program, REACH_MAX, answer, becomes, check, run};
+use super::{Agent, Engine, LOOK_EVERY, REACH_MAX, Testbed, answer, becomes, check, run};
 use crate::full::{Mounted, fill};
 use crate::replicas::Told;
 
@@ -68,22 +68,22 @@ struct Written {
 impl Load {
     /// `round` distinguishes the marks and counters of several loads on one data
     /// cluster.
-    pub(super) async fn start(place: &Place, cluster: &str, round: i64) -> Load {
+    pub(super) async fn start(testbed: &Testbed, cluster: &str, round: i64) -> Load {
         let stopped = Arc::new(AtomicBool::new(false));
         let mut writers = Vec::new();
         for writer in 0..WRITERS {
-            let client = place.client(cluster).await;
+            let client = testbed.client(cluster).await;
             let counter = round * WRITERS + writer;
             let insert = format!("INSERT INTO counters VALUES ({counter}, 0)");
             run(&client, &insert).await;
             writers.push(tokio::spawn(write(client, counter, stopped.clone())));
         }
         tokio::time::sleep(BEFORE).await;
-        let client = place.client(cluster).await;
+        let client = testbed.client(cluster).await;
         let id = answer(&client, "SELECT max(id) FROM pyql.replicas").await;
-        let before = failures(place, &id).await;
-        place.is_in_sync(cluster).await.expect("no fault yet");
-        place
+        let before = failures(testbed, &id).await;
+        testbed.is_in_sync(cluster).await.expect("no fault yet");
+        testbed
             .failures
             .lock()
             .insert(cluster.to_owned(), (id, before));
@@ -202,41 +202,41 @@ impl Written {
 }
 
 /// Creates a database with the tables that a [`Load`] needs.
-pub(super) async fn create(place: &Place, name: &str) {
-    match place.engine {
-        Engine::Postgres => drop(place.create(name, TABLES).await),
-        Engine::Mysql => place.mysql().create(name, MYSQL_TABLES),
+pub(super) async fn create(testbed: &Testbed, name: &str) {
+    match testbed.engine {
+        Engine::Postgres => drop(testbed.create(name, TABLES).await),
+        Engine::Mysql => testbed.mysql().create(name, MYSQL_TABLES),
     }
 }
 
 /// Founds a data cluster with a new database.
-pub(super) async fn found(place: &Place, cluster: &str) -> Program {
-    create(place, cluster).await;
-    let program = place.join(cluster, &FOUNDS).await;
-    let program = program.expect("the database can join");
-    place.is_in_sync(cluster).await.expect("it is repaired");
-    program
+pub(super) async fn found(testbed: &Testbed, cluster: &str) -> Agent {
+    create(testbed, cluster).await;
+    let agent = testbed.join(cluster, &FOUNDS).await;
+    let agent = agent.expect("the database can join");
+    testbed.is_in_sync(cluster).await.expect("it is repaired");
+    agent
 }
 
 /// Waits for the repair while clients write, ends them, and compares all rows.
-pub(super) async fn repaired(place: &Place, cluster: &str, load: Load) -> Vec<String> {
+pub(super) async fn repaired(testbed: &Testbed, cluster: &str, load: Load) -> Vec<String> {
     let mut wrong = Vec::new();
-    match place.is_in_sync(cluster).await {
+    match testbed.is_in_sync(cluster).await {
         Ok(after) => println!("{cluster}: in sync {after:?} later"),
         Err(states) => wrong.push(states),
     }
-    wrong.extend(load.end(&place.client(cluster).await, cluster).await);
+    wrong.extend(load.end(&testbed.client(cluster).await, cluster).await);
     let tables = ["marks", "counters", "idle"];
-    wrong.extend(place.differences(cluster, &tables).await);
+    wrong.extend(testbed.differences(cluster, &tables).await);
     wrong
 }
 
 /// Waits until the node has taken a replica out of sync since the load began. It may
 /// have been repaired already.
-pub(super) async fn leaves(place: &Place, cluster: &str) {
+pub(super) async fn leaves(testbed: &Testbed, cluster: &str) {
     let began = Instant::now();
-    let (id, before) = place.failures.lock()[cluster].clone();
-    while failures(place, &id).await == before {
+    let (id, before) = testbed.failures.lock()[cluster].clone();
+    while failures(testbed, &id).await == before {
         assert!(
             began.elapsed() < REACH_MAX,
             "{cluster}: the fault is noticed"
@@ -247,81 +247,85 @@ pub(super) async fn leaves(place: &Place, cluster: &str) {
 }
 
 /// How often the replica with this id was taken out of sync.
-async fn failures(place: &Place, id: &str) -> u64 {
+async fn failures(testbed: &Testbed, id: &str) -> u64 {
     let name = format!("pyql_replica_failures_total{{replica=\"{id}\"}}");
-    place.node.metric(&name).await.unwrap_or(0)
+    testbed.node.metric(&name).await.unwrap_or(0)
 }
 
-/// Programs and their server are killed or stopped.
+/// Agents and their server are killed or stopped.
 pub(crate) async fn faults_lose_nothing() -> Vec<String> {
-    let mut place = Place::start().await;
-    let (mut wrong, stopped, full, _program) = tokio::join!(
-        killed(&place),
-        stopped(&place),
-        full(&place),
-        found(&place, "crashed")
+    let mut testbed = Testbed::start().await;
+    let (mut wrong, stopped, full, _agent) = tokio::join!(
+        killed(&testbed),
+        stopped(&testbed),
+        full(&testbed),
+        found(&testbed, "crashed")
     );
     wrong.extend([stopped, full].concat());
     for (round, signal) in [(0, "-QUIT"), (1, "-KILL")] {
-        let load = Load::start(&place, "crashed", round).await;
-        let server = place.server.get_mut().expect("it was started");
+        let load = Load::start(&testbed, "crashed", round).await;
+        let server = testbed.server.get_mut().expect("it was started");
         server.crash(signal, AWAY).await;
-        wrong.extend(repaired(&place, "crashed", load).await);
+        wrong.extend(repaired(&testbed, "crashed", load).await);
     }
     wrong
 }
 
-/// A program is killed, and started again with another address.
-pub(super) async fn killed(place: &Place) -> Vec<String> {
-    let program = found(place, "killed").await;
-    let load = Load::start(place, "killed", 0).await;
-    program.signal("-KILL");
-    leaves(place, "killed").await;
-    drop(program);
-    match place.join("killed", &FOUNDS).await {
-        Ok(_program) => repaired(place, "killed", load).await,
+/// An agent is killed, and started again with another address.
+pub(super) async fn killed(testbed: &Testbed) -> Vec<String> {
+    let agent = found(testbed, "killed").await;
+    let load = Load::start(testbed, "killed", 0).await;
+    agent.signal("-KILL");
+    leaves(testbed, "killed").await;
+    drop(agent);
+    match testbed.join("killed", &FOUNDS).await {
+        Ok(_agent) => repaired(testbed, "killed", load).await,
         Err(report) => vec![report],
     }
 }
 
-/// A program does nothing for some seconds.
-pub(super) async fn stopped(place: &Place) -> Vec<String> {
-    let program = found(place, "stopped").await;
-    let load = Load::start(place, "stopped", 0).await;
-    program.signal("-STOP");
-    leaves(place, "stopped").await;
+/// An agent does nothing for some seconds.
+pub(super) async fn stopped(testbed: &Testbed) -> Vec<String> {
+    let agent = found(testbed, "stopped").await;
+    let load = Load::start(testbed, "stopped", 0).await;
+    agent.signal("-STOP");
+    leaves(testbed, "stopped").await;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    program.signal("-CONT");
-    repaired(place, "stopped", load).await
+    agent.signal("-CONT");
+    repaired(testbed, "stopped", load).await
 }
 
 /// Another program changes tables in the database, or keeps one locked.
 pub(crate) async fn interference_is_repaired() -> Vec<String> {
-    let place = Place::start().await;
+    let testbed = Testbed::start().await;
     // Without the trigger, only hashes find it.
     let edit =
         "SET session_replication_role = replica; UPDATE idle SET v = 'changed' WHERE id = 77";
     let constrain = "ALTER TABLE marks ADD CHECK (id < 0) NOT VALID";
     let (retyped, older, restored, edited, dropped, constrained, locked) = tokio::join!(
-        changed(&place, "retyped", "ALTER TABLE counters ALTER v TYPE text"),
-        older_of_two(&place),
-        restored(&place),
-        changed(&place, "edited", edit),
-        changed(&place, "dropped", "DROP SCHEMA public CASCADE"),
-        changed(&place, "constrained", constrain),
-        locked(&place),
+        changed(
+            &testbed,
+            "retyped",
+            "ALTER TABLE counters ALTER v TYPE text"
+        ),
+        older_of_two(&testbed),
+        restored(&testbed),
+        changed(&testbed, "edited", edit),
+        changed(&testbed, "dropped", "DROP SCHEMA public CASCADE"),
+        changed(&testbed, "constrained", constrain),
+        locked(&testbed),
     );
     let (schema, position, state, widened, narrowed) = tokio::join!(
         changed(
-            &place,
+            &testbed,
             "undefined",
             "UPDATE pyql.schema SET content = 'damaged'"
         ),
-        changed(&place, "unplaced", "DELETE FROM pyql.position"),
-        changed(&place, "stateless", "DROP SCHEMA pyql CASCADE"),
-changed(&place, "widened", "ALTER TABLE pyql.position ADD x int NOT NULL DEFAULT 0, ADD CHECK (applied < 0) NOT VALID;
+        changed(&testbed, "unplaced", "DELETE FROM pyql.position"),
+        changed(&testbed, "stateless", "DROP SCHEMA pyql CASCADE"),
+changed(&testbed, "widened", "ALTER TABLE pyql.position ADD x int NOT NULL DEFAULT 0, ADD CHECK (applied < 0) NOT VALID;
             ALTER TABLE pyql.position ALTER x DROP DEFAULT"),
-changed(&place, "narrowed", "ALTER TABLE pyql.position DROP term"),
+changed(&testbed, "narrowed", "ALTER TABLE pyql.position DROP term"),
     );
     [
         retyped,
@@ -340,67 +344,69 @@ changed(&place, "narrowed", "ALTER TABLE pyql.position DROP term"),
     .concat()
 }
 
-pub(super) async fn changed(place: &Place, cluster: &str, change: &str) -> Vec<String> {
-    let _program = found(place, cluster).await;
-    place.accept_direct_writes(cluster).await;
-    let load = Load::start(place, cluster, 0).await;
-    place
+pub(super) async fn changed(testbed: &Testbed, cluster: &str, change: &str) -> Vec<String> {
+    let _agent = found(testbed, cluster).await;
+    testbed.accept_direct_writes(cluster).await;
+    let load = Load::start(testbed, cluster, 0).await;
+    testbed
         .directly(cluster, change)
         .await
         .expect("it can be changed");
-    leaves(place, cluster).await;
+    leaves(testbed, cluster).await;
     // On a busy machine it may first have left for being slow, before any hash has found the change.
     let began = Instant::now();
-    while place.is_in_sync(cluster).await.is_ok()
-        && !place.differences(cluster, &["idle"]).await.is_empty()
+    while testbed.is_in_sync(cluster).await.is_ok()
+        && !testbed.differences(cluster, &["idle"]).await.is_empty()
         && began.elapsed() < REACH_MAX
     {
         tokio::time::sleep(LOOK_EVERY).await;
     }
-    repaired(place, cluster, load).await
+    repaired(testbed, cluster, load).await
 }
 
 /// Rows are deleted in the database that would win a tie.
-async fn older_of_two(place: &Place) -> Vec<String> {
-    let _older = found(place, "older").await;
-    place.create("younger", "").await;
-    let _younger = place.join_as("younger", "older", &["--no-embedded"]).await;
-    let client = place.client("older").await;
-    let database = place.database("older").await;
+async fn older_of_two(testbed: &Testbed) -> Vec<String> {
+    let _older = found(testbed, "older").await;
+    testbed.create("younger", "").await;
+    let _younger = testbed
+        .join_as("younger", "older", &["--no-embedded"])
+        .await;
+    let client = testbed.client("older").await;
+    let database = testbed.database("older").await;
     consists_of(&client, "postgres in_sync postgres in_sync").await;
     let id = answer(&client, "SELECT min(id) FROM pyql.replicas").await;
-    place.accept_direct_writes("older").await;
+    testbed.accept_direct_writes("older").await;
     run(&database, "DELETE FROM idle WHERE id > 497").await;
     let count = "SELECT count(*) FROM idle";
     let mut wrong = Vec::new();
     check(&client, &[(count, "500")], &mut wrong).await;
     becomes(&database, count, "500").await;
     becomes(&client, "SELECT count(*) FROM pyql.differences", "3").await;
-    if failures(place, &id).await == 0 {
+    if failures(testbed, &id).await == 0 {
         wrong.push(format!("the metrics do not name replica {id}"));
     }
     wrong
 }
 
 /// A dump is restored into the only replica, which gets the later writes from the log.
-async fn restored(place: &Place) -> Vec<String> {
-    let _program = found(place, "restored").await;
-    let client = place.client("restored").await;
+async fn restored(testbed: &Testbed) -> Vec<String> {
+    let _agent = found(testbed, "restored").await;
+    let client = testbed.client("restored").await;
     run(&client, "CALL pyql.set_embedded(false)").await;
     consists_of(&client, "postgres in_sync").await;
-    let dump = place.directory.path().join("restored.sql");
+    let dump = testbed.directory.path().join("restored.sql");
     let tool = |name: &str, flags: &[&str]| {
         let mut command = Command::new(name);
         command.args(flags).arg("--file").arg(&dump);
         command.arg(format!(
             "postgres://test@127.0.0.1:{}/restored",
-            place.port()
+            testbed.port()
         ));
         tokio::task::spawn_blocking(move || command.output().expect("it starts").status.success())
     };
     assert!(tool("pg_dump", &["--clean"]).await.expect("it ends"));
-    let load = Load::start(place, "restored", 0).await;
-    // It may lose a deadlock with the program.
+    let load = Load::start(testbed, "restored", 0).await;
+    // It may lose a deadlock with the agent.
     let flags = ["--single-transaction", "--set=ON_ERROR_STOP=1"];
     let began = Instant::now();
     while !tool("psql", &flags).await.expect("it ends") {
@@ -408,10 +414,10 @@ async fn restored(place: &Place) -> Vec<String> {
     }
     let write = "UPDATE idle SET v = 'later' WHERE id = 1 RETURNING v";
     becomes(&client, write, "later").await;
-    let mut wrong = repaired(place, "restored", load).await;
+    let mut wrong = repaired(testbed, "restored", load).await;
     // A write that the only replica refuses must not stop the others.
     run(
-        &place.database("restored").await,
+        &testbed.database("restored").await,
         "ALTER TABLE idle ADD CHECK (id > 0)",
     )
     .await;
@@ -427,13 +433,13 @@ async fn restored(place: &Place) -> Vec<String> {
 
 /// The disk with the tables of a database is full for a while. This needs the right to
 /// mount one.
-async fn full(place: &Place) -> Vec<String> {
+async fn full(testbed: &Testbed) -> Vec<String> {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let Some(disk) = Mounted::new(directory.path()) else {
         println!("LEFT OUT: no file system can be mounted for a full disk");
         return Vec::new();
     };
-    let server = place.database("postgres").await;
+    let server = testbed.database("postgres").await;
     let space = directory.path().join("space");
     let space = space.display();
     run(
@@ -447,17 +453,17 @@ async fn full(place: &Place) -> Vec<String> {
     )
     .await;
     run(&server, "CREATE DATABASE filled TABLESPACE small").await;
-    run(&place.database("filled").await, TABLES).await;
-    let program = place.join("filled", &FOUNDS).await.expect("it can join");
-    place.is_in_sync("filled").await.expect("it is filled");
-    let load = Load::start(place, "filled", 0).await;
+    run(&testbed.database("filled").await, TABLES).await;
+    let agent = testbed.join("filled", &FOUNDS).await.expect("it can join");
+    testbed.is_in_sync("filled").await.expect("it is filled");
+    let load = Load::start(testbed, "filled", 0).await;
     fill(&directory.path().join("filling"));
     let more = "INSERT INTO idle SELECT i, 'more' FROM generate_series(1000, 1500) AS i";
-    run(&place.client("filled").await, more).await;
-    leaves(place, "filled").await;
+    run(&testbed.client("filled").await, more).await;
+    leaves(testbed, "filled").await;
     disk.grow();
-    let wrong = repaired(place, "filled", load).await;
-    drop(program);
+    let wrong = repaired(testbed, "filled", load).await;
+    drop(agent);
     run(&server, "DROP DATABASE filled (FORCE)").await;
     run(&server, "DROP TABLESPACE small").await;
     run(&server, "CHECKPOINT").await;
@@ -465,12 +471,12 @@ async fn full(place: &Place) -> Vec<String> {
 }
 
 /// An idle transaction has read a table that the data cluster changes.
-async fn locked(place: &Place) -> Vec<String> {
-    let _program = found(place, "locked").await;
-    let load = Load::start(place, "locked", 0).await;
-    let database = place.database("locked").await;
+async fn locked(testbed: &Testbed) -> Vec<String> {
+    let _agent = found(testbed, "locked").await;
+    let load = Load::start(testbed, "locked", 0).await;
+    let database = testbed.database("locked").await;
     run(&database, "BEGIN; SELECT count(*) FROM idle").await;
-    let client = place.client("locked").await;
+    let client = testbed.client("locked").await;
     let began = Instant::now();
     run(&client, "ALTER TABLE idle ADD COLUMN w int DEFAULT 3").await;
     let took = began.elapsed();
@@ -480,7 +486,7 @@ async fn locked(place: &Place) -> Vec<String> {
         format!("SELECT count(*) FROM pyql.replicas WHERE reason LIKE '%process {process} %'");
     becomes(&client, &named, "1").await;
     run(&database, "COMMIT").await;
-    let mut wrong = repaired(place, "locked", load).await;
+    let mut wrong = repaired(testbed, "locked", load).await;
     if took > PAUSE_MAX {
         wrong.push(format!("the change of a locked table took {took:?}"));
     }

@@ -7,7 +7,7 @@ use rusqlite::Connection;
 use serde_json::{Value, json};
 
 use super::faults::{Load, leaves};
-use super::{LOOK_EVERY, Place, Program, REACH_MAX, answer, check, run, said};
+use super::{Agent, LOOK_EVERY, REACH_MAX, Testbed, answer, check, run, said};
 use crate::cluster;
 use crate::nodes::PASSWORD;
 use crate::rest;
@@ -63,7 +63,7 @@ CREATE TRIGGER watch AFTER INSERT ON people BEGIN SELECT 1; END;
 INSERT INTO people (id) VALUES (1);";
 const REPORTED: [&str; 3] = ["column odd", "column twice", "trigger watch"];
 
-impl Place {
+impl Testbed {
     pub(super) fn file(&self, name: &str) -> PathBuf {
         self.directory.path().join(format!("{name}.db"))
     }
@@ -75,9 +75,9 @@ impl Place {
         file
     }
 
-    /// Starts the program beside a file, which joins the data cluster of the same
+    /// Starts the agent beside a file, which joins the data cluster of the same
     /// name.
-    async fn join_file(&self, name: &str, extra: &[&str]) -> Result<Program, String> {
+    async fn join_file(&self, name: &str, extra: &[&str]) -> Result<Agent, String> {
         let url = format!("sqlite:{}", self.file(name).display());
         let user = ["--user", "demo", "--password", "demo1234"];
         let extra = [&user, extra].concat();
@@ -99,7 +99,7 @@ pub(super) fn value(path: &Path, sql: &str) -> String {
     read().unwrap_or_else(|error| error.to_string())
 }
 
-/// Sends a request to a program or a node. Returns the status and the answer.
+/// Sends a request to an agent or a node. Returns the status and the answer.
 pub(super) async fn ask(
     method: &str,
     url: &str,
@@ -120,9 +120,9 @@ pub(super) async fn ask(
     }
 }
 
-/// The address of a program.
-pub(super) fn address(program: &Program) -> String {
-    let said = said(&program.log);
+/// The address of an agent.
+pub(super) fn address(agent: &Agent) -> String {
+    let said = said(&agent.log);
     let address = said
         .split_once("http://")
         .and_then(|(_, it)| it.split_once('/'));
@@ -130,23 +130,23 @@ pub(super) fn address(program: &Program) -> String {
 }
 
 pub(crate) async fn files_join() -> Vec<String> {
-    let place = Place::start().await;
-    let mut wrong = refused(&place).await;
-    wrong.extend(founds_and_leaves(&place).await);
-    wrong.extend(receives(&place).await);
+    let testbed = Testbed::start().await;
+    let mut wrong = refused(&testbed).await;
+    wrong.extend(founds_and_leaves(&testbed).await);
+    wrong.extend(receives(&testbed).await);
     wrong
 }
 
 /// A file with objects that a data cluster cannot have stays as it is.
-async fn refused(place: &Place) -> Vec<String> {
-    place.create_file("foreigners", FOREIGN);
-    let refused = place.join_file("foreigners", &["--action", "init"]).await;
+async fn refused(testbed: &Testbed) -> Vec<String> {
+    testbed.create_file("foreigners", FOREIGN);
+    let refused = testbed.join_file("foreigners", &["--action", "init"]).await;
     let report = refused.err().unwrap_or_default();
     let missing = REPORTED.iter().filter(|it| !report.contains(**it));
     let mut wrong: Vec<String> = missing
         .map(|it| format!("no word of {it}: {report}"))
         .collect();
-    let file = place.file("foreigners");
+    let file = testbed.file("foreigners");
     let tables = "SELECT group_concat(name) FROM sqlite_schema WHERE type = 'table'";
     let tables = value(&file, tables);
     if tables != "people,_pyql_identity" {
@@ -157,17 +157,17 @@ async fn refused(place: &Place) -> Vec<String> {
 
 /// A file with tables founds a data cluster, which goes on with them. When it is
 /// removed, its tables are ordinary ones.
-async fn founds_and_leaves(place: &Place) -> Vec<String> {
-    place.create_file("shop", SHOP);
-    let program = match place.join_file("shop", &["--action", "init"]).await {
-        Ok(program) => program,
+async fn founds_and_leaves(testbed: &Testbed) -> Vec<String> {
+    testbed.create_file("shop", SHOP);
+    let agent = match testbed.join_file("shop", &["--action", "init"]).await {
+        Ok(agent) => agent,
         Err(report) => return vec![report],
     };
-    let client = place.client("shop").await;
+    let client = testbed.client("shop").await;
     let mut wrong = Vec::new();
     check(&client, SHOPPING, &mut wrong).await;
-    wrong.extend(place.is_in_sync("shop").await.err());
-    let base = format!("http://{}/db/shop/table", address(&program));
+    wrong.extend(testbed.is_in_sync("shop").await.err());
+    let base = format!("http://{}/db/shop/table", address(&agent));
     let demo = ("demo", "demo1234");
     let row = json!({"id": 3, "name": "n3", "balance": 0.75, "since": "2020-02-29",
         "at": "2024-01-31T10:00:00.25", "vip": true});
@@ -183,12 +183,12 @@ async fn founds_and_leaves(place: &Place) -> Vec<String> {
     }
     let endpoint = "SELECT endpoint FROM pyql.replicas ORDER BY id DESC LIMIT 1";
     let endpoint = answer(&client, endpoint).await;
-    let url = format!("{}/cluster/shop/endpoint/{endpoint}", place.node.url());
+    let url = format!("{}/cluster/shop/endpoint/{endpoint}", testbed.node.url());
     let removed = ask("DELETE", &url, ("admin", PASSWORD), None).await;
     if removed.0 != 200 {
         wrong.push(format!("{url}: {removed:?}"));
     }
-    let file = place.file("shop");
+    let file = testbed.file("shop");
     let began = Instant::now();
     while value(&file, "SELECT count(*) FROM _pyql_position") == "1" && began.elapsed() < REACH_MAX
     {
@@ -222,17 +222,17 @@ async fn founds_and_leaves(place: &Place) -> Vec<String> {
 }
 
 /// A file joins an existing data cluster and receives its tables.
-async fn receives(place: &Place) -> Vec<String> {
-    run(&place.client("pyql").await, "CREATE DATABASE library").await;
-    let client = place.client("library").await;
+async fn receives(testbed: &Testbed) -> Vec<String> {
+    run(&testbed.client("pyql").await, "CREATE DATABASE library").await;
+    let client = testbed.client("library").await;
     let tables = "CREATE TABLE authors (id serial PRIMARY KEY, name text UNIQUE);
         INSERT INTO authors (name) SELECT 'a' || i FROM generate_series(1, 500) AS i";
     run(&client, tables).await;
-    place.create_file(
+    testbed.create_file(
         "library",
         "CREATE TABLE Authors (a); INSERT INTO authors VALUES (5)",
     );
-    let report = place
+    let report = testbed
         .join_file("library", &[])
         .await
         .err()
@@ -241,18 +241,18 @@ async fn receives(place: &Place) -> Vec<String> {
     if !report.contains("tables of its own named Authors") {
         wrong.push(format!("a table in the way: {report}"));
     }
-    let _program = match place.join_file("library", &["--replace"]).await {
-        Ok(program) => program,
+    let _agent = match testbed.join_file("library", &["--replace"]).await {
+        Ok(agent) => agent,
         Err(report) => return vec![report],
     };
     // The file has a table with this name, too.
-    place.create_file("library", "CREATE TABLE own (b)");
+    testbed.create_file("library", "CREATE TABLE own (b)");
     run(
         &client,
         "CREATE TABLE own AS SELECT * FROM authors WHERE id < 10",
     )
     .await;
-    wrong.extend(place.is_in_sync("library").await.err());
+    wrong.extend(testbed.is_in_sync("library").await.err());
     let counts = [
         ("authors", "500"),
         ("own", "9"),
@@ -261,7 +261,7 @@ async fn receives(place: &Place) -> Vec<String> {
     ];
     for (table, expected) in counts {
         let found = value(
-            &place.file("library"),
+            &testbed.file("library"),
             &format!("SELECT count(*) FROM {table}"),
         );
         if found != expected {
@@ -271,32 +271,32 @@ async fn receives(place: &Place) -> Vec<String> {
     wrong
 }
 
-/// A program is killed, its file deleted, edited, and replaced by an older copy,
+/// An agent is killed, its file deleted, edited, and replaced by an older copy,
 /// while clients write.
 pub(crate) async fn faults_of_files() -> Vec<String> {
-    let place = Place::start().await;
+    let testbed = Testbed::start().await;
     let sql = "CREATE TABLE marks (id BIGINT PRIMARY KEY); CREATE TABLE idle (id INT PRIMARY KEY, v TEXT);
         CREATE TABLE counters (id INT PRIMARY KEY, v BIGINT); INSERT INTO idle VALUES (1, 'one'), (2, 'two')";
-    place.create_file("files", sql);
+    testbed.create_file("files", sql);
     let mut wrong = Vec::new();
-    let file = place.file("files");
-    let older = place.file("older");
-    let mut program = match place.join_file("files", &["--action", "init"]).await {
-        Ok(program) => program,
+    let file = testbed.file("files");
+    let older = testbed.file("older");
+    let mut agent = match testbed.join_file("files", &["--action", "init"]).await {
+        Ok(agent) => agent,
         Err(report) => return vec![report],
     };
-    wrong.extend(place.is_in_sync("files").await.err());
+    wrong.extend(testbed.is_in_sync("files").await.err());
     let copied = value(&file, &format!("VACUUM INTO '{}'", older.display()));
     assert!(older.exists(), "{copied}");
     for (round, fault) in (0..).zip(["deleted", "killed", "edited", "older"]) {
-        let load = Load::start(&place, "files", round).await;
+        let load = Load::start(&testbed, "files", round).await;
         match fault {
             "killed" => {
-                program.signal("-KILL");
-                leaves(&place, "files").await;
-                drop(program);
-                program = match place.join_file("files", &["--action", "init"]).await {
-                    Ok(program) => program,
+                agent.signal("-KILL");
+                leaves(&testbed, "files").await;
+                drop(agent);
+                agent = match testbed.join_file("files", &["--action", "init"]).await {
+                    Ok(agent) => agent,
                     Err(report) => return vec![report],
                 };
             }
@@ -304,20 +304,20 @@ pub(crate) async fn faults_of_files() -> Vec<String> {
             "edited" => {
                 let edit = "BEGIN IMMEDIATE; UPDATE _pyql_guard SET refuses = false;
                     UPDATE idle SET v = 'changed' WHERE id = 2; COMMIT";
-                place.create_file("files", edit);
+                testbed.create_file("files", edit);
             }
             _ => std::fs::rename(&older, &file).expect("it can be replaced"),
         }
         if fault != "killed" {
-            leaves(&place, "files").await;
+            leaves(&testbed, "files").await;
         }
-        match place.is_in_sync("files").await {
+        match testbed.is_in_sync("files").await {
             Ok(after) => println!("{fault}: in sync {after:?} later"),
             Err(states) => wrong.push(format!("{fault}: {states}")),
         }
-        let client = place.client("files").await;
+        let client = testbed.client("files").await;
         wrong.extend(load.end(&client, fault).await);
-        wrong.extend(place.is_in_sync("files").await.err());
+        wrong.extend(testbed.is_in_sync("files").await.err());
         for table in ["marks", "idle", "counters"] {
             let count = format!("SELECT count(*) FROM {table}");
             let agreed = answer(&client, &count).await;

@@ -11,22 +11,22 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::files::{ask, value};
-use super::{Engine, Place, answer, becomes, run};
+use super::{Engine, Testbed, answer, becomes, run};
 use crate::cluster::http;
 use crate::nodes::PASSWORD;
 
 const ANN: (&str, &str) = ("ann", "ann12345");
 
 /// A node with the user ann, who is connected to her data cluster `shop`.
-async fn with_ann() -> (Place, tokio_postgres::Client) {
-    let place = Place::start_with(&["--memory=268435456"]).await;
-    let admin = place.client("pyql").await;
+async fn with_ann() -> (Testbed, tokio_postgres::Client) {
+    let testbed = Testbed::start_with(&["--memory=268435456"]).await;
+    let admin = testbed.client("pyql").await;
     run(&admin, "CREATE USER ann PASSWORD 'ann12345'").await;
     run(&admin, "CREATE DATABASE shop OWNER ann").await;
-    let ann = place.node.client_as(ANN.0, ANN.1, "shop").await;
+    let ann = testbed.node.client_as(ANN.0, ANN.1, "shop").await;
     let ann = ann.expect("ann can log in");
     run(&ann, "GRANT SHARE ON DATABASE shop TO admin").await;
-    (place, ann)
+    (testbed, ann)
 }
 
 /// The secret from which hostile agents derive their key.
@@ -72,8 +72,8 @@ async fn refusal(client: &tokio_postgres::Client, address: &str) -> String {
 
 #[tokio::test]
 async fn answers_of_endpoints_are_bounded() {
-    let (place, ann) = with_ann().await;
-    let admin = place.client("ann/shop").await;
+    let (testbed, ann) = with_ann().await;
+    let admin = testbed.client("ann/shop").await;
     // Each byte becomes an empty text.
     let count = 5_000_000_u32;
     let mut expanding = b"\x81\xa2Ok\x81\xa9Described\x81\xa6tables\xdd".to_vec();
@@ -102,8 +102,8 @@ async fn answers_of_endpoints_are_bounded() {
 
 #[tokio::test]
 async fn admins_say_who_joins_and_where() {
-    let (place, ann) = with_ann().await;
-    let admin = place.client("ann/shop").await;
+    let (testbed, ann) = with_ann().await;
+    let admin = testbed.client("ann/shop").await;
     let is_forbidden = async |address| refusal(&admin, address).await.contains("not permitted");
     for address in [
         "169.254.169.254:80",
@@ -128,7 +128,7 @@ async fn admins_say_who_joins_and_where() {
     let join = "CALL pyql.join('127.0.0.1:1', 'x')";
     run(&admin, "CALL pyql.set_join_users('{}')").await;
     assert_eq!(answer(&ann, join).await, "42501");
-    let url = format!("{}/cluster/shop/join", place.node.url());
+    let url = format!("{}/cluster/shop/join", testbed.node.url());
     let body = json!({"name": "a", "path": "127.0.0.1:1", "token": "x",
         "database": {"name": "a", "uuid": uuid::Uuid::nil()}});
     assert_eq!(ask("POST", &url, ANN, Some(body)).await.0, 403);
@@ -142,15 +142,15 @@ async fn admins_say_who_joins_and_where() {
 
 #[tokio::test]
 async fn join_tokens_are_limited_and_end() {
-    let (place, ann) = with_ann().await;
+    let (testbed, ann) = with_ann().await;
     let issue = async |login, limits: Option<serde_json::Value>| {
-        let url = format!("{}/auth/token/join", place.node.url());
+        let url = format!("{}/auth/token/join", testbed.node.url());
         let method = if limits.is_some() { "POST" } else { "GET" };
         let (_, body) = ask(method, &url, login, limits).await;
         body["join"].as_str().expect("a token").to_owned()
     };
     let status = async |token: &str, path: &str| {
-        let request = http().get(format!("{}{path}", place.node.url()));
+        let request = http().get(format!("{}{path}", testbed.node.url()));
         let request = request.header("Authentication", format!("Token {token}"));
         request.send().await.expect("an answer").status().as_u16()
     };
@@ -183,7 +183,7 @@ async fn join_tokens_are_limited_and_end() {
     for _ in 0..100 {
         issue(ANN, None).await;
     }
-    let url = format!("{}/auth/token/join", place.node.url());
+    let url = format!("{}/auth/token/join", testbed.node.url());
     assert_eq!(ask("GET", &url, ANN, None).await.1["code"], "54000");
 }
 
@@ -199,17 +199,17 @@ const LATER: &str = "CREATE TABLE later AS SELECT 1 AS a; ALTER TABLE later ALTE
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn direct_writes_to_servers_are_refused() {
     for engine in [Engine::Postgres, Engine::Mysql] {
-        let place = Place::with(engine).await;
+        let testbed = Testbed::with(engine).await;
         match engine {
-            Engine::Postgres => drop(place.create("shop", TABLE).await),
-            Engine::Mysql => place.mysql().create("shop", TABLE),
+            Engine::Postgres => drop(testbed.create("shop", TABLE).await),
+            Engine::Mysql => testbed.mysql().create("shop", TABLE),
         }
-        let _program = place
+        let _agent = testbed
             .join("shop", &["--action=init"])
             .await
             .expect("it joins");
-        run(&place.client("shop").await, LATER).await;
-        place.is_in_sync("shop").await.expect("it is filled");
+        run(&testbed.client("shop").await, LATER).await;
+        testbed.is_in_sync("shop").await.expect("it is filled");
         let special = match engine {
             Engine::Postgres => ["TRUNCATE t", "INSERT INTO t DEFAULT VALUES"],
             Engine::Mysql => [
@@ -218,26 +218,26 @@ async fn direct_writes_to_servers_are_refused() {
             ],
         };
         for write in WRITES.into_iter().chain(special) {
-            let error = place.directly("shop", write).await.expect_err(write);
+            let error = testbed.directly("shop", write).await.expect_err(write);
             assert!(
                 error.contains("write to database shop of pyql at"),
                 "{error}"
             );
         }
-        assert_eq!(place.differences("shop", &["t", "later"]).await, [""; 0]);
-        place.accept_direct_writes("shop").await;
-        place
+        assert_eq!(testbed.differences("shop", &["t", "later"]).await, [""; 0]);
+        testbed.accept_direct_writes("shop").await;
+        testbed
             .directly("shop", WRITES[0])
             .await
             .expect("the guard is off");
         if engine == Engine::Mysql {
             let user = "CREATE USER weak@localhost; GRANT ALL ON plain.* TO weak@localhost;
                 REVOKE TRIGGER ON plain.* FROM weak@localhost";
-            place.mysql().create("plain", user);
-            let url = place.mysql().url("plain").replace("root", "weak");
-            let report = place.join_at(&url, "plain", "plain", &[]).await.err();
+            testbed.mysql().create("plain", user);
+            let url = testbed.mysql().url("plain").replace("root", "weak");
+            let report = testbed.join_at(&url, "plain", "plain", &[]).await.err();
             assert!(report.expect("it is refused").contains("--allow-unguarded"));
-            let joined = place
+            let joined = testbed
                 .join_at(&url, "plain", "plain", &["--allow-unguarded"])
                 .await;
             joined.expect("it joins with the flag");
@@ -247,34 +247,34 @@ async fn direct_writes_to_servers_are_refused() {
 
 #[tokio::test]
 async fn direct_writes_to_files_are_refused() {
-    let place = Place::start().await;
-    place.create_file("shop", TABLE);
-    let url = format!("sqlite:{}", place.file("shop").display());
-    let joined = place
+    let testbed = Testbed::start().await;
+    testbed.create_file("shop", TABLE);
+    let url = format!("sqlite:{}", testbed.file("shop").display());
+    let joined = testbed
         .join_at(&url, "shop", "shop", &["--action=init"])
         .await;
-    let _program = joined.expect("it joins");
-    run(&place.client("shop").await, LATER).await;
-    place.is_in_sync("shop").await.expect("it is filled");
+    let _agent = joined.expect("it joins");
+    run(&testbed.client("shop").await, LATER).await;
+    testbed.is_in_sync("shop").await.expect("it is filled");
     for write in WRITES {
-        let error = value(&place.file("shop"), write);
+        let error = value(&testbed.file("shop"), write);
         assert!(error.contains("write to the nodes"), "{write}: {error}");
     }
 }
 
 #[tokio::test]
 async fn a_join_without_tables_in_public_is_refused() {
-    let place = Place::start().await;
-    place
+    let testbed = Testbed::start().await;
+    testbed
         .create("away", "CREATE SCHEMA app; CREATE TABLE app.t (a int)")
         .await;
-    let report = place.join("away", &["--action=init"]).await.err();
+    let report = testbed.join("away", &["--action=init"]).await.err();
     let report = report.expect("it is refused");
     assert!(
         report.contains("ALTER TABLE app.t SET SCHEMA public"),
         "{report}"
     );
-    super::doctor::doctor(&Engine::Postgres.url(place.port(), "away"), 1);
+    super::doctor::doctor(&Engine::Postgres.url(testbed.port(), "away"), 1);
 }
 
 #[tokio::test]
@@ -284,41 +284,41 @@ async fn databases_that_version_0_2_has_joined_are_refused() {
         (Engine::Postgres, "pyql.position"),
         (Engine::Mysql, "_pyql_position"),
     ] {
-        let place = Place::with(engine).await;
-        run(&place.client("pyql").await, "CREATE DATABASE shop").await;
-        let agent = place
+        let testbed = Testbed::with(engine).await;
+        run(&testbed.client("pyql").await, "CREATE DATABASE shop").await;
+        let agent = testbed
             .join_new(engine, "shop", "shop", &[])
             .await
             .expect("it joins");
-        place.is_in_sync("shop").await.expect("it is filled");
+        testbed.is_in_sync("shop").await.expect("it is filled");
         drop(agent);
         let downgrade = format!("UPDATE {table} SET layout = 1");
-        place
+        testbed
             .directly("shop", &downgrade)
             .await
             .expect("it has the table");
         let position = format!("SELECT layout, applied FROM {table}");
-        let before = place.directly("shop", &position).await;
-        let said = place.join("shop", &["--replace"]).await.err();
+        let before = testbed.directly("shop", &position).await;
+        let said = testbed.join("shop", &["--replace"]).await.err();
         assert!(
             said.as_ref().is_some_and(|said| said.contains(REFUSAL)),
             "{said:?}"
         );
-        assert_eq!(place.directly("shop", &position).await, before);
+        assert_eq!(testbed.directly("shop", &position).await, before);
     }
 
-    let place = Place::start().await;
-    run(&place.client("pyql").await, "CREATE DATABASE shop").await;
-    let url = format!("sqlite:{}", place.file("shop").display());
-    let agent = place
+    let testbed = Testbed::start().await;
+    run(&testbed.client("pyql").await, "CREATE DATABASE shop").await;
+    let url = format!("sqlite:{}", testbed.file("shop").display());
+    let agent = testbed
         .join_at(&url, "shop", "shop", &[])
         .await
         .expect("it joins");
-    place.is_in_sync("shop").await.expect("it is filled");
+    testbed.is_in_sync("shop").await.expect("it is filled");
     drop(agent);
-    drop(place.create_file("shop", "UPDATE _pyql_position SET layout = 2"));
-    let before = std::fs::read(place.file("shop")).expect("it exists");
-    let said = place
+    drop(testbed.create_file("shop", "UPDATE _pyql_position SET layout = 2"));
+    let before = std::fs::read(testbed.file("shop")).expect("it exists");
+    let said = testbed
         .join_at(&url, "shop", "shop", &["--replace"])
         .await
         .err();
@@ -326,5 +326,5 @@ async fn databases_that_version_0_2_has_joined_are_refused() {
         said.as_ref().is_some_and(|said| said.contains(REFUSAL)),
         "{said:?}"
     );
-    assert!(std::fs::read(place.file("shop")).expect("it exists") == before);
+    assert!(std::fs::read(testbed.file("shop")).expect("it exists") == before);
 }

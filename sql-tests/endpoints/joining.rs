@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use tokio_postgres::Client;
 
-use super::{LOOK_EVERY, Place, Program, REACH_MAX, answer, check, run};
+use super::{Agent, LOOK_EVERY, REACH_MAX, Testbed, answer, check, run};
 
 /// The tables of a database that founds a data cluster.
 const SHOP: &str = "
@@ -162,22 +162,22 @@ const CHANGES: &[&str] = &[
 ];
 const CHANGED: [&str; 5] = ["authors", "works", "\"Odd Name\"", "keyless", "own"];
 
-/// A transaction of more than 20 MB, which is sent in pieces.
+/// A transaction of more than 20 MB, which is sent in chunks.
 const LARGE: &str = "CREATE TABLE large (id int PRIMARY KEY, body text);
     INSERT INTO large SELECT i, repeat(md5(i::text), 8192) FROM generate_series(1, 90) AS i";
 
 pub(crate) async fn databases_join() -> Vec<String> {
-    let place = Place::start().await;
-    let mut wrong = refused(&place).await;
-    wrong.extend(founds(&place).await);
-    wrong.extend(receives(&place).await);
+    let testbed = Testbed::start().await;
+    let mut wrong = refused(&testbed).await;
+    wrong.extend(founds(&testbed).await);
+    wrong.extend(receives(&testbed).await);
     wrong
 }
 
 /// A database with objects that a data cluster cannot have stays as it is.
-async fn refused(place: &Place) -> Vec<String> {
-    let database = place.create("foreigners", FOREIGN).await;
-    let refused = place.join("foreigners", &["--action", "init"]).await;
+async fn refused(testbed: &Testbed) -> Vec<String> {
+    let database = testbed.create("foreigners", FOREIGN).await;
+    let refused = testbed.join("foreigners", &["--action", "init"]).await;
     let report = refused.err().unwrap_or_default();
     let missing = REPORTED.iter().filter(|it| !report.contains(**it));
     let mut wrong: Vec<String> = missing
@@ -193,30 +193,30 @@ async fn refused(place: &Place) -> Vec<String> {
 }
 
 /// A database with tables founds a data cluster, which goes on with them.
-async fn founds(place: &Place) -> Vec<String> {
-    let database = place.create("shop", SHOP).await;
-    let program = match place.join("shop", &["--action", "init"]).await {
-        Ok(program) => program,
+async fn founds(testbed: &Testbed) -> Vec<String> {
+    let database = testbed.create("shop", SHOP).await;
+    let agent = match testbed.join("shop", &["--action", "init"]).await {
+        Ok(agent) => agent,
         Err(report) => return vec![report],
     };
-    let client = place.client("shop").await;
+    let client = testbed.client("shop").await;
     let mut wrong = Vec::new();
     check(&client, SHOPPING, &mut wrong).await;
-    wrong.extend(place.differences("shop", &SHOP_TABLES).await);
+    wrong.extend(testbed.differences("shop", &SHOP_TABLES).await);
     let indexes = "SELECT indexname FROM pg_indexes WHERE schemaname = 'public' AND
         indexname IN ('by_item', 'customers_mail_key', 'lines_pkey') ORDER BY 1";
     let expected = [(indexes, "by_item customers_mail_key lines_pkey")];
     check(&database, &expected, &mut wrong).await;
-    wrong.extend(founds_again(place, &database, program).await);
+    wrong.extend(founds_again(testbed, &database, agent).await);
     wrong
 }
 
 /// When its data cluster is dropped, the tables of a database are its owner's
 /// again, and can found another one.
-async fn founds_again(place: &Place, database: &Client, mut program: Program) -> Vec<String> {
+async fn founds_again(testbed: &Testbed, database: &Client, mut agent: Agent) -> Vec<String> {
     run(database, "BEGIN; SELECT FROM customers LIMIT 1").await;
-    run(&place.client("pyql").await, "DROP DATABASE shop").await;
-    program
+    run(&testbed.client("pyql").await, "DROP DATABASE shop").await;
+    agent
         .says("not released yet")
         .await
         .expect("it waits for the reader");
@@ -226,19 +226,19 @@ async fn founds_again(place: &Place, database: &Client, mut program: Program) ->
         assert!(began.elapsed() < REACH_MAX, "the database is released");
         tokio::time::sleep(LOOK_EVERY).await;
     }
-    drop(program);
+    drop(agent);
     let mut wrong = Vec::new();
     check(database, LEFT, &mut wrong).await;
-    match place.join("shop", &["--action", "init"]).await {
-        Ok(_program) => wrong.extend(place.differences("shop", &SHOP_TABLES).await),
+    match testbed.join("shop", &["--action", "init"]).await {
+        Ok(_agent) => wrong.extend(testbed.differences("shop", &SHOP_TABLES).await),
         Err(report) => wrong.push(report),
     }
     wrong
 }
 
-/// Another program beside a database that has joined is refused, and changes nothing.
-async fn refuses_a_second_program(place: &Place) -> Vec<String> {
-    let database = format!("postgres://test@127.0.0.1:{}/library", place.port());
+/// A second agent beside a database that has joined is refused, and changes nothing.
+async fn refuses_a_second_agent(testbed: &Testbed) -> Vec<String> {
+    let database = format!("postgres://test@127.0.0.1:{}/library", testbed.port());
     let cases = [
         ("library", "serves this database already"),
         ("others", "is a replica of data cluster \"library\""),
@@ -246,54 +246,54 @@ async fn refuses_a_second_program(place: &Place) -> Vec<String> {
     let mut wrong = Vec::new();
     for (cluster, expected) in cases {
         let flags = ["--action", "init"];
-        let joined = place.join_at(&database, "second", cluster, &flags).await;
+        let joined = testbed.join_at(&database, "second", cluster, &flags).await;
         let report = joined.err().unwrap_or_default();
         if !report.contains(expected) {
-            wrong.push(format!("a second program for {cluster}: {report}"));
+            wrong.push(format!("a second agent for {cluster}: {report}"));
         }
     }
     let made = "SELECT count(*) FROM pg_database WHERE datname = 'others'";
-    check(&place.client("pyql").await, &[(made, "0")], &mut wrong).await;
-    wrong.extend(place.differences("library", &["authors", "books"]).await);
+    check(&testbed.client("pyql").await, &[(made, "0")], &mut wrong).await;
+    wrong.extend(testbed.differences("library", &["authors", "books"]).await);
     wrong
 }
 
 /// A database joins an existing data cluster and receives its tables, and then
 /// everything that happens to them.
-async fn receives(place: &Place) -> Vec<String> {
-    run(&place.client("pyql").await, "CREATE DATABASE library").await;
-    let client = place.client("library").await;
+async fn receives(testbed: &Testbed) -> Vec<String> {
+    run(&testbed.client("pyql").await, "CREATE DATABASE library").await;
+    let client = testbed.client("library").await;
     run(&client, LIBRARY).await;
     let own = "CREATE TABLE authors (a int); INSERT INTO authors VALUES (1);
         CREATE TABLE own (b int); INSERT INTO own VALUES (5); CREATE TYPE keyless AS ENUM ('a')";
-    let database = place.create("library", own).await;
-    let report = place.join("library", &[]).await.err().unwrap_or_default();
+    let database = testbed.create("library", own).await;
+    let report = testbed.join("library", &[]).await.err().unwrap_or_default();
     let mut wrong = Vec::new();
     if !report.contains("tables of its own named authors") {
         wrong.push(format!("a table in the way: {report}"));
     }
     check(&database, &[("SELECT * FROM authors", "1")], &mut wrong).await;
-    let _program = match place.join("library", &["--replace"]).await {
-        Ok(program) => program,
+    let _agent = match testbed.join("library", &["--replace"]).await {
+        Ok(agent) => agent,
         Err(report) => return vec![report],
     };
-    wrong.extend(place.differences("library", &["authors", "books"]).await);
-    wrong.extend(refuses_a_second_program(place).await);
+    wrong.extend(testbed.differences("library", &["authors", "books"]).await);
+    wrong.extend(refuses_a_second_agent(testbed).await);
     for change in CHANGES {
         run(&client, change).await;
     }
-    wrong.extend(place.differences("library", &CHANGED).await);
+    wrong.extend(testbed.differences("library", &CHANGED).await);
     let kept = [
         ("SELECT * FROM pyql_kept.authors", "1"),
         ("SELECT * FROM pyql_kept.own", "5"),
     ];
     check(&database, &kept, &mut wrong).await;
     run(&client, LARGE).await;
-    wrong.extend(place.differences("library", &["large"]).await);
+    wrong.extend(testbed.differences("library", &["large"]).await);
     run(&client, "DELETE FROM large WHERE id % 3 = 0").await;
     run(&client, "TRUNCATE authors CASCADE").await;
     let tables = ["large", "authors", "works"];
-    wrong.extend(place.differences("library", &tables).await);
+    wrong.extend(testbed.differences("library", &tables).await);
     let left = "SELECT (SELECT count(*) FROM large), (SELECT count(*) FROM works)";
     if answer(&database, left).await != "60 0" {
         wrong.push("rows are left after DELETE or TRUNCATE".to_owned());

@@ -8,12 +8,12 @@ use pyql_node::sandbox::{ROWS, TABLES};
 use serde_json::{Value, json};
 
 use super::files::value;
-use super::{Place, Program, answer, becomes};
+use super::{Agent, Testbed, answer, becomes};
 use crate::nodes::PASSWORD;
 
 const USER: &str = "aNewUser:abcd1234";
 
-fn curl(place: &Place, login: &str, path: &str, body: Option<Value>) -> Value {
+fn curl(testbed: &Testbed, login: &str, path: &str, body: Option<Value>) -> Value {
     // `echo` adds the line break.
     let header = format!(
         "Authentication: Basic {}",
@@ -37,19 +37,19 @@ fn curl(place: &Place, login: &str, path: &str, body: Option<Value>) -> Value {
         ]);
     }
     let ran = curl
-        .arg(place.node.url() + path)
+        .arg(testbed.node.url() + path)
         .output()
         .expect("curl is installed");
     assert!(ran.status.success(), "{path}: {ran:?}");
     serde_json::from_slice(&ran.stdout).expect("it is JSON")
 }
 
-async fn endpoint(place: &Place, token: &str, [kind, name, action]: [&str; 3]) -> Program {
-    let port = place.port().to_string();
-    let url = place.node.url();
-    let mut program = Program::spawn(|command| {
+async fn endpoint(testbed: &Testbed, token: &str, [kind, name, action]: [&str; 3]) -> Agent {
+    let port = testbed.port().to_string();
+    let url = testbed.node.url();
+    let mut agent = Agent::spawn(|command| {
         command
-            .env("PYQL_VOLUME_PATH", place.directory.path().join(kind))
+            .env("PYQL_VOLUME_PATH", testbed.directory.path().join(kind))
             .envs([
                 ("DB_TYPE", kind),
                 ("DB_NAMES", name),
@@ -63,43 +63,48 @@ async fn endpoint(place: &Place, token: &str, [kind, name, action]: [&str; 3]) -
                 ("PYQL_CLUSTER_JOIN_TOKEN", token),
             ])
     });
-    program.says("It joined").await.expect("it can join");
-    program
+    agent.says("It joined").await.expect("it can join");
+    agent
 }
 
 pub(crate) async fn the_original_journey() {
-    let place = Place::start().await;
+    let testbed = Testbed::start().await;
     let user =
         json!({"username": "aNewUser", "email": "new@company.example", "password": "abcd1234"});
     curl(
-        &place,
+        &testbed,
         &format!("admin:{PASSWORD}"),
         "/auth/user/register",
         Some(user),
     );
-    let token = curl(&place, USER, "/auth/token/join", None);
+    let token = curl(&testbed, USER, "/auth/token/join", None);
     let token = token["join"].as_str().expect("a token");
-    let database = place.create("company", &format!("{TABLES} {ROWS}")).await;
-    let seed = endpoint(&place, token, ["postgres", "company", "init"]).await;
-    let file = place.file("company");
-    let _replica = endpoint(&place, token, ["sqlite3", &file.to_string_lossy(), "join"]).await;
-    let admin = place.client("pyql").await;
+    let database = testbed.create("company", &format!("{TABLES} {ROWS}")).await;
+    let seed = endpoint(&testbed, token, ["postgres", "company", "init"]).await;
+    let file = testbed.file("company");
+    let _replica = endpoint(
+        &testbed,
+        token,
+        ["sqlite3", &file.to_string_lossy(), "join"],
+    )
+    .await;
+    let admin = testbed.client("pyql").await;
     let states = "SELECT state FROM pyql.replicas";
     becomes(&admin, states, "in_sync in_sync in_sync").await;
 
     let employees = "/cluster/company/table/employees";
     let query =
         json!({"select": ["positions.name"], "join": "positions", "where": {"employees.id": 1000}});
-    let found = curl(&place, USER, &format!("{employees}/select"), Some(query));
+    let found = curl(&testbed, USER, &format!("{employees}/select"), Some(query));
     assert_eq!(found["data"], json!([{"positions.name": "Director"}]));
 
     let oid = "SELECT 'employees'::regclass::oid";
     let table = answer(&database, oid).await;
     drop(seed);
     let change = json!({"set": {"name": "Meanwhile"}, "where": {"id": 1000}});
-    curl(&place, USER, &format!("{employees}/update"), Some(change));
+    curl(&testbed, USER, &format!("{employees}/update"), Some(change));
     let name = "SELECT name FROM employees WHERE id = 1000";
-    let _seed = endpoint(&place, token, ["postgres", "company", "join"]).await;
+    let _seed = endpoint(&testbed, token, ["postgres", "company", "join"]).await;
     becomes(&admin, states, "in_sync in_sync in_sync").await;
     assert_eq!(value(&file, name), "Meanwhile");
     assert_eq!(answer(&database, name).await, "Meanwhile");

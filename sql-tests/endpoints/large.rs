@@ -1,14 +1,14 @@
 //! Large tables arrive in joined databases, and so do large transactions.
 
-use super::{Place, run};
+use super::{Testbed, run};
 
 const ROWS: u32 = 200_000;
 
-pub(crate) async fn large_tables_arrive() -> Vec<String> {
-    let place = Place::start().await;
-    run(&place.client("pyql").await, "CREATE DATABASE large").await;
-    place.create("large", "").await;
-    let client = place.client("large").await;
+pub(crate) async fn large_tables_are_copied() -> Vec<String> {
+    let testbed = Testbed::start().await;
+    run(&testbed.client("pyql").await, "CREATE DATABASE large").await;
+    testbed.create("large", "").await;
+    let client = testbed.client("large").await;
     let table =
         "CREATE TABLE facts (id int PRIMARY KEY, name text, amount numeric(20, 4), at timestamptz)";
     run(&client, table).await;
@@ -21,13 +21,13 @@ pub(crate) async fn large_tables_arrive() -> Vec<String> {
     };
     add(1).await;
     // The database is new, so the replica is copied.
-    let _program = match place.join("large", &[]).await {
-        Ok(program) => program,
+    let _agent = match testbed.join("large", &[]).await {
+        Ok(agent) => agent,
         Err(report) => return vec![report],
     };
-    let mut wrong = place.differences("large", &["facts"]).await;
+    let mut wrong = testbed.differences("large", &["facts"]).await;
     // These are delivered.
     add(ROWS + 1).await;
-    wrong.extend(place.differences("large", &["facts"]).await);
+    wrong.extend(testbed.differences("large", &["facts"]).await);
     wrong
 }

@@ -12,7 +12,7 @@ use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use super::alone::{consists_of, run_scripts};
-use super::{Engine, Place, Program, answer, check, rows, run};
+use super::{Agent, Engine, Testbed, answer, check, rows, run};
 use crate::property;
 use crate::replicas;
 use crate::scripts::{Connection, Protocol};
@@ -36,31 +36,33 @@ const ALWAYS: [&str; 7] = [
 
 /// A data cluster of this name with one replica of each kind.
 struct Mixed {
-    place: Place,
-    programs: [Program; 3],
+    testbed: Testbed,
+    agents: [Agent; 3],
 }
 
 impl Mixed {
     async fn start() -> Result<Mixed, String> {
-        let place = Place::start().await;
-        let admin = place.client("pyql").await;
+        let testbed = Testbed::start().await;
+        let admin = testbed.client("pyql").await;
         run(&admin, "CREATE USER demo PASSWORD 'demo1234'").await;
         run(&admin, "CREATE DATABASE mixed").await;
-        place.create("mixed", "").await;
-        let server = place.join("mixed", &[]).await?;
-        let mysql = place.join_new(Engine::Mysql, "mixed", "mixed", &[]).await?;
-        place.create_file("mixed", "");
-        let url = format!("sqlite:{}", place.file("mixed").display());
-        let file = place.join_at(&url, "file", "mixed", &[]).await?;
+        testbed.create("mixed", "").await;
+        let server = testbed.join("mixed", &[]).await?;
+        let mysql = testbed
+            .join_new(Engine::Mysql, "mixed", "mixed", &[])
+            .await?;
+        testbed.create_file("mixed", "");
+        let url = format!("sqlite:{}", testbed.file("mixed").display());
+        let file = testbed.join_at(&url, "file", "mixed", &[]).await?;
         run(&admin, "ALTER DATABASE mixed OWNER TO demo").await;
-        let programs = [server, mysql, file];
-        let mixed = Mixed { place, programs };
+        let agents = [server, mysql, file];
+        let mixed = Mixed { testbed, agents };
         consists_of(&mixed.client().await, IN_SYNC).await;
         Ok(mixed)
     }
 
     async fn login(&self) -> Result<Client, tokio_postgres::Error> {
-        let node = &self.place.node;
+        let node = &self.testbed.node;
         node.client_as("demo", "demo1234", "mixed").await
     }
 
@@ -77,7 +79,7 @@ pub(crate) async fn replicas_agree() -> Vec<String> {
     };
     let mut wrong = choose(&mixed).await;
     let client = mixed.client().await;
-    let server = mixed.place.database("postgres").await;
+    let server = mixed.testbed.database("postgres").await;
     let volatile = "SELECT DISTINCT proname FROM pg_proc WHERE provolatile = 'v'";
     let comparison = Arc::new(Comparison {
         volatile: column(&server, volatile).await,
@@ -299,13 +301,13 @@ async fn choose(mixed: &Mixed) -> Vec<String> {
         ];
         check(&client, &statements, &mut wrong).await;
     }
-    // The program beside the file, which is the last replica, does not answer any more.
-    mixed.programs[2].signal("-STOP");
+    // The agent beside the file, which is the last replica, does not answer any more.
+    mixed.agents[2].signal("-STOP");
     let other = mixed.client().await;
     run(&other, "INSERT INTO chosen VALUES (0, 'without it')").await;
     let count = [("SELECT count(*) FROM chosen", "55000")];
     check(&client, &count, &mut wrong).await;
-    mixed.programs[2].signal("-CONT");
+    mixed.agents[2].signal("-CONT");
     consists_of(&other, IN_SYNC).await;
     check(
         &client,
@@ -324,28 +326,28 @@ pub(crate) async fn clients_of_mixed(seed: u64) -> Vec<String> {
         Err(report) => return vec![report],
     };
     let mut wrong = property::run(async || mixed.client().await, seed, WRITING).await;
-    let admin = mixed.place.client("pyql").await;
+    let admin = mixed.testbed.client("pyql").await;
     run(&admin, "GRANT SHARE ON DATABASE mixed TO admin").await;
     let client = mixed.client().await;
     let tables = "SELECT relname FROM pg_class WHERE relnamespace = 'public'::regnamespace AND relkind = 'r'";
     let tables = column(&client, tables).await;
     let tables: Vec<&str> = tables.iter().map(String::as_str).collect();
-    wrong.extend(mixed.place.differences("mixed", &tables).await);
+    wrong.extend(mixed.testbed.differences("mixed", &tables).await);
     for table in &tables {
         let select = format!("SELECT * FROM {table} ORDER BY 1");
         let expected = rows(&client, &select).await;
-        for replica in 0..mixed.programs.len() + 1 {
+        for replica in 0..mixed.agents.len() + 1 {
             run(&client, &format!("SET pyql.replica = {replica}")).await;
             if rows(&client, &select).await != expected {
                 wrong.push(format!("replica {replica} has another table {table}"));
             }
         }
     }
-    let Mixed { place, programs } = mixed;
-    drop(programs);
-    let Place {
+    let Mixed { testbed, agents } = mixed;
+    drop(agents);
+    let Testbed {
         node, directory, ..
-    } = place;
+    } = testbed;
     drop(node);
     let of_node = replicas::content(&replicas::file(&directory.path().join("node"), 0));
     if replicas::content(&directory.path().join("mixed.db")) != of_node {

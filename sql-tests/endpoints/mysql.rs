@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::alone::{consists_of, look_ups};
 use super::faults::{self, Load, changed, found, leaves, repaired};
-use super::{Engine, Place, becomes, check, run};
+use super::{Engine, Testbed, becomes, check, run};
 use crate::{cluster, property};
 pub(crate) use killed::killed_at_each_step;
 pub(crate) use leaving::leave_and_return;
@@ -32,26 +32,26 @@ pub(super) fn has_not_failed() -> Result<(), String> {
 }
 
 pub(crate) async fn clients_alone(seed: u64) -> Vec<String> {
-    let place = Place::with(Engine::Mysql).await;
-    let joined = place
+    let testbed = Testbed::with(Engine::Mysql).await;
+    let joined = testbed
         .join_new(Engine::Mysql, "solo", "solo", &["--no-embedded"])
         .await;
-    let _program = joined.expect("it can join");
-    let client = place.client("solo").await;
+    let _agent = joined.expect("it can join");
+    let client = testbed.client("solo").await;
     consists_of(&client, "mysql in_sync").await;
-    let mut wrong = look_ups(&place, &client).await;
-    wrong.extend(property::run(async || place.client("solo").await, seed, WRITING).await);
+    let mut wrong = look_ups(&testbed, &client).await;
+    wrong.extend(property::run(async || testbed.client("solo").await, seed, WRITING).await);
     wrong.extend(has_not_failed().err());
     wrong
 }
 
 pub(crate) async fn faults_lose_nothing() -> Vec<String> {
-    let place = Place::with(Engine::Mysql).await;
+    let testbed = Testbed::with(Engine::Mysql).await;
     let (killed, stopped, locked, restored) = tokio::join!(
-        faults::killed(&place),
-        faults::stopped(&place),
-        locked(&place),
-        restored(&place)
+        faults::killed(&testbed),
+        faults::stopped(&testbed),
+        locked(&testbed),
+        restored(&testbed)
     );
     let changes = [
         ("edited", "UPDATE idle SET v = 'changed' WHERE id = 77"),
@@ -65,28 +65,28 @@ pub(crate) async fn faults_lose_nothing() -> Vec<String> {
         ),
     ];
     let changes =
-        futures::future::join_all(changes.map(|(name, sql)| changed(&place, name, sql))).await;
+        futures::future::join_all(changes.map(|(name, sql)| changed(&testbed, name, sql))).await;
     let mut wrong = [killed, stopped, locked, restored, changes.concat()].concat();
-    let _program = found(&place, "crashed").await;
-    let load = Load::start(&place, "crashed", 0).await;
-    place.mysql().crash();
-    wrong.extend(repaired(&place, "crashed", load).await);
+    let _agent = found(&testbed, "crashed").await;
+    let load = Load::start(&testbed, "crashed", 0).await;
+    testbed.mysql().crash();
+    wrong.extend(repaired(&testbed, "crashed", load).await);
     wrong
 }
 
-/// The program beside the only replica is killed and started at once, now and then between a
+/// The agent beside the only replica is killed and started at once, now and then between a
 /// commit and its answer.
 pub(crate) async fn quick_restarts() -> Vec<String> {
     const RESTARTS: usize = 12;
-    let place = Place::with(Engine::Mysql).await;
-    let mut program = found(&place, "quick").await;
-    let client = place.client("quick").await;
+    let testbed = Testbed::with(Engine::Mysql).await;
+    let mut agent = found(&testbed, "quick").await;
+    let client = testbed.client("quick").await;
     run(&client, "CALL pyql.set_embedded(false)").await;
     consists_of(&client, "mysql in_sync").await;
-    let load = Load::start(&place, "quick", 0).await;
+    let load = Load::start(&testbed, "quick", 0).await;
     for _ in 0..RESTARTS {
-        drop(program);
-        program = place
+        drop(agent);
+        agent = testbed
             .join("quick", &["--no-embedded"])
             .await
             .expect("it joins again");
@@ -97,31 +97,31 @@ pub(crate) async fn quick_restarts() -> Vec<String> {
         )
         .await;
     }
-    let ended = tokio::time::timeout(super::REACH_MAX, repaired(&place, "quick", load)).await;
+    let ended = tokio::time::timeout(super::REACH_MAX, repaired(&testbed, "quick", load)).await;
     ended.expect("every client gets an answer")
 }
 
-async fn restored(place: &Place) -> Vec<String> {
-    let _program = found(place, "restored").await;
-    let dump = place
+async fn restored(testbed: &Testbed) -> Vec<String> {
+    let _agent = found(testbed, "restored").await;
+    let dump = testbed
         .mysql()
         .client("mariadb-dump")
         .args(["--single-transaction", "--hex-blob", "restored"])
         .output();
     let dump = String::from_utf8_lossy(&dump.expect("it is installed").stdout).into_owned();
-    let load = Load::start(place, "restored", 0).await;
-    // It may fail halfway, because the program makes the tables again.
-    let _ = place.mysql().rows("restored", &dump);
-    leaves(place, "restored").await;
-    repaired(place, "restored", load).await
+    let load = Load::start(testbed, "restored", 0).await;
+    // It may fail halfway, because the agent makes the tables again.
+    let _ = testbed.mysql().rows("restored", &dump);
+    leaves(testbed, "restored").await;
+    repaired(testbed, "restored", load).await
 }
 
 /// An idle transaction has read a table that the data cluster changes.
-async fn locked(place: &Place) -> Vec<String> {
-    let _program = found(place, "locked").await;
-    let load = Load::start(place, "locked", 0).await;
-    let client = place.client("locked").await;
-    let mut reader = place.mysql().client("mariadb");
+async fn locked(testbed: &Testbed) -> Vec<String> {
+    let _agent = found(testbed, "locked").await;
+    let load = Load::start(testbed, "locked", 0).await;
+    let client = testbed.client("locked").await;
+    let mut reader = testbed.mysql().client("mariadb");
     reader
         .args(["--unbuffered", "--skip-column-names", "locked"])
         .stdin(Stdio::piped())
@@ -140,7 +140,7 @@ async fn locked(place: &Place) -> Vec<String> {
     run(&client, "ALTER TABLE idle ADD COLUMN w int DEFAULT 3").await;
     becomes(&client, &named, "1").await;
     ask("COMMIT; SELECT 1");
-    let mut wrong = repaired(place, "locked", load).await;
+    let mut wrong = repaired(testbed, "locked", load).await;
     // The only replica refuses the change instead.
     run(&client, "CALL pyql.set_embedded(false)").await;
     consists_of(&client, "mysql in_sync").await;

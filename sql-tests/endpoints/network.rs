@@ -1,4 +1,4 @@
-//! Faults of the networks before and behind the program, while clients write.
+//! Faults of the networks before and behind the agent, while clients write.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -8,79 +8,79 @@ use super::alone::consists_of;
 use super::called::Served;
 use super::faults::{Load, create, leaves, repaired};
 use super::proxy::Proxy;
-use super::{Engine, LOOK_EVERY, Place, REACH_MAX, run};
+use super::{Engine, LOOK_EVERY, REACH_MAX, Testbed, run};
 
-/// A program with a proxy on each side.
+/// An agent with a proxy on each side.
 pub(super) struct Proxied {
-    _program: Served,
+    _agent: Served,
     before: Arc<Proxy>,
     pub(super) behind: Arc<Proxy>,
 }
 
 /// Lets a new database join over SQL, with its tables.
-pub(super) async fn found(place: &Place, cluster: &str, embedded: bool) -> Proxied {
-    create(place, cluster).await;
+pub(super) async fn found(testbed: &Testbed, cluster: &str, embedded: bool) -> Proxied {
+    create(testbed, cluster).await;
     run(
-        &place.client("pyql").await,
+        &testbed.client("pyql").await,
         &format!("CREATE DATABASE {cluster}"),
     )
     .await;
-    let behind = Proxy::to(place.port_of(place.engine)).await;
-    let database = place.engine.url(behind.port, cluster);
-    let mut served = Served::start(place, &database, cluster).await;
-    let before = served.intercept(place, cluster).await;
-    let client = place.client(cluster).await;
+    let behind = Proxy::to(testbed.port_of(testbed.engine)).await;
+    let database = testbed.engine.url(behind.port, cluster);
+    let mut served = Served::start(testbed, &database, cluster).await;
+    let before = served.intercept(testbed, cluster).await;
+    let client = testbed.client(cluster).await;
     run(&client, &served.call(&format!(", embedded => {embedded}"))).await;
     let of_node = if embedded { "sqlite in_sync " } else { "" };
     consists_of(
         &client,
-        &format!("{of_node}{} in_sync", place.engine.name()),
+        &format!("{of_node}{} in_sync", testbed.engine.name()),
     )
     .await;
     Proxied {
-        _program: served,
+        _agent: served,
         before,
         behind,
     }
 }
 
 pub(crate) async fn networks_lose_nothing(engine: Engine) -> Vec<String> {
-    let place = Place::with(engine).await;
+    let testbed = Testbed::with(engine).await;
     let (cut, silent, lost) = tokio::join!(
-        cut_and_slow(&place),
-        silent_server(&place),
-        lost_answers(&place)
+        cut_and_slow(&testbed),
+        silent_server(&testbed),
+        lost_answers(&testbed)
     );
     [cut, silent, lost].concat()
 }
 
-async fn cut_and_slow(place: &Place) -> Vec<String> {
-    let proxied = found(place, "cut", true).await;
-    let load = Load::start(place, "cut", 0).await;
+async fn cut_and_slow(testbed: &Testbed) -> Vec<String> {
+    let proxied = found(testbed, "cut", true).await;
+    let load = Load::start(testbed, "cut", 0).await;
     proxied.before.is_cut.store(true, SeqCst);
-    leaves(place, "cut").await;
+    leaves(testbed, "cut").await;
     proxied.before.is_cut.store(false, SeqCst);
-    let mut wrong = repaired(place, "cut", load).await;
-    let load = Load::start(place, "cut", 1).await;
+    let mut wrong = repaired(testbed, "cut", load).await;
+    let load = Load::start(testbed, "cut", 1).await;
     proxied.behind.delay.store(1500, SeqCst);
-    leaves(place, "cut").await;
+    leaves(testbed, "cut").await;
     proxied.behind.delay.store(0, SeqCst);
-    wrong.extend(repaired(place, "cut", load).await);
+    wrong.extend(repaired(testbed, "cut", load).await);
     wrong
 }
 
-async fn silent_server(place: &Place) -> Vec<String> {
-    let proxied = found(place, "silent", true).await;
-    let load = Load::start(place, "silent", 0).await;
+async fn silent_server(testbed: &Testbed) -> Vec<String> {
+    let proxied = found(testbed, "silent", true).await;
+    let load = Load::start(testbed, "silent", 0).await;
     proxied.behind.silences.fetch_add(1, SeqCst);
-    leaves(place, "silent").await;
-    repaired(place, "silent", load).await
+    leaves(testbed, "silent").await;
+    repaired(testbed, "silent", load).await
 }
 
 /// The only replica applies entries, and its answers do not arrive.
-async fn lost_answers(place: &Place) -> Vec<String> {
-    let proxied = found(place, "lost", false).await;
-    let load = Load::start(place, "lost", 0).await;
+async fn lost_answers(testbed: &Testbed) -> Vec<String> {
+    let proxied = found(testbed, "lost", false).await;
+    let load = Load::start(testbed, "lost", 0).await;
     let began = Instant::now();
     for _ in 0..5 {
         proxied.before.losses.store(1, SeqCst);
@@ -90,8 +90,8 @@ async fn lost_answers(place: &Place) -> Vec<String> {
         }
         tokio::time::sleep(2 * LOOK_EVERY).await;
     }
-    let mut wrong = repaired(place, "lost", load).await;
-    let client = place.client("lost").await;
+    let mut wrong = repaired(testbed, "lost", load).await;
+    let client = testbed.client("lost").await;
     proxied.before.silences.fetch_add(1, SeqCst);
     let write = client.batch_execute("INSERT INTO marks VALUES (-1)");
     match tokio::time::timeout(REACH_MAX, write).await {

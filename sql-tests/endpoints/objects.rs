@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::alone::consists_of;
-use super::{Engine, Place, answer, run};
+use super::{Engine, Testbed, answer, run};
 use crate::backup::Tool;
 use crate::nodes::PASSWORD;
 
@@ -31,26 +31,29 @@ const BACKED_UP: [&str; 4] = [
 ];
 
 pub(crate) async fn objects_match(seed: u64) -> Vec<String> {
-    let place = Place::start().await;
+    let testbed = Testbed::start().await;
     let mut wrong = Vec::new();
     run(
-        &place.database("postgres").await,
+        &testbed.database("postgres").await,
         "CREATE USER admin SUPERUSER",
     )
     .await;
     // Pagila's objects belong to this user.
-    for client in [place.database("postgres").await, place.client("pyql").await] {
+    for client in [
+        testbed.database("postgres").await,
+        testbed.client("pyql").await,
+    ] {
         run(&client, "CREATE USER postgres").await;
     }
     let chosen = std::env::var("SLT").unwrap_or_default();
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("sql-tests/objects");
     let listed = directory.read_dir().expect("the scripts are there");
-    let random = place.directory.path().join("random.sql");
+    let random = testbed.directory.path().join("random.sql");
     std::fs::write(&random, random::script(seed)).expect("it can be written");
     for script in listed
         .map(|it| it.expect("it can be listed").path())
         .chain([random])
-        .chain(pagila(&place))
+        .chain(pagila(&testbed))
     {
         let name = script
             .file_stem()
@@ -58,10 +61,10 @@ pub(crate) async fn objects_match(seed: u64) -> Vec<String> {
             .expect("a plain name");
         if chosen.split(',').any(|part| name.contains(part)) {
             let began = std::time::Instant::now();
-            let compared = compare(&place, &format!("of_{name}"), &script).await;
+            let compared = compare(&testbed, &format!("of_{name}"), &script).await;
             wrong.extend(compared.err().map(|it| format!("{name}: {it}")));
             // The node would keep calling their stopped replicas, and get slower with each script.
-            let admin = place.client("pyql").await;
+            let admin = testbed.client("pyql").await;
             for copy in ["", "_on_mysql", "_alone", "_restored"] {
                 run(&admin, &format!("DROP DATABASE IF EXISTS of_{name}{copy}")).await;
             }
@@ -72,61 +75,61 @@ pub(crate) async fn objects_match(seed: u64) -> Vec<String> {
 }
 
 /// Writes the script for Pagila, whose schema is not part of this repository.
-fn pagila(place: &Place) -> Option<PathBuf> {
+fn pagila(testbed: &Testbed) -> Option<PathBuf> {
     let usual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/schemas/pagila-schema.sql");
     let source = std::env::var_os("PAGILA").map_or(usual, PathBuf::from);
     let Ok(schema) = std::fs::read_to_string(&source) else {
         crate::left_out(&format!("Pagila, because there is no {}", source.display()));
         return None;
     };
-    let path = place.directory.path().join("pagila.sql");
+    let path = testbed.directory.path().join("pagila.sql");
     let uses = include_str!("objects/pagila.sql");
     let script = format!("\\set ECHO errors\n{schema}\n{uses}");
     std::fs::write(&path, script).expect("it can be written");
     Some(path)
 }
 
-async fn compare(place: &Place, name: &str, script: &Path) -> Result<(), String> {
-    place.create(name, "").await;
+async fn compare(testbed: &Testbed, name: &str, script: &Path) -> Result<(), String> {
+    testbed.create(name, "").await;
     let runs = if name.contains("migrations") { 2 } else { 1 };
     let printed = |port, database: &str, script| {
         (0..runs)
             .map(|_| psql(port, database, script))
             .collect::<String>()
     };
-    let expected = printed(place.port(), name, script);
-    let node = place.node.pg;
+    let expected = printed(testbed.port(), name, script);
+    let node = testbed.node.pg;
     let replica = format!("{name}_replica");
     let alone = format!("{name}_alone");
     let restored = format!("{name}_restored");
-    place.create(&replica, "").await;
-    let _program = place.join_as(&replica, name, &[]).await?;
-    let _program = place.join_new(Engine::Mysql, name, name, &[]).await?;
-    place.is_in_sync(name).await?;
-    same(place, "mixed", &expected, &printed(node, name, script))?;
+    testbed.create(&replica, "").await;
+    let _agent = testbed.join_as(&replica, name, &[]).await?;
+    let _agent = testbed.join_new(Engine::Mysql, name, name, &[]).await?;
+    testbed.is_in_sync(name).await?;
+    same(testbed, "mixed", &expected, &printed(node, name, script))?;
     let tries_all = std::env::var_os("PYQL_TEST_ALL").is_some();
     if tries_all || BACKED_UP.contains(&name) {
-        survives_backup(place, name)?;
+        survives_backup(testbed, name)?;
     }
-    no_replica_failed(place, name).await?;
+    no_replica_failed(testbed, name).await?;
     if !tries_all {
         return Ok(());
     }
-    on_mysql(place, name, &expected, |it| printed(node, it, script)).await?;
-    place.create(&alone, "").await;
-    let _program = place.join(&alone, &["--no-embedded"]).await?;
-    consists_of(&place.client(&alone).await, "postgres in_sync").await;
-    same(place, "alone", &expected, &printed(node, &alone, script))?;
-    survives_backup(place, &alone)?;
-    place.create_file(name, "");
-    let file = format!("sqlite:{}", place.file(name).display());
-    let _program = place.join_at(&file, name, &alone, &[]).await?;
-    place.is_in_sync(&alone).await?;
+    on_mysql(testbed, name, &expected, |it| printed(node, it, script)).await?;
+    testbed.create(&alone, "").await;
+    let _agent = testbed.join(&alone, &["--no-embedded"]).await?;
+    consists_of(&testbed.client(&alone).await, "postgres in_sync").await;
+    same(testbed, "alone", &expected, &printed(node, &alone, script))?;
+    survives_backup(testbed, &alone)?;
+    testbed.create_file(name, "");
+    let file = format!("sqlite:{}", testbed.file(name).display());
+    let _agent = testbed.join_at(&file, name, &alone, &[]).await?;
+    testbed.is_in_sync(&alone).await?;
     let dumped = dump(node, name);
-    let path = place.directory.path().join("dump.sql");
+    let path = testbed.directory.path().join("dump.sql");
     std::fs::write(&path, format!("\\set ECHO errors\n{dumped}")).expect("it can be written");
     run(
-        &place.client("pyql").await,
+        &testbed.client("pyql").await,
         &format!("CREATE DATABASE {restored}"),
     )
     .await;
@@ -135,63 +138,68 @@ async fn compare(place: &Place, name: &str, script: &Path) -> Result<(), String>
         .split_inclusive('\n')
         .filter(|it| it.contains("ERROR"))
         .collect();
-    same(place, "restoring", "", &errors)?;
-    same(place, "restored", &dumped, &dump(node, &restored))?;
+    same(testbed, "restoring", "", &errors)?;
+    same(testbed, "restored", &dumped, &dump(node, &restored))?;
     if runs == 1 {
         return Ok(());
     }
     same(
-        place,
+        testbed,
         "on the dump",
-        &psql(place.port(), name, script),
+        &psql(testbed.port(), name, script),
         &psql(node, &restored, script),
     )
 }
 
 /// Compares what a script prints on a data cluster that lives on MySQL alone.
 async fn on_mysql(
-    place: &Place,
+    testbed: &Testbed,
     name: &str,
     expected: &str,
     printed: impl Fn(&str) -> String,
 ) -> Result<(), String> {
     let name = format!("{name}_on_mysql");
-    let _program = place
+    let _agent = testbed
         .join_new(Engine::Mysql, &name, &name, &["--no-embedded"])
         .await?;
-    consists_of(&place.client(&name).await, "mysql in_sync").await;
-    same(place, "on MySQL", expected, &printed(&name))?;
-    survives_backup(place, &name)
+    consists_of(&testbed.client(&name).await, "mysql in_sync").await;
+    same(testbed, "on MySQL", expected, &printed(&name))?;
+    survives_backup(testbed, &name)
 }
 
 /// Restores a backup under a new name and in place. Neither may change the dump.
-pub(super) fn survives_backup(place: &Place, name: &str) -> Result<(), String> {
-    let node = &place.node;
+pub(super) fn survives_backup(testbed: &Testbed, name: &str) -> Result<(), String> {
+    let node = &testbed.node;
     let copy = format!("{name}_copy");
     let tool = Tool::new(node, "admin", PASSWORD);
     let expected = dump(node.pg, name);
     tool.run(&format!("backup --cluster {name} --to here"))?;
     tool.run(&format!("restore --from here --cluster {copy}"))?;
-    same(place, "under a new name", &expected, &dump(node.pg, &copy))?;
+    same(
+        testbed,
+        "under a new name",
+        &expected,
+        &dump(node.pg, &copy),
+    )?;
     client(node.pg, "pyql", &format!("dropdb {copy}"));
     tool.run(&format!("restore --from here --cluster {name} --replace"))?;
-    same(place, "in place", &expected, &dump(node.pg, name))
+    same(testbed, "in place", &expected, &dump(node.pg, name))
 }
 
-/// On a busy machine, a replica may fall behind. It must not fail or be outvoted.
-async fn no_replica_failed(place: &Place, name: &str) -> Result<(), String> {
-    place.is_in_sync(name).await?;
+/// On a busy machine, a replica may fall behind. It must not fail or diverge.
+async fn no_replica_failed(testbed: &Testbed, name: &str) -> Result<(), String> {
+    testbed.is_in_sync(name).await?;
     super::mysql::has_not_failed()?;
-    let client = place.client(name).await;
+    let client = testbed.client(name).await;
     for id in answer(&client, "SELECT id FROM pyql.replicas")
         .await
         .split(' ')
     {
-        let lost = place
+        let lost = testbed
             .node
-            .metric(&format!("pyql_replica_lost_votes{{replica=\"{id}\"}}"))
+            .metric(&format!("pyql_replica_divergences{{replica=\"{id}\"}}"))
             .await;
-        same(place, "lost votes", "Some(0)", &format!("{lost:?}"))?;
+        same(testbed, "divergences", "Some(0)", &format!("{lost:?}"))?;
     }
     if crate::cluster::has_logged("SQLSTATE") {
         return Err("the PostgreSQL replica has failed".to_owned());
@@ -238,12 +246,17 @@ fn client(port: u16, database: &str, command: &str) -> String {
     String::from_utf8_lossy(&output.expect("there is a shell").stdout).into_owned()
 }
 
-pub(super) fn same(place: &Place, what: &str, expected: &str, found: &str) -> Result<(), String> {
+pub(super) fn same(
+    testbed: &Testbed,
+    what: &str,
+    expected: &str,
+    found: &str,
+) -> Result<(), String> {
     if expected == found {
         return Ok(());
     }
     let files = [("expected", expected), ("found", found)].map(|(name, text)| {
-        let path = place.directory.path().join(name);
+        let path = testbed.directory.path().join(name);
         std::fs::write(&path, text).expect("it can be written");
         path
     });

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-use pyql_peer::keys::{Caller, Expected, Key};
+use pyql_peer::keys::{CallerKeys, ExpectedPeer, Key};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
@@ -48,7 +48,8 @@ impl Proxy {
     /// Poses as the agent that has signed `token` with `secret`, and decrypts the calls to it.
     pub(super) async fn decrypting(target: u16, secret: &[u8], token: &str) -> Arc<Proxy> {
         let acceptor = Key::of_server(secret).and_then(|key| key.acceptor(None));
-        let client = Caller::new(token, None).and_then(|keys| Expected::Anybody.client(Some(keys)));
+        let client =
+            CallerKeys::new(token, None).and_then(|keys| ExpectedPeer::Anybody.client(Some(keys)));
         let connector = Arc::new(client.expect("a key can be derived")).into();
         Proxy::start(
             target,

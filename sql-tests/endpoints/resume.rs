@@ -1,4 +1,4 @@
-//! The node and the program are killed while a database brings tables to a data cluster
+//! The node and the agent are killed while tables are imported into a data cluster
 //! that is in use.
 
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use super::called::Served;
 use super::proxy::Proxy;
-use super::{LOOK_EVERY, Place, answer, check, run};
+use super::{LOOK_EVERY, Testbed, answer, check, run};
 
 /// Table `a` has some 300 kB.
 const TABLES: &str = "
@@ -40,23 +40,23 @@ const CASES: [(&str, (u32, &str), &str); 7] = [
 ];
 
 pub(crate) async fn joins_resume() -> Vec<String> {
-    let mut place = Place::start().await;
-    let mut programs = Vec::new();
+    let mut testbed = Testbed::start().await;
+    let mut agents = Vec::new();
     let mut wrong = Vec::new();
     for (name, stall, _) in CASES {
-        place.create(name, TABLES).await;
+        testbed.create(name, TABLES).await;
         run(
-            &place.client("pyql").await,
+            &testbed.client("pyql").await,
             &format!("CREATE DATABASE {name}"),
         )
         .await;
-        let client = place.client(name).await;
-        let (served, proxy) = serve(&place, name).await;
+        let client = testbed.client(name).await;
+        let (served, proxy) = serve(&testbed, name).await;
         run(&client, "CREATE TABLE own (x int)").await;
         let mut call = served.call("");
         if name == "further" {
             run(&client, &served.call(", tables => '{}'")).await;
-            place.is_in_sync(name).await.expect("it is filled");
+            testbed.is_in_sync(name).await.expect("it is filled");
             call = served.call(", tables => '{a,b}'");
         }
         *proxy.stall.lock() = Some(stall);
@@ -65,40 +65,45 @@ pub(crate) async fn joins_resume() -> Vec<String> {
             assert!(!call.is_finished(), "{name}: the join waits");
             tokio::time::sleep(LOOK_EVERY).await;
         }
-        programs.push((served, call));
+        agents.push((served, call));
     }
-    programs.iter().for_each(|(_, call)| call.abort());
-    place.node.kill();
-    drop(programs);
-    place.node.restart();
+    agents.iter().for_each(|(_, call)| call.abort());
+    testbed.node.kill();
+    drop(agents);
+    testbed.node.restart();
     for (name, stall, change) in CASES {
         if stall == EARLY {
-            check(&place.client(name).await, &[(RELATIONS, "own")], &mut wrong).await;
+            check(
+                &testbed.client(name).await,
+                &[(RELATIONS, "own")],
+                &mut wrong,
+            )
+            .await;
         }
-        run(&place.database(name).await, change).await;
+        run(&testbed.database(name).await, change).await;
         let found = match name {
-            "abandoned" => abandon(&place, name).await,
-            "further" => remove_twice(&place, name).await,
-            _ => resume(&place, name).await,
+            "abandoned" => abandon(&testbed, name).await,
+            "further" => remove_twice(&testbed, name).await,
+            _ => resume(&testbed, name).await,
         };
         wrong.extend(found.iter().map(|it| format!("{name}: {it}")));
     }
     wrong
 }
 
-async fn serve(place: &Place, name: &str) -> (Served, Arc<Proxy>) {
-    let database = format!("postgres://test@127.0.0.1:{}/{name}", place.port());
-    let mut served = Served::start(place, &database, name).await;
-    let proxy = served.intercept(place, name).await;
+async fn serve(testbed: &Testbed, name: &str) -> (Served, Arc<Proxy>) {
+    let database = format!("postgres://test@127.0.0.1:{}/{name}", testbed.port());
+    let mut served = Served::start(testbed, &database, name).await;
+    let proxy = served.intercept(testbed, name).await;
     (served, proxy)
 }
 
-async fn resume(place: &Place, name: &str) -> Vec<String> {
-    let client = place.client(name).await;
+async fn resume(testbed: &Testbed, name: &str) -> Vec<String> {
+    let client = testbed.client(name).await;
     let mut wrong = Vec::new();
     let all = "SELECT * FROM a ORDER BY id";
-    let mut expected = answer(&place.database(name).await, all).await;
-    let (served, proxy) = serve(place, name).await;
+    let mut expected = answer(&testbed.database(name).await, all).await;
+    let (served, proxy) = serve(testbed, name).await;
     let replace = name == "diverged";
     if replace {
         check(&client, &[(&served.call(""), "42P07")], &mut wrong).await;
@@ -118,15 +123,15 @@ async fn resume(place: &Place, name: &str) -> Vec<String> {
         ("INSERT INTO b VALUES (999, 0)", "23503"),
     ];
     check(&client, &checks, &mut wrong).await;
-    wrong.extend(place.differences(name, &["a", "b"]).await);
+    wrong.extend(testbed.differences(name, &["a", "b"]).await);
     wrong
 }
 
 /// Another database shows which tables the replicas have.
-async fn abandon(place: &Place, name: &str) -> Vec<String> {
-    let client = place.client(name).await;
-    let other = place.create("other", "").await;
-    let _program = place.join_as("other", name, &[]).await.expect("it joins");
+async fn abandon(testbed: &Testbed, name: &str) -> Vec<String> {
+    let client = testbed.client(name).await;
+    let other = testbed.create("other", "").await;
+    let _agent = testbed.join_as("other", name, &[]).await.expect("it joins");
     super::becomes(
         &client,
         "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync'",
@@ -153,8 +158,8 @@ async fn abandon(place: &Place, name: &str) -> Vec<String> {
 }
 
 /// The interrupted join of a replica is removed before the replica is.
-async fn remove_twice(place: &Place, name: &str) -> Vec<String> {
-    let client = place.client(name).await;
+async fn remove_twice(testbed: &Testbed, name: &str) -> Vec<String> {
+    let client = testbed.client(name).await;
     let mut wrong = Vec::new();
     let remove = format!("CALL pyql.remove('{}')", answer(&client, INTERRUPTED).await);
     let engines = "SELECT engine FROM pyql.replicas ORDER BY 1";

@@ -1,6 +1,6 @@
-//! A database brings types of its own, leaves with them, and joins another data cluster.
+//! A database's own types are imported. It leaves with them, and joins another data cluster.
 
-use super::{Place, answer, becomes, check, run, said};
+use super::{Testbed, answer, becomes, check, run, said};
 
 const TABLES: &str = r#"
 CREATE EXTENSION citext; CREATE EXTENSION hstore;
@@ -25,7 +25,7 @@ CREATE TABLE later (m mood PRIMARY KEY); INSERT INTO later VALUES ('bad');
 CREATE SCHEMA more; CREATE TABLE more.aside (a int)"#;
 
 const NOTES: [&str; 4] = [
-    "brought: aside",
+    "imported: aside",
     "type unused is ignored",
     "index wide lacks",
     "column twice",
@@ -50,14 +50,14 @@ const WRITES: [(&str, &str); 5] = [
     ),
 ];
 
-pub(crate) async fn types_are_brought() -> Result<Vec<String>, String> {
-    let place = Place::start().await;
+pub(crate) async fn types_are_imported() -> Result<Vec<String>, String> {
+    let testbed = Testbed::start().await;
     let mut wrong = Vec::new();
-    let database = place.create("typed", TABLES).await;
+    let database = testbed.create("typed", TABLES).await;
     run(&database, STATE).await;
     let state = answer(&database, STATE).await;
-    let mut tried = place.serve(
-        &format!("postgres://test@127.0.0.1:{}/typed", place.port()),
+    let mut tried = testbed.serve(
+        &format!("postgres://test@127.0.0.1:{}/typed", testbed.port()),
         "typed",
         &[
             "--action=test",
@@ -65,23 +65,23 @@ pub(crate) async fn types_are_brought() -> Result<Vec<String>, String> {
             "--cluster=typed",
         ],
     );
-    // Only a program that joins nothing says this.
+    // Only an agent that joins nothing says this.
     tried.says("No user can log in yet").await?;
     drop(tried);
-    let program = place
+    let agent = testbed
         .join("typed", &["--action=init", "--tables=t"])
         .await?;
-    let missing = NOTES.iter().filter(|it| !said(&program.log).contains(**it));
+    let missing = NOTES.iter().filter(|it| !said(&agent.log).contains(**it));
     wrong.extend(missing.map(|it| format!("no word of {it}")));
-    place.is_in_sync("typed").await?;
-    drop(program);
-    let program = place
+    testbed.is_in_sync("typed").await?;
+    drop(agent);
+    let agent = testbed
         .join("typed", &["--action=init", "--tables=later"])
         .await?;
-    let client = place.client("typed").await;
+    let client = testbed.client("typed").await;
     check(&client, &[(STATE, &state)], &mut wrong).await;
     check(&client, &WRITES, &mut wrong).await;
-    place.is_in_sync("typed").await?;
+    testbed.is_in_sync("typed").await?;
     let state = answer(&client, STATE).await;
     let endpoint = answer(
         &client,
@@ -91,11 +91,11 @@ pub(crate) async fn types_are_brought() -> Result<Vec<String>, String> {
     run(&client, &format!("CALL pyql.remove('{endpoint}')")).await;
     becomes(&database, "SELECT to_regclass('pyql.position')", "NULL").await;
     check(&database, &[(STATE, &state)], &mut wrong).await;
-    drop(program);
-    run(&place.client("pyql").await, "CREATE DATABASE second").await;
-    let second = place.client("second").await;
+    drop(agent);
+    run(&testbed.client("pyql").await, "CREATE DATABASE second").await;
+    let second = testbed.client("second").await;
     run(&second, "CREATE TYPE mood AS ENUM ('sad')").await;
-    let report = place
+    let report = testbed
         .join_as("typed", "second", &["--action=init"])
         .await
         .err()
@@ -110,7 +110,9 @@ pub(crate) async fn types_are_brought() -> Result<Vec<String>, String> {
         ALTER TYPE mood ADD VALUE 'it''s ok' AFTER 'sad'",
     )
     .await;
-    let _program = place.join_as("typed", "second", &["--action=init"]).await?;
+    let _agent = testbed
+        .join_as("typed", "second", &["--action=init"])
+        .await?;
     check(&second, &[(STATE, &state)], &mut wrong).await;
     Ok(wrong)
 }

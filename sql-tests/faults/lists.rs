@@ -60,13 +60,15 @@ pub(super) fn check(level: Level, all: &[Transaction], lists: &Lists) -> Result<
     for (id, transaction) in all.iter().enumerate() {
         let is_committed =
             transaction.told == Told::Done || appends(&transaction.what).any(|it| history.has(it));
-        for (place, step) in transaction.what.iter().enumerate() {
+        for (position, step) in transaction.what.iter().enumerate() {
             let Step::Read(key, seen) = step else {
                 continue;
             };
-            let length = history.check_read(id, place, *key, seen).map_err(|name| {
-                format!("{name}: {transaction:?}, finally {:?}", history.list(*key))
-            })?;
+            let length = history
+                .check_read(id, position, *key, seen)
+                .map_err(|name| {
+                    format!("{name}: {transaction:?}, finally {:?}", history.list(*key))
+                })?;
             let writer = |value: &i64| {
                 Some(history.writers[&(*key, *value)]).filter(|it| is_committed && *it != id)
             };
@@ -149,7 +151,7 @@ impl History<'_> {
     fn check_read(
         &self,
         id: usize,
-        place: usize,
+        position: usize,
         key: i64,
         seen: &[i64],
     ) -> Result<usize, &'static str> {
@@ -161,7 +163,7 @@ impl History<'_> {
         };
         let reader = &self.all[id];
         let writer = |value: &i64| &self.all[self.writers[&(key, *value)]];
-        let own = values(&reader.what[..place]);
+        let own = values(&reader.what[..position]);
         let seen = seen.strip_suffix(&own[..]).ok_or("own write missed")?;
         if !seen.iter().all(|it| self.has((key, *it))) {
             return Err("G1a");

@@ -15,7 +15,7 @@ pub(super) fn address(host: usize) -> String {
 }
 
 /// Moves this thread, and what it starts later, to a new router with mounts of its own. Fails
-/// without the rights for that.
+/// without the privileges for that.
 pub(super) fn enter() -> io::Result<()> {
     // SAFETY: the call has no pointers and concerns only this thread.
     if unsafe { libc::unshare(libc::CLONE_NEWNET | libc::CLONE_NEWNS) } != 0 {

@@ -73,7 +73,7 @@ pub(super) fn check(calls: &[Call<Access>]) -> Result<(), String> {
 /// A write of unknown outcome ends when its value is first seen.
 fn events(calls: &[Call<Access>]) -> BTreeSet<(Duration, Event)> {
     let mut events = BTreeSet::new();
-    for (place, call) in calls.iter().enumerate() {
+    for (position, call) in calls.iter().enumerate() {
         let ended = match (call.told, call.what) {
             (Told::Done, _) => Some(call.ended),
             (Told::Unknown, Access::Write(value) | Access::Swap(_, value)) => {
@@ -84,8 +84,8 @@ fn events(calls: &[Call<Access>]) -> BTreeSet<(Duration, Event)> {
         };
         match ended {
             Some(ended) => events.extend([
-                (call.began, Event::Begin(place)),
-                (ended, Event::End(place)),
+                (call.began, Event::Begin(position)),
+                (ended, Event::End(position)),
             ]),
             None => events.extend([(call.began, Event::UnseenWrite)]),
         }

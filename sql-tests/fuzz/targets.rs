@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, LazyLock};
 
-use pyql_backup::format::{Header, Kind, Part};
-use pyql_backup::reader::Reader;
+use pyql_backup::format::{BackupPart, Header, PartKind};
+use pyql_backup::reader::BackupReader;
 use pyql_base::error::Result;
 use pyql_catalog::schema::Schema;
 use pyql_parser::parse::{self, Parameterized};
@@ -39,18 +39,18 @@ fn parse_sql(bytes: &[u8]) {
 fn read_backup(bytes: &[u8]) -> Result<()> {
     let ends = memchr::memmem::find_iter(bytes, NEXT_PART).chain([bytes.len()]);
     let mut start = 0;
-    let mut reader: Option<Reader> = None;
+    let mut reader: Option<BackupReader> = None;
     for (number, end) in (0..).zip(ends) {
         let header = Header {
             backup: uuid::Uuid::nil(),
             number,
-            kind: [Kind::Head, Kind::Definitions, Kind::Rows][number.min(2) as usize],
+            kind: [PartKind::Head, PartKind::Definitions, PartKind::Rows][number.min(2) as usize],
             rows: reader.as_ref().map_or(0, |reader| reader.last.rows),
         };
         let sealed = header.seal(&bytes[start..end])?;
-        let part = Part::open(&sealed)?;
+        let part = BackupPart::open(&sealed)?;
         match &mut reader {
-            None => reader = Some(Reader::new(&part, SYSTEM.clone())?),
+            None => reader = Some(BackupReader::new(&part, SYSTEM.clone())?),
             Some(reader) => reader.read(&part, &mut |_, _| Ok(()))?,
         }
         start = end + NEXT_PART.len();

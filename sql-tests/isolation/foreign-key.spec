@@ -1,4 +1,4 @@
-# A child claims its parent for sharing; parents lose their key only without it.
+# A child locks its parent for sharing; parents lose their key only without it.
 levels read committed, repeatable read, serializable
 setup
   CREATE TABLE parent (id int PRIMARY KEY, note text)

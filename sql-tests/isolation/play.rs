@@ -70,8 +70,8 @@ impl Transcript {
 
     /// Whether a step has this outcome in a round; `blocked` counts as an
     /// outcome.
-    pub(super) fn shows_at(&self, place: usize, step: &str, outcome: &str) -> bool {
-        let round = &self.rounds[place];
+    pub(super) fn shows_at(&self, position: usize, step: &str, outcome: &str) -> bool {
+        let round = &self.rounds[position];
         let this = |name: &String| step == "*" || name == step;
         match outcome {
             "blocked" => round.blocked.iter().any(this),
@@ -83,8 +83,8 @@ impl Transcript {
     }
 
     /// Whether a step has this outcome in a round or a later one.
-    pub(super) fn shows(&self, place: usize, step: &str, outcome: &str) -> bool {
-        (place..self.rounds.len()).any(|place| self.shows_at(place, step, outcome))
+    pub(super) fn shows(&self, position: usize, step: &str, outcome: &str) -> bool {
+        (position..self.rounds.len()).any(|position| self.shows_at(position, step, outcome))
     }
 
     /// The rounds up to a position, as text for an error message.
@@ -361,7 +361,7 @@ fn write_messages(messages: &[SimpleQueryMessage], out: &mut String) {
         match message {
             SimpleQueryMessage::RowDescription(_) => described = true,
             SimpleQueryMessage::Row(row) => {
-                let values = (0..row.len()).map(|place| row.get(place).unwrap_or("null"));
+                let values = (0..row.len()).map(|position| row.get(position).unwrap_or("null"));
                 rows.push(values.collect::<Vec<_>>().join("|"));
             }
             SimpleQueryMessage::CommandComplete(count) => {

@@ -171,11 +171,11 @@ fn difference(content: &str) -> Difference {
     let own = |text: &str| text.trim().to_owned();
     let (case, reason) = content.rsplit_once(": ").expect("a reason");
     let mut outcomes = case.split(", then ").map(|one| {
-        let (place, outcome) = one.split_once(" = ").expect("an outcome");
-        (own(place), own(outcome))
+        let (step_name, outcome) = one.split_once(" = ").expect("an outcome");
+        (own(step_name), own(outcome))
     });
-    let (place, outcome) = outcomes.next().expect("a first outcome");
-    let (level, step) = place.rsplit_once(' ').expect("a level and a step");
+    let (step_name, outcome) = outcomes.next().expect("a first outcome");
+    let (level, step) = step_name.rsplit_once(' ').expect("a level and a step");
     Difference {
         level: own(level),
         step: own(step),
@@ -189,12 +189,12 @@ fn interleave(rest: &[Vec<String>], done: &mut Vec<String>, orders: &mut Vec<Vec
     if rest.iter().all(Vec::is_empty) {
         orders.push(done.clone());
     }
-    for (place, steps) in rest.iter().enumerate() {
+    for (position, steps) in rest.iter().enumerate() {
         let Some((first, later)) = steps.split_first() else {
             continue;
         };
         let mut left = rest.to_vec();
-        left[place] = later.to_vec();
+        left[position] = later.to_vec();
         done.push(first.clone());
         interleave(&left, done, orders);
         done.pop();

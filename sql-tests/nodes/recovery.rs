@@ -2,7 +2,7 @@
 
 use super::changes::{IDS, VOTERS, data, join, run, shows};
 use super::{Group, values};
-use crate::endpoints::{Program, becomes};
+use crate::endpoints::{Agent, becomes};
 
 /// Tries to recover from the third node, which must print a text.
 fn recover(group: &Group, expected: &str) {
@@ -28,7 +28,7 @@ async fn a_survivor_begins_an_epoch() {
         "--user=demo",
         "--password=demo1234",
     ];
-    let _program = Program::start(&database, &data(&group, "rest"), &flags);
+    let _agent = Agent::start(&database, &data(&group, "rest"), &flags);
     let client = group.nodes[0].client().await;
     assert_eq!(
         values(

@@ -109,7 +109,7 @@ async fn over_rest(group: &Group, client: &Client, wrong: &mut Differences) {
         );
     }
     // A follower passes these on over the connections of nodes.
-    for path in ["log", "replica", "node", "detour"] {
+    for path in ["log", "replica", "node", "indirect"] {
         let sent = http()
             .post(format!("{}/{path}", group.nodes[1].url()))
             .send()

@@ -1,5 +1,5 @@
-//! The audit log: who has tried to log in or to change users, rights, databases or replicas, from
-//! where, and with which outcome.
+//! The audit log: who has tried to log in or to change users, privileges, databases or replicas,
+//! from where, and with which outcome.
 //!
 //! Its lines are part of the process's log. All texts are fields, in which the log escapes line
 //! breaks. Callers put no secrets into them.
@@ -11,7 +11,7 @@ use pyql_base::error::{Error, Kind};
 /// The target of the lines, for `RUST_LOG`.
 pub const TARGET: &str = "pyql::audit";
 
-/// Longer texts are cut, since anybody can choose the name of a login.
+/// The length at which names are truncated, since unauthenticated clients choose them.
 const NAME_BYTES_MAX: usize = 256;
 const DETAIL_BYTES_MAX: usize = 8192;
 
@@ -19,27 +19,27 @@ const DETAIL_BYTES_MAX: usize = 8192;
 const PART_BYTES_MAX: usize = 8192;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Outcome {
+pub enum AuditOutcome {
     Done,
-    /// The user may not do it.
+    /// The user is not permitted to perform the action.
     Refused,
     Failed,
-    /// It is not committed or complete yet. Another line follows.
+    /// The action is not committed or complete yet. Another line follows.
     Pending,
     RolledBack,
-    /// It may have been done.
+    /// The action may or may not have taken effect.
     Unknown,
 }
 
-impl Outcome {
+impl AuditOutcome {
     fn name(self) -> &'static str {
         match self {
-            Outcome::Done => "done",
-            Outcome::Refused => "refused",
-            Outcome::Failed => "failed",
-            Outcome::Pending => "pending",
-            Outcome::RolledBack => "rolled back",
-            Outcome::Unknown => "unknown",
+            AuditOutcome::Done => "done",
+            AuditOutcome::Refused => "refused",
+            AuditOutcome::Failed => "failed",
+            AuditOutcome::Pending => "pending",
+            AuditOutcome::RolledBack => "rolled back",
+            AuditOutcome::Unknown => "unknown",
         }
     }
 }
@@ -47,23 +47,23 @@ impl Outcome {
 /// An action that has begun. It is also logged if it is dropped before its end, so that no client
 /// escapes the log by disconnecting.
 #[derive(Debug)]
-pub struct Entry {
+pub struct AuditEntry {
     action: String,
     client: Option<SocketAddr>,
     /// The user who has logged in, or tried to.
     pub user: Option<String>,
-    /// The role with whose rights it runs, if that is another.
+    /// The role with whose privileges the action runs, if it differs from the user.
     pub role: Option<String>,
     pub database: Option<String>,
     pub detail: Option<String>,
     pub request_id: Option<String>,
-    /// What is logged when this is dropped.
-    unlogged: Option<Outcome>,
+    /// The outcome that is logged if the entry is dropped.
+    unlogged: Option<AuditOutcome>,
 }
 
-impl Entry {
-    pub fn begin(action: String, user: Option<&str>, client: Option<SocketAddr>) -> Entry {
-        Entry {
+impl AuditEntry {
+    pub fn begin(action: String, user: Option<&str>, client: Option<SocketAddr>) -> AuditEntry {
+        AuditEntry {
             action,
             client,
             user: user.map(str::to_owned),
@@ -71,42 +71,42 @@ impl Entry {
             database: None,
             detail: None,
             request_id: None,
-            unlogged: Some(Outcome::Unknown),
+            unlogged: Some(AuditOutcome::Unknown),
         }
     }
 
-    pub fn login(user: Option<&str>, client: Option<SocketAddr>) -> Entry {
-        Entry::begin("login".to_owned(), user, client)
+    pub fn login(user: Option<&str>, client: Option<SocketAddr>) -> AuditEntry {
+        AuditEntry::begin("login".to_owned(), user, client)
     }
 
-    /// Logs that it is pending. It has the outcome `otherwise` unless it is ended.
-    pub fn pend(&mut self, otherwise: Outcome) {
-        self.log(Outcome::Pending, None);
+    /// Logs the action as pending. If the entry is then dropped, `otherwise` is logged.
+    pub fn log_pending(&mut self, otherwise: AuditOutcome) {
+        self.log(AuditOutcome::Pending, None);
         self.unlogged = Some(otherwise);
         // The first part is enough to find these lines again, and a transaction may keep many.
         self.action = cut(&self.action, PART_BYTES_MAX).to_owned();
     }
 
-    /// `code` is a SQLSTATE or the status of a response.
-    pub fn end(mut self, outcome: Outcome, code: Option<&str>) {
+    /// Logs the outcome of the action. `code` is an SQLSTATE or an HTTP status.
+    pub fn end(mut self, outcome: AuditOutcome, code: Option<&str>) {
         self.unlogged = None;
         self.log(outcome, code);
     }
 
-    /// The message of the error is left out, since it may quote a secret.
+    /// Logs success or an error, without the error's message, which may quote a secret.
     pub fn end_with(self, error: Option<&Error>) {
         let Some(error) = error else {
-            return self.end(Outcome::Done, None);
+            return self.end(AuditOutcome::Done, None);
         };
         let outcome = match error.kind() {
-            Kind::Denied => Outcome::Refused,
-            Kind::OutcomeUnknown => Outcome::Unknown,
-            _ => Outcome::Failed,
+            Kind::Denied => AuditOutcome::Refused,
+            Kind::OutcomeUnknown => AuditOutcome::Unknown,
+            _ => AuditOutcome::Failed,
         };
         self.end(outcome, Some(error.state().as_str()));
     }
 
-    fn log(&self, outcome: Outcome, code: Option<&str>) {
+    fn log(&self, outcome: AuditOutcome, code: Option<&str>) {
         let mut parts = Vec::new();
         let mut rest = self.action.as_str();
         while parts.is_empty() || !rest.is_empty() {
@@ -120,7 +120,13 @@ impl Entry {
         }
     }
 
-    fn log_part(&self, action: &str, part: Option<String>, outcome: Outcome, code: Option<&str>) {
+    fn log_part(
+        &self,
+        action: &str,
+        part: Option<String>,
+        outcome: AuditOutcome,
+        code: Option<&str>,
+    ) {
         tracing::info!(
             target: TARGET,
             action,
@@ -142,7 +148,7 @@ fn cut(text: &str, bytes_max: usize) -> &str {
     &text[..text.floor_char_boundary(bytes_max)]
 }
 
-impl Drop for Entry {
+impl Drop for AuditEntry {
     fn drop(&mut self) {
         if let Some(outcome) = self.unlogged {
             self.log(outcome, None);

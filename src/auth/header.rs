@@ -14,7 +14,7 @@ use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 const MAX_HEADER_BYTES: usize = 8192;
 
 /// Accepts base64 with or without padding.
-const LENIENT: GeneralPurpose = GeneralPurpose::new(
+const OPTIONAL_PADDING: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
@@ -81,7 +81,7 @@ pub fn credentials(
 }
 
 fn basic(encoded: &str) -> Result<Credentials, HeaderError> {
-    let decoded = LENIENT
+    let decoded = OPTIONAL_PADDING
         .decode(encoded)
         .map_err(|_| HeaderError::Malformed)?;
     let text = String::from_utf8(decoded).map_err(|_| HeaderError::Malformed)?;
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn headers() {
-        let encode = |text: &str| format!("Basic {}", LENIENT.encode(text));
+        let encode = |text: &str| format!("Basic {}", OPTIONAL_PADDING.encode(text));
         let cases = [
             (encode("admin:abcd1234\n"), password("admin", "abcd1234")),
             (encode("admin:abcd1234"), password("admin", "abcd1234")),

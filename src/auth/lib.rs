@@ -1,12 +1,12 @@
-//! Passwords, tokens and rights, as pure functions, and the lines of the audit log.
+//! Passwords, tokens and privileges, as pure functions, and the lines of the audit log.
 //!
 //! This crate reads no clock, random source or catalog: callers pass salts,
 //! keys and the time. Neither errors nor `Debug` reveal secrets.
 
+pub mod account;
 pub mod audit;
 pub mod header;
 pub mod password;
-pub mod rights;
 mod signature;
 pub mod ticket;
 pub mod token;

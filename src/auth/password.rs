@@ -24,8 +24,8 @@ pub const SALT_BYTES: usize = 16;
 pub const MIN_PASSWORD_CHARACTERS: usize = 8;
 /// The maximum length of a password; longer ones are refused without hashing.
 pub const MAX_PASSWORD_BYTES: usize = 1024;
-/// The most rounds that a verifier made elsewhere may ask for: each attempt to
-/// log in costs them.
+/// The maximum iteration count of a verifier that a client supplies, since every login attempt
+/// performs that many.
 pub const MAX_ITERATIONS: u32 = 1_000_000;
 /// The capacity of [`PasswordCache`].
 const CACHED_PASSWORDS: usize = 4096;
@@ -50,18 +50,18 @@ pub fn verifier(password: &str, salt: &[u8]) -> ScramVerifier {
     }
 }
 
-/// What a text stands for that SQL gives as a password.
+/// The form in which CREATE or ALTER ROLE gives a password.
 #[derive(Debug, PartialEq)]
 pub enum PasswordForm {
     /// The password itself.
     Plain,
     Verifier(ScramVerifier),
-    /// An MD5 hash of the password, which PostgreSQL once kept.
+    /// An MD5 hash of the password, as older versions of PostgreSQL stored it.
     Md5,
 }
 
-/// Tells a password from what clients make of one, by PostgreSQL's rules: a
-/// text that is no whole verifier is a password.
+/// Classifies a text by PostgreSQL's rules: it is a plain password unless it is a well-formed
+/// SCRAM verifier or MD5 hash.
 pub fn password_form(text: &str) -> PasswordForm {
     let hash = text.strip_prefix("md5").filter(|hash| hash.len() == 32);
     if hash.is_some_and(|hash| hash.bytes().all(|byte| byte.is_ascii_hexdigit())) {
@@ -185,18 +185,18 @@ mod tests {
     fn verifiers_match_the_rfc() {
         // RFC 7677, section 3: user `user`, password `pencil`.
         let salt = STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
-        let kept = verifier("pencil", &salt);
+        let stored = verifier("pencil", &salt);
         assert_eq!(
-            STANDARD.encode(&kept.stored_key),
+            STANDARD.encode(&stored.stored_key),
             "WG5d8oPm3OtcPnkdi4Uo7BkeZkBFzpcXkuLmtbsT4qY="
         );
         assert_eq!(
-            STANDARD.encode(&kept.server_key),
+            STANDARD.encode(&stored.server_key),
             "wfPLwcE6nTWhTAmQ7tl2KeoiWGPlZqQxSrmfPwDl2dU="
         );
-        assert!(check("pencil", &kept));
+        assert!(check("pencil", &stored));
         for wrong in ["pencil\n", "Pencil", "", "pencil "] {
-            assert!(!check(wrong, &kept), "{wrong:?}");
+            assert!(!check(wrong, &stored), "{wrong:?}");
         }
         assert!(!check("", &unmatchable_verifier()));
     }
@@ -228,8 +228,8 @@ mod tests {
 
     #[test]
     fn passwords_are_normalised() {
-        let kept = verifier("I\u{ad}X", b"salt");
-        assert!(check("IX", &kept), "a soft hyphen maps to nothing");
+        let stored = verifier("I\u{ad}X", b"salt");
+        assert!(check("IX", &stored), "a soft hyphen maps to nothing");
         assert!(check("bell\u{7}", &verifier("bell\u{7}", b"salt")));
     }
 

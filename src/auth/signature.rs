@@ -49,7 +49,7 @@ impl Signer<Vec<u8>> for HmacSha256 {
 }
 
 impl Verifier<Vec<u8>> for HmacSha256 {
-    /// Takes the same time wherever the signatures differ.
+    /// Verifies a signature in constant time.
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), Error> {
         let verified = self.hash(message).verify_slice(signature);
         verified.map_err(|_| Error::new())

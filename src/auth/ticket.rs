@@ -25,7 +25,7 @@ impl Ticket {
         Ticket(format!("{user}.{end}.{nonce:032x}"))
     }
 
-    /// Whose ticket this claims to be: says which key must have signed it.
+    /// The unverified user id in the ticket, which selects the key to verify it with.
     pub fn claimed_id(&self) -> Option<UserId> {
         Uuid::parse_str(self.0.split('.').next()?).ok().map(UserId)
     }
@@ -42,7 +42,7 @@ impl Ticket {
         URL_SAFE_NO_PAD.encode(keyed_hash(key, &[b"console ", self.0.as_bytes()]))
     }
 
-    /// Verifies the end of the session, and the signature in the headers `Cookie`.
+    /// Verifies that the session has not expired, and the signature in the headers `Cookie`.
     pub fn check<'a>(
         &self,
         key: &[u8],

@@ -36,7 +36,7 @@ pub enum Purpose {
 
 /// The content of a valid token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Checked {
+pub struct VerifiedToken {
     pub id: UserId,
     pub purpose: Purpose,
 }
@@ -91,7 +91,7 @@ pub fn key_of(cluster_key: &[u8], verifier: &ScramVerifier) -> [u8; KEY_BYTES] {
     keyed_hash(cluster_key, &[&verifier.stored_key, &verifier.salt])
 }
 
-/// Whose token this claims to be: says which key must have signed it.
+/// The unverified user id in a token, which selects the key to verify it with.
 pub fn claimed_id(token: &str) -> Option<UserId> {
     Uuid::parse_str(&claims_of(token)?.id).ok().map(UserId)
 }
@@ -141,7 +141,7 @@ pub fn service_token(key: &[u8], id: UserId) -> Option<String> {
 }
 
 /// Verifies the signature and expiration of a token.
-pub fn check(key: &[u8], token: &str, now: f64) -> Result<Checked, TokenError> {
+pub fn check(key: &[u8], token: &str, now: f64) -> Result<VerifiedToken, TokenError> {
     let mut validation = Validation::new(Algorithm::HS256);
     validation.required_spec_claims.clear();
     validation.validate_exp = false;
@@ -164,7 +164,7 @@ pub fn check(key: &[u8], token: &str, now: f64) -> Result<Checked, TokenError> {
         Value::String(word) if word == "never" => Purpose::Use,
         _ => return Err(TokenError::Invalid),
     };
-    Ok(Checked {
+    Ok(VerifiedToken {
         id: UserId(id),
         purpose,
     })
@@ -192,7 +192,7 @@ mod tests {
     #[test]
     fn created_tokens_are_valid_until_they_expire() {
         let token = user_token(KEY, user(), NOW).unwrap();
-        let good = Checked {
+        let good = VerifiedToken {
             id: user(),
             purpose: Purpose::Use,
         };

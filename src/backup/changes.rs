@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use pyql_catalog::change::{Remark, SchemaChange};
+use pyql_catalog::object_privileges::PrivilegeChange;
 use pyql_catalog::partition::Partitioning;
 use pyql_catalog::properties::Properties;
-use pyql_catalog::rights::RightsChange;
 use pyql_catalog::schema::{Namespace, Schema, Table};
 
-/// The changes after which a schema is like that of a new data cluster.
+/// Returns the changes that reduce a schema to that of a new data cluster.
 pub(super) fn removal(schema: &Schema) -> Vec<SchemaChange> {
     // Later changes of the same entry may create objects with the same ids, so nothing is left
     // to the removal of orphans.
@@ -23,18 +23,19 @@ pub(super) fn removal(schema: &Schema) -> Vec<SchemaChange> {
     );
     let usual = || Remark::Properties(Properties::default());
     changes.extend(schema.properties.keys().map(|on| remark(*on, usual())));
-    let initial = |oid: &u32| RightsChange::Put(*oid, Box::new(empty.rights_of(*oid).clone()));
+    let initial =
+        |oid: &u32| PrivilegeChange::Put(*oid, Box::new(empty.privileges_of(*oid).clone()));
     let defaults = schema
         .default_grants
         .keys()
-        .map(|id| RightsChange::Defaults(*id, None));
+        .map(|id| PrivilegeChange::Defaults(*id, None));
     changes.extend(
         schema
-            .rights
+            .privileges
             .keys()
             .map(initial)
             .chain(defaults)
-            .map(SchemaChange::Rights),
+            .map(SchemaChange::Privileges),
     );
     changes.extend(schema.views.keys().map(|id| SchemaChange::DropView(*id)));
     changes.extend(
@@ -91,7 +92,7 @@ pub(super) fn before_rows(schema: &Schema) -> Vec<SchemaChange> {
         partitioning: _,
         comments: _,
         properties: _,
-        rights: _,
+        privileges: _,
         default_grants: _,
         authors: _,
         // These are no objects.
@@ -99,7 +100,7 @@ pub(super) fn before_rows(schema: &Schema) -> Vec<SchemaChange> {
         next_object: _,
         next_temporary: _,
         extends: _,
-        arrivals: _,
+        imports: _,
     } = schema;
     let mut changes = Vec::from_iter(
         created_namespaces
@@ -196,20 +197,20 @@ pub(super) fn after_rows(schema: &Schema) -> Vec<SchemaChange> {
             .chain(properties)
             .map(|(on, remark)| SchemaChange::Comment { on, remark }),
     );
-    changes.extend(rights(schema).map(SchemaChange::Rights));
+    changes.extend(privileges(schema).map(SchemaChange::Privileges));
     changes
 }
 
-fn rights(schema: &Schema) -> impl Iterator<Item = RightsChange> {
-    let rights = schema
-        .rights
+fn privileges(schema: &Schema) -> impl Iterator<Item = PrivilegeChange> {
+    let privileges = schema
+        .privileges
         .iter()
-        .map(|(oid, it)| RightsChange::Put(*oid, Box::new(owned(it))));
+        .map(|(oid, it)| PrivilegeChange::Put(*oid, Box::new(owned(it))));
     let defaults = schema.default_grants.iter();
-    let defaults = defaults.map(|(id, it)| RightsChange::Defaults(*id, Some(it.clone())));
+    let defaults = defaults.map(|(id, it)| PrivilegeChange::Defaults(*id, Some(it.clone())));
     let authors = schema.authors.iter();
-    let authors = authors.map(|(oid, authors)| RightsChange::Authors(*oid, authors.clone()));
-    rights.chain(defaults).chain(authors)
+    let authors = authors.map(|(oid, authors)| PrivilegeChange::Authors(*oid, authors.clone()));
+    privileges.chain(defaults).chain(authors)
 }
 
 pub(super) fn owned<T: Clone>(shared: &Arc<T>) -> T {

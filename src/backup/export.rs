@@ -7,24 +7,24 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::defaults::Sessions;
+use pyql_catalog::defaults::DefaultScope;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_catalog::{Catalog, Cluster, Counters, Place, Replica, ReplicaState};
+use pyql_catalog::{Catalog, Cluster, Replica, ReplicaLocation, ReplicaState, SequenceValues};
 use pyql_endpoint::CopySource;
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::refused::dropped;
 use pyql_sqlite::copy::discard;
-use pyql_sqlite::transfer::Source;
+use pyql_sqlite::transfer::TransferSource;
 use pyql_types::Row;
 use pyql_types::id::{Index, UserId};
 use uuid::Uuid;
 
 use super::check::checked;
-use super::format::{Definitions, Head, Header, Kind, encode};
+use super::format::{Definitions, Head, Header, PartKind, encode};
 use super::history;
-use super::job::{Call, Calls, Job, wrong_call};
-use super::rights::check_reader;
+use super::job::{Calls, Job, JobCall, wrong_call};
+use super::privileges::check_reader;
 use super::rows::{self, failed, key_of};
 
 /// The size of the rows in a part before compression. The last page may exceed it.
@@ -36,7 +36,7 @@ const STABLE_MAX: Duration = Duration::from_secs(60);
 /// The time limit for copying a replica; then another one is tried.
 const COPY_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// The number of the first part with rows.
+/// The number of the first part that contains rows.
 const FIRST_ROWS: u32 = 2;
 
 /// Answers the calls of a backup until its job is to end.
@@ -45,7 +45,7 @@ pub(super) async fn run(job: &Job, name: &str, calls: &mut Calls) -> Result<()> 
     if cluster.is_system() {
         return Err(Error::unsupported("a backup of the system's own database"));
     }
-    let schema = cluster.definition()?.schema.without_arrivals();
+    let schema = cluster.definition()?.schema.without_imports();
     check_reader(&job.dispatch.catalog(), cluster.id, &*job.user()?, &schema)?;
     let (file, head, definitions) = snapshot(job, &cluster).await?;
     let id = job.id;
@@ -64,7 +64,7 @@ pub(super) async fn run(job: &Job, name: &str, calls: &mut Calls) -> Result<()> 
     }
     while let Some((call, reply)) = job.next_call(calls).await {
         let part = async {
-            let (Call::Read(number), export) = (call, export.clone()) else {
+            let (JobCall::Read(number), export) = (call, export.clone()) else {
                 return Err(wrong_call());
             };
             check_reader(&job.dispatch.catalog(), cluster.id, &*job.user()?, &schema)?;
@@ -87,7 +87,7 @@ impl Drop for CopyFile {
 /// Copies the data cluster with all writes that were acknowledged before.
 async fn snapshot(job: &Job, cluster: &DataCluster) -> Result<(CopyFile, Head, Definitions)> {
     job.dispatch.group.prove_leadership().await?;
-    cluster.replicas.rest.note_use();
+    cluster.replicas.idle.note_use();
     let mut time = cluster.runtime.unix_micros();
     let state = cluster.log.state();
     let _hold = job.dispatch.manager()?.compactor.hold_log(state.applied);
@@ -96,15 +96,15 @@ async fn snapshot(job: &Job, cluster: &DataCluster) -> Result<(CopyFile, Head, D
     wait_until_stable(cluster, before.last_write).await?;
     let (file, copy) = copy_any(job, cluster, before).await?;
     // The positions of sequences are not in the replicas, and may have moved since.
-    let mut counters = before.counters.clone();
+    let mut sequence_values = before.sequence_values.clone();
     history::scan(&cluster.log, state.applied, copy.index, |entry| {
-        if let Some(moved) = history::counters(entry, cluster.id) {
-            counters.extend(moved.iter().copied());
+        if let Some(moved) = history::sequence_values(entry, cluster.id) {
+            sequence_values.extend(moved.iter().copied());
             time = time.max(entry.time.unwrap_or(time));
         }
     })
     .await?;
-    let schema = copy.schema.without_arrivals();
+    let schema = copy.schema.without_imports();
     let head = Head {
         format: catalog.common_format(),
         group: cluster.log.group(),
@@ -115,12 +115,12 @@ async fn snapshot(job: &Job, cluster: &DataCluster) -> Result<(CopyFile, Head, D
         index: copy.index.max(state.applied),
         time,
         rows: 0,
-        lacks_arrivals: schema.tables.len() != copy.schema.tables.len(),
+        lacks_imports: schema.tables.len() != copy.schema.tables.len(),
     };
     Ok((
         file,
         head,
-        definitions(&job.dispatch.catalog(), before, schema, counters),
+        definitions(&job.dispatch.catalog(), before, schema, sequence_values),
     ))
 }
 
@@ -128,21 +128,21 @@ fn definitions(
     catalog: &Catalog,
     cluster: &Cluster,
     schema: Schema,
-    mut counters: Counters,
+    mut sequence_values: SequenceValues,
 ) -> Definitions {
-    counters.retain(|id, _| schema.sequences.contains_key(id));
+    sequence_values.retain(|id, _| schema.sequences.contains_key(id));
     let name = |id: &UserId| name_of(catalog, *id);
     let roles = schema.named_roles().filter_map(|role| match role {
         Role::User(id) => Some((id, name(&id)?)),
         _ => None,
     });
-    let sessions = Sessions {
+    let sessions = DefaultScope {
         cluster: Some(cluster.id),
         user: None,
     };
     let granted = cluster.granted.iter();
     Definitions {
-        counters,
+        sequence_values,
         roles: roles.collect(),
         settings: catalog.defaults_of(sessions).to_vec(),
         sharers: cluster.access.iter().filter_map(name).collect(),
@@ -164,8 +164,8 @@ async fn copy_any(
     before: &Cluster,
 ) -> Result<(CopyFile, CopySource)> {
     let mut sources: Vec<&Replica> = before.in_sync().collect();
-    let here = Place::Embedded(job.dispatch.node());
-    sources.sort_by_key(|it| (it.place != here, it.place.is_remote()));
+    let here = ReplicaLocation::Embedded(job.dispatch.node());
+    sources.sort_by_key(|it| (it.location != here, it.location.is_remote()));
     let mut copied = Err(Error::unavailable("no replica is in sync"));
     for replica in sources {
         if copied.is_err() && !job.cancel.is_cancelled() {
@@ -196,7 +196,7 @@ async fn copy(
     let copy = copied.map_err(failed)?;
     let file = CopyFile(copy.path.clone());
     member.endpoint.check().await.map_err(failed)?;
-    // The replica may have been ahead of the others, and lose the vote on its last entries.
+    // The replica may have been ahead of the others, and diverge from them in its last entries.
     wait_until_stable(cluster, copy.index.min(cluster.definition()?.last_write)).await?;
     let now = cluster.replicas.replica(replica.id);
     let has_stayed = now.is_some_and(|it| {
@@ -219,23 +219,23 @@ async fn wait_until_stable(cluster: &DataCluster, index: Index) -> Result<()> {
     }
 }
 
-/// The parts of a backup. Each can be read again, and is the same then.
+/// The parts of a backup. Reading a part again returns the same bytes.
 struct Export {
     id: Uuid,
     head: Head,
     definitions: Definitions,
     tables: Vec<Arc<Table>>,
-    source: Source,
+    source: TransferSource,
     /// Where the parts with rows begin, up to the first one that was not read yet.
-    starts: Vec<Start>,
+    starts: Vec<PartStart>,
     _file: CopyFile,
 }
 
 #[derive(Clone, Default)]
-struct Start {
-    /// The place of the table in [`Export::tables`].
+struct PartStart {
+    /// The position of the table in [`Export::tables`].
     table: usize,
-    /// The key of the row before.
+    /// The key of the last row of the previous part.
     after: Option<Row>,
     /// The number of rows in earlier parts.
     rows: u64,
@@ -243,7 +243,7 @@ struct Start {
 
 impl Export {
     fn open(id: Uuid, file: CopyFile, head: Head, definitions: Definitions) -> Result<Export> {
-        let source = Source::open(&file.0).map_err(failed)?;
+        let source = TransferSource::open(&file.0).map_err(failed)?;
         let rows = source.count(&definitions.schema).map_err(failed)?;
         Ok(Export {
             id,
@@ -251,18 +251,18 @@ impl Export {
             tables: definitions.schema.tables.values().cloned().collect(),
             definitions,
             source,
-            starts: vec![Start::default()],
+            starts: vec![PartStart::default()],
             _file: file,
         })
     }
 
     fn part(&mut self, number: u32) -> Result<Vec<u8>> {
         let (kind, content, rows) = match number {
-            0 => (Kind::Head, encode(&self.head)?, 0),
-            1 => (Kind::Definitions, encode(&self.definitions)?, 0),
+            0 => (PartKind::Head, encode(&self.head)?, 0),
+            1 => (PartKind::Definitions, encode(&self.definitions)?, 0),
             _ => {
-                let place = (number - FIRST_ROWS) as usize;
-                let mut next = self.starts.get(place).ok_or_else(wrong_call)?.clone();
+                let position = (number - FIRST_ROWS) as usize;
+                let mut next = self.starts.get(position).ok_or_else(wrong_call)?.clone();
                 let content = self.rows(&mut next)?;
                 let rows = next.rows;
                 if content.is_none() && rows != self.head.rows {
@@ -270,10 +270,12 @@ impl Export {
                         "the copy has not all rows that were counted",
                     ));
                 }
-                if content.is_some() && self.starts.len() == place + 1 {
+                if content.is_some() && self.starts.len() == position + 1 {
                     self.starts.push(next);
                 }
-                content.map_or((Kind::End, Vec::new(), rows), |it| (Kind::Rows, it, rows))
+                content.map_or((PartKind::End, Vec::new(), rows), |it| {
+                    (PartKind::Rows, it, rows)
+                })
             }
         };
         let header = Header {
@@ -286,7 +288,7 @@ impl Export {
     }
 
     /// Reads the next rows of one table, and moves `at` past them. `None` after the last.
-    fn rows(&mut self, at: &mut Start) -> Result<Option<Vec<u8>>> {
+    fn rows(&mut self, at: &mut PartStart) -> Result<Option<Vec<u8>>> {
         let before = at.rows;
         while let Some(table) = self.tables.get(at.table) {
             let mut content = rows::begin(table);

@@ -7,7 +7,7 @@
 //! | 8 | `PYQLBAK` and the version, `1` |
 //! | 16 | the id of the backup |
 //! | 4 | the number of the part, from 0 |
-//! | 1 | its [`Kind`] |
+//! | 1 | its [`PartKind`] |
 //! | 8 | the number of rows in this part and all before it |
 //! | 4 | the length of the next field |
 //! | | the content, compressed by DEFLATE (RFC 1951) |
@@ -24,7 +24,7 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::msgpack;
-use pyql_catalog::Counters;
+use pyql_catalog::SequenceValues;
 use pyql_catalog::group::Format;
 use pyql_catalog::privilege::Privileges;
 use pyql_catalog::schema::Schema;
@@ -37,7 +37,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
-/// The state of the errors for backups that cannot be used.
+/// The SQLSTATE of the errors for backups that cannot be used.
 pub const DAMAGED: SqlState = SqlState::DATA_CORRUPTED;
 
 const MAGIC: &[u8; 8] = b"PYQLBAK1";
@@ -51,29 +51,29 @@ pub const PART_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Kind {
+pub enum PartKind {
     Head = b'H',
     Definitions = b'D',
     Rows = b'R',
     End = b'E',
 }
 
-/// The fields of a part that tell its place.
+/// The fields that identify a part: its backup and its position in it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Header {
     pub backup: Uuid,
     pub number: u32,
-    pub kind: Kind,
+    pub kind: PartKind,
     pub rows: u64,
 }
 
-/// A part whose checksum is right.
-pub struct Part<'a> {
+/// A part of a backup whose checksum was verified.
+pub struct BackupPart<'a> {
     pub header: Header,
     compressed: &'a [u8],
 }
 
-/// What a backup is of.
+/// The first part of a backup, which identifies the data cluster and the point in its log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Head {
     /// The format of the nodes that made it. Unlike other data, it may be older than
@@ -87,17 +87,19 @@ pub struct Head {
     pub owner: String,
     /// The backup has the effects of the log up to this entry.
     pub index: Index,
-    /// Its moment, in microseconds since 1970.
+    /// The time of the backup, in microseconds since 1970.
     pub time: i64,
     pub rows: u64,
-    /// Whether it leaves out tables that a database was bringing, to which the log refers.
-    pub lacks_arrivals: bool,
+    /// Whether the backup leaves out tables that were being imported, to which the log refers.
+    #[serde(rename = "lacks_arrivals")]
+    pub lacks_imports: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Definitions {
     pub schema: Arc<Schema>,
-    pub counters: Counters,
+    #[serde(rename = "counters")]
+    pub sequence_values: SequenceValues,
     /// The names of the roles that the schema names.
     pub roles: BTreeMap<UserId, String>,
     /// The defaults of ALTER DATABASE.
@@ -107,17 +109,22 @@ pub struct Definitions {
     pub granted: Vec<(String, Privileges)>,
 }
 
-impl Kind {
-    const ALL: [Kind; 4] = [Kind::Head, Kind::Definitions, Kind::Rows, Kind::End];
+impl PartKind {
+    const ALL: [PartKind; 4] = [
+        PartKind::Head,
+        PartKind::Definitions,
+        PartKind::Rows,
+        PartKind::End,
+    ];
 
     /// The maximum length of the content before compression. The definitions must fit in a
     /// log entry, and the text of a row may be several times as long as the row.
     fn bytes_max(self) -> usize {
         match self {
-            Kind::Head => 64 << 10,
-            Kind::Definitions => 7 << 20,
-            Kind::Rows => 64 << 20,
-            Kind::End => 0,
+            PartKind::Head => 64 << 10,
+            PartKind::Definitions => 7 << 20,
+            PartKind::Rows => 64 << 20,
+            PartKind::End => 0,
         }
     }
 }
@@ -158,7 +165,7 @@ impl Header {
         let backup = take(input)?;
         let number = take(input)?;
         let [kind] = take(input)?;
-        let kind = Kind::ALL.into_iter().find(|it| *it as u8 == kind);
+        let kind = PartKind::ALL.into_iter().find(|it| *it as u8 == kind);
         let header = Header {
             backup: Uuid::from_bytes(backup),
             number: u32::from_be_bytes(number),
@@ -172,8 +179,8 @@ impl Header {
     }
 }
 
-impl Part<'_> {
-    pub fn open(bytes: &[u8]) -> Result<Part<'_>> {
+impl BackupPart<'_> {
+    pub fn open(bytes: &[u8]) -> Result<BackupPart<'_>> {
         let (header, length) = Header::parse(bytes)?;
         let number = header.number;
         if bytes.len() != length {
@@ -184,7 +191,7 @@ impl Part<'_> {
             return Err(damaged(format!("part {number} has the wrong checksum")));
         }
         let compressed = &checked[HEADER_BYTES..];
-        Ok(Part { header, compressed })
+        Ok(BackupPart { header, compressed })
     }
 
     pub fn content(&self) -> Result<Vec<u8>> {
@@ -200,7 +207,7 @@ impl Part<'_> {
 
     pub fn head(&self) -> Result<Head> {
         match self.header.kind {
-            Kind::Head if self.header.number == 0 => self.decode(),
+            PartKind::Head if self.header.number == 0 => self.decode(),
             _ => Err(damaged("its first part is missing")),
         }
     }

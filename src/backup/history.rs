@@ -1,9 +1,9 @@
-//! Reads from the log what has happened to a data cluster after a backup.
+//! Reads a data cluster's log entries after a backup, for point-in-time recovery.
 
 use std::collections::BTreeSet;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::Counter;
+use pyql_catalog::SequenceValue;
 use pyql_endpoint::Delivery;
 use pyql_host::delivery::{DELIVERY_BYTES_MAX, delivery};
 use pyql_log::command::Command;
@@ -12,13 +12,13 @@ use pyql_types::id::{ClusterId, Index, ObjectId, TransactionId};
 
 use super::format::{Head, shown_time};
 
-/// The entries that lead from a backup to a later moment.
+/// The log entries between a backup and the time to which it is restored.
 pub(super) struct History {
     cluster: ClusterId,
-    /// The last entry of the data cluster up to that moment.
+    /// The last entry of the data cluster up to the target time.
     pub(super) end: Index,
-    /// The catalog forgets these when a data cluster is dropped.
-    voided: BTreeSet<(Index, TransactionId)>,
+    /// The skipped transactions, which the catalog forgets when a data cluster is dropped.
+    skipped: BTreeSet<(Index, TransactionId)>,
 }
 
 /// Fails with 55000 unless the log of this group leads from a backup to a moment. Returns
@@ -38,8 +38,8 @@ pub(super) fn check_reach(log: &Log, head: &Head, at: i64, now: i64) -> Result<I
         unreachable(format!("it is only {} on the leader", shown_time(now)))
     } else if head.group != log.group() || !is_in_log || head.index > state.applied {
         unreachable("the backup was not made from the log of this group of nodes")
-    } else if head.lacks_arrivals {
-        unreachable("the backup was made while a database was bringing tables")
+    } else if head.lacks_imports {
+        unreachable("the backup was made while tables were being imported")
     } else if is_unchanged {
         return Ok(state.applied);
     } else if head.index.0 + 1 < log.first_index().0 {
@@ -62,17 +62,17 @@ impl History {
         let mut history = History {
             cluster: head.cluster,
             end: head.index,
-            voided: BTreeSet::new(),
+            skipped: BTreeSet::new(),
         };
         let mut is_past = false;
         scan(log, head.index, log.state().applied, |entry| {
-            if let Some(Command::Void {
+            if let Some(Command::Skip {
                 index, transaction, ..
             }) = entry.command.as_deref()
             {
-                history.voided.insert((*index, *transaction));
+                history.skipped.insert((*index, *transaction));
             }
-            if !is_past && counters(entry, head.cluster).is_some() {
+            if !is_past && sequence_values(entry, head.cluster).is_some() {
                 is_past = entry.time.is_some_and(|it| it > at);
                 history.end = if is_past { history.end } else { entry.index };
             }
@@ -81,14 +81,14 @@ impl History {
         Ok(history)
     }
 
-    /// What a replica applies of an entry.
+    /// Converts a log entry to the delivery that a replica applies.
     pub(super) fn delivery(&self, log: &Log, mut entry: LogEntry) -> Option<Delivery> {
-        let is_voided = |id| self.voided.contains(&(entry.index, id));
+        let is_skipped = |id| self.skipped.contains(&(entry.index, id));
         match entry.command.as_deref()? {
-            Command::Schema(change) => entry.reverted |= is_voided(change.id),
+            Command::Schema(change) => entry.reverted |= is_skipped(change.id),
             Command::Batch(batch) => {
                 let ids = || batch.transactions.iter().map(|it| it.id);
-                entry.skip.extend(ids().filter(|id| is_voided(*id)));
+                entry.skip.extend(ids().filter(|id| is_skipped(*id)));
                 // Such a batch may be for another version of the schema.
                 if ids().all(|id| entry.skip.contains(&id)) {
                     return None;
@@ -131,10 +131,13 @@ pub(super) async fn scan(
 }
 
 /// The sequences that an entry moves; `None` unless it changes this data cluster.
-pub(super) fn counters(entry: &LogEntry, cluster: ClusterId) -> Option<&[(ObjectId, Counter)]> {
+pub(super) fn sequence_values(
+    entry: &LogEntry,
+    cluster: ClusterId,
+) -> Option<&[(ObjectId, SequenceValue)]> {
     match entry.command.as_deref()? {
-        Command::Batch(batch) if batch.cluster == cluster => Some(&batch.counters),
-        Command::Schema(change) if change.cluster == cluster => Some(&change.counters),
+        Command::Batch(batch) if batch.cluster == cluster => Some(&batch.sequence_values),
+        Command::Schema(change) if change.cluster == cluster => Some(&change.sequence_values),
         _ => None,
     }
 }

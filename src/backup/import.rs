@@ -1,35 +1,36 @@
-//! The steps of a restore: it receives the parts, applies the log if it is to, and loads.
+//! The steps of a restore: receiving the parts, replaying the log if a time was given, and loading
+//! the rows.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pyql_base::error::Result;
-use pyql_catalog::Counters;
-use pyql_manager::keeping::LogHold;
+use pyql_catalog::SequenceValues;
 use pyql_manager::restoring::restores_in;
+use pyql_manager::retention::LogHold;
 
 use super::check::checked;
-use super::format::{Definitions, Head, Kind, Part};
+use super::format::{BackupPart, Definitions, Head, PartKind};
 use super::history::{self, History, check_reach};
-use super::job::{Call, Calls, Job, no_job, wrong_call};
-use super::load::{Staged, load};
-use super::message::{Failure, Restore};
-use super::reader::Reader;
-use super::rights::{Target, check_new_owner, with_own_roles};
+use super::job::{Calls, Job, JobCall, no_job, wrong_call};
+use super::load::{StagedRestore, load};
+use super::message::{JobFailure, Restore};
+use super::privileges::{RestoreTarget, check_new_owner, with_own_roles};
+use super::reader::BackupReader;
 use super::stage::Stage;
 
-type Shared = Arc<Mutex<Stage>>;
+type SharedStage = Arc<Mutex<Stage>>;
 
 /// Answers the calls of a restore until it is done. If loading fails, it can be tried again.
 pub(super) async fn run(job: &Job, restore: &Restore, calls: &mut Calls) -> Result<()> {
-    Target::find(&job.dispatch.catalog(), &*job.user()?, restore)?;
+    RestoreTarget::find(&job.dispatch.catalog(), &*job.user()?, restore)?;
     let (stage, mut hold) = receive(job, restore, calls).await?;
     let mut staged = None;
     loop {
         let (call, reply) = job.next_call(calls).await.ok_or_else(no_job)?;
-        if !matches!(call, Call::Finish) {
+        if !matches!(call, JobCall::Finish) {
             // The last part may come twice.
-            let is_repeated = matches!(call, Call::Write(_));
+            let is_repeated = matches!(call, JobCall::Write(_));
             let _ = reply.send(is_repeated.then(Vec::new).ok_or_else(wrong_call));
             continue;
         }
@@ -42,7 +43,7 @@ pub(super) async fn run(job: &Job, restore: &Restore, calls: &mut Calls) -> Resu
         drop(hold.take());
         match load(job, restore, staged.insert(ready)).await {
             Ok(()) => return Ok(()),
-            Err(error) => job.update(|it| it.failure = Some(Failure::from(&error))),
+            Err(error) => job.update(|it| it.failure = Some(JobFailure::from(&error))),
         }
     }
 }
@@ -52,11 +53,11 @@ async fn receive(
     job: &Job,
     restore: &Restore,
     calls: &mut Calls,
-) -> Result<(Shared, Option<LogHold>)> {
-    let mut begun: Option<(Shared, Option<LogHold>)> = None;
+) -> Result<(SharedStage, Option<LogHold>)> {
+    let mut begun: Option<(SharedStage, Option<LogHold>)> = None;
     loop {
         let (call, reply) = job.next_call(calls).await.ok_or_else(no_job)?;
-        let Call::Write(bytes) = call else {
+        let JobCall::Write(bytes) = call else {
             let _ = reply.send(Err(wrong_call()));
             continue;
         };
@@ -69,7 +70,7 @@ async fn receive(
             job.update(|it| it.parts = last.number + 1);
         }
         let _ = reply.send(last.map(|_| Vec::new()).map_err(Clone::clone));
-        if last.is_ok_and(|it| it.kind == Kind::End) {
+        if last.is_ok_and(|it| it.kind == PartKind::End) {
             return added;
         } else {
             begun = Some(added?);
@@ -77,11 +78,18 @@ async fn receive(
     }
 }
 
-async fn begin(job: &Job, restore: &Restore, bytes: Vec<u8>) -> Result<(Shared, Option<LogHold>)> {
+async fn begin(
+    job: &Job,
+    restore: &Restore,
+    bytes: Vec<u8>,
+) -> Result<(SharedStage, Option<LogHold>)> {
     let dispatch = job.dispatch.clone();
     let limits = job.limits.clone();
     let stage = job.work(move || {
-        let reader = Reader::new(&Part::open(&bytes)?, dispatch.system().schema().clone())?;
+        let reader = BackupReader::new(
+            &BackupPart::open(&bytes)?,
+            dispatch.system().schema().clone(),
+        )?;
         Stage::new(
             reader,
             &restores_in(&dispatch.group.parts.space.directory),
@@ -101,10 +109,10 @@ async fn begin(job: &Job, restore: &Restore, bytes: Vec<u8>) -> Result<(Shared, 
 }
 
 /// Adds a part, unless it was received before.
-async fn add(job: &Job, restore: &Restore, stage: &Shared, bytes: Vec<u8>) -> Result<()> {
+async fn add(job: &Job, restore: &Restore, stage: &SharedStage, bytes: Vec<u8>) -> Result<()> {
     let own = stage.clone();
     let added = job.work(move || {
-        let part = Part::open(&bytes)?;
+        let part = BackupPart::open(&bytes)?;
         let mut stage = own.lock();
         let last = stage.reader.last;
         if part.header.backup != last.backup || part.header.number > last.number {
@@ -113,10 +121,10 @@ async fn add(job: &Job, restore: &Restore, stage: &Shared, bytes: Vec<u8>) -> Re
         Ok(part.header.kind)
     });
     // Refuse now what would be refused after all rows have come.
-    if added.await? == Kind::Definitions {
+    if added.await? == PartKind::Definitions {
         let catalog = job.dispatch.catalog();
         let user = job.user()?;
-        let owner = Target::find(&catalog, &user, restore)?.owner();
+        let owner = RestoreTarget::find(&catalog, &user, restore)?.owner();
         let stage = stage.lock();
         let definitions = stage.definitions()?;
         if restore.at.is_none() {
@@ -127,8 +135,8 @@ async fn add(job: &Job, restore: &Restore, stage: &Shared, bytes: Vec<u8>) -> Re
     Ok(())
 }
 
-/// Checks the rows, and brings them to the moment that is wanted.
-async fn complete(job: &Job, restore: &Restore, stage: &Shared) -> Result<Staged> {
+/// Checks the rows, and replays the log up to the requested time.
+async fn complete(job: &Job, restore: &Restore, stage: &SharedStage) -> Result<StagedRestore> {
     let own = stage.clone();
     job.work(move || own.lock().complete()).await?;
     let (head, mut definitions) = {
@@ -136,7 +144,7 @@ async fn complete(job: &Job, restore: &Restore, stage: &Shared) -> Result<Staged
         (stage.reader.head.clone(), stage.definitions()?.clone())
     };
     if let Some(at) = restore.at {
-        replay(job, stage, (&head, at), &mut definitions.counters).await?;
+        replay(job, stage, (&head, at), &mut definitions.sequence_values).await?;
     }
     let stage = stage.clone();
     let system = job.dispatch.system().schema().clone();
@@ -145,9 +153,9 @@ async fn complete(job: &Job, restore: &Restore, stage: &Shared) -> Result<Staged
         let schema = if source.schema.version == definitions.schema.version {
             definitions.schema.clone()
         } else {
-            checked(&source.schema.without_arrivals(), &system)?
+            checked(&source.schema.without_imports(), &system)?
         };
-        Staged::new(
+        StagedRestore::new(
             source,
             Definitions {
                 schema,
@@ -160,9 +168,9 @@ async fn complete(job: &Job, restore: &Restore, stage: &Shared) -> Result<Staged
 
 async fn replay(
     job: &Job,
-    stage: &Shared,
+    stage: &SharedStage,
     (head, at): (&Head, i64),
-    counters: &mut Counters,
+    sequence_values: &mut SequenceValues,
 ) -> Result<()> {
     let (log, told) = (
         &job.dispatch.group.log,
@@ -175,8 +183,8 @@ async fn replay(
     {
         let moved = entries
             .iter()
-            .filter_map(|it| history::counters(it, head.cluster));
-        counters.extend(moved.flatten().copied());
+            .filter_map(|it| history::sequence_values(it, head.cluster));
+        sequence_values.extend(moved.flatten().copied());
         let deliveries = entries
             .into_iter()
             .filter_map(|it| history.delivery(log, it));

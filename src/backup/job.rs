@@ -5,19 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pyql_auth::rights::is_admin;
+use pyql_auth::account::is_admin;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::Limits;
 use pyql_base::runtime::Instant;
 use pyql_catalog::User;
 use pyql_dispatch::Dispatch;
-use pyql_endpoint::Copied;
+use pyql_endpoint::CopyProgress;
 use pyql_types::id::UserId;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::message::{Failure, NO_JOB, Progress, Request, State};
+use super::message::{JobFailure, JobProgress, JobRequest, JobStatus, NO_JOB};
 
 /// A job that waits for its client ends after this time.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
@@ -28,7 +28,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(20);
 /// The maximum number of notes of a restore.
 const NOTES_MAX: usize = 100;
 
-pub enum Call {
+pub enum JobCall {
     /// Returns the part of a backup with this number.
     Read(u32),
     /// Adds a part to a restore.
@@ -38,19 +38,19 @@ pub enum Call {
 }
 
 pub(super) type Reply = oneshot::Sender<Result<Vec<u8>>>;
-pub(super) type Calls = mpsc::Receiver<(Call, Reply)>;
+pub(super) type Calls = mpsc::Receiver<(JobCall, Reply)>;
 
 pub struct Job {
     pub(super) id: Uuid,
     pub(super) user: UserId,
-    pub(super) request: Request,
+    pub(super) request: JobRequest,
     pub(super) dispatch: Arc<Dispatch>,
     pub(super) limits: Arc<Limits>,
     /// Ends the job at its next step.
     pub cancel: CancellationToken,
-    calls: mpsc::Sender<(Call, Reply)>,
+    calls: mpsc::Sender<(JobCall, Reply)>,
     /// The progress, and the counter of its phase.
-    progress: Mutex<(Progress, Arc<Copied>)>,
+    progress: Mutex<(JobProgress, Arc<CopyProgress>)>,
     /// The time of the client's last request.
     touched: Mutex<Instant>,
     touches: Notify,
@@ -61,7 +61,7 @@ impl Job {
         dispatch: &Arc<Dispatch>,
         user: &User,
         id: Uuid,
-        request: Request,
+        request: JobRequest,
     ) -> (Arc<Job>, Calls) {
         let cancel = dispatch.group.ended().child_token();
         let (sender, calls) = mpsc::channel(1);
@@ -70,9 +70,9 @@ impl Job {
         if is_admin(user) {
             limits.set(limits.statement_bytes(), None);
         }
-        let progress = Progress {
+        let progress = JobProgress {
             request: request.clone(),
-            state: State::Working,
+            state: JobStatus::Working,
             phase: "starting".to_owned(),
             unit: String::new(),
             done: 0,
@@ -96,20 +96,20 @@ impl Job {
         (Arc::new(job), calls)
     }
 
-    pub fn progress(&self) -> Progress {
+    pub fn progress(&self) -> JobProgress {
         let (mut progress, counter) = self.progress.lock().clone();
         (progress.done, progress.total) = counter.get();
         progress
     }
 
     /// Passes a call to the task of the job, and waits for the result.
-    pub async fn call(&self, call: Call) -> Result<Vec<u8>> {
+    pub async fn call(&self, call: JobCall) -> Result<Vec<u8>> {
         let (reply, result) = oneshot::channel();
         self.calls.send((call, reply)).await.map_err(|_| no_job())?;
         result.await.map_err(|_| no_job())?
     }
 
-    /// The user as the catalog has it now.
+    /// Returns the job's user as currently stored in the catalog.
     pub(super) fn user(&self) -> Result<Arc<User>> {
         let user = self.dispatch.catalog().users.get(&self.user).cloned();
         let state = SqlState::INVALID_AUTHORIZATION_SPECIFICATION;
@@ -128,7 +128,7 @@ impl Job {
     }
 
     pub(super) fn has_ended(&self) -> bool {
-        self.cancel.is_cancelled() || self.progress.lock().0.state == State::Ended
+        self.cancel.is_cancelled() || self.progress.lock().0.state == JobStatus::Ended
     }
 
     /// Fails if the client has gone.
@@ -148,25 +148,25 @@ impl Job {
     }
 
     /// Begins a phase of work, and returns its counter.
-    pub(super) fn begin(&self, phase: &str, unit: &str) -> Arc<Copied> {
+    pub(super) fn begin(&self, phase: &str, unit: &str) -> Arc<CopyProgress> {
         let (progress, counter) = &mut *self.progress.lock();
         (progress.phase, progress.unit) = (phase.to_owned(), unit.to_owned());
-        (progress.state, progress.failure) = (State::Working, None);
+        (progress.state, progress.failure) = (JobStatus::Working, None);
         *counter = Arc::default();
         counter.clone()
     }
 
-    pub(super) fn update(&self, change: impl FnOnce(&mut Progress)) {
+    pub(super) fn update(&self, change: impl FnOnce(&mut JobProgress)) {
         let progress = &mut self.progress.lock().0;
         change(progress);
         progress.notes.truncate(NOTES_MAX);
     }
 
     /// Waits for a call. `None` if the job is to end.
-    pub(super) async fn next_call(&self, calls: &mut Calls) -> Option<(Call, Reply)> {
+    pub(super) async fn next_call(&self, calls: &mut Calls) -> Option<(JobCall, Reply)> {
         self.update(|it| {
-            if it.state == State::Working {
-                it.state = State::Waiting;
+            if it.state == JobStatus::Working {
+                it.state = JobStatus::Waiting;
             }
         });
         loop {
@@ -181,8 +181,8 @@ impl Job {
     /// Records the result, and keeps it until the client ends the job.
     pub(super) async fn end(&self, result: Result<()>, calls: &mut Calls) {
         self.update(|it| {
-            it.state = State::Ended;
-            it.failure = result.as_ref().err().map(Failure::from);
+            it.state = JobStatus::Ended;
+            it.failure = result.as_ref().err().map(JobFailure::from);
         });
         while let Some((_, reply)) = self.next_call(calls).await {
             let _ = reply.send(result.clone().and(Err(wrong_call())));

@@ -26,9 +26,9 @@ mod import;
 pub mod job;
 mod load;
 pub mod message;
+mod privileges;
 pub mod reader;
 mod renumber;
-mod rights;
 mod rows;
 mod stage;
 
@@ -40,8 +40,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
-use pyql_auth::audit::{Entry, Outcome};
-use pyql_auth::rights::is_admin;
+use pyql_auth::account::is_admin;
+use pyql_auth::audit::{AuditEntry, AuditOutcome};
 use pyql_base::error::{Error, Result};
 use pyql_catalog::User;
 use pyql_dispatch::Dispatch;
@@ -49,14 +49,14 @@ use pyql_types::id::UserId;
 use uuid::Uuid;
 
 use job::{Job, no_job};
-use message::Request;
+use message::JobRequest;
 
 /// The maximum number of jobs of a user, and of all users, which does not hold back admins.
 /// Each has a copy on disk.
 const USER_JOBS_MAX: usize = 4;
 const JOBS_MAX: usize = 32;
 
-/// After this time without a client, a job gives way to a new one of its user.
+/// The time without a client after which a new job of the same user may replace a job.
 const YIELDS_AFTER: Duration = Duration::from_secs(10);
 
 type Jobs = HashMap<(UserId, Uuid), Arc<Job>>;
@@ -82,7 +82,7 @@ impl Backups {
         user: &User,
         client: Option<SocketAddr>,
         id: Uuid,
-        request: Request,
+        request: JobRequest,
     ) -> Result<Arc<Job>> {
         let key = (user.id, id);
         let mut jobs = self.jobs.lock();
@@ -99,7 +99,7 @@ impl Backups {
             entry.end_with(Some(&error));
             return Err(error);
         }
-        entry.pend(Outcome::Unknown);
+        entry.log_pending(AuditOutcome::Unknown);
         let (job, mut calls) = Job::new(&self.dispatch, user, id, request);
         jobs.insert(key, job.clone());
         let own = job.clone();
@@ -107,11 +107,11 @@ impl Backups {
         self.dispatch.group.spawn("backup or restore", async move {
             let work = async {
                 match &own.request {
-                    Request::Backup { cluster } => export::run(&own, cluster, &mut calls).await,
-                    Request::Restore(restore) => import::run(&own, restore, &mut calls).await,
+                    JobRequest::Backup { cluster } => export::run(&own, cluster, &mut calls).await,
+                    JobRequest::Restore(restore) => import::run(&own, restore, &mut calls).await,
                 }
             };
-            // The client must get an answer, and the job must give up its place.
+            // The client must get an answer, and the job must give up its slot.
             let ended = AssertUnwindSafe(work).catch_unwind().await;
             let ended = ended.unwrap_or_else(|_| Err(Error::internal("the job has failed")));
             entry.end_with(ended.as_ref().err());
@@ -129,13 +129,13 @@ impl Backups {
     }
 }
 
-fn audit_entry(user: &User, client: Option<SocketAddr>, request: &Request) -> Entry {
+fn audit_entry(user: &User, client: Option<SocketAddr>, request: &JobRequest) -> AuditEntry {
     let (action, cluster) = match request {
-        Request::Backup { cluster } => ("backup", cluster),
-        Request::Restore(restore) if restore.replace => ("restore in place", &restore.cluster),
-        Request::Restore(restore) => ("restore", &restore.cluster),
+        JobRequest::Backup { cluster } => ("backup", cluster),
+        JobRequest::Restore(restore) if restore.replace => ("restore in place", &restore.cluster),
+        JobRequest::Restore(restore) => ("restore", &restore.cluster),
     };
-    let mut entry = Entry::begin(action.to_owned(), Some(&user.name), client);
+    let mut entry = AuditEntry::begin(action.to_owned(), Some(&user.name), client);
     entry.database = Some(cluster.clone());
     entry
 }

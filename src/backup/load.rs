@@ -1,6 +1,6 @@
 //! Replaces the contents of a data cluster by one transaction.
 //!
-//! Its rows enter the log as pieces, while clients go on with the old tables. Only the last
+//! Its rows enter the log as chunks, while clients go on with the old tables. Only the last
 //! entry, which drops these and creates the new ones, makes writers wait.
 
 use std::sync::Arc;
@@ -9,20 +9,20 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::SchemaStep;
-use pyql_catalog::defaults::Sessions;
+use pyql_catalog::defaults::DefaultScope;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_catalog::{Cluster, Counter, EngineKind, ReplicaState};
+use pyql_catalog::{Cluster, EngineKind, ReplicaState, SequenceValue};
 use pyql_expression::context::constant_context;
-use pyql_leader::claim::{ClaimKey, Contended, Mode};
+use pyql_leader::chunks::{ENTRY_BYTES_MAX, abandon, log_chunk};
 use pyql_leader::cluster::DataCluster;
-use pyql_leader::order::{Content, Order};
-use pyql_leader::pieces::{ENTRY_BYTES_MAX, abandon, log_piece};
+use pyql_leader::lock::{Contended, LockKey, Mode};
+use pyql_leader::order::{CommitContent, CommitRequest};
 use pyql_leader::transaction::{OpenTransaction, ReadState, WaitLimits};
-use pyql_log::command::{Command, PieceList, SchemaEntry};
+use pyql_log::command::{ChunkList, Command, SchemaEntry};
 use pyql_manager::restoring::restoring_name;
 use pyql_parser::command::Isolation;
 use pyql_session::checked_default;
-use pyql_sqlite::transfer::Source;
+use pyql_sqlite::transfer::TransferSource;
 use pyql_types::Row;
 use pyql_types::id::{ClusterId, ObjectId};
 use pyql_types::value::estimated_bytes;
@@ -33,25 +33,25 @@ use super::check::rules_of;
 use super::format::Definitions;
 use super::job::Job;
 use super::message::Restore;
+use super::privileges::{RestoreTarget, access_notes, with_own_roles};
 use super::renumber::Renumbering;
-use super::rights::{Target, access_notes, with_own_roles};
 use super::rows::{failed, key_of};
 
 /// The time limit for waiting for a transaction that uses the old tables.
-const CLAIM_MAX: Duration = Duration::from_secs(60);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The checked contents of a restore.
-pub(super) struct Staged {
-    source: Arc<Mutex<Source>>,
+pub(super) struct StagedRestore {
+    source: Arc<Mutex<TransferSource>>,
     definitions: Definitions,
     rows: u64,
     /// The size of the file, with its indexes.
     bytes: u64,
 }
 
-impl Staged {
-    pub(super) fn new(source: Source, definitions: Definitions) -> Result<Staged> {
-        Ok(Staged {
+impl StagedRestore {
+    pub(super) fn new(source: TransferSource, definitions: Definitions) -> Result<StagedRestore> {
+        Ok(StagedRestore {
             rows: source.count(&definitions.schema).map_err(failed)?,
             bytes: source.bytes().map_err(failed)?,
             source: Arc::new(Mutex::new(source)),
@@ -61,12 +61,12 @@ impl Staged {
 }
 
 /// Loads the contents into the data cluster that is to have them. A new one gets its name last.
-pub(super) async fn load(job: &Job, restore: &Restore, staged: &Staged) -> Result<()> {
+pub(super) async fn load(job: &Job, restore: &Restore, staged: &StagedRestore) -> Result<()> {
     let dispatch = &job.dispatch;
     let admin = &dispatch.manager()?.admin;
     let catalog = dispatch.catalog();
     let user = job.user()?;
-    let target = Target::find(&catalog, &user, restore)?;
+    let target = RestoreTarget::find(&catalog, &user, restore)?;
     let (schema, mut notes) = with_own_roles(
         &staged.definitions,
         &catalog,
@@ -75,7 +75,7 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &Staged) -> Resul
     )?;
     let replace = |id| Box::pin(replace(job, (restore, &target), id, (staged, &schema)));
     match &target {
-        Target::Existing { id, .. } => {
+        RestoreTarget::Existing { id, .. } => {
             replace(*id).await?;
             notes.extend(
                 dispatch
@@ -85,7 +85,7 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &Staged) -> Resul
                     .flat_map(|it| replica_notes(it)),
             );
         }
-        Target::New { name, owner } => {
+        RestoreTarget::New { name, owner } => {
             let hidden = restoring_name(dispatch.runtime().random_u64());
             let filled = async {
                 let id = admin.create_cluster(&hidden, *owner, None).await?;
@@ -113,10 +113,10 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &Staged) -> Resul
     Ok(())
 }
 
-/// What the owner of joined databases should know after a restore in place.
+/// Returns the notes for the owner of joined databases after a restore in place.
 fn replica_notes(cluster: &Cluster) -> Vec<String> {
     let mut notes = Vec::new();
-    if cluster.replicas.values().any(|it| it.place.is_remote()) {
+    if cluster.replicas.values().any(|it| it.location.is_remote()) {
         notes.push("the tables in joined databases are new: privileges, indexes and views that you had added there must be created again".to_owned());
     }
     let behind = cluster
@@ -127,13 +127,13 @@ fn replica_notes(cluster: &Cluster) -> Vec<String> {
         format!(
             "replica {} ({}) is not in sync, and gets the rows when it is repaired",
             it.id,
-            it.place.engine().name()
+            it.location.engine().name()
         )
     }));
     notes
 }
 
-/// Returns notes on the settings that are left out.
+/// Restores the default settings, and returns notes on those that are left out.
 async fn set_defaults(job: &Job, id: ClusterId, definitions: &Definitions) -> Result<Vec<String>> {
     let mut notes = Vec::new();
     let cluster = Some(id);
@@ -141,7 +141,7 @@ async fn set_defaults(job: &Job, id: ClusterId, definitions: &Definitions) -> Re
         job.check_client()?;
         match checked_default(name, value) {
             Ok(change) => {
-                let sessions = Sessions {
+                let sessions = DefaultScope {
                     cluster,
                     user: None,
                 };
@@ -159,19 +159,19 @@ async fn set_defaults(job: &Job, id: ClusterId, definitions: &Definitions) -> Re
 
 async fn replace(
     job: &Job,
-    (restore, target): (&Restore, &Target),
+    (restore, target): (&Restore, &RestoreTarget),
     id: ClusterId,
-    (staged, schema): (&Staged, &Schema),
+    (staged, schema): (&StagedRestore, &Schema),
 ) -> Result<()> {
     let cluster = job.dispatch.clusters.get(id)?;
     let transaction = OpenTransaction::new(cluster.clone(), Isolation::ReadCommitted, false);
     let limits = WaitLimits {
         cancel: job.cancel.clone(),
-        lock_timeout: Some(CLAIM_MAX),
-        session: cluster.claims.new_owner(),
+        lock_timeout: Some(LOCK_TIMEOUT),
+        session: cluster.locks.new_owner(),
     };
-    let claim = |key| {
-        transaction.claim(
+    let lock = |key| {
+        transaction.lock(
             key,
             Mode::Update,
             ReadState::Fresh,
@@ -180,26 +180,26 @@ async fn replace(
         )
     };
     job.begin("waiting for other transactions", "");
-    claim(ClaimKey::schema()).await?;
+    lock(LockKey::schema()).await?;
     let old = cluster.definition()?.schema.clone();
     let ids = Renumbering::new(schema, &old)?;
     let mut entry = entry(&cluster, &old, &ids.schema(schema))?;
     let growth = growth(job, &cluster, staged).await?;
     let of = cluster.ids.next();
     let prepared = async {
-        let empty = PieceList {
+        let empty = ChunkList {
             of,
-            pieces: Vec::new(),
+            chunks: Vec::new(),
         };
-        let pieces = log_rows(job, &cluster, staged, &ids, empty).await?;
+        let chunks = log_rows(job, &cluster, staged, &ids, empty).await?;
         job.begin("waiting for other transactions", "");
         for table in old.tables.keys() {
-            claim(ClaimKey::table(*table)).await?;
+            lock(LockKey::table(*table)).await?;
         }
         job.confirm_client().await?;
-        // Rights and names may have changed in the meantime.
-        if Target::find(&job.dispatch.catalog(), &*job.user()?, restore)? == *target {
-            Ok(pieces)
+        // Privileges and names may have changed in the meantime.
+        if RestoreTarget::find(&job.dispatch.catalog(), &*job.user()?, restore)? == *target {
+            Ok(chunks)
         } else {
             Err(Error::unavailable(
                 "the data cluster was changed during the restore",
@@ -207,7 +207,7 @@ async fn replace(
         }
     };
     match prepared.await {
-        Ok(pieces) => entry.pieces = Some(pieces).filter(|it| !it.pieces.is_empty()),
+        Ok(chunks) => entry.chunks = Some(chunks).filter(|it| !it.chunks.is_empty()),
         Err(error) => {
             abandon(&cluster.log, of).await;
             return Err(error);
@@ -216,25 +216,25 @@ async fn replace(
     job.begin("applying on the replicas", "");
     // The log remembers ids only for a limited number of entries.
     entry.id = cluster.ids.next();
-    let tables_in_pieces = schema.tables.keys().map(|it| ids.table(*it)).collect();
-    let order = Order {
+    let tables_in_chunks = schema.tables.keys().map(|it| ids.table(*it)).collect();
+    let order = CommitRequest {
         id: entry.id,
-        content: Content::Schema {
+        content: CommitContent::Schema {
             entry: Box::new(entry),
-            tables_in_pieces,
+            tables_in_chunks,
         },
         growth,
         user: None,
         schema: old,
         read: None,
-        counters: counters(&staged.definitions, &ids),
-        receipt: None,
+        sequence_values: sequence_values(&staged.definitions, &ids),
+        idempotency_record: None,
     };
     transaction.commit_order(order, &job.cancel).await
 }
 
 /// The bytes that a restore adds to a data cluster. Fails with 53400 if its owner lacks the room.
-async fn growth(job: &Job, cluster: &DataCluster, staged: &Staged) -> Result<u64> {
+async fn growth(job: &Job, cluster: &DataCluster, staged: &StagedRestore) -> Result<u64> {
     // The last measurement may be a second old.
     job.dispatch.manager()?.budgets.measure_storage().await;
     let storage = &cluster.sequencer.storage;
@@ -245,10 +245,10 @@ async fn growth(job: &Job, cluster: &DataCluster, staged: &Staged) -> Result<u64
     storage.check(growth).map(|()| growth)
 }
 
-/// The entry that turns one schema into another, without its pieces.
+/// The entry that turns one schema into another, without its chunks.
 fn entry(cluster: &DataCluster, old: &Schema, new: &Schema) -> Result<SchemaEntry> {
-    if !old.arrivals.is_empty() {
-        let message = "cannot restore in place while a database brings tables";
+    if !old.imports.is_empty() {
+        let message = "cannot restore in place while tables are being imported";
         let hint = "Wait for the join. If it was interrupted, pyql.remove ends it.";
         return Err(Error::new(SqlState::OBJECT_IN_USE, message).hint(hint));
     }
@@ -262,37 +262,37 @@ fn entry(cluster: &DataCluster, old: &Schema, new: &Schema) -> Result<SchemaEntr
             changes: after_rows(new),
             ..SchemaStep::default()
         }],
-        pieces: None,
-        counters: Vec::new(),
+        chunks: None,
+        sequence_values: Vec::new(),
         settled: None,
-        receipts: Vec::new(),
+        idempotency_records: Vec::new(),
     };
     // Changes that do not apply are refused before any rows are loaded.
     old.apply(&entry.all_changes())?;
     Ok(entry)
 }
 
-fn counters(definitions: &Definitions, ids: &Renumbering) -> Vec<(ObjectId, Counter)> {
-    let counter = |it| definitions.counters.get(it).copied();
+fn sequence_values(definitions: &Definitions, ids: &Renumbering) -> Vec<(ObjectId, SequenceValue)> {
+    let sequence_value = |it| definitions.sequence_values.get(it).copied();
     let sequences = definitions.schema.sequences.iter();
     sequences
         .map(|(id, it)| {
             (
                 ids.object(*id),
-                counter(id).unwrap_or(Counter::before_first(it)),
+                sequence_value(id).unwrap_or(SequenceValue::before_first(it)),
             )
         })
         .collect()
 }
 
-/// Logs all rows as pieces, and adds these to a list.
+/// Logs all rows as chunks, and adds these to a list.
 async fn log_rows(
     job: &Job,
     cluster: &DataCluster,
-    staged: &Staged,
+    staged: &StagedRestore,
     ids: &Renumbering,
-    mut list: PieceList,
-) -> Result<PieceList> {
+    mut list: ChunkList,
+) -> Result<ChunkList> {
     let told = job.begin("loading", "rows");
     let mut done = 0;
     let definition = cluster.definition()?;
@@ -313,8 +313,8 @@ async fn log_rows(
                 let size = estimated_bytes(&row);
                 if bytes > 0 && bytes + size > ENTRY_BYTES_MAX {
                     job.check_client()?;
-                    list.pieces
-                        .push(log_piece(&cluster.log, cluster.id, list.of, &writes).await?);
+                    list.chunks
+                        .push(log_chunk(&cluster.log, cluster.id, list.of, &writes).await?);
                     (writes, bytes) = (Vec::new(), 0);
                 }
                 bytes += size;
@@ -330,8 +330,8 @@ async fn log_rows(
         }
     }
     if !writes.is_empty() {
-        list.pieces
-            .push(log_piece(&cluster.log, cluster.id, list.of, &writes).await?);
+        list.chunks
+            .push(log_chunk(&cluster.log, cluster.id, list.of, &writes).await?);
     }
     Ok(list)
 }
@@ -339,7 +339,7 @@ async fn log_rows(
 /// Reads the rows after a key. Fails if a database of a replica could not index one.
 async fn page(
     job: &Job,
-    staged: &Staged,
+    staged: &StagedRestore,
     table: &Arc<Table>,
     after: Option<Row>,
     has_entry_limit: bool,

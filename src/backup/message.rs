@@ -1,14 +1,14 @@
-//! What clients and the leader tell each other about backups and restores, as JSON.
+//! The JSON messages about backups and restores between clients and the leader.
 
 use pyql_base::error::{Error, SqlState};
 use serde::{Deserialize, Serialize};
 
-/// The state of the error for a job that the leader does not have, or no longer has.
+/// The SQLSTATE of the error for a job that the leader does not have, or no longer has.
 pub const NO_JOB: SqlState = SqlState::UNDEFINED_FILE;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub enum Request {
+pub enum JobRequest {
     Backup { cluster: String },
     Restore(Restore),
 }
@@ -18,19 +18,19 @@ pub enum Request {
 pub struct Restore {
     /// The data cluster that gets the contents of the backup: `name` or `owner/name`.
     pub cluster: String,
-    /// Whether it may exist.
+    /// Whether an existing data cluster of that name may be replaced.
     pub replace: bool,
-    /// Whether its owner gets all objects, and missing roles are left out.
+    /// Whether the data cluster's owner gets all objects, and missing roles are left out.
     pub no_owner: bool,
     /// The moment up to which the log is applied, in microseconds since 1970.
     pub at: Option<i64>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Progress {
-    pub request: Request,
-    pub state: State,
-    /// What the job does, and how many of which things it has done.
+pub struct JobProgress {
+    pub request: JobRequest,
+    pub state: JobStatus,
+    /// The current phase of the job, to which the progress counters refer.
     pub phase: String,
     pub unit: String,
     pub done: u64,
@@ -38,37 +38,37 @@ pub struct Progress {
     /// The number of parts that a restore has received.
     pub parts: u32,
     /// Why the job has ended, or why a restore could not finish and waits again.
-    pub failure: Option<Failure>,
+    pub failure: Option<JobFailure>,
     /// Warnings about a backup, or what a restore has left out.
     pub notes: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum State {
+pub enum JobStatus {
     Working,
-    /// It waits for a call of its client.
+    /// The job waits for a call of its client.
     Waiting,
     Ended,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Failure {
+pub struct JobFailure {
     pub code: String,
     pub error: String,
     pub hint: Option<String>,
 }
 
-impl Progress {
+impl JobProgress {
     pub fn is_waiting(&self) -> bool {
-        self.state == State::Waiting
+        self.state == JobStatus::Waiting
     }
 }
 
-impl From<&Error> for Failure {
-    fn from(error: &Error) -> Failure {
+impl From<&Error> for JobFailure {
+    fn from(error: &Error) -> JobFailure {
         let report = error.report();
-        Failure {
+        JobFailure {
             code: error.state().as_str().to_owned(),
             error: match &report.detail {
                 Some(detail) => format!("{}: {detail}", report.message),
@@ -79,8 +79,8 @@ impl From<&Error> for Failure {
     }
 }
 
-impl From<Failure> for Error {
-    fn from(failure: Failure) -> Error {
+impl From<JobFailure> for Error {
+    fn from(failure: JobFailure) -> Error {
         let code = failure.code.as_bytes().try_into();
         let error = Error::new(
             code.map_or(SqlState::INTERNAL_ERROR, SqlState),

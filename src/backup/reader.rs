@@ -8,10 +8,10 @@ use pyql_catalog::schema::Schema;
 use uuid::Uuid;
 
 use super::check::checked;
-use super::format::{Definitions, Head, Header, Kind, Part, damaged};
-use super::rows::{self, Add};
+use super::format::{BackupPart, Definitions, Head, Header, PartKind, damaged};
+use super::rows::{self, RowSink};
 
-pub struct Reader {
+pub struct BackupReader {
     pub head: Head,
     /// `None` before the second part.
     pub definitions: Option<Definitions>,
@@ -21,15 +21,15 @@ pub struct Reader {
     system: Arc<Schema>,
 }
 
-impl Reader {
-    /// Begins with the first part.
-    pub fn new(part: &Part<'_>, system: Arc<Schema>) -> Result<Reader> {
+impl BackupReader {
+    /// Creates a reader from the first part of a backup.
+    pub fn new(part: &BackupPart<'_>, system: Arc<Schema>) -> Result<BackupReader> {
         let head = part.head()?;
         if head.format > Format::own() {
             let message = "the backup was made by a later version of pyql";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        Ok(Reader {
+        Ok(BackupReader {
             head,
             definitions: None,
             last: Header {
@@ -45,11 +45,11 @@ impl Reader {
     }
 
     pub fn is_complete(&self) -> bool {
-        self.last.kind == Kind::End
+        self.last.kind == PartKind::End
     }
 
     /// Reads the next part, and passes its rows on.
-    pub fn read(&mut self, part: &Part<'_>, add: Add<'_>) -> Result<()> {
+    pub fn read(&mut self, part: &BackupPart<'_>, add: RowSink<'_>) -> Result<()> {
         let header = part.header;
         let number = self.last.number.saturating_add(1);
         if header.backup != self.backup() {
@@ -62,14 +62,14 @@ impl Reader {
             )));
         }
         let rows = match (header.kind, &self.definitions) {
-            (Kind::Definitions, None) => {
+            (PartKind::Definitions, None) => {
                 let mut definitions: Definitions = part.decode()?;
                 definitions.schema = checked(&definitions.schema, &self.system)?;
                 self.definitions = Some(definitions);
                 0
             }
-            (Kind::Rows, Some(it)) => rows::read(&part.content()?, &it.schema, add)?,
-            (Kind::End, Some(_)) if self.last.rows == self.head.rows => 0,
+            (PartKind::Rows, Some(it)) => rows::read(&part.content()?, &it.schema, add)?,
+            (PartKind::End, Some(_)) if self.last.rows == self.head.rows => 0,
             _ => {
                 return Err(damaged(format!(
                     "part {number} is not of the expected kind"

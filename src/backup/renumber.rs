@@ -8,9 +8,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::object_privileges::ObjectPrivileges;
 use pyql_catalog::partition::Partitioning;
 use pyql_catalog::properties::Properties;
-use pyql_catalog::rights::Rights;
 use pyql_catalog::routine::Routine;
 use pyql_catalog::schema::{CommentTarget, PrimaryKey, Schema, Sequence, Table, View, ViewKind};
 use pyql_types::id::{ColumnId, ObjectId, TableId};
@@ -87,10 +87,10 @@ impl Renumbering {
             }),
             comments: map(&old.comments, target, String::clone),
             properties: map(&old.properties, target, |it| self.properties(it)),
-            rights: map(
-                &old.rights,
+            privileges: map(
+                &old.privileges,
                 |it| self.oid(*it),
-                |it| Arc::new(self.rights(it)),
+                |it| Arc::new(self.privileges(it)),
             ),
             authors: map(&old.authors, |oid| self.oid(*oid), Clone::clone),
             ..old
@@ -190,14 +190,14 @@ impl Renumbering {
         }
     }
 
-    fn rights(&self, old: &Arc<Rights>) -> Rights {
-        let mut rights = owned(old);
-        for policy in &mut rights.policies {
+    fn privileges(&self, old: &Arc<ObjectPrivileges>) -> ObjectPrivileges {
+        let mut privileges = owned(old);
+        for policy in &mut privileges.policies {
             for condition in policy.using.iter_mut().chain(&mut policy.check) {
                 self.dependencies(&mut condition.uses, &mut condition.types);
             }
         }
-        rights
+        privileges
     }
 }
 

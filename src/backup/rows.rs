@@ -21,7 +21,7 @@ const NULL: u32 = u32::MAX;
 const ROW_BYTES_MAX: usize = 256 << 20;
 
 /// Receives some rows of a table.
-pub(super) type Add<'a> = &'a mut dyn FnMut(&Table, &[Row]) -> Result<()>;
+pub(super) type RowSink<'a> = &'a mut dyn FnMut(&Table, &[Row]) -> Result<()>;
 
 /// The content of a part before its first row.
 pub(super) fn begin(table: &Table) -> Vec<u8> {
@@ -48,7 +48,7 @@ pub(super) fn append(table: &Table, rows: &[Row], content: &mut Vec<u8>) {
 }
 
 /// Passes the rows of a part on, a page at a time, and returns their number.
-pub(super) fn read(mut content: &[u8], schema: &Schema, add: Add<'_>) -> Result<u64> {
+pub(super) fn read(mut content: &[u8], schema: &Schema, add: RowSink<'_>) -> Result<u64> {
     let table = schema.table(TableId(u32::from_be_bytes(take(&mut content)?)));
     let table = table.ok_or_else(|| damaged("it has rows of an unknown table"))?;
     let mut page = Vec::new();
@@ -98,8 +98,8 @@ fn take_row(input: &mut &[u8], table: &Table) -> Result<Row> {
 
 /// The primary key of a row.
 pub(super) fn key_of(table: &Table, row: &Row) -> Row {
-    let places = table.key_positions().into_iter();
-    places.map(|at| row[at].clone()).collect()
+    let positions = table.key_positions().into_iter();
+    positions.map(|at| row[at].clone()).collect()
 }
 
 /// The error for a file with rows that cannot be read or written.

@@ -1,7 +1,7 @@
 //! Collects the rows of a restore in a file like that of a replica.
 //!
-//! So they are known to satisfy their keys before any of them enters the log, and log entries
-//! can be applied to them by the code that applies them to replicas.
+//! This proves that they satisfy their keys before any of them enters the log, and log entries can
+//! be applied to them by the code that applies them to replicas.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,24 +10,24 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{Limits, TemporaryFile};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Table;
-use pyql_endpoint::{Delivery, portion};
+use pyql_endpoint::{Delivery, apply_batch};
 use pyql_sqlite::StorageError;
 use pyql_sqlite::position::LogPosition;
-use pyql_sqlite::transfer::{Builder, Source};
-use pyql_sqlite::writer::{Portion, Writer};
+use pyql_sqlite::transfer::{CopyBuilder, TransferSource};
+use pyql_sqlite::writer::{ApplyBatch, Writer};
 use pyql_types::Row;
 use pyql_types::id::{Index, Term};
 
-use super::format::{Definitions, Kind, Part, damaged};
+use super::format::{BackupPart, Definitions, PartKind, damaged};
 use super::job::wrong_call;
-use super::reader::Reader;
+use super::reader::BackupReader;
 use super::rows::failed;
 
 pub(super) struct Stage {
-    pub(super) reader: Reader,
-    /// From the definitions to the last row.
-    builder: Option<Builder>,
-    /// While log entries are applied.
+    pub(super) reader: BackupReader,
+    /// Builds the file; set from the definitions until the last row.
+    builder: Option<CopyBuilder>,
+    /// The file's writer; set while log entries are applied.
     writer: Option<Writer>,
     size: TemporaryFile,
     directory: Directory,
@@ -46,7 +46,7 @@ impl Drop for Directory {
 impl Stage {
     /// Creates a directory of its own in `parent`.
     pub(super) fn new(
-        reader: Reader,
+        reader: BackupReader,
         parent: &Path,
         runtime: &Runtime,
         limits: &Arc<Limits>,
@@ -71,8 +71,8 @@ impl Stage {
         self.reader.definitions.as_ref().ok_or_else(wrong_call)
     }
 
-    /// Adds the next part. After an error the stage is useless.
-    pub(super) fn add(&mut self, part: &Part<'_>) -> Result<()> {
+    /// Adds the next part. After an error the stage cannot be used any more.
+    pub(super) fn add(&mut self, part: &BackupPart<'_>) -> Result<()> {
         let path = self.path();
         let disk = self.directory.1.disk();
         let builder = &mut self.builder;
@@ -82,14 +82,14 @@ impl Stage {
             builder.add(table, rows).map_err(refused)?;
             size.resize(disk.length(&path).unwrap_or(0))
         })?;
-        if part.header.kind == Kind::Definitions {
+        if part.header.kind == PartKind::Definitions {
             let schema = &self.definitions()?.schema;
             let position = LogPosition {
                 applied: self.reader.head.index,
                 schema: schema.version,
                 ..LogPosition::default()
             };
-            self.builder = Some(Builder::create(&path, &position, schema).map_err(refused)?);
+            self.builder = Some(CopyBuilder::create(&path, &position, schema).map_err(refused)?);
         }
         Ok(())
     }
@@ -113,13 +113,13 @@ impl Stage {
             None => Writer::open(&self.path(), Index(0)).map_err(failed)?,
         };
         let writer = self.writer.insert(writer);
-        let portion = Portion {
+        let batch = ApplyBatch {
             term: Term(0),
-            after: writer.standing().applied,
+            after: writer.log_position().applied,
             upto,
-            entries: entries.iter().map(portion::entry).collect(),
+            entries: entries.iter().map(apply_batch::entry).collect(),
         };
-        writer.apply(&portion, &mut |_| {}).map_err(|error| {
+        writer.apply(&batch, &mut |_| {}).map_err(|error| {
             let message = format!("the log cannot be applied to the backup: {error}");
             Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
         })?;
@@ -127,13 +127,13 @@ impl Stage {
     }
 
     /// Opens the complete file for reading.
-    pub(super) fn open(&mut self) -> Result<Source> {
+    pub(super) fn open(&mut self) -> Result<TransferSource> {
         self.writer = None;
-        Source::open(&self.path()).map_err(failed)
+        TransferSource::open(&self.path()).map_err(failed)
     }
 }
 
-/// The file refuses rows that violate a key, and some definitions.
+/// Converts the file's refusal of a definition, or of rows that violate a key.
 fn refused(error: StorageError) -> Error {
     Error::of_engine(
         SqlState::DATA_EXCEPTION,

@@ -270,11 +270,11 @@ impl Kind {
 /// An error for a client. It is as small as a pointer, which keeps results
 /// small.
 #[derive(Clone)]
-pub struct Error(Box<Report>);
+pub struct Error(Box<ErrorFields>);
 
 /// The fields of an error, named as in PostgreSQL.
 #[derive(Clone)]
-pub struct Report {
+pub struct ErrorFields {
     pub state: SqlState,
     pub message: String,
     pub detail: Option<String>,
@@ -311,7 +311,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
     pub fn new(state: SqlState, message: impl Into<String>) -> Error {
-        Error(Box::new(Report {
+        Error(Box::new(ErrorFields {
             state,
             message: message.into(),
             detail: None,
@@ -342,7 +342,7 @@ impl Error {
         Error::new(SqlState::INTERNAL_ERROR, message)
     }
 
-    /// The error for a failure of an engine. Its own text may name files, hosts and the SQL that
+    /// The error for a failure of an engine. The engine's text may name files, hosts and SQL that
     /// it was sent, so `cause` goes only to the log, and the client gets a constant message.
     pub fn of_engine(state: SqlState, message: &'static str, cause: impl fmt::Display) -> Error {
         tracing::warn!(%state, %cause, "{message}");
@@ -364,7 +364,7 @@ impl Error {
         Error::new(SqlState::CANNOT_CONNECT_NOW, message)
     }
 
-    /// 57P01, for a session that cannot continue at another leader.
+    /// The error 57P01, for a session that cannot continue at another leader.
     pub fn session_lost() -> Error {
         Error::new(
             SqlState::ADMIN_SHUTDOWN,
@@ -372,7 +372,7 @@ impl Error {
         )
     }
 
-    /// 08007, for a request that has taken effect but cannot be answered by another leader.
+    /// The error 08007, for a request that has taken effect but that a new leader cannot answer.
     pub fn lost_answer() -> Error {
         Error::new(
             SqlState::OUTCOME_UNKNOWN,
@@ -380,7 +380,7 @@ impl Error {
         )
     }
 
-    /// 0A000, with which drivers learn that they must prepare a statement again.
+    /// The error 0A000, from which drivers learn that they must prepare a statement again.
     pub fn changed_result() -> Error {
         let message = "cached plan must not change result type";
         Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).caused_by(ErrorCause::ChangedResult)
@@ -492,7 +492,7 @@ impl Error {
         self.0.cause == Some(cause)
     }
 
-    pub fn report(&self) -> &Report {
+    pub fn report(&self) -> &ErrorFields {
         &self.0
     }
 

@@ -1,6 +1,6 @@
 //! What every other crate uses: the one [`error`] type, the [`limits`] on memory and work,
-//! [`metrics`], [`msgpack`], [`tls`], and the [`runtime`] through which all code gets its clock, randomness,
-//! disk and tasks.
+//! [`metrics`], [`msgpack`], [`tls`], and the [`runtime`] through which all code gets its clock,
+//! randomness, disk and tasks.
 //!
 //! It knows nothing of SQL, data clusters or nodes.
 //!

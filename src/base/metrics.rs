@@ -29,7 +29,7 @@ impl Timing {
         self.record_times(took, 1);
     }
 
-    /// Records a sample that stands for so many events.
+    /// Records a sample that represents `times` events.
     pub fn record_times(&self, took: Duration, times: u32) {
         let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         let bucket = BOUNDS.partition_point(|bound| bound * 1000 < nanos);
@@ -38,7 +38,7 @@ impl Timing {
             .fetch_add(nanos.saturating_mul(times.into()), Ordering::Relaxed);
     }
 
-    /// Returns the upper bound of each bucket in seconds, and the events in it alone.
+    /// Returns the upper bound of each bucket in seconds, and its count, which is not cumulative.
     pub fn buckets(&self) -> impl Iterator<Item = (f64, u64)> {
         let bounds = BOUNDS.map(|micros| micros as f64 / 1e6);
         let counts = self
@@ -89,7 +89,7 @@ pub struct Metrics {
     pub sql_errors: DashMap<&'static str, u64>,
     /// The responses to REST clients with a status of 4xx, and of 5xx.
     pub http_errors: [AtomicU64; 2],
-    /// When the certificate of `--tls-cert` ends, in microseconds since 1970.
+    /// When the certificate of `--tls-cert` expires, in microseconds since 1970.
     pub certificate_ends: parking_lot::Mutex<Option<i64>>,
 }
 

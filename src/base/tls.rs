@@ -45,7 +45,7 @@ pub enum TlsError {
     Use(#[from] rustls::Error),
 }
 
-/// What the flags say about the TLS of clients.
+/// The command-line options for TLS on the ports for clients.
 #[derive(Clone, Debug, Default)]
 pub struct TlsConfig {
     /// The files of the certificate and its key. Without them, a certificate is generated.
@@ -91,12 +91,12 @@ impl ListenerTls {
         self.config.is_required
     }
 
-    /// The scheme of the URLs that clients are told.
+    /// The scheme of the URLs that are given to clients.
     pub fn scheme(&self) -> &'static str {
         if self.is_required() { "https" } else { "http" }
     }
 
-    /// When the certificate ends, in microseconds since 1970. `None` if it was generated.
+    /// When the certificate expires, in microseconds since 1970. `None` if it was generated.
     pub fn ends(&self) -> Option<i64> {
         self.config.files.as_ref().and(self.current.load().ends)
     }

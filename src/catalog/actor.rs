@@ -1,7 +1,8 @@
-//! The role with whose rights a statement runs, and what it may do in its data cluster.
+//! The role with whose privileges a statement runs, and the privileges that it has in its data
+//! cluster.
 //!
-//! The users with whom the data cluster is shared have the privileges of its owner. An admin
-//! among these is a superuser in it; any other admin has what was granted, like everybody.
+//! The users with whom the data cluster is shared have the privileges of its owner. An admin among
+//! these is a superuser in it; any other admin has what was granted, like everybody.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
@@ -16,7 +17,7 @@ use super::{Catalog, Cluster, User, UserKind};
 
 type Users = BTreeMap<UserId, Arc<User>>;
 
-/// The part of the catalog on which rights in one data cluster depend.
+/// The part of the catalog on which privileges in one data cluster depend.
 #[derive(Debug)]
 pub struct Roles {
     pub users: Arc<Users>,
@@ -28,20 +29,21 @@ pub struct Roles {
 #[derive(Clone, Debug)]
 pub struct Actor {
     pub roles: Arc<Roles>,
-    /// `None` for the system itself, and for one who has no rights.
+    /// The user of the role; `None` for the system itself and for an actor without privileges.
     pub user: Option<Arc<User>>,
     pub name: Arc<str>,
-    /// The user who has logged in, whose share of the node's resources it uses.
+    /// The user who has logged in, to whom the use of the node's resources is charged.
     pub login: Arc<str>,
-    /// The setting `row_security`. If it is off, a statement fails instead of losing rows.
+    /// The setting `row_security`. If it is off, a statement fails instead of having rows filtered
+    /// out.
     pub filters_rows: bool,
     pub is_superuser: bool,
-    /// The roles whose privileges it has, itself first.
+    /// The roles whose privileges the actor has, its own first.
     held: Vec<Role>,
 }
 
-/// A user and the roles of which it is a member, directly or not, the nearest first. With
-/// `inherited`, only those whose privileges it has without SET ROLE.
+/// Returns a user and the roles of which it is a direct or indirect member, the nearest first.
+/// With `inherited`, only the roles whose privileges it has without SET ROLE.
 pub fn memberships(users: &Users, user: UserId, inherited: bool) -> Vec<UserId> {
     let mut found = vec![user];
     let mut seen = BTreeSet::from([user]);
@@ -57,7 +59,8 @@ pub fn memberships(users: &Users, user: UserId, inherited: bool) -> Vec<UserId> 
 }
 
 impl Roles {
-    /// Those for the session of a user. The system cluster has no objects, and counts as its own.
+    /// Returns the roles for a user's session in a data cluster. The system cluster has no
+    /// objects, and counts as owned by that user.
     pub fn of(catalog: &Catalog, cluster: ClusterId, user: UserId) -> Arc<Roles> {
         let cluster = catalog.cluster(cluster);
         Arc::new(Roles {
@@ -85,7 +88,7 @@ impl Roles {
         owner.unwrap_or(Role::User(self.owner))
     }
 
-    /// The inverse of [`Roles::owning`].
+    /// Returns the stored form of an owner; the inverse of [`Roles::owning`].
     pub fn as_owner(&self, role: Role) -> Option<Role> {
         Some(role).filter(|it| *it != Role::User(self.owner))
     }
@@ -143,7 +146,7 @@ impl Actor {
         }
     }
 
-    /// One who has no rights, not even those of PUBLIC.
+    /// Creates an actor without privileges, not even those of PUBLIC.
     pub fn nobody(roles: &Arc<Roles>, name: &str) -> Actor {
         Actor {
             name: Arc::from(name),
@@ -152,12 +155,12 @@ impl Actor {
         }
     }
 
-    /// Whether it has the privileges of the data cluster's owner.
+    /// Whether the actor has the privileges of the data cluster's owner.
     pub fn is_database_owner(&self) -> bool {
         self.is_superuser || self.held.contains(&Role::DatabaseOwner)
     }
 
-    /// The system itself, which may do everything.
+    /// Returns the actor for the system itself, which may do everything.
     pub fn system() -> Arc<Actor> {
         static SYSTEM: LazyLock<Arc<Actor>> = LazyLock::new(|| {
             let nil = uuid::Uuid::nil();
@@ -167,7 +170,7 @@ impl Actor {
         SYSTEM.clone()
     }
 
-    /// The system under the names of this one.
+    /// Returns an actor with this one's names and all privileges.
     pub fn unlimited(&self) -> Actor {
         Actor {
             user: None,
@@ -177,7 +180,8 @@ impl Actor {
         }
     }
 
-    /// The owner of a view or routine, with whose rights it runs.
+    /// Returns the actor for the owner of a view or routine, with whose privileges the object
+    /// runs.
     pub fn owner_of(self: &Arc<Self>, schema: &Schema, oid: u32) -> Arc<Actor> {
         let owner = self.roles.owning(schema.owner_of(oid));
         if self.role() == Some(owner) || self.is_system() {
@@ -198,24 +202,24 @@ impl Actor {
         self.held.first().copied()
     }
 
-    /// The roles whose privileges it has, itself first.
+    /// Returns the roles whose privileges the actor has, its own first.
     pub fn held(&self) -> &[Role] {
         &self.held
     }
 
-    /// Whether it has the privileges of a role.
+    /// Whether the actor has the privileges of a role.
     pub fn acts_as(&self, role: Role) -> bool {
         self.is_superuser || self.held.contains(&role)
     }
 
-    /// Whether it may take on a role by SET ROLE.
+    /// Whether the actor may switch to a role with SET ROLE.
     pub fn is_member_of(&self, role: UserId) -> bool {
         let mut own = self.user.iter();
         self.is_superuser
             || own.any(|it| memberships(&self.roles.users, it.id, false).contains(&role))
     }
 
-    /// Whether it may grant a role to others.
+    /// Whether the actor may grant a role to others.
     pub fn administers(&self, role: &User) -> bool {
         let users = &self.roles.users;
         let has_option = |id: &UserId| {
@@ -233,7 +237,7 @@ impl Actor {
         self.acts_as(self.roles.owning(schema.owner_of(oid)))
     }
 
-    /// Its privileges on the data cluster itself.
+    /// Returns the actor's privileges on the data cluster itself.
     pub fn on_database(&self) -> Privileges {
         if self.acts_as(Role::DatabaseOwner) {
             return Privileges::OF_DATABASE;
@@ -248,11 +252,11 @@ impl Actor {
         }
     }
 
-    /// Its privileges on an object as a whole, and those that it may grant.
+    /// Returns the actor's privileges on an object as a whole, and its grant options.
     pub fn privileges(&self, schema: &Schema, oid: u32, kind: Kind) -> (Privileges, Privileges) {
         let all = kind.privileges();
         let owns = self.owns(schema, oid);
-        let (privileges, options) = match &schema.rights_of(oid).grants {
+        let (privileges, options) = match &schema.privileges_of(oid).grants {
             _ if self.is_superuser => (all, all),
             Some(grants) => self.among(grants, owns),
             None if owns || kind == Kind::Routine => (all, Privileges::NONE),
@@ -262,7 +266,7 @@ impl Actor {
         (privileges, if owns { all } else { options })
     }
 
-    /// What predefined roles give it on all objects of a kind.
+    /// Returns the privileges that predefined roles give the actor on all objects of a kind.
     fn on_all(&self, kind: Kind) -> Privileges {
         let writing = Privileges::INSERT | Privileges::UPDATE | Privileges::DELETE;
         let given = self.held.iter().map(|role| match (*role, kind) {
@@ -275,7 +279,8 @@ impl Actor {
         given.fold(Privileges::NONE, |all, it| all | it)
     }
 
-    /// The same for a column, including what it has on the whole table.
+    /// Returns the actor's privileges and grant options on a column, including those on the whole
+    /// table.
     pub fn on_column(
         &self,
         schema: &Schema,
@@ -283,15 +288,16 @@ impl Actor {
         column: ColumnId,
     ) -> (Privileges, Privileges) {
         let whole = self.privileges(schema, table.0, Kind::Table);
-        let grants = schema.rights_of(table.0).columns.get(&column);
+        let grants = schema.privileges_of(table.0).columns.get(&column);
         let own = grants.map(|it| self.among(it, self.owns(schema, table.0)));
         let own = own.unwrap_or_default();
         (whole.0 | own.0, whole.1 | own.1)
     }
 
-    /// The same for any of the columns.
+    /// Returns the privileges and grant options that the actor has on at least one column of a
+    /// table.
     pub fn on_any_column(&self, schema: &Schema, table: TableId) -> (Privileges, Privileges) {
-        let columns = schema.rights_of(table.0).columns.keys();
+        let columns = schema.privileges_of(table.0).columns.keys();
         let whole = self.privileges(schema, table.0, Kind::Table);
         columns.fold(whole, |all, id| {
             let own = self.on_column(schema, table, *id);
@@ -306,7 +312,7 @@ impl Actor {
         })
     }
 
-    /// Whether it has at least one of these privileges on an object as a whole.
+    /// Whether the actor has at least one of these privileges on an object as a whole.
     pub fn may(&self, schema: &Schema, oid: u32, kind: Kind, wanted: Privileges) -> bool {
         self.privileges(schema, oid, kind).0.has_any(wanted)
     }
@@ -320,24 +326,24 @@ impl Actor {
         }
     }
 
-    /// Whether it may look up names in a namespace.
+    /// Whether the actor may look up names in a namespace.
     pub fn may_use(&self, schema: &Schema, namespace: Namespace) -> bool {
         namespace.is_system()
             || namespace == Namespace::Temporary
             || self.may(schema, namespace.oid(), Kind::Namespace, Privileges::USAGE)
     }
 
-    /// Whether the policies of a table apply to it.
+    /// Whether the row security policies of a table apply to the actor.
     pub fn has_row_security(&self, schema: &Schema, table: TableId) -> bool {
-        let rights = schema.rights_of(table.0);
+        let privileges = schema.privileges_of(table.0);
         let mut own = self.user.iter();
-        rights.has_row_security
+        privileges.has_row_security
             && !self.is_superuser
             && !own.any(|it| it.options.bypasses_row_security)
-            && (rights.is_forced || !self.owns(schema, table.0))
+            && (privileges.is_forced || !self.owns(schema, table.0))
     }
 
-    /// Whether it may read all rows and columns of a table.
+    /// Whether the actor may read all rows and columns of a table.
     pub fn sees_all_of(&self, schema: &Schema, table: TableId) -> bool {
         self.may(schema, table.0, Kind::Table, Privileges::SELECT)
             && !self.has_row_security(schema, table)

@@ -101,10 +101,10 @@ impl Schema {
                 self.put_remark(*on, remark);
                 Ok(())
             }
-            SchemaChange::Arrival { database, state } => {
+            SchemaChange::Import { database, state } => {
                 match state {
-                    Some(state) => self.arrivals.insert(*database, state.clone()),
-                    None => self.arrivals.remove(database),
+                    Some(state) => self.imports.insert(*database, state.clone()),
+                    None => self.imports.remove(database),
                 };
                 Ok(())
             }
@@ -176,7 +176,7 @@ impl Schema {
                     self.partitioning.remove(table)
                 };
             }
-            SchemaChange::Rights(change) => self.change_rights(change),
+            SchemaChange::Privileges(change) => self.change_privileges(change),
             other => return self.column_step(other),
         }
         Ok(())
@@ -407,12 +407,12 @@ impl Table {
     fn add_column(&mut self, column: &Column) {
         self.next_column = self.next_column.max(column.id.0 + 1);
         let hidden = self.columns.iter().position(|found| found.hidden);
-        let place = hidden.unwrap_or(self.columns.len());
-        self.columns.insert(place, column.clone());
+        let position = hidden.unwrap_or(self.columns.len());
+        self.columns.insert(position, column.clone());
         self.name_column_storage(column.id);
     }
 
-    /// The ids of its key, indexes and constraints.
+    /// The ids of the table's key, indexes and constraints.
     pub fn objects(&self) -> impl Iterator<Item = ObjectId> {
         let key = match &self.key {
             PrimaryKey::Declared { id, .. } => Some(*id),
@@ -444,9 +444,9 @@ impl Table {
 }
 
 fn remove_one<T>(list: &mut Vec<T>, is_it: impl FnMut(&T) -> bool) -> Result<()> {
-    let place = list.iter().position(is_it);
-    let place = place.ok_or_else(|| mismatch("object", 0))?;
-    list.remove(place);
+    let position = list.iter().position(is_it);
+    let position = position.ok_or_else(|| mismatch("object", 0))?;
+    list.remove(position);
     Ok(())
 }
 
@@ -461,8 +461,8 @@ mod tests {
     use pyql_types::{Type, Value};
 
     use super::*;
+    use crate::object_privileges::{ObjectPrivileges, PrivilegeChange};
     use crate::privilege::Role;
-    use crate::rights::{Rights, RightsChange};
     use crate::schema::{Check, IndexColumn, IndexKey};
     use crate::stored_sql::StoredSql;
 
@@ -476,7 +476,7 @@ mod tests {
         }
     }
 
-    /// `t(a int)` with a hidden key.
+    /// Returns the changes that create the table `t(a int)` with a hidden key.
     fn create() -> Vec<SchemaChange> {
         let sequence = Sequence {
             namespace: Default::default(),
@@ -545,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_and_rights_go_with_their_objects() {
+    fn comments_and_privileges_go_with_their_objects() {
         use CommentTarget::{Column, Constraint, Relation};
 
         let table = TABLE;
@@ -568,16 +568,16 @@ mod tests {
         }));
         changes.extend([own.0, sequence.0, 99_999].map(|oid| {
             let owner = Some(Role::DatabaseOwner);
-            let rights = Box::new(Rights {
+            let privileges = Box::new(ObjectPrivileges {
                 owner,
-                ..Rights::default()
+                ..ObjectPrivileges::default()
             });
-            SchemaChange::Rights(RightsChange::Put(oid, rights))
+            SchemaChange::Privileges(PrivilegeChange::Put(oid, privileges))
         }));
         let full = Schema::empty().apply(&changes).unwrap();
         let left = |changes: &[_]| {
             let after = full.apply(changes).unwrap();
-            (after.comments.len(), after.rights.len())
+            (after.comments.len(), after.privileges.len())
         };
         let drop_column = |id| SchemaChange::DropColumn {
             table,

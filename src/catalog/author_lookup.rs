@@ -1,4 +1,4 @@
-//! Finds the [authors](super::authors) of the objects of a schema, and checks their rights.
+//! Finds the [authors](super::authors) of the objects of a schema, and checks their privileges.
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::id::{ObjectId, TableId};
@@ -18,7 +18,7 @@ impl Schema {
         self.routines.contains_key(&ObjectId(oid))
             || self.views.contains_key(&id)
             || !self.triggers_of(id).is_empty()
-            || !self.rights_of(oid).policies.is_empty()
+            || !self.privileges_of(oid).policies.is_empty()
             || self.called_by(oid).next().is_some()
     }
 
@@ -45,8 +45,8 @@ impl Schema {
         recorded.unwrap_or_else(|| Authors::from_iter([Authors::UNKNOWN]))
     }
 
-    /// The users whose rights limit the code of an object. Its owner is one of them, so that an
-    /// admin who loads a dump does not lend the code in it an admin's rights.
+    /// The users whose privileges limit the code of an object. Its owner is one of them, so that an
+    /// admin who loads a dump does not lend the code in it an admin's privileges.
     pub fn authors_of(&self, oid: u32, roles: &Roles) -> Authors {
         let mut authors = self.recorded_authors(oid);
         if !authors.is_empty() {

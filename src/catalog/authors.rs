@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 pub struct Authors(Option<Arc<BTreeSet<UserId>>>);
 
 impl Authors {
-    /// Stands for an author who was not recorded. No user has this id, so it has no rights.
+    /// Stands for an author who was not recorded. No user has this id, so it has no privileges.
     pub const UNKNOWN: UserId = UserId(uuid::Uuid::nil());
 
     pub fn is_empty(&self) -> bool {
@@ -26,7 +26,7 @@ impl Authors {
         self.0.iter().flat_map(|ids| ids.iter().copied())
     }
 
-    /// Whether each author still exists and passes a test of its present rights.
+    /// Whether each author still exists and satisfies `may`.
     pub fn all<U>(&self, users: &BTreeMap<UserId, Arc<U>>, may: impl Fn(&U) -> bool) -> bool {
         self.iter()
             .all(|id| users.get(&id).is_some_and(|user| may(user)))

@@ -1,9 +1,9 @@
-//! The limits on what users can make all nodes keep.
+//! Limits on the number and size of data clusters, which every node has to store.
 
 use pyql_types::id::UserId;
 use serde::{Deserialize, Serialize};
 
-/// What a limit counts, and whether for all users together or for the data clusters of one owner.
+/// A kind of limit, either for the whole group or for the data clusters of one owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Limit {
     Databases,
@@ -19,7 +19,8 @@ pub enum Limit {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Setting {
     pub limit: Limit,
-    /// `None` for the whole group, or as the default of all users.
+    /// The user to whom the value applies; `None` for the whole group, or for the default of all
+    /// users.
     pub user: Option<UserId>,
     pub value: u64,
 }
@@ -33,7 +34,7 @@ impl Limit {
         Limit::StorageBytesPerUser,
     ];
 
-    /// Its name in `pyql.limits` and for `pyql.set_limit`.
+    /// The name of the limit in `pyql.limits` and for `pyql.set_limit`.
     pub fn name(self) -> &'static str {
         match self {
             Limit::Databases => "databases",

@@ -1,4 +1,5 @@
-//! The values of the [limits](super::budget): what admins have set, or what fits the nodes.
+//! The values of the [limits](super::budget): those that admins have set, or defaults derived from
+//! the nodes' memory and disk.
 
 use std::sync::Arc;
 
@@ -11,18 +12,18 @@ use super::{Catalog, Cluster, User, UserKind};
 /// The memory that is planned for each replica: an empty one takes about a third of it.
 const REPLICA_BYTES: u64 = 4 << 20;
 
-/// However little memory there is, so many data clusters are allowed.
+/// The number of data clusters that is allowed however little memory there is.
 const DATABASES_MIN: u64 = 16;
 
 /// Definitions get the memory divided by this number. A node has up to about ten copies of them:
 /// in recent versions of the catalog, in its replicas and in a snapshot of the log.
 const DEFINITIONS_PART: u64 = 16;
 
-/// The bounds of that share. A snapshot must still be sent to another node in one piece.
+/// The bounds of the memory for definitions, which must fit into a snapshot for another node.
 const DEFINITION_BYTES_MIN: u64 = 8 << 20;
 const DEFINITION_BYTES_MAX: u64 = 256 << 20;
 
-/// One user gets the data clusters and definitions of the group divided by this number.
+/// The default limits of one user are the group's limits divided by this number.
 const USER_PART: u64 = 4;
 
 impl Catalog {

@@ -6,13 +6,13 @@ use pyql_types::{Type, Value};
 use serde::{Deserialize, Serialize};
 
 use super::extension::Extension;
+use super::object_privileges::PrivilegeChange;
 use super::partition::Partitioning;
 use super::properties::Properties;
-use super::rights::RightsChange;
 use super::routine::Routine;
 use super::schema::{
-    Arrival, Check, Column, CommentTarget, ForeignKey, Identity, Index, Namespace, Sequence, Table,
-    View,
+    Check, Column, CommentTarget, ForeignKey, Identity, ImportState, Index, Namespace, Sequence,
+    Table, View,
 };
 use super::stored_sql::StoredSql;
 use super::trigger::Trigger;
@@ -23,8 +23,8 @@ use super::user_type::UserType;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SchemaStep {
     pub changes: Vec<SchemaChange>,
-    /// The number of the entry's pieces that come before `writes`.
-    pub pieces: usize,
+    /// The number of the entry's chunks that come before `writes`.
+    pub chunks: usize,
     /// The rows have the columns of the schema after these changes.
     pub writes: Vec<Write>,
 }
@@ -82,7 +82,7 @@ pub enum SchemaChange {
         ty: Type,
         using: String,
     },
-    /// Gives a column a type, possibly a domain, that its stored values already have.
+    /// Changes the declared type of a column, possibly to a domain, without converting its values.
     Redeclare {
         table: TableId,
         column: ColumnId,
@@ -171,7 +171,7 @@ pub enum SchemaChange {
     /// Replaces the definition of the sequence with the same id.
     AlterSequence(Sequence),
     DropSequence(ObjectId),
-    /// Sets what only the catalogs say about an object.
+    /// Sets the comment or the properties of an object, which only the system catalogs show.
     Comment {
         on: CommentTarget,
         remark: Remark,
@@ -190,16 +190,17 @@ pub enum SchemaChange {
         table: TableId,
         triggers: Vec<Trigger>,
     },
-    /// Replaces the partition key of a table, its parent, and what it has from that.
+    /// Replaces the partition key of a table, its parent, and the objects that it inherits.
     PutPartitioning {
         table: TableId,
         partitioning: Partitioning,
     },
-    Rights(RightsChange),
-    /// Records how far the tables of a database have come; `None` ends its join.
-    Arrival {
+    Privileges(PrivilegeChange),
+    /// Records the progress of importing a database's tables; `None` ends the import.
+    #[serde(rename = "Arrival")]
+    Import {
         database: uuid::Uuid,
-        state: Option<Arrival>,
+        state: Option<ImportState>,
     },
 }
 
@@ -212,7 +213,7 @@ pub enum Remark {
 }
 
 impl SchemaChange {
-    /// The existing table of which a query may give other rows after the step.
+    /// Returns the existing table for which queries may return other rows after this change.
     pub fn table_of_rows(&self) -> Option<TableId> {
         match self {
             SchemaChange::DropTable(table)
@@ -264,8 +265,8 @@ impl SchemaChange {
             | SchemaChange::DropSequence(_)
             | SchemaChange::CreateNamespace(_)
             | SchemaChange::DropNamespace(_)
-            | SchemaChange::Arrival { .. }
-            | SchemaChange::Rights(_)
+            | SchemaChange::Import { .. }
+            | SchemaChange::Privileges(_)
             | SchemaChange::Extension { .. }
             | SchemaChange::Comment { .. } => None,
         }

@@ -6,13 +6,13 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::id::{ClusterId, UserId};
 
 use super::Catalog;
-use super::defaults::{DefaultChange, Defaults, Sessions};
+use super::defaults::{DefaultChange, DefaultScope, Defaults};
 
-/// The maximum number of settings for the same sessions.
+/// The maximum number of default settings for one combination of user and data cluster.
 const SETTINGS_MAX: usize = 100;
 
 impl Catalog {
-    pub fn defaults_of(&self, of: Sessions) -> &[(String, String)] {
+    pub fn defaults_of(&self, of: DefaultScope) -> &[(String, String)] {
         let found = self.defaults.iter().find(|it| it.of == of);
         found.map_or(&[], |it| &it.settings)
     }
@@ -27,10 +27,10 @@ impl Catalog {
         let user = Some(user);
         let all = [(None, None), (cluster, None), (None, user), (cluster, user)];
         all.into_iter()
-            .flat_map(|(cluster, user)| self.defaults_of(Sessions { cluster, user }))
+            .flat_map(|(cluster, user)| self.defaults_of(DefaultScope { cluster, user }))
     }
 
-    pub fn change_defaults(&mut self, of: Sessions, change: &DefaultChange) -> Result<()> {
+    pub fn change_defaults(&mut self, of: DefaultScope, change: &DefaultChange) -> Result<()> {
         let mut settings = self.defaults_of(of).to_vec();
         match change {
             DefaultChange::Set(name, value) => match settings.iter_mut().find(|it| it.0 == *name) {
@@ -47,7 +47,8 @@ impl Catalog {
         let all = Arc::make_mut(&mut self.defaults);
         all.retain(|it| it.of != of);
         all.extend((!settings.is_empty()).then_some(Defaults { of, settings }));
-        // Filled system relations, such as `pg_roles`, are kept while the users have the same address.
+        // Filled system relations, such as `pg_roles`, are kept while the users have the same
+        // address.
         self.users = Arc::new((*self.users).clone());
         Ok(())
     }

@@ -3,16 +3,16 @@
 use pyql_types::id::{ClusterId, UserId};
 use serde::{Deserialize, Serialize};
 
-/// The sessions of a user in a data cluster. `None` stands for all.
+/// The scope of default settings: the sessions of a user in a data cluster. `None` stands for all.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Sessions {
+pub struct DefaultScope {
     pub cluster: Option<ClusterId>,
     pub user: Option<UserId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Defaults {
-    pub of: Sessions,
+    pub of: DefaultScope,
     /// Names and values, in the order in which they were first set.
     pub settings: Vec<(String, String)>,
 }

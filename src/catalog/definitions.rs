@@ -10,7 +10,7 @@ use super::schema::{Index, IndexKey, Schema, Table, ViewKind};
 use super::stored_sql::{ObjectRef, StoredSql};
 use super::user_type::UserType;
 
-/// What a [`StoredSql`] of a schema is.
+/// The syntactic kind of a [`StoredSql`] in a schema.
 #[derive(Clone, Copy)]
 pub enum SqlKind<'a> {
     /// An expression, with the table whose columns it may use.
@@ -98,21 +98,21 @@ impl Schema {
                 .try_for_each(|sql| replace(sql, over(*id)))?;
             schema.triggers.insert(*id, triggers);
         }
-        for (oid, old) in &self.rights {
-            let mut rights = old.clone();
-            for policy in &mut Arc::make_mut(&mut rights).policies {
+        for (oid, old) in &self.privileges {
+            let mut privileges = old.clone();
+            for policy in &mut Arc::make_mut(&mut privileges).policies {
                 for condition in policy.using.iter_mut().chain(&mut policy.check) {
                     replace(&mut condition.query, SqlKind::Query)?;
                 }
             }
-            schema.rights.insert(*oid, rights);
+            schema.privileges.insert(*oid, privileges);
         }
         Ok(schema)
     }
 }
 
 impl Table {
-    /// Its defaults, generated columns, checks, and the expressions of its indexes.
+    /// The table's defaults, generated columns, checks and index expressions.
     pub fn expressions(&self) -> impl Iterator<Item = &StoredSql> {
         let columns = self.columns.iter();
         (columns.flat_map(|column| column.default.iter().chain(&column.generated)))
@@ -158,7 +158,7 @@ impl Table {
 }
 
 impl Index {
-    /// The expressions among its keys, and its condition.
+    /// The index's key expressions and its predicate.
     pub fn expressions(&self) -> impl Iterator<Item = &StoredSql> {
         let keys = self.columns.iter().filter_map(|column| match &column.key {
             IndexKey::Expression(sql, _) => Some(sql),

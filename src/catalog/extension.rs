@@ -1,4 +1,4 @@
-//! Extensions. Their code is built in; CREATE EXTENSION only makes their names known.
+//! Extensions. Their code is built in; CREATE EXTENSION only makes their objects visible.
 
 use pyql_types::id::ObjectId;
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use super::namespace::Namespace;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Extension {
     pub id: ObjectId,
-    /// Where its functions, operators and types are found.
+    /// The namespace of the extension's functions, operators and types.
     pub namespace: Namespace,
     pub comment: Option<String>,
 }
@@ -105,7 +105,7 @@ impl Available {
         AVAILABLE.iter().find(|it| it.name == name)
     }
 
-    /// Returns its record if every data cluster has it.
+    /// Returns the installed form of the extension if every data cluster has it.
     pub fn permanent(&self) -> Option<Extension> {
         let (_, oid, namespace) = PERMANENT.into_iter().find(|it| it.0 == self.name)?;
         Some(Extension {

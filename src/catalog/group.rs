@@ -5,11 +5,11 @@ use std::fmt;
 use pyql_types::id::{Index, NodeId, Term};
 use serde::{Deserialize, Serialize};
 
-/// How the data of versions 0.1 and 0.2 get to this version.
+/// The hint that explains how to migrate data from versions 0.1 and 0.2.
 pub const MIGRATION_HINT: &str = "Back each data cluster up with `pyql backup` of version 0.2, which also \
     opens the data of 0.1. Then start this version with an empty data directory, and run `pyql restore`.";
 
-/// The ids that a recovery skips, since the lost nodes may have admitted others.
+/// The number of node ids that a recovery skips, since the lost nodes may have admitted others.
 pub const SKIPPED_IDS: u64 = 100;
 
 /// The version of what processes store and send to each other.
@@ -51,7 +51,7 @@ impl fmt::Display for Format {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Version {
     pub release: String,
-    /// The newest format that it knows.
+    /// The newest format that the process supports.
     pub format: Format,
 }
 
@@ -69,7 +69,8 @@ impl Version {
 pub struct Epoch {
     /// The number of recoveries.
     pub number: u64,
-    /// The last entry of the epoch before. The lost nodes may have had other ones after it.
+    /// The last entry of the previous epoch. The lost nodes may have had different entries after
+    /// it.
     pub after: Index,
     /// The first term, which is far beyond those of the lost nodes.
     pub term: Term,

@@ -22,7 +22,7 @@ pub enum IndexMethod {
 }
 
 impl IndexMethod {
-    /// In the order of their handlers' oids.
+    /// All access methods, in the order of their handlers' oids.
     pub const ALL: [IndexMethod; 6] = [
         Self::Btree,
         Self::Hash,
@@ -55,8 +55,8 @@ impl IndexMethod {
         }
     }
 
-    /// Whether replicas build such an index. The others serve searches for parts of
-    /// values, which a B-tree cannot do, and exist only in the catalogs.
+    /// Whether replicas build indexes of this method. The other methods search for parts of
+    /// values, which a B-tree cannot do; their indexes exist only in the system catalogs.
     pub fn is_built(self) -> bool {
         matches!(self, Self::Btree | Self::Hash | Self::Brin)
     }
@@ -65,7 +65,7 @@ impl IndexMethod {
         OperatorClass::all().find(|it| it.method == self && it.name == name)
     }
 
-    /// The class of a column that names none.
+    /// Returns the default operator class of this method for a type.
     pub fn default_class(self, ty: &Type) -> Option<&'static OperatorClass> {
         let input = input_name(ty);
         OperatorClass::all().find(|it| it.method == self && it.is_default && it.input == input)
@@ -76,7 +76,7 @@ pub struct OperatorClass {
     pub oid: u32,
     pub method: IndexMethod,
     pub name: &'static str,
-    /// The catalog name of the type that it indexes.
+    /// The catalog name of the type that the class indexes.
     pub input: &'static str,
     pub is_default: bool,
     pub extension: Option<&'static str>,
@@ -93,7 +93,7 @@ pub struct ChosenClass {
     pub parameters: Parameters,
 }
 
-/// Names and values, as in `WITH (fillfactor = 70)`. They have no effect.
+/// Storage parameters by name, as in `WITH (fillfactor = 70)`. They have no effect.
 pub type Parameters = Vec<(String, String)>;
 
 static CLASSES: LazyLock<Vec<OperatorClass>> = LazyLock::new(|| {

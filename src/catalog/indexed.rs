@@ -12,21 +12,22 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::shared_map::SharedMap;
 
-/// Something by which objects are found.
+/// A key by which an [`Indexed`] finds objects.
 #[derive(Clone, Copy, Hash)]
 pub enum SearchKey<'a> {
     /// The name of the object, or of one of its indexes or constraints, after the oid of its
     /// namespace.
     Name(u32, &'a str),
-    /// Its flat name in lower case.
+    /// The object's flat name in lower case.
     FoldedName(&'a str),
-    /// One of its indexes or constraints.
+    /// The id of one of the object's indexes or constraints.
     Part(ObjectId),
-    /// The parent of one of its foreign keys, or the table that owns it.
+    /// A table that a foreign key of the object references, or the table that owns a sequence.
     Refers(TableId),
-    /// A relation that a constant in one of its defaults names.
+    /// A relation that a constant in one of the object's defaults names.
     DefaultNames(u32),
-    /// It has a constant such as `'t'::regclass`, other than in the default of a serial column.
+    /// Matches objects with a constant such as `'t'::regclass`, other than in the default of a
+    /// serial column.
     NamesObjects,
 }
 
@@ -39,7 +40,7 @@ pub trait Searchable {
     fn search_keys(&self, add: &mut dyn FnMut(SearchKey<'_>));
 }
 
-/// Objects by their ids. It is read and encoded like the map of them.
+/// A map of objects by id with a secondary index. It is serialized as the plain map.
 #[derive(Clone)]
 pub struct Indexed<T: Searchable> {
     objects: SharedMap<T::Id, Arc<T>>,

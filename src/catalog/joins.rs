@@ -1,4 +1,4 @@
-//! Who may join databases to data clusters, at which addresses, and with which tokens.
+//! The rules for joining databases to data clusters: allowed users, networks and tokens.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -36,9 +36,10 @@ pub struct Joins {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct JoinToken {
     pub user: UserId,
-    /// The name of the only data cluster that it can join; `None` for all of the user.
+    /// The name of the only data cluster for which the token is valid; `None` for all of its
+    /// user's.
     pub cluster: Option<String>,
-    /// In microseconds since 1970, as is `expires`.
+    /// The time of creation in microseconds since 1970, the same unit as `expires`.
     pub created: i64,
     pub expires: i64,
 }
@@ -47,12 +48,12 @@ pub struct JoinToken {
 pub enum JoinChange {
     SetUsers(Option<BTreeSet<UserId>>),
     SetNetworks(Option<Vec<Network>>),
-    /// Also forgets the tokens that have expired by the time of this one.
+    /// Adds a token, and removes those that had expired when it was created.
     AddToken(Uuid, JoinToken),
     RevokeToken(Uuid),
 }
 
-/// The addresses whose first `prefix` bits are those of `address`.
+/// An IP network: the addresses whose first `prefix` bits are those of `address`.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Network {
     address: IpAddr,
@@ -86,7 +87,7 @@ impl Joins {
         Ok(())
     }
 
-    /// Removes the tokens of a user whose password no longer signs them.
+    /// Removes the join tokens of a user, which a change of the password has invalidated.
     pub fn forget_tokens(&mut self, user: UserId) {
         self.tokens.retain(|_, token| token.user != user);
     }

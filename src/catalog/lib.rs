@@ -8,7 +8,6 @@
 
 pub mod actor;
 mod apply;
-pub mod arrival;
 mod author_lookup;
 pub mod authors;
 pub mod budget;
@@ -20,18 +19,19 @@ pub mod defaults;
 pub mod definitions;
 pub mod extension;
 pub mod group;
+pub mod import;
 pub mod index_method;
 mod indexed;
 pub mod joins;
 mod namespace;
 mod naming;
+pub mod object_privileges;
 mod orphans;
 pub mod partition;
 mod partition_lookup;
 pub mod privilege;
+mod privilege_lookup;
 pub mod properties;
-pub mod rights;
-mod rights_lookup;
 pub mod role;
 pub mod routine;
 mod routine_lookup;
@@ -73,7 +73,8 @@ pub const SYSTEM_NAMES: [&str; 3] = [SYSTEM_CLUSTER, "postgres", "template1"];
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Catalog {
     pub nodes: BTreeMap<NodeId, Node>,
-    /// Behind an `Arc`, since every write takes a new snapshot of the catalog.
+    /// The users by id. They are behind an `Arc`, since every write takes a new snapshot of the
+    /// catalog.
     pub users: Arc<BTreeMap<UserId, Arc<User>>>,
     pub clusters: BTreeMap<ClusterId, Arc<Cluster>>,
     /// The key that signs user and join tokens; `None` until it is generated.
@@ -88,13 +89,13 @@ pub struct Catalog {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub defaults: Arc<Vec<defaults::Defaults>>,
     pub joins: Arc<joins::Joins>,
-    /// What the plain names of data clusters mean to users, the oldest first.
+    /// The bindings by which users resolve unqualified names of data clusters, the oldest first.
     pub names: Arc<Vec<NameBinding>>,
     /// The limits that admins have set.
     pub limits: Arc<Vec<budget::Setting>>,
 }
 
-/// The users for whom the plain name of a data cluster means that of one owner.
+/// Binds the unqualified name of a data cluster to one owner's, for a set of users.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NameBinding {
     pub name: String,
@@ -107,20 +108,20 @@ pub struct Node {
     pub id: NodeId,
     /// The node's name in the REST API: a uuid as text.
     pub name: String,
-    /// The host and port at which REST clients reach it.
+    /// The host and port at which REST clients reach the node.
     pub address: String,
-    /// How other nodes reach it. `None` if it works alone.
+    /// The address for other nodes; `None` if the node runs alone.
     pub peer: Option<PeerAddress>,
-    /// The number of replicas of each data cluster that it keeps in its process.
+    /// The number of embedded replicas that the node keeps of each data cluster.
     pub replicas: u32,
-    /// The memory in bytes that its process may use.
+    /// The memory in bytes that the node's process may use.
     pub memory: u64,
-    /// The index of the entry with these addresses.
+    /// The index of the log entry that registered these addresses.
     pub since: Index,
-    /// The boot of its sequencer that the log recorded last.
+    /// The boot id with which the node last started a sequencer.
     pub boot: Option<Boot>,
     pub version: Version,
-    /// Whether its removal has begun, which cannot be undone.
+    /// Whether the removal of the node has begun. It cannot be undone.
     pub is_leaving: bool,
     /// A node that has joined under the address of this one.
     pub successor: Option<NodeId>,
@@ -131,7 +132,7 @@ pub struct Node {
 pub struct PeerAddress {
     /// The host and port.
     pub address: String,
-    /// Its self-signed certificate (DER).
+    /// The node's self-signed certificate (DER).
     #[serde(with = "certificate")]
     pub certificate: Vec<u8>,
 }
@@ -163,7 +164,7 @@ pub struct User {
     pub kind: UserKind,
     /// The user on whose behalf a service account acts.
     pub parent: Option<UserId>,
-    /// `None`: without a password nobody can log in as this user. Service
+    /// The password verifier; `None` if nobody can log in as this user with a password. Service
     /// accounts never have one.
     pub verifier: Option<ScramVerifier>,
     #[serde(default, skip_serializing_if = "role::RoleOptions::is_default")]
@@ -202,38 +203,40 @@ pub struct Cluster {
     pub id: ClusterId,
     pub name: String,
     pub owner: UserId,
-    /// The users with whom the owner shares it. They have the owner's privileges in it.
+    /// The users with whom the owner shares the data cluster. They have the owner's privileges in
+    /// it.
     pub access: Vec<UserId>,
     /// What GRANT … ON DATABASE has given to roles.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub granted: BTreeMap<UserId, privilege::Privileges>,
-    /// The users who may connect because of such a grant, or as members of a role that may.
+    /// The users who may connect because of GRANT … ON DATABASE, directly or through a role.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub guests: BTreeSet<UserId>,
     /// The date of creation: `YYYY-MM-DD`.
     pub created: String,
-    /// The endpoint or node that created it.
+    /// The endpoint or node that created the data cluster.
     pub created_by: String,
     pub schema: Arc<Schema>,
-    /// The position of each sequence.
-    pub counters: Counters,
+    /// The current value of each sequence.
+    pub sequence_values: SequenceValues,
     pub replicas: BTreeMap<ReplicaId, Replica>,
-    /// Whether it lives on joined databases alone: nodes keep no replicas of it, once
-    /// a database has one in sync.
+    /// Whether the data cluster is stored only in joined databases: nodes drop their embedded
+    /// replicas once a database is in sync.
     pub no_embedded: bool,
-    /// The chain on which the in-sync replicas last agreed.
+    /// The running checksum on which the in-sync replicas last agreed.
     pub settled: Option<Settled>,
     /// Transactions that every replica skips, by the index of their entry. Kept
     /// while a replica may still have to apply that entry.
-    pub voids: BTreeMap<Index, Vec<TransactionId>>,
-    /// For each void, from the voided entry to the entry with the void, in the order of the
-    /// latter. They outlast the floor, since a replica may be away for any time.
-    pub void_spans: Vec<Range<Index>>,
+    pub skips: BTreeMap<Index, Vec<TransactionId>>,
+    /// For each skip command, the range from the skipped entry to the command's own entry, ordered
+    /// by the latter. The ranges survive log truncation, since a replica may be offline for any
+    /// time.
+    pub skip_spans: Vec<Range<Index>>,
     /// How to revert the last schema change if no replica is able to apply it.
     pub undo: Option<SchemaUndo>,
     /// Schema versions that were reverted. Writes planned against them have no
     /// effect.
-    pub voided_versions: Vec<SchemaVersion>,
+    pub skipped_versions: Vec<SchemaVersion>,
     /// The index of the entry that created the data cluster. Its replicas start
     /// after it.
     pub created_at: Index,
@@ -249,34 +252,34 @@ pub struct SchemaUndo {
     pub index: Index,
     pub transaction: TransactionId,
     pub schema: Arc<Schema>,
-    pub counters: Counters,
+    pub sequence_values: SequenceValues,
 }
 
-/// The position of a sequence: PostgreSQL's `last_value` and `is_called`.
+/// The state of a sequence: PostgreSQL's `last_value` and `is_called`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Counter {
+pub struct SequenceValue {
     pub last_value: i64,
     pub is_called: bool,
 }
 
-/// The positions of sequences.
-pub type Counters = SharedMap<ObjectId, Counter>;
+/// The values of sequences by their ids.
+pub type SequenceValues = SharedMap<ObjectId, SequenceValue>;
 
-impl Counter {
-    /// The position of a sequence from which no value was taken yet.
-    pub fn before_first(sequence: &schema::Sequence) -> Counter {
-        Counter {
+impl SequenceValue {
+    /// Returns the state of a sequence from which no value was allocated yet.
+    pub fn before_first(sequence: &schema::Sequence) -> SequenceValue {
+        SequenceValue {
             last_value: sequence.start,
             is_called: false,
         }
     }
 }
 
-/// The chain on which the in-sync replicas agreed at an index.
+/// The running checksum on which the in-sync replicas agreed at an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settled {
     pub index: Index,
-    pub chain: u128,
+    pub checksum: u128,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -285,25 +288,24 @@ pub struct Replica {
     /// The endpoint's uuid in the REST API.
     pub endpoint: uuid::Uuid,
     pub engine: EngineKind,
-    pub place: Place,
+    pub location: ReplicaLocation,
     pub state: ReplicaState,
-    /// The incarnation of its database to which `state` applies.
+    /// The incarnation of the replica's database to which `state` applies.
     pub incarnation: Option<Incarnation>,
     /// The index of the entry that set `state`.
     pub since: Index,
-    /// The times of recently lost votes, in microseconds since 1970. Three
-    /// within an hour bar the replica.
-    pub lost_votes_at: Vec<i64>,
-    /// Why it is not in sync, as text for the operator.
+    /// The times at which the replica's result recently diverged from the majority's, in
+    /// microseconds since 1970. Three within an hour quarantine the replica.
+    pub diverged_at: Vec<i64>,
+    /// Why the replica is not in sync, as text for the operator.
     pub reason: Option<String>,
 }
 
 impl Replica {
-    /// The number of votes that it has lost in the hour before `now`, in microseconds
-    /// since 1970.
-    pub fn lost_votes(&self, now: i64) -> usize {
+    /// The number of divergences in the hour before `now`, which is in microseconds since 1970.
+    pub fn divergences(&self, now: i64) -> usize {
         const HOUR_MICROS: i64 = 3_600_000_000;
-        self.lost_votes_at
+        self.diverged_at
             .iter()
             .filter(|at| **at > now - HOUR_MICROS)
             .count()
@@ -329,40 +331,40 @@ impl EngineKind {
 
 /// The location of a replica's endpoint.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Place {
+pub enum ReplicaLocation {
     /// In the process of this node, in a file named after the replica's id.
     Embedded(NodeId),
-    /// In the database beside which this program runs.
-    Remote(Program),
+    /// In a joined database, which this agent serves.
+    Remote(Agent),
 }
 
-/// The program beside a database (`pyql rest`), which serves a replica.
+/// The address and token of an agent: the process `pyql rest` that serves a joined database.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Program {
-    /// The host and port of its HTTP interface.
+pub struct Agent {
+    /// The host and port of the agent's HTTP interface.
     pub address: String,
     pub engine: EngineKind,
-    /// The token that it accepts. `Debug` does not print it.
+    /// The token that the agent accepts. `Debug` does not print it.
     pub token: String,
 }
 
-impl std::fmt::Debug for Program {
+impl std::fmt::Debug for Agent {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Program({} {})", self.engine.name(), self.address)
+        write!(f, "Agent({} {})", self.engine.name(), self.address)
     }
 }
 
-impl Place {
+impl ReplicaLocation {
     pub fn engine(&self) -> EngineKind {
         match self {
-            Place::Embedded(_) => EngineKind::Sqlite,
-            Place::Remote(program) => program.engine,
+            ReplicaLocation::Embedded(_) => EngineKind::Sqlite,
+            ReplicaLocation::Remote(agent) => agent.engine,
         }
     }
 
     /// Whether the replica is in a database of a user.
     pub fn is_remote(&self) -> bool {
-        matches!(self, Place::Remote(_))
+        matches!(self, ReplicaLocation::Remote(_))
     }
 }
 
@@ -378,9 +380,8 @@ pub enum ReplicaState {
     InSync,
     /// Failed or removed. Its repair starts when it answers again.
     OutOfSync,
-    /// Lost three votes within an hour: out of sync until an operator admits it
-    /// again.
-    Barred,
+    /// Diverged three times within an hour: out of sync until an operator admits it again.
+    Quarantined,
 }
 
 impl ReplicaState {
@@ -391,7 +392,7 @@ impl ReplicaState {
             ReplicaState::CatchingUp => "catching_up",
             ReplicaState::InSync => "in_sync",
             ReplicaState::OutOfSync => "out_of_sync",
-            ReplicaState::Barred => "barred",
+            ReplicaState::Quarantined => "quarantined",
         }
     }
 }
@@ -413,14 +414,14 @@ impl Catalog {
         self.removed.iter().any(|it| it.id == node)
     }
 
-    /// Whether a place is on a node that is being removed, or was removed.
-    pub fn is_leaving(&self, place: &Place) -> bool {
-        match place {
-            Place::Embedded(node) => self
+    /// Whether a replica's location is on a node that is being removed, or was removed.
+    pub fn is_leaving(&self, location: &ReplicaLocation) -> bool {
+        match location {
+            ReplicaLocation::Embedded(node) => self
                 .nodes
                 .get(node)
                 .map_or_else(|| self.was_removed(*node), |it| it.is_leaving),
-            Place::Remote(_) => false,
+            ReplicaLocation::Remote(_) => false,
         }
     }
 
@@ -473,11 +474,13 @@ impl Catalog {
         self.nodes.values().filter_map(known).collect()
     }
 
-    /// The host and port of the node or program that serves a replica.
+    /// The host and port of the node or agent that serves a replica.
     pub fn address_of<'a>(&'a self, replica: &'a Replica) -> &'a str {
-        match &replica.place {
-            Place::Embedded(node) => self.nodes.get(node).map_or("", |node| &node.address),
-            Place::Remote(program) => &program.address,
+        match &replica.location {
+            ReplicaLocation::Embedded(node) => {
+                self.nodes.get(node).map_or("", |node| &node.address)
+            }
+            ReplicaLocation::Remote(agent) => &agent.address,
         }
     }
 
@@ -500,14 +503,14 @@ impl Catalog {
             created: String::new(),
             created_by: String::new(),
             schema: Arc::default(),
-            counters: Counters::default(),
+            sequence_values: SequenceValues::default(),
             replicas: BTreeMap::new(),
             no_embedded: false,
             settled: None,
-            voids: BTreeMap::new(),
-            void_spans: Vec::new(),
+            skips: BTreeMap::new(),
+            skip_spans: Vec::new(),
             undo: None,
-            voided_versions: Vec::new(),
+            skipped_versions: Vec::new(),
             created_at: Index(0),
             last_write: Index(0),
         })

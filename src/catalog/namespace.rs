@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 /// The maximum length of a name in bytes, as in PostgreSQL.
 const NAME_BYTES_MAX: usize = 63;
 
-/// A namespace with its name, so that an engine knows from a table alone where it is.
+/// A SQL schema. It includes its name, so that an engine can locate a table from its definition
+/// alone.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -21,7 +22,7 @@ pub enum Namespace {
     Pyql,
     PgCatalog,
     InformationSchema,
-    /// Any other one that CREATE SCHEMA has made.
+    /// A namespace other than `public` that CREATE SCHEMA has created.
     Created {
         oid: u32,
         name: ShortName,
@@ -70,18 +71,18 @@ impl Namespace {
         }
     }
 
-    /// Whether this is its name or its alias.
+    /// Whether this is the namespace's name or its alias.
     pub fn is_named(&self, name: &str) -> bool {
         self.name() == name || (matches!(self, Namespace::Temporary) && name == "pg_temp")
     }
 
-    /// Whether its relations are computed by the node, and cannot be changed.
+    /// Whether the namespace's relations are computed by the node, and cannot be changed.
     pub fn is_system(&self) -> bool {
         Namespace::SYSTEM.contains(self)
     }
 
-    /// The name of one of its objects where there are no namespaces, as in a SQLite file:
-    /// `sales.orders`, or only `orders` in `public`.
+    /// Returns the name of an object of this namespace for databases without namespaces, such as a
+    /// SQLite file: `sales.orders`, or only `orders` in `public`.
     pub fn flatten<'a>(&self, name: &'a str) -> Cow<'a, str> {
         match self {
             Namespace::Public => Cow::Borrowed(name),
@@ -89,7 +90,7 @@ impl Namespace {
         }
     }
 
-    /// The quoted name of one of its objects, with its own in front.
+    /// Returns the quoted, schema-qualified name of an object of this namespace.
     pub fn qualify(&self, name: &str) -> String {
         match self {
             Namespace::Public => format!("public.{}", quote(name)),

@@ -16,11 +16,12 @@ use super::{Catalog, Cluster, NameBinding, SYSTEM_NAMES, User, UserKind};
 /// For each owner, the number of names that stay bound after their data clusters are gone.
 const RETIRED_NAMES_MAX: usize = 100;
 
-/// What becomes of a data cluster's plain name for the users who were given access to it.
+/// The result of binding a data cluster's unqualified name for users who were granted access to
+/// it.
 pub struct NameOffer<'a> {
     /// The users for whom the name is to be bound to the data cluster.
     pub bound: Vec<UserId>,
-    /// The users to whom the name keeps meaning something else.
+    /// The users for whom the name continues to resolve to another data cluster.
     pub refused: Vec<&'a User>,
 }
 
@@ -52,8 +53,8 @@ impl Catalog {
         found.map(|binding| binding.owner)
     }
 
-    /// Binds the names of the data clusters that users have come to see, and forgets the oldest
-    /// retired ones. Called after each change of users or data clusters.
+    /// Binds the names of the data clusters that have become visible to users, and removes the
+    /// oldest bindings of dropped ones. Called after each change of users or data clusters.
     pub fn bind_names(&mut self) {
         let mut clusters: Vec<_> = self.clusters.values().cloned().collect();
         clusters.sort_by_key(|cluster| cluster.created_at);
@@ -117,8 +118,9 @@ impl Catalog {
         named.any(|cluster| cluster.admits(user.id))
     }
 
-    /// Decides who gets the plain name of a data cluster among `grantees` and their members. Only an
-    /// admin's grant changes what a name means, and only for those who cannot connect by it now.
+    /// Decides who gets the plain name of a data cluster among `grantees` and their members. Only
+    /// an admin's grant changes what a name means, and only for those who cannot connect by it
+    /// now.
     pub fn offer_name(
         &self,
         cluster: &Cluster,
@@ -142,7 +144,7 @@ impl Catalog {
         NameOffer { bound, refused }
     }
 
-    /// Lets the name of a data cluster mean it for these users, whatever it has meant so far.
+    /// Binds the name of a data cluster to it for these users, replacing their earlier bindings.
     pub fn rebind_name(&mut self, cluster: ClusterId, users: &[UserId]) {
         let Some(cluster) = self.cluster(cluster).cloned() else {
             return;
@@ -154,7 +156,7 @@ impl Catalog {
         self.bind(&cluster, users.iter().copied());
     }
 
-    /// Lets the name of a data cluster follow it to a new owner.
+    /// Updates the bindings of a name after its data cluster has changed its owner.
     pub fn move_name(&mut self, name: &str, from: UserId, to: UserId) {
         let names = Arc::make_mut(&mut self.names).iter_mut();
         for binding in names.filter(|binding| binding.name == name && binding.owner == from) {
@@ -218,12 +220,12 @@ impl Cluster {
         self.admits(user.id) || self.is_administered_by(user)
     }
 
-    /// Whether the user may connect to it.
+    /// Whether the user may connect to the data cluster.
     pub fn admits(&self, user: UserId) -> bool {
         self.is_shared_with(user) || self.guests.contains(&user)
     }
 
-    /// Whether the user has the privileges of its owner.
+    /// Whether the user has the privileges of the data cluster's owner.
     pub fn is_shared_with(&self, user: UserId) -> bool {
         self.owner == user || self.access.contains(&user)
     }

@@ -1,4 +1,4 @@
-//! Removes the comments, properties and rights of objects that no longer exist.
+//! Removes the comments, properties and privileges of objects that no longer exist.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,13 +6,13 @@ use std::sync::Arc;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 
 use super::change::SchemaChange;
-use super::rights::{Rights, RightsChange};
+use super::object_privileges::{ObjectPrivileges, PrivilegeChange};
 use super::schema::{CommentTarget, Schema};
 use super::shared_map::SharedMap;
 
 impl Schema {
-    /// The oids of the objects that changes may drop, or whose columns, comments or rights they
-    /// may change. `None` if that may be any.
+    /// The oids of the objects that changes may drop, or whose columns, comments or privileges
+    /// they may change. `None` if any object may be affected.
     pub fn touched_by(&self, changes: &[SchemaChange]) -> Option<BTreeSet<u32>> {
         let mut oids = BTreeSet::new();
         let mut tables = BTreeSet::new();
@@ -27,9 +27,9 @@ impl Schema {
                 SchemaChange::DropSequence(id) | SchemaChange::DropRoutine(id) => oids.insert(id.0),
                 SchemaChange::PutView(view) => oids.insert(view.id.0),
                 SchemaChange::DropView(id) => oids.insert(id.0),
-                SchemaChange::Rights(RightsChange::Put(oid, _) | RightsChange::Authors(oid, _)) => {
-                    oids.insert(*oid)
-                }
+                SchemaChange::Privileges(
+                    PrivilegeChange::Put(oid, _) | PrivilegeChange::Authors(oid, _),
+                ) => oids.insert(*oid),
                 SchemaChange::Comment { on, .. } => oids.insert(oid_of(*on)?),
                 SchemaChange::PutRoutine(_) | SchemaChange::CreateNamespace(_) => continue,
                 other => tables.insert(other.table()?),
@@ -43,7 +43,8 @@ impl Schema {
         Some(oids)
     }
 
-    /// Looks only at the objects that are [`touched`](Schema::touched_by).
+    /// Removes the comments, properties and privileges of dropped objects. Only checks the objects
+    /// that are [`touched`](Schema::touched_by).
     pub(super) fn remove_orphans(&mut self, touched: Option<&BTreeSet<u32>>) {
         for on in self.orphans(&self.comments, touched) {
             self.comments.remove(&on);
@@ -52,14 +53,14 @@ impl Schema {
             self.properties.remove(&on);
         }
         let all = || {
-            self.rights
+            self.privileges
                 .keys()
                 .chain(self.authors.keys())
                 .copied()
                 .collect()
         };
         for oid in touched.map_or_else(all, BTreeSet::clone) {
-            self.remove_orphaned_rights(oid);
+            self.remove_orphaned_privileges(oid);
             if self.authors.contains_key(&oid) && !self.has_object(oid) {
                 self.authors.remove(&oid);
             }
@@ -69,8 +70,8 @@ impl Schema {
         self.default_grants = defaults;
     }
 
-    fn remove_orphaned_rights(&mut self, oid: u32) {
-        let Some(old) = self.rights.get(&oid) else {
+    fn remove_orphaned_privileges(&mut self, oid: u32) {
+        let Some(old) = self.privileges.get(&oid) else {
             return;
         };
         let heading = self.heading(TableId(oid));
@@ -79,10 +80,10 @@ impl Schema {
         if !new.columns.keys().all(exists) {
             Arc::make_mut(&mut new).columns.retain(|id, _| exists(id));
         }
-        if !self.has_object(oid) || *new == *Rights::initial(oid) {
-            self.rights.remove(&oid);
+        if !self.has_object(oid) || *new == *ObjectPrivileges::initial(oid) {
+            self.privileges.remove(&oid);
         } else if !Arc::ptr_eq(old, &new) {
-            self.rights.insert(oid, new);
+            self.privileges.insert(oid, new);
         }
     }
 

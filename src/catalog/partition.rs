@@ -1,7 +1,7 @@
 //! Partitioned tables and their partitions.
 //!
-//! Both are ordinary tables to the log and the replicas, and a partitioned one stays empty.
-//! Only nodes know which rows belong where, in `plan/partition`.
+//! Both are ordinary tables to the log and the replicas, and a partitioned one stays empty. Only
+//! nodes route rows, in `pyql_planner::partition`.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -13,13 +13,13 @@ use serde::{Deserialize, Serialize};
 
 use super::stored_sql::StoredSql;
 
-/// The part that a table plays. In the middle of several levels, it has a key and a parent.
+/// How a table takes part in partitioning. An intermediate table has both a key and a parent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Partitioning {
     pub key: Option<PartitionKey>,
     pub parent: Option<(TableId, Bound)>,
-    /// Its indexes, foreign keys and triggers that stand for those of the parent, and these.
-    /// Columns and checks correspond by their names.
+    /// Maps the table's inherited indexes, foreign keys and triggers to those of the parent.
+    /// Columns and checks correspond by name.
     pub inherited: BTreeMap<ObjectId, ObjectId>,
 }
 
@@ -43,23 +43,23 @@ pub enum KeyPart {
     Expression(StoredSql, Type),
 }
 
-/// The keys of the rows that a partition has.
+/// A partition bound: the keys of the rows that belong to a partition.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Bound {
-    /// Those that no other partition has.
+    /// The keys that belong to no other partition.
     Default,
     List(Vec<Value>),
-    /// From the first key on, and before the second.
-    Range(Vec<Limit>, Vec<Limit>),
+    /// The keys from the first bound, inclusive, to the second, exclusive.
+    Range(Vec<RangeDatum>, Vec<RangeDatum>),
     Hash {
         modulus: u32,
         remainder: u32,
     },
 }
 
-/// One part of a key at which a range begins or ends.
+/// One column of the lower or upper bound of a range partition.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Limit {
+pub enum RangeDatum {
     Min,
     Value(Value),
     Max,
@@ -113,14 +113,14 @@ impl Bound {
         }
     }
 
-    /// Its values, each with the number of the key's part to which it belongs.
+    /// The values of the bound, each with the position of its column in the partition key.
     pub fn values_mut(&mut self) -> Vec<(usize, &mut Value)> {
         match self {
             Bound::List(values) => values.iter_mut().map(|it| (0, it)).collect(),
             Bound::Range(from, to) => {
                 let limits = from.iter_mut().enumerate().chain(to.iter_mut().enumerate());
                 let values = limits.filter_map(|(part, limit)| match limit {
-                    Limit::Value(value) => Some((part, value)),
+                    RangeDatum::Value(value) => Some((part, value)),
                     _ => None,
                 });
                 values.collect()
@@ -130,43 +130,45 @@ impl Bound {
     }
 }
 
-impl Limit {
+impl RangeDatum {
     pub fn value(&self) -> Option<&Value> {
         match self {
-            Limit::Value(value) => Some(value),
+            RangeDatum::Value(value) => Some(value),
             _ => None,
         }
     }
 
     pub fn compare_to(&self, value: &Value) -> Ordering {
         match self {
-            Limit::Min => Ordering::Less,
-            Limit::Value(own) => compare(own, value),
-            Limit::Max => Ordering::Greater,
+            RangeDatum::Min => Ordering::Less,
+            RangeDatum::Value(own) => compare(own, value),
+            RangeDatum::Max => Ordering::Greater,
         }
     }
 
-    pub fn compare(&self, other: &Limit) -> Ordering {
+    pub fn compare(&self, other: &RangeDatum) -> Ordering {
         match (self, other) {
-            (_, Limit::Value(value)) => self.compare_to(value),
-            (Limit::Min, Limit::Min) | (Limit::Max, Limit::Max) => Ordering::Equal,
-            (_, Limit::Min) => Ordering::Greater,
-            (_, Limit::Max) => Ordering::Less,
+            (_, RangeDatum::Value(value)) => self.compare_to(value),
+            (RangeDatum::Min, RangeDatum::Min) | (RangeDatum::Max, RangeDatum::Max) => {
+                Ordering::Equal
+            }
+            (_, RangeDatum::Min) => Ordering::Greater,
+            (_, RangeDatum::Max) => Ordering::Less,
         }
     }
 }
 
-pub fn compare_limits(one: &[Limit], other: &[Limit]) -> Ordering {
+pub fn compare_limits(one: &[RangeDatum], other: &[RangeDatum]) -> Ordering {
     let mut orders = one.iter().zip(other).map(|(a, b)| a.compare(b));
     orders.find(|it| it.is_ne()).unwrap_or(Ordering::Equal)
 }
 
-/// NULL counts as a value here.
+/// Whether a list contains a value. NULL equals NULL here.
 pub fn is_among(value: &Value, list: &[Value]) -> bool {
     list.iter().any(|it| is_equal(it, value))
 }
 
-/// A value of a key as bounds have it: trailing blanks of `bpchar` do not count.
+/// Normalizes a key value for comparison with bounds, by removing the trailing blanks of `bpchar`.
 pub fn as_key(value: Value, ty: &Type) -> Value {
     match (&value, ty) {
         (Value::Text(text), Type::Char(_)) => Value::text(text.trim_end_matches(' ')),
@@ -183,15 +185,15 @@ fn least(list: &[Value]) -> &Value {
 mod tests {
     use super::*;
 
-    fn range(from: i64, to: Limit) -> Bound {
-        Bound::Range(vec![Limit::Value(Value::Int(from))], vec![to])
+    fn range(from: i64, to: RangeDatum) -> Bound {
+        Bound::Range(vec![RangeDatum::Value(Value::Int(from))], vec![to])
     }
 
     #[test]
     fn ranges_exclude_their_end() {
-        let first = range(1, Limit::Value(Value::Int(5)));
-        assert!(!first.overlaps(&range(5, Limit::Max)));
-        assert!(first.overlaps(&range(4, Limit::Max)));
+        let first = range(1, RangeDatum::Value(Value::Int(5)));
+        assert!(!first.overlaps(&range(5, RangeDatum::Max)));
+        assert!(first.overlaps(&range(4, RangeDatum::Max)));
         assert!(first.order(&Bound::Default).is_lt());
     }
 

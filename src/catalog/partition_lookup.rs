@@ -1,4 +1,4 @@
-//! Finds the partitions of a table, and the tables of which it is a part.
+//! Finds the partitions and the ancestors of a table.
 
 use std::iter::successors;
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use pyql_types::id::{ColumnId, ObjectId, TableId};
 use super::partition::{Bound, KeyPart, PartitionKey, Partitioning};
 use super::schema::{Column, ForeignKey, PrimaryKey, Schema, Table};
 
-/// No stored table can have a column of this name.
+/// The name of the hidden column with a row's partition. No stored table can have a column of this
+/// name.
 const PARTITION_COLUMN: &str = "tableoid";
 
 impl Schema {
@@ -26,18 +27,19 @@ impl Schema {
         self.partition_key(table).is_some()
     }
 
-    /// The table of which this one is a partition.
+    /// Returns the parent of a partition, and the partition's bound.
     pub fn partition_parent(&self, table: TableId) -> Option<(TableId, &Bound)> {
         let (parent, bound) = self.partitioning.get(&table)?.parent.as_ref()?;
         Some((*parent, bound))
     }
 
-    /// The table itself, its parent, and so on.
+    /// Returns the table and its ancestors, the nearest first.
     pub fn lineage(&self, table: TableId) -> impl Iterator<Item = TableId> {
         successors(Some(table), |it| Some(self.partition_parent(*it)?.0))
     }
 
-    /// The same for an index, foreign key or trigger, each with its table.
+    /// Returns an index, foreign key or trigger and those from which it is inherited, each with
+    /// its table.
     pub fn object_lineage(
         &self,
         table: TableId,
@@ -49,7 +51,8 @@ impl Schema {
         })
     }
 
-    /// The foreign key that was declared, with its table, if a partition has inherited this one.
+    /// Returns the foreign key as it was declared, with its table. For an inherited key this is
+    /// the ancestor's.
     pub fn declared_key<'a>(
         &'a self,
         table: &'a Table,
@@ -65,7 +68,7 @@ impl Schema {
         found.unwrap_or((table, key))
     }
 
-    /// The foreign keys to a table and to those of which it is a part, each with its table.
+    /// Returns the foreign keys that reference a table or its ancestors, each with its table.
     pub fn references_to(
         &self,
         table: TableId,
@@ -106,13 +109,13 @@ impl Schema {
         all
     }
 
-    /// The object of a partition that stands for this one of its parent.
+    /// Returns the object that a partition has inherited from this object of its parent.
     pub fn heir(&self, partition: TableId, of: ObjectId) -> Option<ObjectId> {
         let mut inherited = self.partitioning.get(&partition)?.inherited.iter();
         inherited.find(|it| *it.1 == of).map(|it| *it.0)
     }
 
-    /// Whether all partitions have their part of an index.
+    /// Whether every partition has its own index for a partitioned index.
     pub fn is_index_complete(&self, table: TableId, index: ObjectId) -> bool {
         self.partitions_of(table).iter().all(|(partition, _)| {
             let own = self.heir(*partition, index);
@@ -149,7 +152,8 @@ impl Schema {
                 .eq(other.keys_to_partitions(table))
     }
 
-    /// The foreign keys that a write to a table must obey, although no replica would refuse it.
+    /// Returns the foreign keys that reference a partitioned table to which this table belongs.
+    /// Writes must satisfy them, but replicas do not check them.
     fn keys_to_partitions(&self, table: TableId) -> impl Iterator<Item = &ForeignKey> {
         let whole = self.lineage(table).filter(|it| self.is_partitioned(*it));
         whole.flat_map(|it| self.children_of(it)).map(|it| it.1)
@@ -166,7 +170,8 @@ impl Schema {
         affected
     }
 
-    /// The stored table, if this one [includes its partitions](Table::with_partitions).
+    /// Returns the stored table for one that [includes its partitions](Table::with_partitions),
+    /// and any other table unchanged.
     pub fn without_partitions<'a>(&'a self, table: &'a Arc<Table>) -> &'a Arc<Table> {
         if table.includes_partitions() {
             self.table(table.id).unwrap_or(table)
@@ -197,19 +202,20 @@ impl Table {
         whole
     }
 
-    /// Whether it is a result of [`Table::with_partitions`], which no replica has.
+    /// Whether the table is a result of [`Table::with_partitions`], which no replica has.
     pub fn includes_partitions(&self) -> bool {
         let last = self.columns.last();
         last.is_some_and(|it| it.hidden && it.name == PARTITION_COLUMN)
     }
 
-    /// Its columns that have the names of these columns of another table.
+    /// Returns the columns of this table that have the same names as these columns of another
+    /// table.
     pub fn same_columns(&self, other: &Table, columns: &[ColumnId]) -> Option<Vec<ColumnId>> {
         let own = |id: &ColumnId| Some(self.column_named(&other.column(*id)?.name)?.1.id);
         columns.iter().map(own).collect()
     }
 
-    /// The type of a part of its partition key.
+    /// Returns the type of a part of the table's partition key.
     pub fn type_of_part<'a>(&'a self, part: &'a KeyPart) -> &'a Type {
         match part {
             KeyPart::Column(id) => self.column(*id).map_or(&Type::Unknown, |it| &it.ty),

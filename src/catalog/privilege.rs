@@ -1,4 +1,4 @@
-//! Privileges, and the lists that say who has granted which to whom.
+//! Privileges and access control lists.
 
 use std::ops::{BitAnd, BitOr, BitOrAssign, Sub};
 
@@ -28,11 +28,11 @@ pub const PRIVILEGES: [(char, &str); 14] = [
 #[serde(transparent)]
 pub struct Privileges(u16);
 
-/// Who can own an object or hold a privilege.
+/// A role that can own an object or hold a privilege.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Role {
     Public,
-    /// In a stored list, the owner of its object. The list then follows a change of the owner.
+    /// The current owner of the object to which a stored list belongs.
     Owner,
     /// `pg_database_owner`.
     DatabaseOwner,
@@ -54,11 +54,12 @@ pub struct Grant {
     pub grantee: Role,
     pub grantor: Role,
     pub privileges: Privileges,
-    /// Those of the privileges that the grantee may grant to others.
+    /// The privileges that the grantee may grant to others (WITH GRANT OPTION).
     pub options: Privileges,
 }
 
-/// At most one grant for each grantee and grantor, in the order in which they were first made.
+/// An access control list: at most one grant for each grantee and grantor, in the order in which
+/// they were first made.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Grants(pub Vec<Grant>);
@@ -106,7 +107,7 @@ impl Privileges {
         !(self & other).is_empty()
     }
 
-    /// Each of them with its letter and keyword.
+    /// Iterates over the single privileges, each with its letter and keyword.
     pub fn each(self) -> impl Iterator<Item = (Privileges, char, &'static str)> {
         let all = PRIVILEGES.into_iter().enumerate();
         all.map(|(bit, (letter, word))| (Privileges(1 << bit), letter, word))
@@ -154,7 +155,7 @@ impl Kind {
         }
     }
 
-    /// Its name in messages.
+    /// The name of the kind in messages.
     pub fn word(self) -> &'static str {
         match self {
             Kind::Table => "table",
@@ -164,7 +165,7 @@ impl Kind {
         }
     }
 
-    /// The grants of an object for which none were made.
+    /// The built-in default grants for objects of this kind.
     pub fn usual_grants(self) -> Grants {
         let public = (self == Kind::Routine).then_some(Role::Public);
         let holders = public.into_iter().chain([Role::Owner]);
@@ -197,7 +198,8 @@ impl Grants {
         }
     }
 
-    /// Takes away the privileges of a grant with their options, and its further options.
+    /// Revokes the privileges of `taken` with their grant options, and the further grant options
+    /// that it names.
     pub fn remove(&mut self, taken: Grant) {
         if let Some(old) = self.find(&taken) {
             old.privileges = old.privileges - taken.privileges;
@@ -211,7 +213,7 @@ impl Grants {
         all.find(|it| (it.grantee, it.grantor) == (like.grantee, like.grantor))
     }
 
-    /// The same with one role in the place of another.
+    /// Returns the list with one role replaced by another.
     pub fn replacing(&self, old: Role, new: Role) -> Grants {
         let mut replaced = Grants::default();
         let of = |it| if it == old { new } else { it };
@@ -225,7 +227,7 @@ impl Grants {
         replaced
     }
 
-    /// The privileges of these grantees, and their options.
+    /// Returns the privileges and grant options of the grantees that satisfy `is_meant`.
     pub fn held_by(&self, is_meant: impl Fn(Role) -> bool) -> (Privileges, Privileges) {
         let own = self.0.iter().filter(|it| is_meant(it.grantee));
         own.fold(Default::default(), |(privileges, options), it| {
@@ -233,8 +235,8 @@ impl Grants {
         })
     }
 
-    /// The grants to which a chain of grant options leads from the owner. For a column, `above`
-    /// has the grants of its table.
+    /// Returns the grants that are backed by a chain of grant options from the owner. For a
+    /// column, `above` has the grants of its table.
     pub fn supported(&self, above: &Grants) -> Grants {
         let mut kept = self.clone();
         for grant in &mut kept.0 {
@@ -258,12 +260,12 @@ impl Grants {
         }
     }
 
-    /// As in PostgreSQL's lists of default privileges.
+    /// Moves the grants to PUBLIC to the front, as in PostgreSQL's lists of default privileges.
     pub fn put_public_first(&mut self) {
         self.0.sort_by_key(|it| it.grantee != Role::Public);
     }
 
-    /// Whether both have the same grants in any order.
+    /// Whether both lists have the same grants, in any order.
     pub fn is_like(&self, other: &Grants) -> bool {
         self.0.len() == other.0.len() && self.0.iter().all(|it| other.0.contains(it))
     }

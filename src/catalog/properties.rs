@@ -1,5 +1,5 @@
-//! What definitions say about an object without changing any result. It is kept for the
-//! catalogs and for dumps, like a comment. Replicas do not act on it.
+//! Properties of objects that affect no result. Like comments, they are kept for the system
+//! catalogs and for dumps. Replicas ignore them.
 
 use pyql_types::id::ObjectId;
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,4 @@
-//! What makes a user a role: its attributes, its memberships, and its privileges on data
-//! clusters.
+//! The attributes and memberships of roles, and their privileges on data clusters.
 
 use std::collections::BTreeMap;
 
@@ -21,11 +20,11 @@ pub const PREDEFINED: [(&str, UserId); 2] = [
 #[serde(default)]
 pub struct RoleOptions {
     pub no_login: bool,
-    /// Whether it has the privileges of its roles only after SET ROLE.
+    /// Whether the role has the privileges of its roles only after SET ROLE (NOINHERIT).
     pub no_inherit: bool,
     pub bypasses_row_security: bool,
     pub no_createdb: bool,
-    /// The roles that were granted to it, each with whether it may grant it to others.
+    /// The roles of which this one is a member, each with whether it has ADMIN OPTION.
     pub member_of: BTreeMap<UserId, bool>,
 }
 
@@ -51,7 +50,7 @@ pub struct RoleChange {
 pub enum Granted {
     /// Roles, and whether ADMIN OPTION was specified.
     Roles(Vec<UserId>, bool),
-    /// To revoke CONNECT also ends the sharing of the data cluster.
+    /// Privileges on a data cluster. Revoking CONNECT also ends the sharing of the data cluster.
     OnCluster(ClusterId, Privileges),
 }
 

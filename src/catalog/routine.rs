@@ -33,7 +33,7 @@ pub struct Routine {
     pub namespace: Namespace,
     pub name: String,
     pub parameters: Vec<Parameter>,
-    /// The oid of its type; `record` if it has several outputs.
+    /// The oid of the result type; `record` if the routine has several outputs.
     pub result: u32,
     pub returns_set: bool,
     pub language: Language,
@@ -43,10 +43,11 @@ pub struct Routine {
     pub sql_body: Option<StandardBody>,
     pub options: Options,
     pub comment: Option<String>,
-    /// An aggregate has this instead of a language and a body.
+    /// The definition of an aggregate, which has no language and no body.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub aggregate: Option<Aggregate>,
-    /// Whether only CALL runs it. Its `result` is that of a function with the same parameters.
+    /// Whether the routine is a procedure. Its `result` is that of a function with the same
+    /// parameters.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_procedure: bool,
 }
@@ -55,7 +56,7 @@ pub struct Routine {
 /// bound when it is created.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StandardBody {
-    /// Whether it was written as RETURN, which is stored as a SELECT of that value.
+    /// Whether the body was written as RETURN, which is stored as a SELECT of that value.
     pub is_return: bool,
     pub statements: Vec<BodyStatement>,
 }
@@ -63,11 +64,12 @@ pub struct StandardBody {
 /// A query or a write in a [`StandardBody`], with what it depends on.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct BodyStatement {
-    /// It refers to the parameters of the routine as `$1` and so on.
+    /// The statement, in which the routine's parameters are `$1` and so on.
     pub sql: StoredSql,
-    /// The oids of the relations that it names, with the columns that it reads or assigns.
+    /// The oids of the relations that the statement names, with the columns that it reads or
+    /// assigns.
     pub uses: BTreeMap<u32, BTreeSet<ColumnId>>,
-    /// The oids of the users' types in it.
+    /// The oids of the user-defined types in the statement.
     pub types: BTreeSet<u32>,
     /// The constraints that GROUP BY relies on or ON CONFLICT names.
     pub keys: BTreeSet<ObjectId>,
@@ -80,11 +82,11 @@ pub struct Aggregate {
     pub step: Callee,
     /// The oid of the type of the state.
     pub state: u32,
-    /// The text of the first state, unless that is NULL.
+    /// INITCOND: the text of the first state, unless that is NULL.
     pub initial: Option<String>,
     /// FINALFUNC, which turns the last state into the result.
     pub finish: Option<Callee>,
-    /// Whether that also gets NULL for each argument.
+    /// FINALFUNC_EXTRA: whether the final function also gets NULL for each argument.
     pub has_extra: bool,
     /// COMBINEFUNC, which is only shown in the catalogs.
     pub combine: Option<Callee>,
@@ -93,16 +95,16 @@ pub struct Aggregate {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Callee {
     Routine(ObjectId),
-    /// By its unique name, which contains the types of its arguments.
+    /// A built-in function by its unique name, which contains the types of its arguments.
     BuiltIn(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Parameter {
     pub mode: Mode,
-    /// Empty if it has none.
+    /// The name of the parameter; empty if it has none.
     pub name: String,
-    /// The oid of its type.
+    /// The oid of the parameter's type.
     pub ty: u32,
     pub default: Option<StoredSql>,
 }
@@ -129,11 +131,11 @@ pub struct Options {
     pub volatility: char,
     /// Whether the result is NULL, without a call, if an argument is NULL.
     pub is_strict: bool,
-    /// The values that settings have while it runs.
+    /// The SET clauses: the values that settings have while the routine runs.
     pub settings: Vec<(String, Vec<String>)>,
-    /// Whether it runs with the rights of its owner.
+    /// Whether the routine runs with the privileges of its owner.
     pub is_security_definer: bool,
-    /// This and the following are only shown in the catalogs.
+    /// LEAKPROOF. Like the cost and other planner hints, it is only shown in the system catalogs.
     pub is_leakproof: bool,
     pub parallel: char,
     pub cost: f32,
@@ -149,7 +151,7 @@ impl Routine {
         self.parameters.iter().filter(|it| it.mode.is_output())
     }
 
-    /// The statements of its [`StandardBody`], if it has one.
+    /// The statements of the routine's [`StandardBody`], if it has one.
     pub fn statements(&self) -> &[BodyStatement] {
         self.sql_body.as_ref().map_or(&[], |body| &body.statements)
     }
@@ -160,7 +162,7 @@ impl Routine {
             .flat_map(|body| &mut body.statements)
     }
 
-    /// The approximate length of its body in bytes.
+    /// The approximate length of the routine's body in bytes.
     pub fn body_size(&self) -> usize {
         let sizes = self
             .statements()
@@ -193,7 +195,7 @@ impl Routine {
         }
     }
 
-    /// What messages call it.
+    /// The name of the routine's kind in messages.
     pub fn word(&self) -> &'static str {
         if self.is_procedure {
             "procedure"
@@ -202,7 +204,7 @@ impl Routine {
         }
     }
 
-    /// The oids of the types that tell it from others with its name.
+    /// The oids of the argument types that distinguish the routine from its overloads.
     pub fn signature(&self) -> Vec<u32> {
         self.inputs().map(|it| it.ty).collect()
     }
@@ -219,7 +221,7 @@ impl Routine {
         })
     }
 
-    /// The oids of all types in its heading.
+    /// The oids of all parameter and result types.
     pub fn types(&self) -> impl Iterator<Item = u32> {
         let state = self.aggregate.as_ref().map(|it| it.state);
         self.parameters
@@ -260,7 +262,7 @@ impl Language {
         }
     }
 
-    /// Its oid in `pg_language`.
+    /// The oid of the language in `pg_language`.
     pub fn oid(self) -> u32 {
         match self {
             Language::Sql => 14,
@@ -270,7 +272,7 @@ impl Language {
 }
 
 impl Options {
-    /// Those of a routine that specifies none.
+    /// Returns the default options of a routine.
     pub fn usual(returns_set: bool) -> Options {
         Options {
             volatility: 'v',

@@ -9,7 +9,7 @@ use super::schema::{Namespace, Schema, Table};
 use super::trigger::{Event, Trigger};
 
 impl Schema {
-    /// The name of the function that a stored text calls by this one.
+    /// Returns the name of the function that stored SQL calls by the name `stored`.
     pub fn function_name<'a>(&'a self, stored: &'a str) -> &'a str {
         let routine = super::routine::stored_id(stored).and_then(|id| self.routines.get(&id));
         routine.map_or(stored, |it| &it.name)
@@ -36,7 +36,7 @@ impl Schema {
         found
     }
 
-    /// In the order in which they fire.
+    /// Returns the triggers of a table, in the order in which they fire.
     pub fn triggers_of(&self, table: TableId) -> &[Arc<Trigger>] {
         self.triggers.get(&table).map_or(&[], Vec::as_slice)
     }

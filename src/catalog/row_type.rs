@@ -16,7 +16,7 @@ const FIRST_OID: u32 = 1 << 28;
 const IDS_MAX: u32 = 1 << 26;
 
 impl Table {
-    /// `None` for a system relation.
+    /// The oid of the relation's row type; `None` for a system relation.
     pub fn row_type_oid(&self) -> Option<u32> {
         let (first, number) = match self.id.0.checked_sub(TEMPORARY_IDS.start) {
             Some(number) => (IDS_MAX, number),

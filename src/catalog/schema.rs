@@ -17,9 +17,9 @@ use super::extension::{AVAILABLE, Available, Extension};
 use super::index_method::{ChosenClass, IndexMethod, OperatorClass};
 use super::indexed::Indexed;
 pub use super::namespace::Namespace;
+use super::object_privileges::{DefaultGrants, ObjectPrivileges};
 use super::partition::Partitioning;
 use super::properties::{Collation, Properties};
-use super::rights::{DefaultGrants, Rights};
 use super::routine::Routine;
 use super::shared_map::SharedMap;
 use super::stored_sql::StoredSql;
@@ -35,7 +35,7 @@ pub struct Schema {
     pub version: SchemaVersion,
     /// The next id for a table, index, constraint or sequence.
     pub next_object: u32,
-    /// The same for temporary objects; 0 before the first one.
+    /// The next id for a temporary object; 0 before the first one.
     #[serde(skip)]
     pub next_temporary: u32,
     /// If a session has added temporary objects: the schema without them, and the version
@@ -55,40 +55,44 @@ pub struct Schema {
     pub comments: SharedMap<CommentTarget, String>,
     /// The properties of the objects that have other than the default ones.
     pub properties: SharedMap<CommentTarget, Properties>,
-    /// The unfinished joins of databases that bring tables, by the databases' uuids.
-    pub arrivals: BTreeMap<uuid::Uuid, Arrival>,
+    /// The unfinished imports of tables, by the uuid of their source database.
+    #[serde(rename = "arrivals")]
+    pub imports: BTreeMap<uuid::Uuid, ImportState>,
     /// The extensions that users have created, by name.
     pub extensions: BTreeMap<String, Extension>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub routines: BTreeMap<ObjectId, Arc<Routine>>,
-    /// For each table that has some, in the order of their names.
+    /// The triggers of each table that has any, ordered by name.
     #[serde(default, skip_serializing_if = "SharedMap::is_empty")]
     pub triggers: SharedMap<TableId, Vec<Arc<Trigger>>>,
-    /// For each table that is partitioned or a partition.
+    /// The partitioning of each table that is partitioned or a partition.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub partitioning: BTreeMap<TableId, Arc<Partitioning>>,
-    /// By oid, for the objects that have other rights than at first.
+    /// The owner, grants and policies by oid, for the objects where these differ from the
+    /// defaults.
+    // The name in backups.
+    #[serde(rename = "rights")]
     #[serde(default, skip_serializing_if = "SharedMap::is_empty")]
-    pub rights: SharedMap<u32, Arc<Rights>>,
+    pub privileges: SharedMap<u32, Arc<ObjectPrivileges>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub default_grants: BTreeMap<ObjectId, DefaultGrants>,
-    /// By oid, for the objects that have had code.
+    /// The authors by oid, for the objects that contain or have contained stored code.
     #[serde(default, skip_serializing_if = "SharedMap::is_empty")]
     pub authors: SharedMap<u32, Authors>,
 }
 
-/// How far the tables have come that a database brings; see [`super::arrival`].
+/// The state of an import of tables from a joining database; see [`super::import`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Arrival {
-    /// They are being filled, and clients do not see them.
+pub enum ImportState {
+    /// The tables are being filled, and clients do not see them.
     Hidden {
-        /// The hash of the statements that define them.
+        /// The hash of the statements that define the tables.
         definition: u64,
         /// The tables with their indexes and sequences.
         relations: BTreeSet<ObjectId>,
     },
-    /// Clients use them, but the database may still have its old tables, from which these
-    /// rows were read.
+    /// Clients use the tables, but the database may still have its old ones. Has the digests of
+    /// the imported rows.
     Named(BTreeMap<String, Digest>),
 }
 
@@ -140,10 +144,10 @@ pub struct Table {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct View {
     pub id: TableId,
-    /// The oid of its row in `pg_rewrite`.
+    /// The oid of the view's row in `pg_rewrite`.
     pub rule: ObjectId,
     pub kind: ViewKind,
-    /// Its select list has the names that the columns had when it was stored.
+    /// The query. Its select list has the names that the columns had when it was stored.
     pub query: StoredSql,
     /// The names and values of WITH (…).
     pub options: Vec<(String, String)>,
@@ -151,9 +155,10 @@ pub struct View {
     pub uses: BTreeMap<u32, BTreeSet<ColumnId>>,
     /// The oids of the users' types in the query.
     pub types: BTreeSet<u32>,
-    /// The fields that it selects of composite types: the oid of the type, and their number.
+    /// The fields of composite types that the query selects: the oid of the type, and the field's
+    /// number.
     pub attributes: BTreeSet<(u32, u16)>,
-    /// The primary keys because of which it may select columns that it does not group by.
+    /// The primary keys on which the query relies to select columns that it does not group by.
     pub keys: BTreeSet<ObjectId>,
     /// The relation to which writes go, or the reason why there is none.
     pub base: Result<ViewBase, String>,
@@ -165,9 +170,9 @@ pub struct View {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ViewKind {
-    /// Its name and columns are described like those of a table without a key.
+    /// An ordinary view. Its name and columns are described like those of a table without a key.
     Plain(Arc<Table>),
-    /// Its rows are in the table with the same id.
+    /// A materialized view. Its rows are in the table with the same id.
     Materialized { is_populated: bool },
 }
 
@@ -175,7 +180,7 @@ pub enum ViewKind {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ViewBase {
     pub relation: TableId,
-    /// The view's columns that are unchanged columns of the relation, and these.
+    /// Maps the view's columns to those of the relation, where they are plain column references.
     pub columns: BTreeMap<ColumnId, ColumnId>,
 }
 
@@ -198,7 +203,7 @@ pub enum PrimaryKey {
         column: ColumnId,
         sequence: ObjectId,
     },
-    /// None: the table is a system relation, which is never written.
+    /// No key: the table is a system relation, which is never written.
     None,
 }
 
@@ -208,13 +213,14 @@ pub struct Column {
     pub name: String,
     pub ty: Type,
     pub not_null: bool,
-    /// Evaluated at each insert.
+    /// The default expression, which is evaluated at each insert.
     pub default: Option<StoredSql>,
     pub identity: Option<Identity>,
     /// The expression of a generated column. The leader computes its values, so engines store
     /// them like any others.
     pub generated: Option<StoredSql>,
-    /// The domain, or array of a domain, with which it was declared. `ty` is its base.
+    /// The domain, or array of a domain, with which the column was declared. `ty` is its base
+    /// type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub domain: Option<Type>,
     /// Whether the column is internal: clients neither see nor name it.
@@ -236,7 +242,7 @@ pub struct Index {
     pub name: String,
     pub columns: Vec<IndexColumn>,
     pub unique: bool,
-    /// Whether it was created by UNIQUE in CREATE or ALTER TABLE, not by CREATE
+    /// Whether the index belongs to a constraint of CREATE or ALTER TABLE, as opposed to CREATE
     /// INDEX.
     pub constraint: bool,
     pub nulls_not_distinct: bool,
@@ -251,7 +257,7 @@ pub struct IndexOptions {
     /// The index belongs to a deferrable primary key; the rows have a hidden
     /// key.
     pub primary: bool,
-    /// Checked at the end of the statement or transaction.
+    /// Whether the constraint is checked at the end of the statement or transaction.
     pub deferrable: bool,
     pub initially_deferred: bool,
     /// The columns of INCLUDE, which are shown in the catalogs and have no
@@ -262,7 +268,8 @@ pub struct IndexOptions {
     pub classes: Vec<Option<ChosenClass>>,
     /// For each column the collation that it names. May be empty.
     pub collations: Vec<Option<Collation>>,
-    /// For each column its operator, if this is an exclusion constraint. Only the leader enforces it.
+    /// For each column its operator, if this is an exclusion constraint. Only the leader enforces
+    /// it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub operators: Vec<String>,
 }
@@ -281,8 +288,8 @@ impl Index {
         self.options.operators.iter().map(String::as_str).zip(types)
     }
 
-    /// Whether replicas have it. A B-tree finds the rows that an exclusion constraint compares if
-    /// that begins with `=` and has no points, which cannot be sorted.
+    /// Whether replicas build the index. An exclusion constraint gets a B-tree if its first
+    /// operator is `=` and it has no points, which cannot be sorted.
     pub fn is_built(&self) -> bool {
         let operators = &self.options.operators;
         self.options.method.is_built()
@@ -290,7 +297,7 @@ impl Index {
                 && operators.iter().all(|it| it != "~=")
     }
 
-    /// Its columns; `None` if it has expressions.
+    /// The columns of the index; `None` if it has expressions.
     pub fn plain_columns(&self) -> Option<Vec<ColumnId>> {
         let columns = self.columns.iter().map(|column| match &column.key {
             IndexKey::Column(id) => Some(*id),
@@ -337,7 +344,8 @@ pub struct ForeignKey {
     pub on_delete: Action,
     pub on_update: Action,
     pub match_full: bool,
-    /// Whether it was added as NOT VALID and not validated since. Older rows may lack a parent.
+    /// Whether the key was added as NOT VALID and not validated since. Older rows may lack a
+    /// parent.
     pub not_valid: bool,
     pub deferrable: bool,
     pub initially_deferred: bool,
@@ -350,7 +358,7 @@ pub struct ForeignKey {
 }
 
 impl ForeignKey {
-    /// Whether all rows satisfy it within its two tables, which is all that replicas can check.
+    /// Whether replicas can check the key: it is validated, and its parent is not partitioned.
     pub fn holds_on_replicas(&self) -> bool {
         !self.not_valid && !self.to_partitions
     }
@@ -373,11 +381,11 @@ pub struct Check {
     pub name: String,
     /// The condition over the table's columns.
     pub expression: StoredSql,
-    /// Whether older rows may violate it.
+    /// Whether the check is NOT VALID, so that older rows may violate it.
     pub not_valid: bool,
 }
 
-/// The definition of a sequence. Its position is stored in `Cluster::counters`.
+/// The definition of a sequence. Its current value is stored in `Cluster::sequence_values`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Sequence {
     pub id: ObjectId,
@@ -391,7 +399,7 @@ pub struct Sequence {
     pub cycle: bool,
     /// The column with which the sequence is dropped.
     pub owner: Option<(TableId, ColumnId)>,
-    /// Whether it numbers a hidden key; clients do not see it.
+    /// Whether the sequence numbers a hidden key. Clients do not see such a sequence.
     pub hidden: bool,
 }
 
@@ -417,7 +425,7 @@ impl Action {
 }
 
 impl Sequence {
-    /// Its quoted name with that of its namespace.
+    /// Returns the quoted, schema-qualified name.
     pub fn qualified(&self) -> String {
         self.namespace.qualify(&self.name)
     }
@@ -435,16 +443,18 @@ impl Schema {
         self.tables.get(&id)
     }
 
-    /// Whether a table, index or sequence is hidden because it is still arriving.
-    pub fn is_arriving(&self, oid: u32) -> bool {
-        self.arrivals.values().any(|arrival| {
-            matches!(arrival, Arrival::Hidden { relations, .. } if relations.contains(&ObjectId(oid)))
+    /// Whether a table, index or sequence is hidden because it is still being imported.
+    pub fn is_importing(&self, oid: u32) -> bool {
+        self.imports.values().any(|import| {
+            matches!(import, ImportState::Hidden { relations, .. } if relations.contains(&ObjectId(oid)))
         })
     }
 
     /// The tables that clients see.
     pub fn visible_tables(&self) -> impl Iterator<Item = &Arc<Table>> {
-        self.tables.values().filter(|it| !self.is_arriving(it.id.0))
+        self.tables
+            .values()
+            .filter(|it| !self.is_importing(it.id.0))
     }
 
     /// All namespaces, those of the system included.
@@ -529,7 +539,7 @@ impl Table {
             .filter(|key| key.holds_on_replicas())
     }
 
-    /// Its quoted name with that of its namespace.
+    /// Returns the quoted, schema-qualified name.
     pub fn qualified(&self) -> String {
         self.namespace.qualify(&self.name)
     }
@@ -539,7 +549,7 @@ impl Table {
         self.namespace.flatten(&self.name)
     }
 
-    /// The table itself, and then its indexes with that of its declared key.
+    /// The table itself, and then its indexes, including that of the declared primary key.
     pub fn relations(&self) -> impl Iterator<Item = Relation<'_>> {
         let key = match &self.key {
             PrimaryKey::Declared { id, name, .. } => Some((id.0, name)),
@@ -584,7 +594,7 @@ impl Table {
         }
     }
 
-    /// The indexes that do not exist only in the catalogs.
+    /// The indexes that replicas build.
     pub fn built_indexes(&self) -> impl Iterator<Item = &Index> {
         self.indexes.iter().filter(|it| it.is_built())
     }

@@ -102,7 +102,7 @@ impl Schema {
         tables.filter(move |it| it.folded_name() == name)
     }
 
-    /// The table that has an index or constraint.
+    /// Returns the table that has the index or constraint with this id.
     pub fn table_with_part(&self, part: ObjectId) -> Option<&Arc<Table>> {
         let mut tables = self.tables.candidates(SearchKey::Part(part));
         tables.find(|it| it.objects().any(|it| it == part))
@@ -134,7 +134,7 @@ impl Schema {
         self.tables.candidates(SearchKey::NamesObjects)
     }
 
-    /// The tables that may have a name, or an index or constraint with it.
+    /// Returns the candidates among which a table, index or constraint with this name is found.
     fn tables_around(
         &self,
         namespace: Namespace,
@@ -146,7 +146,7 @@ impl Schema {
 }
 
 impl Table {
-    /// Its flat name in lower case. MySQL may ignore the case of all letters.
+    /// The table's flat name in lower case. MySQL may ignore the case of all letters.
     pub fn folded_name(&self) -> String {
         self.flat_name().to_lowercase()
     }

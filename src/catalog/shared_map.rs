@@ -9,7 +9,7 @@ use std::fmt;
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// It has the methods and the encoding of a `BTreeMap`.
+/// A persistent map with the methods and the serialized form of a `BTreeMap`.
 #[derive(Clone, PartialEq)]
 pub struct SharedMap<K: Ord, V>(RedBlackTreeMapSync<K, V>);
 

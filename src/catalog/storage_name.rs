@@ -1,8 +1,8 @@
 //! The names of tables and columns in SQLite and MySQL, which compare names without case.
 //!
 //! People read the tables of joined databases, so objects have their own names there if they can.
-//! One that gets a name which another has apart from case is stored under its id instead. That is
-//! decided when it gets the name, so that no change of one object renames another.
+//! An object whose name differs only in case from another's is stored under its id instead. That
+//! is decided when it gets the name, so that no change of one object renames another.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -11,11 +11,11 @@ use pyql_types::id::{ColumnId, TableId};
 
 use super::schema::{Column, Schema, Table};
 
-/// The beginning of the names that pyql makes.
+/// The prefix of the names that pyql generates.
 const OWN_PREFIX: &str = "_pyql_";
 
 impl Table {
-    /// Its name in a database that has no namespaces and ignores case.
+    /// The table's name in a database that has no namespaces and ignores case.
     pub fn storage_name(&self) -> Cow<'_, str> {
         if self.is_stored_by_id {
             format!("{OWN_PREFIX}table_{}", self.id).into()
@@ -24,7 +24,7 @@ impl Table {
         }
     }
 
-    /// Decides under which name a column is stored that has just got its name.
+    /// Chooses the storage name of a column that was just added or renamed.
     pub(super) fn name_column_storage(&mut self, id: ColumnId) {
         let Some(at) = self.position(id) else {
             return;
@@ -48,7 +48,7 @@ impl Table {
 }
 
 impl Column {
-    /// Its name in a database that ignores case.
+    /// The column's name in a database that ignores case.
     pub fn storage_name(&self) -> Cow<'_, str> {
         if self.is_stored_by_id {
             format!("{OWN_PREFIX}column_{}", self.id.0).into()
@@ -57,7 +57,7 @@ impl Column {
         }
     }
 
-    /// Whether a column of a user has a name that one of pyql's own may have, apart from case.
+    /// Whether a user's column has a name that is reserved for pyql's own columns, ignoring case.
     fn has_reserved_name(&self) -> bool {
         let start = self.name.get(..OWN_PREFIX.len());
         !self.hidden && start.is_some_and(|start| start.eq_ignore_ascii_case(OWN_PREFIX))
@@ -65,7 +65,7 @@ impl Column {
 }
 
 impl Schema {
-    /// Decides under which name a table is stored that has just got its name or namespace.
+    /// Chooses the storage name of a table that was just created, renamed or moved.
     pub(super) fn name_table_storage(&mut self, id: TableId) {
         let Some(table) = self.table(id) else {
             return;

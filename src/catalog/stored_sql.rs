@@ -8,7 +8,7 @@ use std::sync::Arc;
 use pyql_types::id::{ColumnId, ObjectId, TEMPORARY_IDS};
 use serde::{Deserialize, Serialize};
 
-/// What a reference counts as in [`StoredSql::size`], in bytes.
+/// The number of bytes that a reference counts in [`StoredSql::size`].
 const REFERENCE_BYTES: usize = 16;
 
 /// The text around the sequence in the default of a serial column.
@@ -25,7 +25,8 @@ struct SqlBody {
     range_table: Vec<RangeEntry>,
 }
 
-/// Backups of 0.2 have text with names, which a restore resolves.
+/// The serialized form of a [`StoredSql`]. Backups of 0.2 have text with names, which a restore
+/// resolves.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum EncodedSql {
@@ -33,7 +34,7 @@ enum EncodedSql {
     Ids(SqlBody),
 }
 
-/// A piece of a [`StoredSql`]. Each `usize` is a position in its range table.
+/// A part of a [`StoredSql`]. Each `usize` is a position in its range table.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Fragment {
     /// SQL that names nothing that a user has defined.
@@ -56,7 +57,8 @@ pub enum Fragment {
     RangeAlias(usize),
     /// The name of a column of a relation in FROM.
     RangeColumn(usize, ColumnId),
-    /// The `AS` clause that gives such a column a name in a select list, if it has another one.
+    /// The `AS` clause that keeps the output name of a column in a select list, if the column now
+    /// has another name.
     Label(usize, ColumnId, String),
 }
 
@@ -67,12 +69,12 @@ pub struct RangeEntry {
     pub relation: Option<u32>,
     /// The name that qualified its columns when the query was stored.
     pub alias: String,
-    /// Whether the query has that alias, rather than the relation's own name.
+    /// Whether the alias is explicit in the query, rather than the relation's own name.
     pub is_aliased: bool,
     /// The names that the query uses without a qualifier, as in USING. A rename must not change
     /// which columns have them.
     pub unqualified: Vec<String>,
-    /// The columns that had such names when the query was stored.
+    /// The columns that the unqualified names referred to when the query was stored.
     pub pinned: Vec<(ColumnId, String)>,
 }
 
@@ -144,7 +146,7 @@ impl StoredSql {
         self.fragments().iter().map(size).sum()
     }
 
-    /// The objects that it names, other than the relations in FROM.
+    /// The objects that the SQL names, other than the relations in FROM.
     pub fn dependencies(&self) -> impl Iterator<Item = ObjectRef> {
         let fragments = self.fragments().iter();
         fragments.filter_map(|fragment| match *fragment {
@@ -159,7 +161,7 @@ impl StoredSql {
         self.dependencies().any(|other| other == object)
     }
 
-    /// The objects that it names by constants such as `'t'::regclass`.
+    /// The objects that the SQL names by constants such as `'t'::regclass`.
     pub fn constants(&self) -> impl Iterator<Item = ObjectRef> {
         let fragments = self.fragments().iter();
         fragments.filter_map(|fragment| match *fragment {
@@ -168,7 +170,7 @@ impl StoredSql {
         })
     }
 
-    /// The routines that it calls.
+    /// The routines that the SQL calls.
     pub fn calls(&self) -> impl Iterator<Item = ObjectId> {
         let fragments = self.fragments().iter();
         fragments.filter_map(|fragment| match *fragment {

@@ -1,10 +1,10 @@
-//! The definitions of a session's temporary objects, which lie over the stored schema.
+//! The definitions of a session's temporary objects, which overlay the stored schema.
 //!
-//! Their ids have a range of their own, which every session uses for itself. They never
-//! reach the log, a replica's tables or another session.
+//! Their ids have a range of their own, which every session uses for itself. They never reach the
+//! log, a replica's tables or another session.
 //!
-//! Other sessions may change the stored objects that they use. Views and types are then
-//! hidden, as if dropped by CASCADE, and tables can only be altered or dropped.
+//! Other sessions may change the stored objects that they use. Views and types are then hidden, as
+//! if dropped by CASCADE, and tables can only be altered or dropped.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use pyql_types::Type;
 use pyql_types::id::{ObjectId, SchemaVersion, TableId};
 
 use super::change::SchemaChange;
-use super::rights::RightsChange;
+use super::object_privileges::PrivilegeChange;
 use super::routine::{STORED_PREFIX, stored_id};
 use super::schema::{CommentTarget, Namespace, Schema, Table, View};
 
@@ -38,7 +38,7 @@ impl Schema {
         both.sequences.add_all(&temporary.sequences);
         both.comments.add_all(&temporary.comments);
         both.properties.add_all(&temporary.properties);
-        both.rights.add_all(&temporary.rights);
+        both.privileges.add_all(&temporary.privileges);
         both.authors.add_all(&temporary.authors);
         both.types.extend(temporary.types.clone());
         both.views.extend(temporary.views.clone());
@@ -58,7 +58,7 @@ impl Schema {
     /// Gives temporary columns the labels that other sessions have added to their enums.
     fn adopt_labels(&mut self, temporary: &Schema) {
         for table in temporary.tables.values() {
-            for (place, column) in table.columns.iter().enumerate() {
+            for (position, column) in table.columns.iter().enumerate() {
                 if let Type::Defined(old) = column.ty.element()
                     && let Some(new) = self.types.get(&ObjectId(old.oid)).map(|it| &it.defined)
                     && new.labels().len() > old.labels().len()
@@ -68,7 +68,7 @@ impl Schema {
                         .all(|it| new.labels().iter().any(|new| new.value == it.value))
                 {
                     self.tables.update(table.id, |table| {
-                        let column = &mut table.columns[place];
+                        let column = &mut table.columns[position];
                         column.ty = column.ty.with_definition(new);
                         column.domain = column.domain.as_ref().map(|it| it.with_definition(new));
                     });
@@ -171,9 +171,9 @@ impl SchemaChange {
             SchemaChange::PutRoutine(routine) => routine.id,
             SchemaChange::PutTypes(types) => return types.iter().any(|it| it.id().is_temporary()),
             SchemaChange::PutView(view) => ObjectId(view.id.0),
-            SchemaChange::Rights(RightsChange::Put(oid, _) | RightsChange::Authors(oid, _)) => {
-                ObjectId(*oid)
-            }
+            SchemaChange::Privileges(
+                PrivilegeChange::Put(oid, _) | PrivilegeChange::Authors(oid, _),
+            ) => ObjectId(*oid),
             SchemaChange::DropView(id) => ObjectId(id.0),
             SchemaChange::Comment { on, .. } => match on {
                 CommentTarget::Relation(id)

@@ -30,7 +30,7 @@ pub struct Trigger {
     /// FOR EACH ROW, as opposed to FOR EACH STATEMENT.
     pub is_for_rows: bool,
     pub events: BTreeSet<Event>,
-    /// Those of UPDATE OF.
+    /// The columns of UPDATE OF.
     pub columns: Vec<ColumnId>,
     /// The condition of WHEN, over the rows `old` and `new`.
     pub condition: Option<StoredSql>,
@@ -39,27 +39,27 @@ pub struct Trigger {
     /// As in `pg_trigger.tgenabled`: `O`, `A` (always), `R` (on replicas) or `D` (disabled).
     pub enabled: char,
     pub comment: Option<String>,
-    #[serde(default, skip_serializing_if = "Options::is_usual")]
-    pub options: Options,
+    #[serde(default, skip_serializing_if = "TriggerOptions::is_usual")]
+    pub options: TriggerOptions,
 }
 
 /// Properties that few triggers have.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Options {
+pub struct TriggerOptions {
     /// INSTEAD OF, which fires when a BEFORE trigger would.
     pub is_instead: bool,
-    /// Whether CREATE CONSTRAINT TRIGGER has made it.
+    /// Whether the trigger was created by CREATE CONSTRAINT TRIGGER.
     pub is_constraint: bool,
     pub deferrable: bool,
     pub initially_deferred: bool,
-    /// The names of its transition tables.
+    /// The names of the trigger's transition tables.
     pub old_table: Option<String>,
     pub new_table: Option<String>,
 }
 
-impl Options {
+impl TriggerOptions {
     pub fn is_usual(&self) -> bool {
-        *self == Options::default()
+        *self == TriggerOptions::default()
     }
 
     /// The names for the old and for the new rows of a statement.
@@ -72,7 +72,8 @@ impl Options {
     }
 }
 
-/// In the order in which PostgreSQL prints them, with their bits in `pg_trigger.tgtype`.
+/// The events of triggers, in the order in which PostgreSQL prints them, with their bits in
+/// `pg_trigger.tgtype`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Event {
     Insert = 4,
@@ -82,12 +83,13 @@ pub enum Event {
 }
 
 impl Trigger {
-    /// Whether it fires in any session.
+    /// Whether the trigger fires in any session.
     pub fn is_enabled(&self) -> bool {
         self.enabled != 'D'
     }
 
-    /// Whether it fires in a session whose `session_replication_role` is `replica`, or is not.
+    /// Whether the trigger fires in a session. `is_replica` is true if `session_replication_role`
+    /// is `replica`.
     pub fn is_enabled_for(&self, is_replica: bool) -> bool {
         self.enabled == 'A' || self.enabled == if is_replica { 'R' } else { 'O' }
     }
@@ -103,12 +105,13 @@ impl Trigger {
             .map(|it| it.1)
     }
 
-    /// The extension to which its function belongs.
+    /// The extension to which the trigger's function belongs.
     pub fn extension(&self) -> Option<&'static str> {
         (self.routine == SET_TIME).then_some(MODDATETIME)
     }
 
-    /// Whether its function does anything for an UPDATE that sets the columns that pass a test.
+    /// Whether the trigger's function has any effect on an UPDATE that sets the columns that
+    /// satisfy `is_set`.
     pub fn acts_on_update(&self, is_set: impl Fn(&str) -> bool) -> bool {
         self.routine != UPDATE_VECTOR || self.arguments.iter().skip(2).any(|it| is_set(it))
     }

@@ -17,7 +17,7 @@ use super::stored_sql::StoredSql;
 pub struct UserType {
     pub namespace: Namespace,
     pub defined: Arc<Defined>,
-    /// Only a domain has this and the following fields.
+    /// NOT NULL of a domain. Other types have no constraints and no default.
     pub not_null: bool,
     pub default: Option<StoredSql>,
     pub checks: Vec<DomainCheck>,
@@ -29,7 +29,7 @@ pub struct DomainCheck {
     pub name: String,
     /// The condition over the column `value`.
     pub expression: StoredSql,
-    /// Whether older rows may violate it.
+    /// Whether the check is NOT VALID, so that older rows may violate it.
     pub not_valid: bool,
 }
 
@@ -46,12 +46,12 @@ impl UserType {
         Type::Array(Box::new(self.ty()))
     }
 
-    /// The oid of its row in `pg_class`, if it is a composite type.
+    /// The oid of the type's row in `pg_class`, if it is a composite type.
     pub fn relation(&self) -> Option<u32> {
         self.ty().is_composite().then_some(self.defined.oid + 2)
     }
 
-    /// Whether it has this oid in `pg_class`, and an attribute with this number.
+    /// Whether the type has this oid in `pg_class`, and an attribute with this number.
     pub fn has_attribute(&self, relation: u32, number: u16) -> bool {
         self.relation() == Some(relation) && self.defined.attributes().any(|it| it.0 == number)
     }

@@ -24,7 +24,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// The time after which the next node is asked as well.
 const HEAD_START: Duration = Duration::from_millis(500);
 
-/// The nodes of a group that a command was told.
+/// The nodes of a group whose addresses a command was given.
 pub(super) struct Nodes {
     pub(super) urls: Vec<String>,
     pub(super) client: Client,
@@ -32,7 +32,7 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    /// With `roots`, all addresses mean `https://`.
+    /// Creates the client. With `roots`, all addresses mean `https://`.
     pub(super) fn new(urls: &[String], roots: Option<Roots>, runtime: &Runtime) -> Result<Nodes> {
         let urls = urls.iter().map(|url| {
             let url = with_scheme(url.trim_end_matches('/'));
@@ -49,29 +49,34 @@ impl Nodes {
         })
     }
 
-    /// Returns the URL and the answer of the first node that answers. They are asked in order, each
-    /// when the one before has failed or hesitates. Fails at once if the user is refused.
+    /// Returns the URL and the answer of the first node that answers. They are asked in order,
+    /// each when the one before has failed or is slow. Fails at once if the user is refused.
     pub(super) async fn ask(
         &self,
         path: &str,
         login: Option<&(String, String)>,
     ) -> Result<(&str, String)> {
-        let ask = async |place: usize| (place, self.ask_one(&self.urls[place], path, login).await);
-        let mut places = 0..self.urls.len();
+        let ask = async |position: usize| {
+            (
+                position,
+                self.ask_one(&self.urls[position], path, login).await,
+            )
+        };
+        let mut positions = 0..self.urls.len();
         let mut asked = FuturesUnordered::new();
         let mut reasons = vec![String::new(); self.urls.len()];
         loop {
-            asked.extend(places.next().map(&ask));
-            let (place, outcome) = match self.runtime.timeout(HEAD_START, asked.next()).await {
+            asked.extend(positions.next().map(&ask));
+            let (position, outcome) = match self.runtime.timeout(HEAD_START, asked.next()).await {
                 Ok(Some(answered)) => answered,
                 Ok(None) => return Err(Error::unavailable(reasons.join("\n"))),
                 Err(_) => continue,
             };
-            let url = &self.urls[place];
+            let url = &self.urls[position];
             match outcome {
                 Ok(text) => return Ok((url, text)),
                 Err(error) if error.kind().is_retryable() => {
-                    reasons[place] = format!("{url}: {}", error.message());
+                    reasons[position] = format!("{url}: {}", error.message());
                 }
                 Err(error) => {
                     let message = format!("{url}: {}", error.message());

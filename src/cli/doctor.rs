@@ -14,7 +14,7 @@ use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::user_database::room_needed;
 use pyql_existing::{Existing, Table};
-use pyql_rest::Place;
+use pyql_rest::DatabaseLocation;
 use pyql_sqlite::StorageError;
 
 use super::ask::{Nodes, URL};
@@ -50,7 +50,7 @@ pub(super) struct Doctor {
 impl Doctor {
     /// Prints the report. Fails if something needs attention.
     pub(super) async fn run(mut self, runtime: Runtime) -> Result<()> {
-        // Beside `pyql rest`, the variable is set for that program.
+        // Beside `pyql rest`, the variable is set for that agent.
         let is_inherited = self.db == variable("PYQL_DB") && !self.url.is_empty();
         if let Some(url) = self.db.filter(|_| !is_inherited) {
             let mut free = None;
@@ -71,9 +71,10 @@ impl Doctor {
     }
 }
 
-/// `free` is the disk space of the nodes in bytes, if it is known.
+/// Prints what an import would do with a database's tables. `free` is the disk space of the nodes
+/// in bytes, if it is known.
 async fn examine_database(url: &str, free: Option<u64>, runtime: &Runtime) -> Result<()> {
-    let database = Place::parse(url)?.user_database()?;
+    let database = DatabaseLocation::parse(url)?.user_database()?;
     let unread = |error: StorageError| {
         Error::new(
             SqlState::CONNECTION_FAILURE,
@@ -140,7 +141,7 @@ async fn examine_database(url: &str, free: Option<u64>, runtime: &Runtime) -> Re
 }
 
 fn report(own: &[String], found: &Existing, refused: &[String]) -> String {
-    let tables: Vec<String> = found.tables.iter().map(carried).collect();
+    let tables: Vec<String> = found.tables.iter().map(describe_table).collect();
     let sections = [
         ("In its data cluster already", own),
         (
@@ -166,7 +167,7 @@ fn report(own: &[String], found: &Existing, refused: &[String]) -> String {
 }
 
 /// A table with the types that its columns will have.
-fn carried(table: &Table) -> String {
+fn describe_table(table: &Table) -> String {
     let columns = table.columns.iter().map(|column| match &column.ty {
         Some(ty) => format!("{} {ty}", column.name),
         None => format!("{} {}", column.name, column.declared),

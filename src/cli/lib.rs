@@ -48,9 +48,9 @@ Examples:
 /// A PostgreSQL-compatible endpoint over copies of the same tables.
 ///
 /// Clients see one PostgreSQL server and a REST API. Behind them are nodes, which agree on every
-/// write. Each database (a "data cluster") has several full copies (its "replicas"): SQLite files on
-/// the nodes, and PostgreSQL, MariaDB, MySQL or SQLite databases of yours. A replica that fails is
-/// repaired from the others.
+/// write. Each database (a "data cluster") has several full copies (its "replicas"): SQLite files
+/// on the nodes, and PostgreSQL, MariaDB, MySQL or SQLite databases of yours. A replica that fails
+/// is repaired from the others.
 #[derive(Parser)]
 #[command(name = "pyql", version, after_help = EXAMPLES)]
 struct Arguments {
@@ -93,13 +93,13 @@ enum Command {
     /// Checks a running group, or a database before it joins, and says what to do.
     ///
     /// Of a group it checks the nodes, clocks, disks, versions, certificates, replicas and open
-    /// transactions; this needs an admin. With --db it tells what a data cluster would carry, limit,
-    /// alter or refuse of that database. It changes nothing. The exit code is 0 if nothing needs
-    /// attention, and otherwise 1.
+    /// transactions; this needs an admin. With --db it tells what a data cluster would carry,
+    /// limit, alter or refuse of that database. It changes nothing. The exit code is 0 if nothing
+    /// needs attention, and otherwise 1.
     Doctor(doctor::Doctor),
     /// Copies a data cluster to a directory, to S3 or to standard output, while clients work.
     Backup(backup::Backup),
-    /// Brings a backup back, under a new name or in place of a data cluster.
+    /// Restores a backup, under a new name or in place of a data cluster.
     Restore(backup::Restore),
     /// Makes a stopped node the only one of its group, after most nodes were lost for good.
     ///

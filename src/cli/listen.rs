@@ -8,7 +8,7 @@ use clap::Args;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_frontend_pg::RESERVED_SESSIONS;
 use pyql_leader::cluster::TRANSACTION_BYTES;
-use pyql_manager::keeping::{KEPT_BYTES, KeptLog};
+use pyql_manager::retention::{LogRetention, RETAINED_BYTES};
 use pyql_node::{AUTHENTICATION_TIMEOUT, NodeConfig, SESSIONS_MAX};
 use pyql_session::LoggedStatements;
 
@@ -46,7 +46,7 @@ pub(super) struct Listen {
     #[arg(long, env = "PYQL_KEEP_LOG", value_name = "DURATION", value_parser = duration)]
     keep_log: Option<Duration>,
     /// The size beyond which the oldest entries are deleted in spite of --keep-log
-    #[arg(long, env = "PYQL_KEEP_LOG_BYTES", value_name = "BYTES", default_value_t = KEPT_BYTES)]
+    #[arg(long, env = "PYQL_KEEP_LOG_BYTES", value_name = "BYTES", default_value_t = RETAINED_BYTES)]
     keep_log_bytes: u64,
     /// Logs each statement that takes at least so long, without its values
     #[arg(long, env = "PYQL_LOG_MIN_DURATION_STATEMENT", value_name = "MILLISECONDS",
@@ -75,7 +75,7 @@ impl Listen {
             replicas: 1,
             tls: self.tls.config(),
             transaction_bytes: self.transaction_memory,
-            kept_log: KeptLog {
+            log_retention: LogRetention {
                 age: self.keep_log.unwrap_or_default(),
                 bytes: self.keep_log_bytes,
             },

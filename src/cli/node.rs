@@ -10,9 +10,9 @@ use pyql_auth::password::random_verifier;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::UserKind;
-use pyql_dispatch::serving::Role;
-use pyql_node::{GroupConfig, Joining, Node as Running};
-use pyql_peer::joining::Login;
+use pyql_dispatch::serving::NodeRole;
+use pyql_node::{Bootstrap, GroupConfig, Node as Running};
+use pyql_peer::joining::JoinCredentials;
 
 use super::listen::{Listen, address};
 use super::run::{print, until_stopped, wait_for_signal};
@@ -101,21 +101,22 @@ impl Node {
         let mut config = self.listen.config(self.data)?;
         config.replicas = u32::from(!self.no_embedded);
         let password = secret(self.admin_password, self.admin_password_file.as_deref())?;
-        let login = secret(self.join_token, self.join_token_file.as_deref())?.map(Login::Token);
+        let login =
+            secret(self.join_token, self.join_token_file.as_deref())?.map(JoinCredentials::Token);
         let login = login.or_else(|| {
             let user = ADMIN.to_owned();
             let password = password.clone()?;
-            Some(Login::Password { user, password })
+            Some(JoinCredentials::Password { user, password })
         });
         config.group = Some(GroupConfig {
             listen: address(&self.peer)?,
             advertise: self.advertise,
             roots: self.trust.roots()?,
             joining: match (self.init, self.join, login) {
-                (_, _, login) if self.stateful_set => Joining::Pod { login },
-                (_, Some(url), Some(login)) => Joining::Join { url, login },
-                (true, None, _) => Joining::Found,
-                (false, None, _) => Joining::Nothing,
+                (_, _, login) if self.stateful_set => Bootstrap::Pod { login },
+                (_, Some(url), Some(login)) => Bootstrap::Join { url, login },
+                (true, None, _) => Bootstrap::Found,
+                (false, None, _) => Bootstrap::Nothing,
                 _ => {
                     let message = "to join, a node needs --join-token, --admin-password or --admin-password-file";
                     return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
@@ -124,7 +125,8 @@ impl Node {
         });
         let node = tokio::select! {
             started = Running::start(&config, &runtime) => started?,
-            // A pod may wait for long, and the first process of a container has no default handlers.
+            // A pod may wait for long, and the first process of a container has no default
+            // handlers.
             stopped = wait_for_signal(), if self.stateful_set => return stopped,
         };
         let greeted = greet(&node, &runtime, password);
@@ -148,7 +150,7 @@ async fn greet(node: &Running, runtime: &Runtime, password: Option<String>) -> R
         }
     };
     let leader = match role {
-        Role::Follows(leader) => format!("The last known leader is node {leader}."),
+        NodeRole::Follows(leader) => format!("The last known leader is node {leader}."),
         _ => "It leads.".to_owned(),
     };
     let generated = first_admin(node, runtime, password).await?;

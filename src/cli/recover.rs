@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use pyql_base::error::Result;
 use pyql_base::runtime::Runtime;
-use pyql_node::recover::{Recovery, Source, recover};
+use pyql_node::recover::{Recovery, RecoverySource, recover};
 
 use super::run::print;
 
@@ -71,18 +71,18 @@ impl Recover {
     }
 }
 
-fn explained(source: Source) -> &'static str {
+fn explained(source: RecoverySource) -> &'static str {
     match source {
-        Source::InSync => "continues from this node's replica, which was in sync",
-        Source::Replayed => {
+        RecoverySource::InSync => "continues from this node's replica, which was in sync",
+        RecoverySource::Replayed => {
             "continues from this node's replica, which was not in sync: it is completed from the log, \
              and any damage to its rows remains"
         }
-        Source::Joined => {
+        RecoverySource::Joined => {
             "continues from its joined databases. If all are ahead of the log, it is not served: \
              drop it, which leaves them their tables, and let one of them found it again"
         }
-        Source::Nothing => {
+        RecoverySource::Nothing => {
             "CANNOT BE SERVED: this node lacks rows that are no longer in the log. Put back the file \
              of a replica, or drop the database"
         }

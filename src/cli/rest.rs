@@ -7,8 +7,8 @@ use std::time::Duration;
 use clap::Args;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
-use pyql_peer::joining::Login;
-use pyql_rest::{Brought, Config, Joining, Place, Program};
+use pyql_peer::joining::JoinCredentials;
+use pyql_rest::{Config, DatabaseLocation, JoinConfig, RunningAgent, TablesToImport};
 
 use super::listen::address;
 use super::run::{print, wait_for_signal};
@@ -26,7 +26,7 @@ Examples:
   # Serve a SQLite file, without any node
   pyql rest --db sqlite:shop.db --data state --user ann --password-file password
 
-  # Bring the tables of a PostgreSQL database to the data cluster \"shop\"
+  # Import the tables of a PostgreSQL database into the data cluster \"shop\"
   pyql rest --db postgres://ann@localhost/shop --data state \\
       --http 0.0.0.0:8081 --advertise db1.example:8081 --action init \\
       --cluster-svc node1.example:8080 --cluster shop --join-token TOKEN";
@@ -48,7 +48,7 @@ pub(super) struct Rest {
     /// The directory for the key that signs tokens, and for the user
     #[arg(long, env = "PYQL_VOLUME_PATH", value_name = "DIR")]
     data: PathBuf,
-    /// The host and port at which others reach this program; without it PYQL_HOST
+    /// The host and port at which others reach this agent; without it PYQL_HOST
     /// with the port of --http
     #[arg(long, env = "PYQL_ADVERTISE", value_name = "HOST:PORT")]
     advertise: Option<String>,
@@ -85,7 +85,7 @@ struct Cluster {
     #[arg(long, env = "PYQL_CLUSTER_NAME", value_name = "NAME")]
     cluster: Option<String>,
     /// A join token of the user who owns the data cluster, from
-    /// GET /auth/token/join. Without it the program logs in with --user
+    /// GET /auth/token/join. Without it the agent logs in with --user
     #[arg(
         long,
         env = "PYQL_CLUSTER_JOIN_TOKEN",
@@ -102,11 +102,11 @@ struct Cluster {
         requires = "cluster_svc"
     )]
     join_token_file: Option<PathBuf>,
-    /// Whether the database brings its tables to the data cluster (init), or only
-    /// receives those of the data cluster (join). With test it is served, but joins nothing
+    /// Whether the data cluster imports the database's tables (init), or the database
+    /// only receives tables (join). With test it is served, but joins nothing
     #[arg(long, env = "PYQL_CLUSTER_ACTION", value_enum, default_value_t = Action::Join)]
     action: Action,
-    /// The tables to bring: ALL, or names with commas in between
+    /// The tables to import: ALL, or names with commas in between
     #[arg(
         long,
         env = "PYQL_CLUSTER_TABLES",
@@ -133,26 +133,26 @@ enum Action {
 
 impl Cluster {
     /// Returns the data cluster to join, if any. `user` is used without a join token.
-    fn joining(self, user: Option<(String, String)>) -> Result<Option<Joining>> {
+    fn joining(self, user: Option<(String, String)>) -> Result<Option<JoinConfig>> {
         let service = self.cluster_svc.filter(|_| self.action != Action::Test);
         let Some((service, cluster)) = service.zip(self.cluster) else {
             return Ok(None);
         };
-        let user = user.map(|(user, password)| Login::Password { user, password });
+        let user = user.map(|(user, password)| JoinCredentials::Password { user, password });
         let token = secret(self.join_token, self.join_token_file.as_deref())?;
-        let login = token.map(Login::Token).or(user);
+        let login = token.map(JoinCredentials::Token).or(user);
         let login = login.ok_or_else(|| {
             let message = "--cluster needs --join-token, or --user and --password";
             Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
         })?;
         let tables = match (self.action, self.tables.as_str()) {
-            (Action::Join | Action::Test, _) => Brought::None,
-            (Action::Init, "ALL") => Brought::All,
+            (Action::Join | Action::Test, _) => TablesToImport::None,
+            (Action::Init, "ALL") => TablesToImport::All,
             (Action::Init, names) => {
-                Brought::Some(names.split(',').map(|it| it.trim().to_owned()).collect())
+                TablesToImport::Some(names.split(',').map(|it| it.trim().to_owned()).collect())
             }
         };
-        Ok(Some(Joining {
+        Ok(Some(JoinConfig {
             service,
             roots: self.trust.roots()?,
             cluster,
@@ -169,8 +169,8 @@ impl Rest {
     pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
         let hangups = Hangups::catch()?;
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let place = match &self.db {
-            Some(url) => Place::parse(url)?,
+        let location = match &self.db {
+            Some(url) => DatabaseLocation::parse(url)?,
             None => from_variables(&variable)?,
         };
         let http = self
@@ -178,7 +178,7 @@ impl Rest {
             .or_else(|| Some(format!("0.0.0.0:{}", variable("PYQL_PORT")?)));
         let user = self.login.read()?;
         let config = Config {
-            place,
+            location,
             http: address(http.as_deref().unwrap_or(HTTP))?,
             tls: self.tls.config(),
             data: self.data,
@@ -186,16 +186,16 @@ impl Rest {
             allow_unguarded: self.allow_unguarded,
         };
         let mut joining = self.cluster.joining(user)?;
-        let program = Program::start(config, &runtime).await?;
+        let agent = RunningAgent::start(config, &runtime).await?;
         if self.release {
-            program.release().await?;
+            agent.release().await?;
         }
-        let address = program.http;
-        let database = &program.database;
+        let address = agent.http;
+        let database = &agent.database;
         let host = variable("PYQL_HOST").map(|host| format!("{host}:{}", address.port()));
         let reached = self.advertise.or(host).unwrap_or(address.to_string());
-        let scheme = program.tls.scheme();
-        print(&match &program.user {
+        let scheme = agent.tls.scheme();
+        print(&match &agent.user {
             Some(user) => format!(
                 "pyql rest is ready: curl --user '{user}' {scheme}://{reached}/db/{}/tables\n",
                 encoded(database)
@@ -215,7 +215,7 @@ impl Rest {
                 let cluster = &joining.cluster;
                 let service = &joining.service;
                 let has_joined = tokio::select! {
-                    has_joined = program.join(joining, &runtime) => has_joined?,
+                    has_joined = agent.join(joining, &runtime) => has_joined?,
                     never = point_to_progress(service, &runtime) => match never {},
                 };
                 if has_joined {
@@ -227,9 +227,9 @@ impl Rest {
         let stopped = tokio::select! {
             stopped = wait_for_signal() => stopped,
             refused = joined => refused,
-            never = hangups.serve(|| program.tls.reload()) => match never {},
+            never = hangups.serve(|| agent.tls.reload()) => match never {},
         };
-        program.stop().await;
+        agent.stop().await;
         stopped
     }
 }
@@ -243,18 +243,18 @@ async fn point_to_progress(service: &str, runtime: &Runtime) -> Infallible {
     std::future::pending().await
 }
 
-/// Reads the place of the database from the variables of the original.
-fn from_variables(variable: &impl Fn(&str) -> Option<String>) -> Result<Place> {
+/// Reads the location of the database from the variables of the original.
+fn from_variables(variable: &impl Fn(&str) -> Option<String>) -> Result<DatabaseLocation> {
     let wrong = |message: &str| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
     let kind = variable("DB_TYPE").ok_or_else(|| wrong("--db is missing"))?;
     let name = variable("DB_NAMES").ok_or_else(|| wrong("DB_NAMES is missing"))?;
     if name.contains(',') {
         return Err(wrong(
-            "DB_NAMES must have one name: start one program for each database",
+            "DB_NAMES must have one name: start one agent for each database",
         ));
     }
     let port = match kind.as_str() {
-        "sqlite" | "sqlite3" => return Ok(Place::Sqlite(PathBuf::from(name))),
+        "sqlite" | "sqlite3" => return Ok(DatabaseLocation::Sqlite(PathBuf::from(name))),
         "postgres" | "postgresql" => "5432",
         "mysql" | "mariadb" => "3306",
         _ => return Err(wrong("DB_TYPE must be sqlite3, postgres or mysql")),
@@ -275,7 +275,7 @@ fn from_variables(variable: &impl Fn(&str) -> Option<String>) -> Result<Place> {
             url.push_str(&format!("{separator}{parameter}={}", encoded(&value)));
         }
     }
-    Place::parse(&url)
+    DatabaseLocation::parse(&url)
 }
 
 /// Encodes a part of a URL.
@@ -293,7 +293,7 @@ fn encoded(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn place(variables: &[(&str, &str)]) -> Result<Place, String> {
+    fn location(variables: &[(&str, &str)]) -> Result<DatabaseLocation, String> {
         let variable = |name: &str| {
             let mut variables = variables.iter();
             let found = variables.find(|(known, _)| *known == name);
@@ -304,8 +304,8 @@ mod tests {
 
     #[test]
     fn the_original_s_variables() {
-        let sqlite = place(&[("DB_TYPE", "sqlite3"), ("DB_NAMES", "company")]);
-        assert!(sqlite == Ok(Place::Sqlite(PathBuf::from("company"))));
+        let sqlite = location(&[("DB_TYPE", "sqlite3"), ("DB_NAMES", "company")]);
+        assert!(sqlite == Ok(DatabaseLocation::Sqlite(PathBuf::from("company"))));
         let login = [
             ("DB_USER", "a@b"),
             ("DB_PASSWORD", "c:/d"),
@@ -317,10 +317,10 @@ mod tests {
         ]
         .concat();
         let expected = "postgres://a%40b:c%3A%2Fd@h:5432/x".to_owned();
-        assert!(place(&postgres) == Ok(Place::Postgres(expected)));
+        assert!(location(&postgres) == Ok(DatabaseLocation::Postgres(expected)));
         let mysql = [[("DB_TYPE", "mysql"), ("DB_NAMES", "x")].as_slice(), &login].concat();
         let expected = "mysql://a%40b:c%3A%2Fd@h:3306/x".to_owned();
-        assert!(place(&mysql) == Ok(Place::Mysql(expected)));
+        assert!(location(&mysql) == Ok(DatabaseLocation::Mysql(expected)));
         let refused = [
             (vec![], "--db is missing"),
             (vec![("DB_TYPE", "sqlite")], "DB_NAMES is missing"),
@@ -334,7 +334,7 @@ mod tests {
             ),
         ];
         for (variables, expected) in refused {
-            let error = place(&variables).err().unwrap();
+            let error = location(&variables).err().unwrap();
             assert!(error.starts_with(expected), "{error}");
         }
     }

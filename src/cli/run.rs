@@ -7,15 +7,15 @@ use pyql_node::Node;
 
 use super::tls::Hangups;
 
-/// Prints to standard output, whoever reads it.
+/// Prints to standard output, and ignores that the reader may have gone.
 pub(super) fn print(text: &str) {
     let mut out = std::io::stdout().lock();
     let _ = out.write_all(text.as_bytes());
     let _ = out.flush();
 }
 
-/// Does some work at the beginning, and runs a node until a signal ends it, or
-/// until its log or that work fails.
+/// Runs a startup task, and runs a node until a signal ends it, or until its log or that task
+/// fails.
 pub(super) async fn until_stopped(
     node: &Node,
     hangups: Hangups,

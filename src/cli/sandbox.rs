@@ -15,7 +15,7 @@ use super::tls::Hangups;
 /// The maximum number of replicas of a sandbox.
 const REPLICAS_MAX: u32 = 9;
 
-/// What a program that was built without optimisation says about itself.
+/// The notice that an unoptimised build prints.
 const UNOPTIMISED: &str = "\
 This build is not optimised, and many times slower than a release. For measurements and real use:
 

@@ -1,10 +1,10 @@
 //! Tests that deliver the same entries to an embedded replica and to one in a
-//! database server. Outcomes, chains and rows must be equal. Each engine runs them with
+//! database server. Outcomes, running checksums and rows must be equal. Each engine runs them with
 //! [`conformance_tests`](crate::conformance_tests).
 
 #![allow(clippy::unwrap_used, async_fn_in_trait)] // It is only compiled for tests.
 
-/// Defines all tests of the suite for an implementation of [`Running`].
+/// Defines all tests of the suite for an implementation of [`TestServer`].
 #[macro_export]
 macro_rules! conformance_tests {
     ($server:ty) => {
@@ -14,8 +14,8 @@ macro_rules! conformance_tests {
             copies::hashes_are_those_of_an_embedded_replica,
             copies::replicas_are_copied_in_both_directions,
             copies::schema_changes_end_snapshots,
-            entries::pieces_are_one_transaction,
-            entries::a_later_piece_leaves_a_child_without_parent,
+            entries::chunks_are_one_transaction,
+            entries::a_later_chunk_leaves_a_child_without_parent,
             entries::schema_changes_write_rows,
             entries::skipped_transactions_leave_no_trace,
             entries::rows_may_have_several_parents,
@@ -55,9 +55,9 @@ use pyql_expression::context::constant_context;
 use pyql_parser::parse::parse;
 use pyql_planner::bind::{Binding, plan};
 use pyql_planner::statement::Statement;
-use pyql_sqlite::apply::{Content, Entry};
+use pyql_sqlite::apply::{ApplyContent, ApplyEntry};
 use pyql_sqlite::hash::key_of;
-use pyql_sqlite::writer::{Portion, Writer as EmbeddedWriter};
+use pyql_sqlite::writer::{ApplyBatch, Writer as EmbeddedWriter};
 use pyql_sqlite::{StorageError, stored_row};
 use pyql_types::encode::encode_key;
 use pyql_types::id::{Boot, Index, NodeId, SchemaVersion, Term, TransactionId};
@@ -68,10 +68,10 @@ use pyql_types::{Row, Type, Value, text};
 
 use super::connection::Server;
 use super::writer::Writer;
-use crate::recent::Recent;
+use crate::recent::ChangeHistory;
 
 /// A running server, which tests share. Each has its own databases.
-pub trait Running {
+pub trait TestServer {
     type Config: Server + Clone;
 
     fn get() -> Arc<Self>;
@@ -92,10 +92,10 @@ pub fn shared<R>(running: &Mutex<Weak<R>>, start: fn() -> R) -> Arc<R> {
 }
 
 /// An embedded replica and one in a server.
-pub struct Pair<R: Running> {
+pub struct ReplicaPair<R: TestServer> {
     pub embedded: EmbeddedWriter,
     /// The changes of the embedded replica.
-    pub recent: Recent,
+    pub recent: ChangeHistory,
     pub writer: Writer,
     pub config: R::Config,
     pub number: u64,
@@ -103,15 +103,15 @@ pub struct Pair<R: Running> {
     pub _directory: tempfile::TempDir,
 }
 
-impl<R: Running> Pair<R> {
+impl<R: TestServer> ReplicaPair<R> {
     /// Creates two replicas whose tables are those of these statements.
     pub async fn new(sql: &str) -> Self {
         let server = R::get();
         let config = server.database().await;
         let directory = tempfile::tempdir().unwrap();
-        let mut pair = Pair {
+        let mut pair = ReplicaPair {
             embedded: EmbeddedWriter::open(&directory.path().join("r.db"), Index(0)).unwrap(),
-            recent: Recent::default(),
+            recent: ChangeHistory::default(),
             writer: open(&config).await,
             config,
             number: 0,
@@ -145,21 +145,21 @@ impl<R: Running> Pair<R> {
     pub async fn change(&mut self, changes: &[SchemaChange], writes: &[Write]) {
         let id = self.id();
         let before = self.schema_version();
-        let content = Content::Schema {
+        let content = ApplyContent::Schema {
             id,
             before,
             changes,
             writes,
             then: &[],
             reverted: false,
-            pieces: None,
+            chunks: None,
         };
         let outcomes = self.deliver(vec![content]).await;
         assert!(outcomes[0].result.is_ok());
     }
 
     pub fn schema_version(&self) -> SchemaVersion {
-        self.embedded.standing().schema
+        self.embedded.log_position().schema
     }
 
     pub fn id(&mut self) -> TransactionId {
@@ -182,25 +182,25 @@ impl<R: Running> Pair<R> {
         self.deliver(vec![content]).await
     }
 
-    pub fn batch<'a>(&self, transactions: &'a [Transaction]) -> Content<'a> {
-        Content::Transactions {
+    pub fn batch<'a>(&self, transactions: &'a [Transaction]) -> ApplyContent<'a> {
+        ApplyContent::Transactions {
             schema: self.schema_version(),
             transactions,
-            pieces: None,
+            chunks: None,
         }
     }
 
     /// Delivers entries to both replicas, which must give the same outcomes.
-    pub async fn deliver(&mut self, contents: Vec<Content<'_>>) -> Vec<Outcome> {
-        let before = self.embedded.standing();
-        let portion = portion(before.applied, &contents);
+    pub async fn deliver(&mut self, contents: Vec<ApplyContent<'_>>) -> Vec<Outcome> {
+        let before = self.embedded.log_position();
+        let batch = batch_of(before.applied, &contents);
         self.recent.position();
-        self.recent.expect(&portion.entries, self.embedded.schema());
-        let expected = self.embedded.apply(&portion, &mut |_| {}).unwrap();
-        let found = self.writer.apply(&portion, &mut |_| {}).await.unwrap();
+        self.recent.expect(&batch.entries, self.embedded.schema());
+        let expected = self.embedded.apply(&batch, &mut |_| {}).unwrap();
+        let found = self.writer.apply(&batch, &mut |_| {}).await.unwrap();
         assert_eq!(found, expected);
-        assert_eq!(self.writer.standing(), self.embedded.standing());
-        self.compare_recent(before.applied, portion.upto);
+        assert_eq!(self.writer.log_position(), self.embedded.log_position());
+        self.compare_recent(before.applied, batch.upto);
         expected
     }
 
@@ -261,7 +261,7 @@ impl<R: Running> Pair<R> {
     pub async fn reopen(self) -> Self {
         drop(self.writer);
         let writer = open(&self.config).await;
-        Pair { writer, ..self }
+        ReplicaPair { writer, ..self }
     }
 }
 
@@ -281,13 +281,15 @@ pub async fn open(config: &dyn Server) -> Writer {
 }
 
 /// Entries that follow a position.
-pub fn portion<'a>(after: Index, contents: &[Content<'a>]) -> Portion<'a> {
-    let entries = (after.0 + 1..).zip(contents).map(|(index, content)| Entry {
-        index: Index(index),
-        content: *content,
-        skip: &[],
-    });
-    Portion {
+pub fn batch_of<'a>(after: Index, contents: &[ApplyContent<'a>]) -> ApplyBatch<'a> {
+    let entries = (after.0 + 1..)
+        .zip(contents)
+        .map(|(index, content)| ApplyEntry {
+            index: Index(index),
+            content: *content,
+            skip: &[],
+        });
+    ApplyBatch {
         term: Term(1),
         after,
         upto: Index(after.0 + contents.len() as u64),

@@ -1,4 +1,4 @@
-//! What an engine provides for a replica in a database server.
+//! The traits that an engine implements for a replica in a database server.
 
 use std::sync::Arc;
 
@@ -7,11 +7,11 @@ use futures::stream::BoxStream;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_catalog::{Counters, EngineKind};
+use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_sqlite::StorageError;
-use pyql_sqlite::apply::{Search, Step, TableChanges};
+use pyql_sqlite::apply::{DdlBatch, Search, TableChanges};
 use pyql_sqlite::position::LogPosition;
-use pyql_sqlite::transfer::Source;
+use pyql_sqlite::transfer::TransferSource;
 use pyql_types::Row;
 use pyql_types::fetch::Condition;
 use pyql_types::id::{ClusterId, Index, ObjectId, TableId};
@@ -21,10 +21,10 @@ pub type Result<T> = std::result::Result<T, StorageError>;
 /// The packed outcomes of entries, in the order of their indexes.
 pub type Outcomes = Vec<(Index, Vec<u8>)>;
 
-/// A search with this many rows is too large for [`Reading::look_up`].
+/// The number of rows from which a search is too large for [`QueryConnection::look_up`].
 pub const LOOK_UP_ROWS_MAX: usize = 512;
 
-/// A table of this size on the server's disk is small, in bytes.
+/// The size on disk, in bytes, up to which a table counts as small.
 pub const SMALL_BYTES: u64 = 1 << 20;
 
 /// The address of a database in a server.
@@ -32,39 +32,39 @@ pub const SMALL_BYTES: u64 = 1 << 20;
 pub trait Server: Send + Sync {
     fn engine(&self) -> EngineKind;
 
-    /// Where the database is, for operators. It has no password.
-    fn place(&self) -> String;
+    /// The location of the database without the password, for operators.
+    fn location(&self) -> String;
 
-    async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn Reading>>;
+    async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn QueryConnection>>;
 
-    /// Fails if another connection of pyql writes to the database. If that is no replica
-    /// yet, makes it one with `born` as its applied index.
-    async fn writing(&self, runtime: &Runtime, born: Index) -> Result<Box<dyn Writing>>;
+    /// Opens the writing connection. Fails if another connection of pyql writes to the database. A
+    /// database that is no replica yet becomes one, with `born` as its applied index.
+    async fn writing(&self, runtime: &Runtime, born: Index) -> Result<Box<dyn WriteConnection>>;
 }
 
-/// The rows of a table that have one of some lists of values in the columns at `places`.
+/// The rows of a table that have one of some lists of values in the columns at `positions`.
 #[derive(Clone, Copy)]
 pub struct LookUp<'a> {
     pub table: &'a Arc<Table>,
-    pub places: &'a [usize],
+    pub positions: &'a [usize],
     pub values: &'a [Row],
 }
 
 /// A connection that reads. Rows are read in an open snapshot, unless it says otherwise.
 #[async_trait]
-pub trait Reading: Send {
+pub trait QueryConnection: Send {
     /// Whether the connection is known to be lost.
     fn is_closed(&self) -> bool;
 
     /// Succeeds if the server responds.
     async fn ping(&mut self) -> Result<()>;
 
-    /// Fails with [`StorageError::Tampered`] if another program has edited rows.
+    /// Opens a snapshot. Fails with [`StorageError::Tampered`] if another program has edited rows.
     async fn open_snapshot(&mut self) -> Result<LogPosition>;
 
     async fn close_snapshot(&mut self) -> Result<()>;
 
-    /// Reads the schema, which differs from that of earlier snapshots.
+    /// Reads the schema. Called when it differs from the schema of earlier snapshots.
     async fn load_schema(&mut self) -> Result<Arc<Schema>>;
 
     /// Looks up rows in one round trip, without a snapshot. Returns `None` if the database
@@ -94,7 +94,7 @@ pub trait Reading: Send {
         limit: usize,
     ) -> Result<Vec<Row>>;
 
-    /// Like [`Reading::page`] for more rows than fit into memory.
+    /// Like [`QueryConnection::page`] for more rows than fit into memory.
     async fn scan<'a>(
         &'a mut self,
         table: &'a Arc<Table>,
@@ -114,7 +114,7 @@ pub trait Reading: Send {
 }
 
 /// A search for rows or entries that decide outcomes.
-pub struct Searched<'a> {
+pub struct TableSearch<'a> {
     pub search: &'a Search,
     pub table: &'a Arc<Table>,
     pub values: &'a [Row],
@@ -122,7 +122,7 @@ pub struct Searched<'a> {
     pub limit: u64,
 }
 
-/// What is stored together with the rows of a transaction.
+/// The metadata that is stored together with the rows of a transaction.
 pub struct Commit<'a> {
     pub position: LogPosition,
     /// The schema, if it has changed.
@@ -135,7 +135,7 @@ pub struct Commit<'a> {
 /// The only connection that writes to a database. Statements may be queued, so that their
 /// errors come with a later call.
 #[async_trait]
-pub trait Writing: Send {
+pub trait WriteConnection: Send {
     /// Whether the connection is known to be lost.
     fn is_closed(&self) -> bool;
 
@@ -147,7 +147,7 @@ pub trait Writing: Send {
     /// edited rows, or if the database lacks the entry `applied`.
     async fn check(&mut self, applied: Index) -> Result<LogPosition>;
 
-    /// Accepts the rows as other programs have left them.
+    /// Clears the marks of other programs' edits, and accepts the rows as they are.
     async fn forget_edits(&mut self) -> Result<()>;
 
     async fn load_cluster(&mut self) -> Result<Option<ClusterId>>;
@@ -160,21 +160,21 @@ pub trait Writing: Send {
     /// The last entry whose outcomes are stored.
     async fn last_outcomes(&mut self) -> Result<Option<Index>>;
 
-    /// How far the server's own log is written, and how far it is on disk.
+    /// Returns the written and the flushed position of the server's own log.
     async fn log_ends(&mut self) -> Result<(i64, i64)>;
 
-    /// Begins a transaction, which fails as [`Writing::check`] would.
+    /// Begins a transaction, which fails as [`WriteConnection::check`] would.
     async fn begin(&mut self, applied: Index) -> Result<()>;
 
     /// Returns the rows, or entries with their owners, of each search.
-    async fn search(&mut self, all: &[Searched<'_>]) -> Result<Vec<Vec<Row>>>;
+    async fn search(&mut self, all: &[TableSearch<'_>]) -> Result<Vec<Vec<Row>>>;
 
     async fn count(&mut self, table: &Arc<Table>) -> Result<u64>;
 
     async fn write(&mut self, changes: &TableChanges) -> Result<()>;
 
     /// Called before the steps of a schema entry, which is alone in its transaction.
-    async fn begin_steps(&mut self, _before: &Schema, _steps: &[Step<'_>]) -> Result<()> {
+    async fn begin_steps(&mut self, _before: &Schema, _steps: &[DdlBatch<'_>]) -> Result<()> {
         Ok(())
     }
 
@@ -189,16 +189,20 @@ pub trait Writing: Send {
     async fn commit(&mut self, commit: Commit<'_>) -> Result<()>;
 
     /// Replaces the tables of the schema `old`, if that is known, and the position by those
-    /// of a file, all at once. `tell` is called with the number of rows copied so far.
+    /// of a file, all at once. `on_progress` is called with the number of rows copied so far.
     async fn replace(
         &mut self,
         old: Option<&Schema>,
-        source: &mut Source,
-        tell: &(dyn Fn(u64) + Sync),
+        source: &mut TransferSource,
+        on_progress: &(dyn Fn(u64) + Sync),
     ) -> Result<()>;
 
     /// Makes the tables ordinary ones, and removes pyql's own.
-    async fn release(&mut self, schema: &Arc<Schema>, counters: &Counters) -> Result<()>;
+    async fn release(
+        &mut self,
+        schema: &Arc<Schema>,
+        sequence_values: &SequenceValues,
+    ) -> Result<()>;
 
     /// Describes some sessions of other programs whose locks may be in the way, without
     /// their statements, since these may contain secrets.

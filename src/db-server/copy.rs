@@ -8,11 +8,11 @@ use futures::TryStreamExt;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Table;
 use pyql_sqlite::StorageError;
-use pyql_sqlite::transfer::Builder;
+use pyql_sqlite::transfer::CopyBuilder;
 use pyql_types::Row;
 use tokio::sync::mpsc;
 
-use super::snapshot::Snapshot;
+use super::snapshot::ServerSnapshot;
 
 /// The largest limit that all servers accept.
 const ALL: u64 = i64::MAX as u64;
@@ -22,17 +22,17 @@ const PAGES_AHEAD: usize = 4;
 
 type Page = (Arc<Table>, Vec<Row>);
 
-impl Snapshot {
+impl ServerSnapshot {
     /// Writes the replica to the file `target`, which must not exist. Its
-    /// progress is passed to `tell`: the rows copied and the total number of
+    /// progress is passed to `on_progress`: the rows copied and the total number of
     /// rows.
     pub async fn copy_out(
         &mut self,
         target: &Path,
         runtime: &Runtime,
-        tell: &(dyn Fn(u64, u64) + Sync),
+        on_progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<(), StorageError> {
-        let mut builder = Builder::create(target, &self.standing, &self.schema)?;
+        let mut builder = CopyBuilder::create(target, &self.log_position, &self.schema)?;
         let (sender, mut pages) = mpsc::channel::<Page>(PAGES_AHEAD);
         let built = runtime.blocking(move || {
             while let Some((table, rows)) = pages.blocking_recv() {
@@ -40,7 +40,7 @@ impl Snapshot {
             }
             Ok::<_, StorageError>(builder)
         });
-        let (built, sent) = futures::join!(built, self.send_rows(sender, tell));
+        let (built, sent) = futures::join!(built, self.send_rows(sender, on_progress));
         let mut builder = sent.and(built)?;
         for (index, outcomes) in self.session.outcomes(-1, ALL).await? {
             builder.add_outcomes(index.0 as i64, &outcomes)?;
@@ -52,7 +52,7 @@ impl Snapshot {
     async fn send_rows(
         &mut self,
         pages: mpsc::Sender<Page>,
-        tell: &(dyn Fn(u64, u64) + Sync),
+        on_progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<(), StorageError> {
         let mut rows = 0;
         let mut of_rows = 0;
@@ -66,7 +66,7 @@ impl Snapshot {
                 if pages.send((table.clone(), page)).await.is_err() {
                     return Ok(());
                 }
-                tell(rows, of_rows);
+                on_progress(rows, of_rows);
             }
         }
         Ok(())

@@ -1,23 +1,22 @@
 //! Divides the entries of a delivery into groups that are decided together.
 
-use pyql_sqlite::apply::{Content, Entry};
-use pyql_types::piece::changes;
+use pyql_sqlite::apply::{ApplyContent, ApplyEntry};
+use pyql_types::chunk::changes;
 use pyql_types::write::{Transaction, Write};
 
-/// A group has at most about this many changes, which limits the memory for its
-/// rows.
+/// The approximate maximum number of changes in a group, which limits the memory for its rows.
 pub(super) const CHANGES_TOGETHER: u64 = 20_000;
 
 /// Returns the entries in their order. A schema change is alone in its group, and
-/// so is a transaction that has pieces or truncates tables. Other entries may be
+/// so is a transaction that has chunks or truncates tables. Other entries may be
 /// divided between groups.
-pub(super) fn groups<'a>(entries: &[Entry<'a>]) -> Vec<Vec<Entry<'a>>> {
-    let mut groups = Groups::default();
+pub(super) fn groups<'a>(entries: &[ApplyEntry<'a>]) -> Vec<Vec<ApplyEntry<'a>>> {
+    let mut groups = EntryGroups::default();
     for entry in entries {
-        let Content::Transactions {
+        let ApplyContent::Transactions {
             schema,
             transactions,
-            pieces,
+            chunks,
         } = entry.content
         else {
             groups.add(*entry, None);
@@ -25,18 +24,18 @@ pub(super) fn groups<'a>(entries: &[Entry<'a>]) -> Vec<Vec<Entry<'a>>> {
         };
         let mut rest = transactions;
         while !rest.is_empty() {
-            let together = match pieces {
+            let together = match chunks {
                 Some(_) => 0,
                 None => together(rest),
             };
             let (part, later) = rest.split_at(together.max(1));
             let size: u64 = part.iter().map(|it| changes(&it.writes)).sum();
-            let content = Content::Transactions {
+            let content = ApplyContent::Transactions {
                 schema,
                 transactions: part,
-                pieces,
+                chunks,
             };
-            let part = Entry { content, ..*entry };
+            let part = ApplyEntry { content, ..*entry };
             groups.add(part, (together > 0).then_some(size));
             rest = later;
         }
@@ -58,15 +57,15 @@ fn together(transactions: &[Transaction]) -> usize {
 }
 
 #[derive(Default)]
-struct Groups<'a> {
-    all: Vec<Vec<Entry<'a>>>,
+struct EntryGroups<'a> {
+    all: Vec<Vec<ApplyEntry<'a>>>,
     /// The number of changes in the last group. `None` if nothing may be added.
     size: Option<u64>,
 }
 
-impl<'a> Groups<'a> {
+impl<'a> EntryGroups<'a> {
     /// Adds an entry with this number of changes. `None` if it must be alone.
-    fn add(&mut self, entry: Entry<'a>, size: Option<u64>) {
+    fn add(&mut self, entry: ApplyEntry<'a>, size: Option<u64>) {
         let total = self.size.zip(size).map(|(one, other)| one + other);
         match (total, self.all.last_mut()) {
             (Some(total), Some(last)) if total <= CHANGES_TOGETHER => {
@@ -112,20 +111,20 @@ mod tests {
         let large = CHANGES_TOGETHER as usize + 1;
         let first = [insert(1, 1), truncate(2), insert(3, 1), insert(4, 1)];
         let second = [insert(5, 1), insert(6, large), insert(7, 1)];
-        let entry = |index, transactions| Entry {
+        let entry = |index, transactions| ApplyEntry {
             index: Index(index),
-            content: Content::Transactions {
+            content: ApplyContent::Transactions {
                 schema: SchemaVersion(1),
                 transactions,
-                pieces: None,
+                chunks: None,
             },
             skip: &[],
         };
         let found = groups(&[entry(1, &first), entry(2, &second), entry(3, &[])]);
-        let numbers = |group: &Vec<Entry<'_>>| -> Vec<u64> {
+        let numbers = |group: &Vec<ApplyEntry<'_>>| -> Vec<u64> {
             let transactions = group.iter().flat_map(|entry| match entry.content {
-                Content::Transactions { transactions, .. } => transactions,
-                Content::Schema { .. } => &[],
+                ApplyContent::Transactions { transactions, .. } => transactions,
+                ApplyContent::Schema { .. } => &[],
             });
             transactions.map(|it| it.id.number).collect()
         };

@@ -8,21 +8,21 @@ use futures::stream::BoxStream;
 use pyql_catalog::schema::Table;
 use pyql_executor::layout::has_side_table;
 use pyql_sqlite::StorageError;
-use pyql_sqlite::hash::{Adder, Piece, Sum, key_of, outcomes};
+use pyql_sqlite::hash::{HashSum, RowHasher, TableChunk, key_of, outcomes};
 use pyql_types::id::Index;
 use pyql_types::{Row, Value};
 
 use super::pages::FIRST_ROWS;
-use super::snapshot::Snapshot;
+use super::snapshot::ServerSnapshot;
 
-impl Snapshot {
-    /// Hashes a piece. `None` if there is no such table.
-    pub async fn sum(&mut self, piece: &Piece) -> Result<Option<Sum>, StorageError> {
-        let Some(table) = self.schema.table(piece.table) else {
+impl ServerSnapshot {
+    /// Hashes a chunk. `None` if there is no such table.
+    pub async fn sum(&mut self, chunk: &TableChunk) -> Result<Option<HashSum>, StorageError> {
+        let Some(table) = self.schema.table(chunk.table) else {
             return Ok(None);
         };
-        let mut adder = Adder::new(table, piece.limit, self.standing.applied);
-        let mut after = piece.after.clone();
+        let mut adder = RowHasher::new(table, chunk.limit, self.log_position.applied);
+        let mut after = chunk.after.clone();
         let mut limit = FIRST_ROWS as u64;
         loop {
             let pages = self.session.scan(table, after, limit).await?;
@@ -49,23 +49,23 @@ impl Snapshot {
         at: Index,
         after: Option<&[Value]>,
         limit: u64,
-    ) -> Result<Sum, StorageError> {
+    ) -> Result<HashSum, StorageError> {
         let (after, limit) = outcomes::range(at, after, limit);
         let stored = self.session.outcomes(after, limit).await?;
         let stored = stored
             .into_iter()
             .map(|(index, outcomes)| Ok((index.0 as i64, outcomes)));
-        outcomes::add_up(self.standing.applied, limit, stored)
+        outcomes::add_up(self.log_position.applied, limit, stored)
     }
 }
 
-/// Adds the rows of a query with this limit. Returns the last key if the piece needs more
+/// Adds the rows of a query with this limit. Returns the last key if the chunk needs more
 /// rows and the table may have some.
 async fn add(
     mut pages: BoxStream<'_, Result<Vec<Row>, StorageError>>,
     limit: u64,
     table: &Table,
-    adder: &mut Adder<'_>,
+    adder: &mut RowHasher<'_>,
 ) -> Result<Option<Row>, StorageError> {
     let mut count = 0;
     while let Some(rows) = pages.try_next().await? {

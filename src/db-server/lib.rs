@@ -1,7 +1,7 @@
 //! A replica in a database server: what is the same for PostgreSQL and MySQL.
 //!
 //! No rule of the server decides an outcome. The rows that entries may touch are fetched
-//! into a [`Partial`](pyql_sqlite::apply::Partial) database, on which the code of
+//! into a [`Partial`](pyql_sqlite::apply::PartialReplica) database, on which the code of
 //! the embedded replicas applies them. The changes are then written in one transaction with
 //! the position, see [`writer`]. Rows are read, hashed and copied in a [`snapshot`].
 //!

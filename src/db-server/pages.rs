@@ -13,7 +13,7 @@ pub const FIRST_ROWS: usize = 64;
 /// Rows of about this size are read or written by one statement.
 const PAGE_BYTES: usize = 8 << 20;
 
-/// How far a table was read, page by page in the order of its key.
+/// A cursor that reads a table page by page, in key order.
 pub struct Pages {
     /// The key of the last row that was read.
     after: Option<Row>,
@@ -37,7 +37,7 @@ impl Pages {
         (!self.is_at_end).then_some((self.after.as_ref(), self.limit))
     }
 
-    /// Notes the rows of the page that was wanted.
+    /// Advances the cursor past the rows of the page that was read.
     pub fn advance(&mut self, table: &Table, rows: &[Row]) {
         if let Some(last) = rows.last() {
             self.after = Some(key_of(table, last));
@@ -55,20 +55,20 @@ pub fn fitting(limit: usize, page: &[Row]) -> usize {
 }
 
 /// Divides rows into parts of limited size.
-pub fn portions(rows: &[Row]) -> Vec<&[Row]> {
-    let mut portions = Vec::new();
+pub fn batches(rows: &[Row]) -> Vec<&[Row]> {
+    let mut batches = Vec::new();
     let mut start = 0;
     let mut bytes = 0;
-    for (place, row) in rows.iter().enumerate() {
+    for (position, row) in rows.iter().enumerate() {
         let size = row_bytes(row);
-        if place - start >= PAGE_ROWS || (place > start && bytes + size > PAGE_BYTES) {
-            portions.push(&rows[start..place]);
-            (start, bytes) = (place, 0);
+        if position - start >= PAGE_ROWS || (position > start && bytes + size > PAGE_BYTES) {
+            batches.push(&rows[start..position]);
+            (start, bytes) = (position, 0);
         }
         bytes += size;
     }
-    portions.extend((start < rows.len()).then(|| &rows[start..]));
-    portions
+    batches.extend((start < rows.len()).then(|| &rows[start..]));
+    batches
 }
 
 #[cfg(test)]
@@ -78,14 +78,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn portions_have_all_rows_and_a_limited_size() {
+    fn batches_have_all_rows_and_a_limited_size() {
         let row = |bytes: usize| vec![Value::text("x".repeat(bytes))];
-        assert!(portions(&[]).is_empty());
+        assert!(batches(&[]).is_empty());
         let small: Vec<Row> = (0..PAGE_ROWS * 2 + 1).map(|_| row(1)).collect();
-        let lengths: Vec<usize> = portions(&small).iter().map(|it| it.len()).collect();
+        let lengths: Vec<usize> = batches(&small).iter().map(|it| it.len()).collect();
         assert_eq!(lengths, [PAGE_ROWS, PAGE_ROWS, 1]);
         let large = [row(PAGE_BYTES * 2), row(5), row(PAGE_BYTES), row(5)];
-        let lengths: Vec<usize> = portions(&large).iter().map(|it| it.len()).collect();
+        let lengths: Vec<usize> = batches(&large).iter().map(|it| it.len()).collect();
         assert_eq!(lengths, [1, 1, 1, 1]);
     }
 }

@@ -1,5 +1,4 @@
-//! The keys of the rows that were changed lately. By these, rows that were
-//! fetched earlier are brought up to date.
+//! The keys of recently changed rows, with which cached rows are brought up to date.
 //!
 //! The keys are in memory, up to a limit. Rows that are older than the oldest
 //! known change must be fetched again.
@@ -9,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_sqlite::apply::{Content, Entry, TableChanges};
+use pyql_sqlite::apply::{ApplyContent, ApplyEntry, TableChanges};
 use pyql_sqlite::position::LogPosition;
 use pyql_types::encode::encode_key;
 use pyql_types::id::{Index, SchemaVersion, TableId};
@@ -29,36 +28,36 @@ const KEY_BYTES: usize = 48;
 
 /// The changes of a replica since it was opened.
 #[derive(Default)]
-pub struct Recent {
-    state: Mutex<State>,
-    /// Whether rows are fetched from the replica. Before, [`Recent::expect`] need not
-    /// store keys.
+pub struct ChangeHistory {
+    state: Mutex<RecentState>,
+    /// Whether rows are fetched from the replica. Until then, [`ChangeHistory::expect`] stores no
+    /// keys.
     is_used: AtomicBool,
 }
 
 #[derive(Default)]
-struct State {
+struct RecentState {
     applied: Index,
     schema: SchemaVersion,
     /// The last entry that may have changed a table that is not in `tables`.
     last: Index,
-    tables: BTreeMap<TableId, Changed>,
+    tables: BTreeMap<TableId, RecentTable>,
     bytes: usize,
 }
 
 /// The changes of one table.
-struct Changed {
+struct RecentTable {
     last: Index,
     /// The keys of changes up to this index are not known.
     unknown: Index,
-    /// In the order of the entries.
-    keys: VecDeque<(Index, Touched)>,
+    /// The changed keys, in log order.
+    keys: VecDeque<(Index, RecentKeys)>,
     bytes: usize,
 }
 
 /// The keys of the rows that were inserted, changed or deleted.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Touched {
+pub struct RecentKeys {
     /// Whether all rows were deleted before.
     pub emptied: bool,
     pub keys: Vec<Row>,
@@ -66,8 +65,8 @@ pub struct Touched {
     too_many: bool,
 }
 
-impl Touched {
-    /// Adds changes that follow.
+impl RecentKeys {
+    /// Adds the keys of later changes.
     pub fn add(&mut self, changes: &TableChanges) {
         if !self.has_room(changes.removed.len() + changes.added.len()) {
             return;
@@ -78,18 +77,18 @@ impl Touched {
         }
         self.keys.extend(changes.removed.iter().cloned());
         let key = changes.table.key_positions();
-        let key_of = |row: &Row| key.iter().map(|place| row[*place].clone()).collect();
+        let key_of = |row: &Row| key.iter().map(|position| row[*position].clone()).collect();
         self.keys.extend(changes.added.iter().map(key_of));
     }
 
-    /// Adds the keys of a write that follows and may yet fail.
+    /// Adds the keys of a later write, which may still fail.
     fn add_write(&mut self, write: &Write, table: &Table) {
-        let places = table.key_positions();
-        let is_key = |column: u16| places.contains(&usize::from(column));
+        let positions = table.key_positions();
+        let is_key = |column: u16| positions.contains(&usize::from(column));
         let key_of = |row: &Row| {
-            places
+            positions
                 .iter()
-                .map(|place| row.get(*place).cloned())
+                .map(|position| row.get(*position).cloned())
                 .collect()
         };
         let keys: Option<Vec<Row>> = match write {
@@ -130,37 +129,41 @@ impl Touched {
     }
 }
 
-impl Recent {
+impl ChangeHistory {
     /// Begins at a position. `last` is the last entry that may have changed rows.
-    pub fn new(standing: &LogPosition, last: Index) -> Recent {
-        Recent {
-            state: Mutex::new(State::new(standing, last)),
+    pub fn new(log_position: &LogPosition, last: Index) -> ChangeHistory {
+        ChangeHistory {
+            state: Mutex::new(RecentState::new(log_position, last)),
             is_used: AtomicBool::new(false),
         }
     }
 
-    /// Begins again, because the database was opened again or it is not known whether
-    /// the last changes took effect.
-    pub fn reset(&self, standing: &LogPosition, last: Index) {
-        *self.state.lock() = State::new(standing, last);
+    /// Resets the record, because the database was reopened or it is unknown whether the last
+    /// changes took effect.
+    pub fn reset(&self, log_position: &LogPosition, last: Index) {
+        *self.state.lock() = RecentState::new(log_position, last);
     }
 
     /// Records the changes of entries that are about to be applied, by the keys that
     /// their writes name. After schema changes and large transactions, all rows must be
     /// fetched again.
-    pub fn expect(&self, entries: &[Entry<'_>], schema: &Schema) {
+    pub fn expect(&self, entries: &[ApplyEntry<'_>], schema: &Schema) {
         let Some(last) = entries.last() else { return };
-        let is_small =
-            |entry: &Entry<'_>| matches!(entry.content, Content::Transactions { pieces: None, .. });
+        let is_small = |entry: &ApplyEntry<'_>| {
+            matches!(
+                entry.content,
+                ApplyContent::Transactions { chunks: None, .. }
+            )
+        };
         if !self.is_used.load(Ordering::Relaxed) || !entries.iter().all(is_small) {
             return self.state.lock().forget_all(last.index);
         }
         // Each entry by itself, since a snapshot may be taken between them.
         for entry in entries {
-            let Content::Transactions { transactions, .. } = entry.content else {
+            let ApplyContent::Transactions { transactions, .. } = entry.content else {
                 continue;
             };
-            let (mut changed, mut touched) = (BTreeMap::new(), BTreeMap::<_, Touched>::new());
+            let (mut changed, mut touched) = (BTreeMap::new(), BTreeMap::<_, RecentKeys>::new());
             for write in transactions.iter().flat_map(|it| &it.writes) {
                 for id in write.tables() {
                     changed.insert(*id, entry.index);
@@ -181,7 +184,7 @@ impl Recent {
     pub fn note(
         &self,
         changed: &BTreeMap<TableId, Index>,
-        mut touched: BTreeMap<TableId, Touched>,
+        mut touched: BTreeMap<TableId, RecentKeys>,
         altered: &[TableId],
     ) {
         let mut state = self.state.lock();
@@ -193,7 +196,7 @@ impl Recent {
             let touched = touched.remove(table).unwrap_or_default();
             let bytes = touched.bytes();
             state.bytes += bytes;
-            let known = state.tables.entry(*table).or_insert_with(|| Changed {
+            let known = state.tables.entry(*table).or_insert_with(|| RecentTable {
                 last: *index,
                 unknown,
                 keys: VecDeque::new(),
@@ -211,9 +214,9 @@ impl Recent {
     }
 
     /// Records the position after the changes have become visible.
-    pub fn committed(&self, standing: &LogPosition) {
+    pub fn committed(&self, log_position: &LogPosition) {
         let mut state = self.state.lock();
-        (state.applied, state.schema) = (standing.applied, standing.schema);
+        (state.applied, state.schema) = (log_position.applied, log_position.schema);
     }
 
     /// The position that every new snapshot has reached.
@@ -231,18 +234,18 @@ impl Recent {
 
     /// The keys that the entries after `index` and up to `upto` have changed, each
     /// once. `None` if they are not known.
-    pub fn since(&self, table: TableId, index: Index, upto: Index) -> Option<Touched> {
+    pub fn since(&self, table: TableId, index: Index, upto: Index) -> Option<RecentKeys> {
         let state = self.state.lock();
         let Some(changed) = state.tables.get(&table) else {
-            return (index >= state.last).then(Touched::default);
+            return (index >= state.last).then(RecentKeys::default);
         };
         if changed.last <= index {
-            return Some(Touched::default());
+            return Some(RecentKeys::default());
         }
         if index < changed.unknown {
             return None;
         }
-        let mut all = Touched::default();
+        let mut all = RecentKeys::default();
         let mut seen = HashSet::new();
         for (_, touched) in changed
             .keys
@@ -250,7 +253,7 @@ impl Recent {
             .filter(|(at, _)| *at > index && *at <= upto)
         {
             if touched.emptied {
-                all = Touched::default();
+                all = RecentKeys::default();
                 all.emptied = true;
                 seen.clear();
             }
@@ -264,11 +267,11 @@ impl Recent {
     }
 }
 
-impl State {
-    fn new(standing: &LogPosition, last: Index) -> State {
-        State {
-            applied: standing.applied,
-            schema: standing.schema,
+impl RecentState {
+    fn new(log_position: &LogPosition, last: Index) -> RecentState {
+        RecentState {
+            applied: log_position.applied,
+            schema: log_position.schema,
             last,
             tables: BTreeMap::new(),
             bytes: 0,
@@ -305,28 +308,28 @@ mod tests {
 
     const TABLE: TableId = TableId(7);
 
-    fn standing(applied: u64) -> LogPosition {
+    fn log_position(applied: u64) -> LogPosition {
         LogPosition {
             applied: Index(applied),
             term: Term(1),
-            chain: 0,
+            checksum: 0,
             schema: SchemaVersion(1),
         }
     }
 
-    fn note(recent: &Recent, index: u64, emptied: bool, keys: &[i64]) {
+    fn note(recent: &ChangeHistory, index: u64, emptied: bool, keys: &[i64]) {
         let keys = keys.iter().map(|key| vec![Value::Int(*key)]).collect();
-        let touched = Touched {
+        let touched = RecentKeys {
             emptied,
             keys,
             too_many: false,
         };
         let touched = [(TABLE, touched)].into();
         recent.note(&[(TABLE, Index(index))].into(), touched, &[]);
-        recent.committed(&standing(index));
+        recent.committed(&log_position(index));
     }
 
-    fn since(recent: &Recent, index: u64) -> Option<(bool, Vec<i64>)> {
+    fn since(recent: &ChangeHistory, index: u64) -> Option<(bool, Vec<i64>)> {
         let touched = recent.since(TABLE, Index(index), Index(u64::MAX))?;
         let keys = touched.keys.iter().map(|key| match key[..] {
             [Value::Int(key)] => key,
@@ -337,7 +340,7 @@ mod tests {
 
     #[test]
     fn each_changed_key_is_returned_once() {
-        let recent = Recent::new(&standing(10), Index(8));
+        let recent = ChangeHistory::new(&log_position(10), Index(8));
         assert_eq!(since(&recent, 8), Some((false, vec![])), "nothing changed");
         assert_eq!(since(&recent, 7), None, "from before it was opened");
         assert_eq!(recent.last_change(TABLE), Index(8));
@@ -362,10 +365,10 @@ mod tests {
 
     #[test]
     fn many_keys_are_forgotten() {
-        let recent = Recent::new(&standing(1), Index(1));
+        let recent = ChangeHistory::new(&log_position(1), Index(1));
         note(&recent, 2, false, &[5]);
         assert_eq!(since(&recent, 1), Some((false, vec![5])));
-        let touched = Touched {
+        let touched = RecentKeys {
             emptied: false,
             keys: vec![vec![Value::text("x".repeat(KEYS_BYTES_MAX))]],
             too_many: false,
@@ -376,9 +379,9 @@ mod tests {
         assert_eq!(since(&recent, 3), Some((false, vec![])));
         note(&recent, 4, false, &[5]);
         assert_eq!(since(&recent, 3), Some((false, vec![5])));
-        let touched = Touched {
+        let touched = RecentKeys {
             too_many: true,
-            ..Touched::default()
+            ..RecentKeys::default()
         };
         let changed = [(TABLE, Index(5))].into();
         recent.note(&changed, [(TABLE, touched)].into(), &[]);

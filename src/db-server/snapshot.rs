@@ -7,11 +7,11 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_sqlite::StorageError;
 use pyql_sqlite::position::LogPosition;
 use pyql_types::compare::is_equal;
-use pyql_types::fetch::{Condition, Found, Wanted, Which};
+use pyql_types::fetch::{Condition, FetchedRows, RowFilter, RowRequest};
 use pyql_types::id::{Index, TableId};
 use pyql_types::{Row, row_bytes};
 
-use super::connection::{LookUp, Reading, Server, table_of};
+use super::connection::{LookUp, QueryConnection, Server, table_of};
 use super::pages::Pages;
 
 /// The size of the rows that are returned at once, in bytes, unless a single page
@@ -26,25 +26,28 @@ const LOOKUPS: usize = 256;
 const ROWS_OF_VALUES_MAX: usize = 4096;
 
 /// A connection that is ready to open a snapshot.
-pub struct Waiting {
-    session: Box<dyn Reading>,
-    /// The schema of its last snapshot.
+pub struct IdleReader {
+    session: Box<dyn QueryConnection>,
+    /// The schema of the connection's last snapshot.
     schema: Option<Arc<Schema>>,
 }
 
 /// A connection with an open snapshot. A schema change or TRUNCATE may end it, so
 /// that its next request fails.
-pub struct Snapshot {
-    pub(super) session: Box<dyn Reading>,
-    pub standing: LogPosition,
+pub struct ServerSnapshot {
+    pub(super) session: Box<dyn QueryConnection>,
+    pub log_position: LogPosition,
     pub schema: Arc<Schema>,
 }
 
-impl Waiting {
-    pub async fn connect(server: &dyn Server, runtime: &Runtime) -> Result<Waiting, StorageError> {
+impl IdleReader {
+    pub async fn connect(
+        server: &dyn Server,
+        runtime: &Runtime,
+    ) -> Result<IdleReader, StorageError> {
         let session = server.reading(runtime).await?;
         let schema = None;
-        Ok(Waiting { session, schema })
+        Ok(IdleReader { session, schema })
     }
 
     /// Whether the connection was lost.
@@ -57,30 +60,30 @@ impl Waiting {
         self.session.ping().await.is_ok()
     }
 
-    /// The schema of its last snapshot.
+    /// Returns the schema of the connection's last snapshot.
     pub fn schema(&self) -> Option<&Arc<Schema>> {
         self.schema.as_ref()
     }
 
-    /// Looks up rows without a snapshot, see [`Reading::look_up`]. The tables must still be
-    /// those of [`Waiting::schema`].
+    /// Looks up rows without a snapshot, see [`QueryConnection::look_up`]. The tables must still be
+    /// those of [`IdleReader::schema`].
     pub async fn look_up(
         &mut self,
-        wanted: &[Wanted],
+        wanted: &[RowRequest],
         applied: Index,
-    ) -> Result<Option<Vec<Found>>, StorageError> {
+    ) -> Result<Option<Vec<FetchedRows>>, StorageError> {
         let Some(schema) = &self.schema else {
             return Ok(None);
         };
         let all = wanted.iter().map(|wanted| match &wanted.rows {
-            Which::With { places, values } => {
-                look_up(table_of(schema, wanted.table)?, places, values)
+            RowFilter::With { positions, values } => {
+                look_up(table_of(schema, wanted.table)?, positions, values)
             }
             _ => Err(StorageError::failed("these rows need a snapshot")),
         });
         let all: Vec<LookUp<'_>> = all.collect::<Result<_, _>>()?;
         let found = self.session.look_up(&all, applied).await?;
-        let with_table = |(rows, wanted): (_, &Wanted)| Found {
+        let with_table = |(rows, wanted): (_, &RowRequest)| FetchedRows {
             table: wanted.table,
             rows,
         };
@@ -89,29 +92,29 @@ impl Waiting {
 
     /// Opens the snapshot. If the writer waits for it, it has exactly the
     /// entries that the writer has applied.
-    pub async fn pin(self) -> Result<Snapshot, StorageError> {
-        let Waiting {
+    pub async fn pin(self) -> Result<ServerSnapshot, StorageError> {
+        let IdleReader {
             mut session,
             schema,
         } = self;
-        let standing = session.open_snapshot().await?;
-        let schema = match schema.filter(|known| known.version == standing.schema) {
+        let log_position = session.open_snapshot().await?;
+        let schema = match schema.filter(|known| known.version == log_position.schema) {
             Some(known) => known,
             None => session.load_schema().await?,
         };
-        Ok(Snapshot {
+        Ok(ServerSnapshot {
             session,
-            standing,
+            log_position,
             schema,
         })
     }
 }
 
-impl Snapshot {
+impl ServerSnapshot {
     /// Ends the snapshot, so that the connection can open another one.
-    pub async fn end(mut self) -> Result<Waiting, StorageError> {
+    pub async fn end(mut self) -> Result<IdleReader, StorageError> {
         self.session.close_snapshot().await?;
-        Ok(Waiting {
+        Ok(IdleReader {
             session: self.session,
             schema: Some(self.schema),
         })
@@ -119,7 +122,10 @@ impl Snapshot {
 
     /// Reads rows, about [`FOUND_BYTES`] at a time. What is left in `wanted` can be
     /// read with the next call.
-    pub async fn find(&mut self, wanted: &mut Vec<Wanted>) -> Result<Vec<Found>, StorageError> {
+    pub async fn find(
+        &mut self,
+        wanted: &mut Vec<RowRequest>,
+    ) -> Result<Vec<FetchedRows>, StorageError> {
         let mut found = Vec::new();
         let mut bytes = 0;
         wanted.reverse();
@@ -129,12 +135,12 @@ impl Snapshot {
             let table = next.table;
             let (rows, rest) = self.find_some(next).await?;
             bytes += rows.iter().map(|row| row_bytes(row)).sum::<usize>();
-            wanted.extend(rest.into_iter().map(|rows| Wanted {
+            wanted.extend(rest.into_iter().map(|rows| RowRequest {
                 table,
                 rows,
                 or_all: false,
             }));
-            found.push(Found { table, rows });
+            found.push(FetchedRows { table, rows });
         }
         wanted.reverse();
         Ok(found)
@@ -142,14 +148,14 @@ impl Snapshot {
 
     /// Asks for all rows of small tables where that is allowed, and returns these
     /// tables. One request for all is faster than many for some.
-    pub async fn widen(&mut self, wanted: &mut [Wanted]) -> Result<Vec<TableId>, StorageError> {
-        let mut asked: Vec<&mut Wanted> = wanted.iter_mut().filter(|it| it.or_all).collect();
+    pub async fn widen(&mut self, wanted: &mut [RowRequest]) -> Result<Vec<TableId>, StorageError> {
+        let mut asked: Vec<&mut RowRequest> = wanted.iter_mut().filter(|it| it.or_all).collect();
         let tables = asked.iter().map(|it| self.table(it.table));
         let tables: Vec<Arc<Table>> = tables.collect::<Result<_, _>>()?;
         let mut widened = Vec::new();
         for (wanted, is_small) in asked.iter_mut().zip(self.session.are_small(&tables).await?) {
             if is_small {
-                wanted.rows = Which::All { after: None };
+                wanted.rows = RowFilter::All { after: None };
                 widened.push(wanted.table);
             }
         }
@@ -157,17 +163,20 @@ impl Snapshot {
     }
 
     /// Reads some of the wanted rows. Also returns which are left.
-    async fn find_some(&mut self, wanted: Wanted) -> Result<(Vec<Row>, Vec<Which>), StorageError> {
+    async fn find_some(
+        &mut self,
+        wanted: RowRequest,
+    ) -> Result<(Vec<Row>, Vec<RowFilter>), StorageError> {
         let table = self.table(wanted.table)?;
         match wanted.rows {
-            Which::All { after } => {
+            RowFilter::All { after } => {
                 let mut pages = Pages::after(after);
                 let mut rows = Vec::new();
                 let mut bytes = 0;
                 while let Some((after, limit)) = pages.wanted() {
                     if bytes >= FOUND_BYTES {
                         let after = after.cloned();
-                        return Ok((rows, vec![Which::All { after }]));
+                        return Ok((rows, vec![RowFilter::All { after }]));
                     }
                     let page = self.session.page(&table, after, limit).await?;
                     pages.advance(&table, &page);
@@ -176,23 +185,29 @@ impl Snapshot {
                 }
                 Ok((rows, Vec::new()))
             }
-            Which::With { values, .. } if values.is_empty() => Ok((Vec::new(), Vec::new())),
-            Which::With { places, mut values } => {
+            RowFilter::With { values, .. } if values.is_empty() => Ok((Vec::new(), Vec::new())),
+            RowFilter::With {
+                positions,
+                mut values,
+            } => {
                 let rest = values.split_off(values.len().min(LOOKUPS));
-                let look_up = look_up(&table, &places, &values)?;
+                let look_up = look_up(&table, &positions, &values)?;
                 let rows = self
                     .session
                     .rows_with(look_up, ROWS_OF_VALUES_MAX as u64)
                     .await?;
-                let mut left = incomplete(&places, &values, &rows);
-                left.extend((!rest.is_empty()).then_some(Which::With {
-                    places,
+                let mut left = incomplete(&positions, &values, &rows);
+                left.extend((!rest.is_empty()).then_some(RowFilter::With {
+                    positions,
                     values: rest,
                 }));
                 Ok((rows, left))
             }
-            Which::Where(conditions) => {
-                if conditions.iter().any(|it| it.place >= table.columns.len()) {
+            RowFilter::Where(conditions) => {
+                if conditions
+                    .iter()
+                    .any(|it| it.position >= table.columns.len())
+                {
                     return Err(no_such_column());
                 }
                 let mut rows = Vec::new();
@@ -204,7 +219,7 @@ impl Snapshot {
                     bytes += page.iter().map(|row| row_bytes(row)).sum::<usize>();
                     rows.extend(page);
                 }
-                Ok((rows, vec![Which::Where(conditions)]))
+                Ok((rows, vec![RowFilter::Where(conditions)]))
             }
         }
     }
@@ -214,18 +229,20 @@ impl Snapshot {
     }
 }
 
-/// Checks a look-up that came over the network.
+/// Validates a look-up that came over the network.
 fn look_up<'a>(
     table: &'a Arc<Table>,
-    places: &'a [usize],
+    positions: &'a [usize],
     values: &'a [Row],
 ) -> Result<LookUp<'a>, StorageError> {
-    let is_valid = places.iter().all(|place| *place < table.columns.len())
-        && values.iter().all(|it| it.len() == places.len());
+    let is_valid = positions
+        .iter()
+        .all(|position| *position < table.columns.len())
+        && values.iter().all(|it| it.len() == positions.len());
     is_valid
         .then_some(LookUp {
             table,
-            places,
+            positions,
             values,
         })
         .ok_or_else(no_such_column)
@@ -236,16 +253,16 @@ fn no_such_column() -> StorageError {
 }
 
 /// Returns the searches for lists of values that may have more rows than were found.
-fn incomplete(places: &[usize], values: &[Row], found: &[Row]) -> Vec<Which> {
+fn incomplete(positions: &[usize], values: &[Row], found: &[Row]) -> Vec<RowFilter> {
     if found.len() < ROWS_OF_VALUES_MAX {
         return Vec::new();
     }
     let has = |row: &Row, values: &Row| {
-        let mut both = places.iter().zip(values);
-        both.all(|(place, value)| is_equal(&row[*place], value))
+        let mut both = positions.iter().zip(values);
+        both.all(|(position, value)| is_equal(&row[*position], value))
     };
     let count = |values: &&Row| found.iter().filter(|row| has(row, values)).count();
     let many = values.iter().filter(|it| count(it) >= ROWS_OF_VALUES_MAX);
-    let conditions = many.map(|values| Which::Where(Condition::all_equal(places, values)));
+    let conditions = many.map(|values| RowFilter::Where(Condition::all_equal(positions, values)));
     conditions.collect()
 }

@@ -17,9 +17,9 @@ pub struct ClientTls {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Encryption {
     Disabled,
-    /// Only if the server refuses a plain connection.
+    /// TLS is used only if the server refuses a plain connection.
     Allowed,
-    /// Unless the server has no TLS, or refuses it.
+    /// TLS is used unless the server lacks or refuses it.
     Preferred,
     Required,
 }
@@ -32,8 +32,9 @@ pub struct TlsParameters {
 }
 
 impl TlsParameters {
-    /// Takes them out of a URL, and returns the rest of it. Fails with 22023 if it has a parameter
-    /// that is not among the `others`. No message has a value, which may be a password.
+    /// Removes the TLS parameters from a URL, and returns the rest of it. Fails with 22023 if it
+    /// has a parameter that is not among the `others`. Error messages contain no values, since
+    /// these may be passwords.
     pub fn split(url: &str, others: &[&str]) -> Result<(TlsParameters, String)> {
         let mut found = TlsParameters::default();
         // PostgreSQL's driver allows a question mark in the password.
@@ -65,7 +66,8 @@ impl TlsParameters {
         Ok((found, rest))
     }
 
-    /// Checks them. `default_roots` is used without `sslrootcert`, if that file exists.
+    /// Validates the parameters. `default_roots` is used without `sslrootcert`, if that file
+    /// exists.
     pub fn resolve(self, default_roots: Option<PathBuf>) -> Result<ClientTls> {
         let roots = match self.roots.as_deref() {
             Some("system") => Some(Roots::System),

@@ -13,61 +13,63 @@ use std::path::Path;
 use std::sync::Arc;
 
 use pyql_base::runtime::Runtime;
-use pyql_catalog::Counters;
+use pyql_catalog::SequenceValues;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::Schema;
 use pyql_sqlite::StorageError;
-use pyql_sqlite::apply::{Content, Entry, Partial, SchemaWork, Search, StepRows, chain_after};
+use pyql_sqlite::apply::{
+    ApplyContent, ApplyEntry, PartialReplica, SchemaWork, Search, StepRows, checksum_after,
+};
 use pyql_sqlite::position::{LogPosition, OUTCOME_WINDOW, oldest_outcomes, pack, unpack};
-use pyql_sqlite::transfer::Source;
-use pyql_sqlite::writer::{Change, Portion};
+use pyql_sqlite::transfer::TransferSource;
+use pyql_sqlite::writer::{ApplyBatch, PendingChange};
+use pyql_types::chunk::{ChunkReader, changes};
 use pyql_types::id::{ClusterId, Index, SchemaVersion, TableId, Term};
-use pyql_types::piece::{Pieces, changes};
 use pyql_types::write::{Applied, Outcome, Write};
 
 use super::connection::{
-    Commit, Schemas, Searched, Server, Writing, failed, table_of, unless_damaged,
+    Commit, Schemas, Server, TableSearch, WriteConnection, failed, table_of, unless_damaged,
 };
 use super::groups::{CHANGES_TOGETHER, groups};
-use super::pages::portions;
-use crate::recent::{Recent, Touched};
+use super::pages::batches;
+use crate::recent::{ChangeHistory, RecentKeys};
 
 /// Called with a change before it becomes visible.
-pub type Announce<'a> = &'a mut (dyn FnMut(&Change<'_>) + Send);
+pub type Announce<'a> = &'a mut (dyn FnMut(&PendingChange<'_>) + Send);
 
 /// A replica's database, opened for writing.
 pub struct Writer {
-    session: Box<dyn Writing>,
-    standing: LogPosition,
+    session: Box<dyn WriteConnection>,
+    log_position: LogPosition,
     schema: Arc<Schema>,
-    partial: Partial,
+    partial: PartialReplica,
     /// The last position whose durability is not known, and the end of the
     /// server's log after it.
     unflushed: Option<(Index, i64)>,
     durable: Index,
-    /// Whether a transaction may be open that a call has left behind.
+    /// Whether an abandoned call may have left a transaction open.
     unsettled: bool,
     /// Whether the stored position or schema is unusable. Only a copy repairs that.
     is_damaged: bool,
     cluster: Option<ClusterId>,
-    recent: Arc<Recent>,
+    recent: Arc<ChangeHistory>,
 }
 
-/// What a delivery has done so far in its open transaction.
-struct Run {
+/// The effects of a delivery in its open transaction so far.
+struct OpenDelivery {
     schema: Arc<Schema>,
     outcomes: BTreeMap<Index, Vec<Outcome>>,
     /// For each changed table, the last entry that changes it.
     changed: BTreeMap<TableId, Index>,
-    touched: BTreeMap<TableId, Touched>,
+    touched: BTreeMap<TableId, RecentKeys>,
     /// The tables whose rows a schema change has rewritten, perhaps to the same definition.
     rewritten: Vec<TableId>,
 }
 
-/// Writes that are decided together: pieces, then the writes of an entry.
+/// Writes that are decided together: chunks, then the writes of an entry.
 struct Writes<'a> {
-    pieces: Option<&'a dyn Pieces>,
-    places: Range<usize>,
+    chunks: Option<&'a dyn ChunkReader>,
+    positions: Range<usize>,
     writes: &'a [Write],
 }
 
@@ -82,14 +84,14 @@ impl Writer {
         let mut session = server.writing(runtime, born).await?;
         let found = session.recover().await?;
         let is_damaged = found.is_none();
-        let (standing, schema) = found.unwrap_or_default();
-        let last = last_change(&mut *session, standing.applied).await?;
+        let (log_position, schema) = found.unwrap_or_default();
+        let last = last_change(&mut *session, log_position.applied).await?;
         let mut writer = Writer {
-            recent: Arc::new(Recent::new(&standing, last)),
+            recent: Arc::new(ChangeHistory::new(&log_position, last)),
             cluster: session.load_cluster().await?,
             session,
-            standing,
-            partial: Partial::new(Arc::clone(&schema))?,
+            log_position,
+            partial: PartialReplica::new(Arc::clone(&schema))?,
             schema,
             unflushed: None,
             durable: born,
@@ -100,8 +102,8 @@ impl Writer {
         Ok(writer)
     }
 
-    pub fn standing(&self) -> LogPosition {
-        self.standing
+    pub fn log_position(&self) -> LogPosition {
+        self.log_position
     }
 
     pub fn schema(&self) -> &Arc<Schema> {
@@ -109,7 +111,7 @@ impl Writer {
     }
 
     /// The changes since the database was opened.
-    pub fn recent(&self) -> &Arc<Recent> {
+    pub fn recent(&self) -> &Arc<ChangeHistory> {
         &self.recent
     }
 
@@ -125,11 +127,14 @@ impl Writer {
         Ok(())
     }
 
-    /// Ends the replica. Its tables stay, and are those of other programs now.
-    pub async fn release(&mut self, counters: &Counters) -> Result<(), StorageError> {
+    /// Ends the replica. Its tables stay as ordinary tables.
+    pub async fn release(&mut self, sequence_values: &SequenceValues) -> Result<(), StorageError> {
         self.settle().await?;
         let schema = Arc::clone(&self.schema);
-        let mut done = self.session_to_replace().release(&schema, counters).await;
+        let mut done = self
+            .session_to_replace()
+            .release(&schema, sequence_values)
+            .await;
         if let Err(error) = &mut done {
             self.settle().await?;
             self.name_holders(error).await;
@@ -137,19 +142,19 @@ impl Writer {
         done
     }
 
-    /// Replaces all tables and the position by those of a file. `tell` is called
+    /// Replaces all tables and the position by those of a file. `on_progress` is called
     /// with the number of rows copied so far.
     pub async fn copy_in(
         &mut self,
         path: &Path,
-        tell: &(dyn Fn(u64) + Sync),
+        on_progress: &(dyn Fn(u64) + Sync),
     ) -> Result<(), StorageError> {
-        let mut source = Source::open(path)?;
+        let mut source = TransferSource::open(path)?;
         self.settle().await?;
         let old = (!self.is_damaged).then(|| Arc::clone(self.schema()));
         let mut done = self
             .session_to_replace()
-            .replace(old.as_deref(), &mut source, tell)
+            .replace(old.as_deref(), &mut source, on_progress)
             .await;
         self.settle().await?;
         if let Err(error) = &mut done {
@@ -170,8 +175,8 @@ impl Writer {
             return self.settle().await.and(self.expect_intact());
         }
         self.expect_intact()?;
-        let found = unless_damaged(self.session.check(self.standing.applied).await)?;
-        if found != Some(self.standing) {
+        let found = unless_damaged(self.session.check(self.log_position.applied).await)?;
+        if found != Some(self.log_position) {
             let what = "the position in the database moved";
             return Err(StorageError::Tampered(what.to_owned()));
         }
@@ -188,7 +193,7 @@ impl Writer {
         }
     }
 
-    /// Accepts the rows as other programs have left them.
+    /// Clears the marks of other programs' edits, and accepts the rows as they are.
     pub async fn forget_edits(&mut self) -> Result<(), StorageError> {
         self.session.forget_edits().await
     }
@@ -197,7 +202,7 @@ impl Writer {
     /// reaches the applied index within a few calls.
     pub async fn durable(&mut self) -> Result<Index, StorageError> {
         let (written, flushed) = self.session.log_ends().await?;
-        let applied = self.standing.applied;
+        let applied = self.log_position.applied;
         let (index, end) = *self.unflushed.get_or_insert((applied, written));
         if flushed >= end {
             self.durable = index;
@@ -211,13 +216,13 @@ impl Writer {
     /// the next call first finds out what was applied.
     pub async fn apply(
         &mut self,
-        portion: &Portion<'_>,
+        batch: &ApplyBatch<'_>,
         announce: Announce<'_>,
     ) -> Result<Vec<Outcome>, StorageError> {
         self.settle().await?;
         self.expect_intact()?;
         self.unsettled = true;
-        let mut done = self.apply_portion(portion, announce).await;
+        let mut done = self.apply_batch(batch, announce).await;
         match &mut done {
             Ok(_) => self.unsettled = false,
             Err(failure) => {
@@ -230,19 +235,19 @@ impl Writer {
         done
     }
 
-    async fn apply_portion(
+    async fn apply_batch(
         &mut self,
-        portion: &Portion<'_>,
+        batch: &ApplyBatch<'_>,
         announce: Announce<'_>,
     ) -> Result<Vec<Outcome>, StorageError> {
-        let applied = self.standing.applied;
-        if portion.after > applied {
+        let applied = self.log_position.applied;
+        if batch.after > applied {
             return Err(StorageError::WrongPosition);
         }
-        if !portion.is_in_order() {
+        if !batch.is_in_order() {
             return Err(StorageError::failed("entries out of their order"));
         }
-        let entries = &portion.entries;
+        let entries = &batch.entries;
         let known = entries.partition_point(|entry| entry.index <= applied);
         let (repeated, new) = entries.split_at(known);
         let mut outcomes = Vec::new();
@@ -255,11 +260,11 @@ impl Writer {
         let last = parts.next_back().unwrap_or_default();
         for part in parts.collect::<Vec<_>>() {
             let upto = part.last().map_or(applied, |entry| entry.index);
-            outcomes.extend(self.deliver((portion.term, upto), part, announce).await?);
+            outcomes.extend(self.deliver((batch.term, upto), part, announce).await?);
         }
-        if portion.upto > applied {
+        if batch.upto > applied {
             outcomes.extend(
-                self.deliver((portion.term, portion.upto), last, announce)
+                self.deliver((batch.term, batch.upto), last, announce)
                     .await?,
             );
         }
@@ -270,11 +275,11 @@ impl Writer {
     async fn deliver(
         &mut self,
         (term, upto): (Term, Index),
-        entries: &[Entry<'_>],
+        entries: &[ApplyEntry<'_>],
         announce: Announce<'_>,
     ) -> Result<Vec<Outcome>, StorageError> {
-        self.session.begin(self.standing.applied).await?;
-        let mut run = Run {
+        self.session.begin(self.log_position.applied).await?;
+        let mut run = OpenDelivery {
             schema: Arc::clone(&self.schema),
             outcomes: entries.iter().map(|it| (it.index, Vec::new())).collect(),
             changed: BTreeMap::new(),
@@ -292,12 +297,12 @@ impl Writer {
         }
         let mut after = LogPosition {
             applied: upto,
-            term: term.max(self.standing.term),
-            chain: self.standing.chain,
+            term: term.max(self.log_position.term),
+            checksum: self.log_position.checksum,
             schema: run.schema.version,
         };
         for outcomes in run.outcomes.values() {
-            after.chain = chain_after(after.chain, outcomes);
+            after.checksum = checksum_after(after.checksum, outcomes);
         }
         let alters = run.schema.version != self.schema.version;
         let packed = run
@@ -308,10 +313,10 @@ impl Writer {
             position: after,
             schema: alters.then_some(&*run.schema),
             outcomes: packed.collect::<Result<_, _>>()?,
-            oldest_outcomes: oldest_outcomes(self.standing.applied, upto),
+            oldest_outcomes: oldest_outcomes(self.log_position.applied, upto),
         };
         let schema = alters.then_some(after.applied);
-        announce(&Change {
+        announce(&PendingChange {
             tables: &run.changed,
             schema,
         });
@@ -325,7 +330,7 @@ impl Writer {
             self.recent.note(&run.changed, run.touched, &[]);
         }
         self.session.commit(commit).await?;
-        self.standing = after;
+        self.log_position = after;
         self.recent.committed(&after);
         self.schema = run.schema;
         Ok(run.outcomes.into_values().flatten().collect())
@@ -334,15 +339,15 @@ impl Writer {
     /// Applies transactions of entries without schema changes.
     async fn transactions(
         &mut self,
-        entries: &[Entry<'_>],
-        run: &mut Run,
+        entries: &[ApplyEntry<'_>],
+        run: &mut OpenDelivery,
     ) -> Result<(), StorageError> {
         let mut tables = BTreeSet::new();
         for entry in entries {
-            let Content::Transactions {
+            let ApplyContent::Transactions {
                 schema,
                 transactions,
-                mut pieces,
+                mut chunks,
             } = entry.content
             else {
                 continue;
@@ -352,10 +357,10 @@ impl Writer {
                 if entry.skip.contains(&transaction.id) {
                     continue;
                 }
-                let pieces = pieces.take();
+                let chunks = chunks.take();
                 let writes = Writes {
-                    pieces,
-                    places: 0..pieces.map_or(0, |pieces| pieces.count()),
+                    chunks,
+                    positions: 0..chunks.map_or(0, |chunks| chunks.count()),
                     writes: &transaction.writes,
                 };
                 self.expect(writes, &run.schema, &mut tables).await?;
@@ -376,17 +381,17 @@ impl Writer {
 
     async fn change_schema(
         &mut self,
-        entry: &Entry<'_>,
-        run: &mut Run,
+        entry: &ApplyEntry<'_>,
+        run: &mut OpenDelivery,
     ) -> Result<(), StorageError> {
-        let Content::Schema {
+        let ApplyContent::Schema {
             id,
             before,
             changes,
             writes,
             then,
             reverted,
-            pieces,
+            chunks,
         } = entry.content
         else {
             return Ok(());
@@ -403,7 +408,7 @@ impl Writer {
             changes,
             writes,
             then,
-            pieces,
+            chunks,
         };
         let applied = self.steps(&work, run).await;
         let applied = applied.map_err(|error| match error {
@@ -428,7 +433,7 @@ impl Writer {
     async fn steps(
         &mut self,
         work: &SchemaWork<'_>,
-        run: &mut Run,
+        run: &mut OpenDelivery,
     ) -> Result<Applied, StorageError> {
         let version = SchemaVersion(run.schema.version.0 + 1);
         let mut written = StepRows::default();
@@ -438,11 +443,11 @@ impl Writer {
             run.rewritten
                 .extend(step.changes.iter().filter_map(SchemaChange::table_of_rows));
             run.schema = self.apply_changes(&run.schema, step.changes).await?;
-            self.partial = Partial::new(Arc::clone(&run.schema))?;
+            self.partial = PartialReplica::new(Arc::clone(&run.schema))?;
             let mut tables = BTreeSet::new();
             let writes = Writes {
-                pieces: step.pieces,
-                places: step.places.clone(),
+                chunks: step.chunks,
+                positions: step.positions.clone(),
                 writes: step.writes,
             };
             self.expect(writes, &run.schema, &mut tables).await?;
@@ -502,7 +507,7 @@ impl Writer {
             } else {
                 self.partial.search_limit(table.id)?
             };
-            all.extend(portions(values).into_iter().map(|values| Searched {
+            all.extend(batches(values).into_iter().map(|values| TableSearch {
                 search,
                 table,
                 values,
@@ -537,9 +542,9 @@ impl Writer {
         schema: &Schema,
         tables: &mut BTreeSet<TableId>,
     ) -> Result<(), StorageError> {
-        for place in all.places {
-            let piece = all.pieces.map(|pieces| pieces.read(place));
-            let writes = piece.transpose().map_err(StorageError::Failed)?;
+        for position in all.positions {
+            let chunk = all.chunks.map(|chunks| chunks.read(position));
+            let writes = chunk.transpose().map_err(StorageError::Failed)?;
             let writes = writes.unwrap_or_default();
             self.expect_part(&writes, schema, tables).await?;
         }
@@ -574,7 +579,7 @@ impl Writer {
     async fn write_changes(
         &mut self,
         tables: BTreeSet<TableId>,
-        run: &mut Run,
+        run: &mut OpenDelivery,
     ) -> Result<(), StorageError> {
         for table in tables {
             let changes = self.partial.changes(table)?;
@@ -586,7 +591,7 @@ impl Writer {
 
     /// The session, for replacing all data. Afterwards [`Self::settle`] must be
     /// called.
-    fn session_to_replace(&mut self) -> &mut dyn Writing {
+    fn session_to_replace(&mut self) -> &mut dyn WriteConnection {
         self.unsettled = true;
         self.unflushed = None;
         self.durable = Index(0);
@@ -605,10 +610,10 @@ impl Writer {
         }
         let found = found?;
         self.is_damaged = found.is_none();
-        (self.standing, self.schema) = found.unwrap_or_default();
-        self.partial = Partial::new(Arc::clone(&self.schema))?;
-        let last = last_change(&mut *self.session, self.standing.applied).await?;
-        self.recent.reset(&self.standing, last);
+        (self.log_position, self.schema) = found.unwrap_or_default();
+        self.partial = PartialReplica::new(Arc::clone(&self.schema))?;
+        let last = last_change(&mut *self.session, self.log_position.applied).await?;
+        self.recent.reset(&self.log_position, last);
         self.unsettled = false;
         Ok(())
     }
@@ -622,7 +627,10 @@ fn altered(before: &Schema, after: &Schema) -> Vec<TableId> {
 }
 
 /// The last entry that may have changed rows, in a database with this applied index.
-async fn last_change(session: &mut dyn Writing, applied: Index) -> Result<Index, StorageError> {
+async fn last_change(
+    session: &mut dyn WriteConnection,
+    applied: Index,
+) -> Result<Index, StorageError> {
     // Without outcomes, the last change is so old that they were deleted.
     let old = Index(applied.0.saturating_sub(OUTCOME_WINDOW));
     Ok(session.last_outcomes().await?.unwrap_or(old))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
 use pyql_expression::query::Query;
-use pyql_leader::chosen::Chosen;
+use pyql_leader::chosen::ChosenReplica;
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::refused::Refused;
 use pyql_leader::transaction::OpenTransaction;
@@ -12,7 +12,7 @@ use pyql_planner::statement::{Compound, Statement};
 use pyql_planner::{Plan, evaluation};
 
 use super::partitions::for_replicas;
-use super::run::{Call, RunResult};
+use super::run::{PlanCall, RunResult};
 use super::{Dispatch, point, read};
 
 impl Dispatch {
@@ -22,7 +22,7 @@ impl Dispatch {
     pub(super) async fn explain(
         &self,
         cluster: &Arc<DataCluster>,
-        call: &Call<'_>,
+        call: &PlanCall<'_>,
         plan: &Arc<Plan>,
         analyze: bool,
         transaction: Option<&mut OpenTransaction>,
@@ -37,7 +37,7 @@ impl Dispatch {
                     if query.locks.is_empty() {
                         "Read on one replica"
                     } else {
-                        "Evaluate and claim rows"
+                        "Evaluate and lock rows"
                     }
                     .to_owned(),
                 );
@@ -50,7 +50,7 @@ impl Dispatch {
             statement => explain_write(cluster, call, statement, &mut lines).await?,
         }
         if analyze {
-            let inner = Call {
+            let inner = PlanCall {
                 plan,
                 ..call.clone()
             };
@@ -72,8 +72,8 @@ impl Dispatch {
 }
 
 async fn explain_read(
-    (cluster, chosen): (&DataCluster, Option<Chosen>),
-    call: &Call<'_>,
+    (cluster, chosen): (&DataCluster, Option<ChosenReplica>),
+    call: &PlanCall<'_>,
     query: &Query,
     lines: &mut Vec<String>,
 ) -> Result<()> {
@@ -95,11 +95,11 @@ async fn explain_read(
 
 async fn explain_write(
     cluster: &Arc<DataCluster>,
-    call: &Call<'_>,
+    call: &PlanCall<'_>,
     statement: &Statement,
     lines: &mut Vec<String>,
 ) -> Result<()> {
-    let caller = point::Caller {
+    let caller = point::PointContext {
         cluster,
         schema: &call.schema,
         context: &call.context,
@@ -115,7 +115,7 @@ async fn explain_write(
             point
                 .describe()
                 .into_iter()
-                .map(|line| format!("  Pinned: {line}")),
+                .map(|line| format!("  Folded: {line}")),
         );
         return Ok(());
     }
@@ -139,7 +139,7 @@ async fn explain_write(
 
 async fn explain_steps(
     cluster: &Arc<DataCluster>,
-    call: &Call<'_>,
+    call: &PlanCall<'_>,
     compound: &Compound,
     lines: &mut Vec<String>,
 ) -> Result<()> {

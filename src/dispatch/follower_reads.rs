@@ -1,6 +1,7 @@
-//! Shows, counts and interrupts the reads that nodes answer without the leader.
+//! Monitoring and cancellation of follower reads, which nodes answer without the leader.
 //!
-//! Such a read causes no message. The leader asks the nodes when a statement needs to know.
+//! A follower read sends no message to the leader. The leader polls the nodes when a statement
+//! needs their activity or statistics.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -8,8 +9,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use pyql_base::msgpack;
 use pyql_expression::monitor::Interrupt;
-use pyql_leader::claim::Owner;
-use pyql_leader::statistics::Event;
+use pyql_leader::lock::Owner;
+use pyql_leader::statistics::StatisticsEvent;
 use pyql_peer::READS;
 use pyql_system::statistics::StatementCounts;
 use pyql_system::work::Activity;
@@ -19,21 +20,22 @@ use serde::{Deserialize, Serialize};
 
 use super::Dispatch;
 
-/// The time for which the leader waits for a node. After that, its reads are not shown.
+/// How long the leader waits for a node's report. After that, the node's reads are not shown.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Serialize, Deserialize)]
-enum Request {
-    /// Asks for a [`Report`] with the statements of this data cluster.
+enum FollowerRequest {
+    /// Asks for a [`FollowerReadReport`] with the statements of this data cluster.
     Report(ClusterId),
     /// Interrupts the session with this process id.
     Interrupt(i32, Interrupt),
 }
 
-/// A node forgets the counts that it reports, and the leader adds them to its own.
+/// A follower's read activity and statistics. The follower resets the counts that it reports, and
+/// the leader adds them to its own.
 #[derive(Default, Serialize, Deserialize)]
-struct Report {
-    /// By process id, the sessions whose running or last statement is a read at this node.
+struct FollowerReadReport {
+    /// The sessions whose running or last statement is a read on this node, by process id.
     sessions: Vec<(i32, Activity)>,
     commits: Vec<(ClusterId, u64)>,
     statements: Vec<StatementCounts>,
@@ -44,7 +46,7 @@ impl Dispatch {
     pub async fn gather_reads(&self, own: ClusterId) {
         let asked_at = self.group.runtime.unix_micros() + UNIX_EPOCH;
         let catalog = self.group.catalog();
-        let request = Request::Report(own);
+        let request = FollowerRequest::Report(own);
         // This node is among them, since its clients from before its election are still relayed.
         let nodes = catalog.nodes.keys();
         let reports = join_all(nodes.map(|it| self.ask_about_reads(*it, &request))).await;
@@ -53,23 +55,29 @@ impl Dispatch {
             sessions.extend(report.sessions);
             for (id, commits) in report.commits {
                 if let Ok(cluster) = self.clusters.get(id) {
-                    cluster.statistics.add(Owner(0), Event::Commit, commits);
+                    cluster
+                        .statistics
+                        .add(Owner(0), StatisticsEvent::Commit, commits);
                 }
             }
             if let Ok(cluster) = self.clusters.get(own) {
                 cluster.statistics.statements.add(report.statements);
             }
         }
-        self.presences.learn_reads(asked_at, sessions);
+        self.registry.learn_reads(asked_at, sessions);
     }
 
     /// Interrupts the read that a node may be answering for a session.
     pub async fn interrupt_read(&self, node: NodeId, process: i32, how: Interrupt) {
-        let request = Request::Interrupt(process, how);
+        let request = FollowerRequest::Interrupt(process, how);
         self.ask_about_reads(node, &request).await;
     }
 
-    async fn ask_about_reads(&self, node: NodeId, request: &Request) -> Option<Report> {
+    async fn ask_about_reads(
+        &self,
+        node: NodeId,
+        request: &FollowerRequest,
+    ) -> Option<FollowerReadReport> {
         let peers = self.group.parts.peers.as_ref()?;
         if !self.group.catalog().nodes.contains_key(&node) || self.group.log.is_quiet(node) {
             return None;
@@ -79,22 +87,23 @@ impl Dispatch {
         msgpack::decode(&answer.ok()?).ok()
     }
 
-    /// Answers the leader's request about the reads of this node. `None` if it cannot be read.
+    /// Answers the leader's request about the reads of this node. `None` if the request cannot be
+    /// decoded.
     pub fn answer_about_reads(&self, bytes: &[u8]) -> Option<Vec<u8>> {
-        let mut report = Report::default();
+        let mut report = FollowerReadReport::default();
         match msgpack::decode(bytes).ok()? {
-            Request::Interrupt(process, how) => {
-                if let Some(session) = self.presences.get(process) {
+            FollowerRequest::Interrupt(process, how) => {
+                if let Some(session) = self.registry.get(process) {
                     (session.interrupt)(how);
                 }
             }
-            Request::Report(own) => {
-                report.sessions = self.presences.with_statements();
+            FollowerRequest::Report(own) => {
+                report.sessions = self.registry.with_statements();
                 for cluster in self.clusters.all() {
                     let statistics = &cluster.statistics;
                     report
                         .commits
-                        .push((cluster.id, statistics.take(Event::Commit)));
+                        .push((cluster.id, statistics.take(StatisticsEvent::Commit)));
                     if cluster.id == own {
                         report.statements = statistics.statements.take();
                     }

@@ -23,8 +23,8 @@ mod follower_reads;
 mod live;
 mod partitions;
 mod point;
-pub mod presence;
 pub mod read;
+pub mod registry;
 mod relations;
 mod run;
 pub mod serving;
@@ -43,9 +43,10 @@ use pyql_system::System;
 use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::id::NodeId;
 
-use presence::Presences;
+use registry::SessionRegistry;
 pub use run::{
-    Call, RunResult, commit, complete, is_answerable_again, keep_counters, schema_change_result,
+    PlanCall, RunResult, commit, complete, is_answerable_from_record, log_sequence_values,
+    schema_change_result,
 };
 
 /// Runs the plans of sessions: all of them on the leader, and plain reads on a follower. A node
@@ -53,10 +54,10 @@ pub use run::{
 pub struct Dispatch {
     pub group: Arc<GroupHandle>,
     pub clusters: Arc<OpenClusters>,
-    /// `None` on a follower.
+    /// The manager of the group; `None` on a follower.
     manager: Option<Arc<Manager>>,
     system: Arc<System>,
-    presences: Arc<Presences>,
+    registry: Arc<SessionRegistry>,
 }
 
 impl Dispatch {
@@ -68,7 +69,7 @@ impl Dispatch {
         Ok(Dispatch::new(group, clusters, Some(manager)))
     }
 
-    /// Returns what answers reads on the replicas of this node while another one leads.
+    /// Creates the `Dispatch` of a follower, which only answers reads from this node's replicas.
     fn following(parts: &Arc<NodeParts>) -> Arc<Dispatch> {
         let group = GroupHandle::follow(parts);
         Dispatch::new(group.clone(), OpenClusters::new(group), None)
@@ -79,13 +80,13 @@ impl Dispatch {
         clusters: Arc<OpenClusters>,
         manager: Option<Arc<Manager>>,
     ) -> Arc<Dispatch> {
-        let presences = Presences::new(group.runtime.unix_micros() + UNIX_EPOCH);
+        let registry = SessionRegistry::new(group.runtime.unix_micros() + UNIX_EPOCH);
         Arc::new(Dispatch {
             group,
             clusters,
             manager,
             system: Arc::new(System::new()),
-            presences: Arc::new(presences),
+            registry: Arc::new(registry),
         })
     }
 
@@ -113,8 +114,8 @@ impl Dispatch {
     }
 
     /// Returns the sessions that are connected to this node.
-    pub fn presences(&self) -> &Arc<Presences> {
-        &self.presences
+    pub fn registry(&self) -> &Arc<SessionRegistry> {
+        &self.registry
     }
 
     /// Returns the memory limits for the statements of all sessions.

@@ -11,26 +11,26 @@ use pyql_leader::cluster::DataCluster;
 use pyql_manager::{GroupHandle, Manager, OpenClusters};
 use pyql_system::statistics::{DatabaseCounts, StatementCounts};
 use pyql_system::work::{JobView, QuorumView, TransactionView};
-use pyql_system::{Live, LockView, NodeView, ReplicaView, SessionView};
+use pyql_system::{LiveState, LockView, NodeView, ReplicaView, SessionView};
 use pyql_types::difference::Difference;
 use pyql_types::id::{ClusterId, NodeId, ReplicaId, TableId, UserId};
 use pyql_types::two_phase::PreparedTransaction;
 
-use super::presence::Presences;
+use super::registry::SessionRegistry;
 use super::transactions;
 
-/// The node as one statement sees it.
-pub(super) struct Viewpoint {
+/// The live state of the node and its group, as one statement's system relations show it.
+pub(super) struct NodeLiveState {
     pub(super) group: Arc<GroupHandle>,
     pub(super) clusters: Arc<OpenClusters>,
     pub(super) manager: Arc<Manager>,
-    pub(super) presences: Arc<Presences>,
+    pub(super) registry: Arc<SessionRegistry>,
     pub(super) own: Arc<DataCluster>,
     pub(super) user: Arc<User>,
     pub(super) context: Arc<Context>,
 }
 
-impl Viewpoint {
+impl NodeLiveState {
     /// The data clusters whose replicas the session sees: its own, or in
     /// the system cluster all that its user may access.
     fn shown(&self) -> Vec<Arc<DataCluster>> {
@@ -43,7 +43,7 @@ impl Viewpoint {
     }
 }
 
-impl Live for Viewpoint {
+impl LiveState for NodeLiveState {
     fn nodes(&self) -> BTreeMap<NodeId, NodeView> {
         self.manager.nodes.views()
     }
@@ -72,7 +72,7 @@ impl Live for Viewpoint {
         let is_open = |it: &Cluster| {
             let user = actor.user.as_ref();
             user.is_some_and(|user| it.is_shared_with(user.id))
-                && (it.schema.rights.is_empty() || actor.is_superuser)
+                && (it.schema.privileges.is_empty() || actor.is_superuser)
         };
         let open = shown
             .iter()
@@ -80,14 +80,14 @@ impl Live for Viewpoint {
         let differences = open
             .flat_map(|it| it.replicas.members())
             .flat_map(|member| {
-                let kept = member.endpoint.kept().into_iter();
-                kept.map(move |row| (member.id, row))
+                let saved_rows = member.endpoint.saved_rows().into_iter();
+                saved_rows.map(move |row| (member.id, row))
             });
         differences.collect()
     }
 
     fn sessions(&self) -> Vec<SessionView> {
-        self.presences.views_with_reads()
+        self.registry.views_with_reads()
     }
 
     fn transactions(&self) -> Vec<TransactionView> {

@@ -1,4 +1,5 @@
-//! Gives queries over partitioned tables the form in which replicas can run them.
+//! Expands queries over partitioned tables into queries over their partitions, which replicas can
+//! run.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use pyql_leader::refused::Refused;
 use pyql_planner::partition::expand::{Expanded, expand};
 use pyql_types::Value;
 
-/// Returns the query itself if it names no partitioned table.
+/// Expands the partitioned tables in a query. Returns the query unchanged if it has none.
 pub(super) fn for_replicas(
     cluster: &DataCluster,
     query: &Arc<Query>,

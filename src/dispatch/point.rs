@@ -2,7 +2,7 @@
 //!
 //! An INSERT of constants, or an UPDATE or DELETE by full primary key, is sent
 //! directly to the sequencer. Replicas detect conflicts when they apply it. Its
-//! claims are compatible with those of other point writes, so it only waits for
+//! locks are compatible with those of other point writes, so it only waits for
 //! open transactions. A statement that has to read other rows is not a point
 //! write.
 
@@ -15,10 +15,10 @@ use pyql_expression::apply_cost::{self, COST_MAX};
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::{Total, evaluate, evaluate_all, is_evaluable, is_immutable};
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::{deparse, pin, visit};
-use pyql_leader::claim::{ClaimKey, Contended, Held, Mode};
+use pyql_expression::{deparse, visit, write_folding};
 use pyql_leader::cluster::DataCluster;
-use pyql_leader::order::{Content, Order};
+use pyql_leader::lock::{Contended, HeldLocks, LockKey, Mode};
+use pyql_leader::order::{CommitContent, CommitRequest};
 use pyql_leader::refused::Refused;
 use pyql_leader::submit::submit;
 use pyql_leader::transaction::{OpenTransaction, ReadState, WaitLimits};
@@ -28,31 +28,31 @@ use pyql_planner::point;
 use pyql_planner::point::Point;
 use pyql_planner::statement::{Insert, InsertSource, Returning, Statement, Update};
 use pyql_types::id::{TableId, UserId};
-use pyql_types::receipt::{Receipt, Relayed, WriteResult};
+use pyql_types::idempotency::{IdempotencyRecord, Relayed, WriteResult};
 use pyql_types::write::{Assigned, Assignment, Write};
 use pyql_types::{Row, Value, row_bytes};
 
-use super::evaluate::{Done, Relations, row_of_values};
+use super::evaluate::{WriteOutput, WriteScope, row_of_values};
 
 /// The maximum number of rows of an INSERT that is run as a point write.
 const POINT_ROWS_MAX: usize = 1000;
 
-/// With less room on storage than this, an UPDATE that computes a value of variable length is
-/// evaluated, so that its growth is exact.
+/// If the owner has less free storage than this, an UPDATE that computes a value of variable
+/// length is not run as a point write, so that its growth is measured exactly.
 const ROOM_MIN_BYTES: u64 = 1 << 20;
 
 /// A point write that can be sent to the sequencer.
 pub(crate) struct PointWrite {
     write: Write,
-    claims: Vec<(ClaimKey, Mode)>,
-    /// The most bytes that it adds to a replica.
+    locks: Vec<(LockKey, Mode)>,
+    /// An upper bound on the bytes that the write adds to a replica.
     growth: u64,
     /// The rows for RETURNING.
     returning: Vec<Row>,
 }
 
 impl PointWrite {
-    pub(crate) fn fits_receipt(&self) -> bool {
+    pub(crate) fn fits_idempotency_record(&self) -> bool {
         WriteResult::fits(0, &self.returning)
     }
 
@@ -75,7 +75,7 @@ impl PointWrite {
 }
 
 /// The context of a statement that may be a point write.
-pub(crate) struct Caller<'a> {
+pub(crate) struct PointContext<'a> {
     pub cluster: &'a Arc<DataCluster>,
     pub schema: &'a Arc<Schema>,
     pub context: &'a Arc<Context>,
@@ -83,7 +83,7 @@ pub(crate) struct Caller<'a> {
     pub user: UserId,
 }
 
-impl Caller<'_> {
+impl PointContext<'_> {
     /// Converts the statement into a point write if possible.
     pub(crate) fn recognise(&self, statement: &Statement) -> Result<Option<PointWrite>> {
         let has_triggers = |table: &Table| self.schema.triggers.contains_key(&table.id);
@@ -125,9 +125,9 @@ impl Caller<'_> {
                 if !rules.children.is_empty() {
                     return Ok(None);
                 }
-                let claims = vec![
-                    (ClaimKey::table(rules.table.id), Mode::Intent),
-                    (ClaimKey::primary(rules.table.id, &key), Mode::PointKey),
+                let locks = vec![
+                    (LockKey::table(rules.table.id), Mode::Intent),
+                    (LockKey::primary(rules.table.id, &key), Mode::PointKey),
                 ];
                 let write = Write::Delete {
                     table: rules.table.id,
@@ -135,7 +135,7 @@ impl Caller<'_> {
                 };
                 Ok(Some(PointWrite {
                     write,
-                    claims,
+                    locks,
                     growth: 0,
                     returning: Vec::new(),
                 }))
@@ -145,8 +145,8 @@ impl Caller<'_> {
     }
 
     fn is_table_free(&self, table: TableId) -> bool {
-        let table = [(ClaimKey::table(table), Mode::Intent)];
-        self.cluster.claims.is_free_for_point(&table)
+        let table = [(LockKey::table(table), Mode::Intent)];
+        self.cluster.locks.is_free_for_point(&table)
     }
 
     fn insert(&self, insert: &Insert) -> Result<Option<PointWrite>> {
@@ -176,7 +176,7 @@ impl Caller<'_> {
         if keys.any(|key| key.deferrable || !key.holds_on_replicas()) || table.has_exclusion() {
             return Ok(None);
         }
-        let mut claims = vec![(ClaimKey::table(rules.table.id), Mode::Intent)];
+        let mut locks = vec![(LockKey::table(rules.table.id), Mode::Intent)];
         let mut complete = Vec::with_capacity(rows.len());
         let mut returned = Vec::<Row>::new();
         let mut total = Total::default();
@@ -186,20 +186,20 @@ impl Caller<'_> {
             let leaf = named.route(&row, self.context)?;
             if let Some(leaf) = leaf {
                 rules = self.cluster.rules(self.schema, &leaf.table, self.context)?;
-                claims.push((ClaimKey::table(leaf.table.id), Mode::Intent));
+                locks.push((LockKey::table(leaf.table.id), Mode::Intent));
                 row = leaf.admit(&row, self.context)?;
             }
             rules.generated.fill(&mut row, self.context)?;
             rules.check(&row, self.context)?;
-            claims.extend(
+            locks.extend(
                 rules
                     .unique_keys(&row)?
                     .into_iter()
-                    .map(|key| (key.claim, Mode::PointKey)),
+                    .map(|key| (key.lock, Mode::PointKey)),
             );
             for reference in &rules.parents {
                 if let Some(values) = reference.child_values(&row)? {
-                    claims.push((reference.parent_claim(&values), Mode::KeyShare));
+                    locks.push((reference.parent_lock_key(&values), Mode::KeyShare));
                 }
             }
             if let Some(returning) = &insert.returning {
@@ -219,14 +219,14 @@ impl Caller<'_> {
         };
         Ok(Some(PointWrite {
             write,
-            claims,
+            locks,
             growth,
             returning: returned,
         }))
     }
 
     fn returned(&self, insert: &Insert, returning: &Returning, row: &[Value]) -> Result<Row> {
-        let scope = Relations {
+        let scope = WriteScope {
             relations: &[(insert.relation, row)],
             others: &[],
             parameters: self.parameters,
@@ -253,47 +253,47 @@ impl Caller<'_> {
         let mut total = Total::default();
         let mut growth = 0;
         let mut cost = rules.checks_cost;
-        for (place, expression) in &update.set {
-            if rules.guards.iter().any(|(guarded, _)| guarded == place) {
+        for (position, expression) in &update.set {
+            if rules.guards.iter().any(|(guarded, _)| guarded == position) {
                 return Ok(None);
             }
-            let Some(pinned) = pin::pin(expression, self.parameters, self.context)? else {
+            let Some(folded) =
+                write_folding::fold_constants(expression, self.parameters, self.context)?
+            else {
                 return Ok(None);
             };
-            total.add(row_bytes(&pinned.parameters), self.context)?;
-            growth += rules.footprint_at(*place, &pinned.parameters);
-            let value = match pinned.expression.kind {
+            total.add(row_bytes(&folded.parameters), self.context)?;
+            growth += rules.footprint_at(*position, &folded.parameters);
+            let value = match folded.expression.kind {
                 ExpressionKind::Parameter(0) => {
-                    let value = pinned.parameters.into_iter().next().unwrap_or(Value::Null);
+                    let value = folded.parameters.into_iter().next().unwrap_or(Value::Null);
                     pyql_planner::constraints::outdated::check(&value, &expression.ty)?;
                     Assigned::Constant(value)
                 }
                 _ if expression.ty.element().shape().is_some() => return Ok(None),
-                _ if !self.knows_growth(&pinned.expression, *place) => return Ok(None),
+                _ if !self.knows_growth(&folded.expression, *position) => return Ok(None),
                 _ => {
-                    cost += apply_cost::cost(&pinned.expression);
+                    cost += apply_cost::cost(&folded.expression);
                     if cost > COST_MAX {
                         return Ok(None);
                     }
                     let row = Some((&*update.table, update.relation));
-                    let text = deparse::expression(&pinned.expression, self.schema, row);
+                    let text = deparse::expression(&folded.expression, self.schema, row);
                     if self.schema.extends.is_some() && names_temporary(&text) {
                         return Ok(None);
                     }
                     Assigned::Expression {
                         text: text.into(),
-                        parameters: pinned.parameters,
+                        parameters: folded.parameters,
                     }
                 }
             };
-            set.push(Assignment {
-                column: *place as u16,
-                value,
-            });
+            let column = *position as u16;
+            set.push(Assignment { column, value });
         }
-        let claims = vec![
-            (ClaimKey::table(rules.table.id), Mode::Intent),
-            (ClaimKey::primary(rules.table.id, &key), Mode::Point),
+        let locks = vec![
+            (LockKey::table(rules.table.id), Mode::Intent),
+            (LockKey::primary(rules.table.id, &key), Mode::Point),
         ];
         let write = Write::Update {
             table: rules.table.id,
@@ -302,17 +302,17 @@ impl Caller<'_> {
         };
         Ok(Some(PointWrite {
             write,
-            claims,
+            locks,
             growth,
             returning: Vec::new(),
         }))
     }
 
-    /// Whether the parameters of an assignment tell well enough what it adds to the row. A cast or
-    /// a sum may add a little more, which matters when the owner's limit on storage is near.
+    /// Whether the growth of the row can be estimated from the parameters of an assignment. A cast
+    /// or a sum may add a little more, which matters when the owner is close to the storage limit.
     fn knows_growth(&self, value: &Expression, position: usize) -> bool {
         let room = || self.cluster.sequencer.storage.room();
-        pin::adds_only_parameters(value, position)
+        write_folding::adds_only_parameters(value, position)
             && (value.ty.has_fixed_size() || room().is_none_or(|room| room >= ROOM_MIN_BYTES))
     }
 
@@ -336,11 +336,11 @@ impl Caller<'_> {
     }
 }
 
-/// Whether the constraints allow that only replicas see the new row of an UPDATE. They look up
-/// no other rows, and have no clock, no settings and no limit on memory.
+/// Whether replicas can check the constraints on the new row of an UPDATE by themselves. They look
+/// up no other rows, and have no clock, no settings and no memory limit.
 fn replicas_can_check(update: &Update, rules: &Rules) -> bool {
-    let mut assigned = update.set.iter().map(|(place, _)| *place);
-    !assigned.any(|place| concerns_key(rules, place) || rules.generated.involves(place))
+    let mut assigned = update.set.iter().map(|(position, _)| *position);
+    !assigned.any(|position| concerns_key(rules, position) || rules.generated.involves(position))
         && rules.checks_cost <= COST_MAX
         && rules.checks.iter().all(|it| is_immutable(&it.expression))
 }
@@ -352,46 +352,47 @@ fn changes_something(part: &Expression) -> bool {
 
 /// Whether the column is part of a unique or partition key, or of a foreign key on either
 /// side.
-fn concerns_key(rules: &Rules, place: usize) -> bool {
-    rules.is_in_unique(place)
-        || rules.fence.involves(place)
+fn concerns_key(rules: &Rules, position: usize) -> bool {
+    rules.is_in_unique(position)
+        || rules.partition_constraint.involves(position)
         || rules
             .parents
             .iter()
-            .any(|parent| parent.child_places.contains(&place))
+            .any(|parent| parent.child_positions.contains(&position))
         || rules
             .children
             .iter()
-            .any(|child| child.parent_places.contains(&place))
+            .any(|child| child.parent_positions.contains(&position))
 }
 
-/// Submits a point write and waits for its outcome. `drew` says whether it used
-/// values of a sequence. Returns `None` if it did and has to wait for another
-/// transaction, because that one may restart the sequence.
+/// Submits a point write and waits for its outcome. Returns `None` if the write has
+/// `used_sequence` values and would have to wait for another transaction, which may restart the
+/// sequence.
 pub(crate) async fn run(
-    caller: &Caller<'_>,
+    caller: &PointContext<'_>,
     point: PointWrite,
     used_sequence: bool,
     relayed: Option<Relayed>,
     wait_limits: &WaitLimits,
-) -> Result<Option<Done>, Refused> {
-    let held = if caller.cluster.claims.try_claim_point(&point.claims) {
-        Held::Point(point.claims)
+) -> Result<Option<WriteOutput>, Refused> {
+    let held = if caller.cluster.locks.try_acquire_point(&point.locks) {
+        HeldLocks::Point(point.locks)
     } else if used_sequence {
         return Ok(None);
     } else {
         // A write that need not wait is not to carry this large future.
-        Box::pin(wait_for_claims(caller, &point, wait_limits)).await?
+        Box::pin(wait_for_locks(caller, &point, wait_limits)).await?
     };
-    let order = Order {
+    let order = CommitRequest {
         id: caller.cluster.ids.next(),
-        content: Content::Writes(vec![point.write]),
+        content: CommitContent::Writes(vec![point.write]),
         growth: point.growth,
         user: Some(caller.user),
         schema: caller.schema.stored().clone(),
         read: None,
-        counters: Vec::new(),
-        receipt: relayed.map(|it| Arc::new(Receipt::of_statement(it, None, &point.returning))),
+        sequence_values: Vec::new(),
+        idempotency_record: relayed
+            .map(|it| Arc::new(IdempotencyRecord::of_statement(it, None, &point.returning))),
     };
     let decided = submit(caller.cluster, held, order, &wait_limits.cancel).await?;
     let rows = decided
@@ -399,25 +400,25 @@ pub(crate) async fn run(
         .result
         .map(|applied| applied.rows.iter().sum())
         .unwrap_or_default();
-    Ok(Some(Done::new(rows, point.returning)))
+    Ok(Some(WriteOutput::new(rows, point.returning)))
 }
 
-async fn wait_for_claims(
-    Caller {
+async fn wait_for_locks(
+    PointContext {
         cluster, schema, ..
-    }: &Caller<'_>,
+    }: &PointContext<'_>,
     point: &PointWrite,
     limits: &WaitLimits,
-) -> Result<Held, Refused> {
-    // If the future is dropped, this releases the claims taken so far.
+) -> Result<HeldLocks, Refused> {
+    // If the future is dropped, this releases the locks taken so far.
     let waiter = OpenTransaction::new(Arc::clone(cluster), Isolation::ReadCommitted, false);
-    for (key, mode) in &point.claims {
+    for (key, mode) in &point.locks {
         waiter
-            .claim(*key, *mode, ReadState::Fresh, Contended::Wait, limits)
+            .lock(*key, *mode, ReadState::Fresh, Contended::Wait, limits)
             .await?;
     }
     for table in point.write.tables() {
         cluster.check_planned(schema.stored(), *table)?;
     }
-    Ok(Held::Of(waiter.keep_claims()))
+    Ok(HeldLocks::Of(waiter.keep_locks()))
 }

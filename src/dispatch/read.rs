@@ -19,12 +19,14 @@ use pyql_base::limits::Limits;
 use pyql_base::runtime::Instant;
 use pyql_catalog::Cluster;
 use pyql_catalog::schema::Schema;
-use pyql_endpoint::{Level, Overlay, Read, ReadError, ReadNow, RowStream, Rows, SnapshotId};
+use pyql_endpoint::{
+    Overlay, QueryRows, Read, ReadError, ReadLevel, ReadNow, RowStream, SnapshotId,
+};
 use pyql_executor::dialect::tables;
 use pyql_expression::context::Context;
 use pyql_expression::query::Query;
 use pyql_expression::visit::is_volatile_query;
-use pyql_leader::chosen::Chosen;
+use pyql_leader::chosen::ChosenReplica;
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::refused::{Refused, cancelled};
 use pyql_leader::replica::lease::LEASE;
@@ -49,26 +51,27 @@ const UNKNOWN: ReadError =
 
 /// A query with everything that a replica needs to run it.
 #[derive(Clone)]
-pub struct Question {
+pub struct ClusterReadRequest {
     pub query: Arc<Query>,
     pub parameters: Arc<[Value]>,
     pub context: Arc<Context>,
     pub schema: SchemaVersion,
-    pub level: Level,
+    pub level: ReadLevel,
     /// The only replica that may answer, if the session has chosen one.
-    pub replica: Option<Chosen>,
+    pub replica: Option<ChosenReplica>,
     pub overlay: Option<Arc<Overlay>>,
     pub snapshot: Option<HeldSnapshot>,
     pub cancel: CancellationToken,
 }
 
-impl Question {
+impl ClusterReadRequest {
     /// Whether the query can run under another schema: all of its tables are as
     /// they were when it was planned.
     fn holds_under(&self, now: &Schema) -> bool {
         let then = self.context.schema.stored();
         let same = |table: &TableId| {
-            then.has_same_table(now, *table) && then.rights_of(table.0) == now.rights_of(table.0)
+            then.has_same_table(now, *table)
+                && then.privileges_of(table.0) == now.privileges_of(table.0)
         };
         // The replicas do not know schema changes of an open transaction.
         then.version == self.schema && tables(&self.query).iter().all(same)
@@ -76,24 +79,30 @@ impl Question {
 }
 
 /// Runs a query on the first replica that can answer it.
-pub async fn read(cluster: &DataCluster, question: &Question) -> Result<Rows, Refused> {
-    let repeatable = is_volatile_query(&question.query).then(|| {
-        Box::new(Question {
-            context: Arc::new(question.context.repeatable()),
-            ..question.clone()
+pub async fn read(
+    cluster: &DataCluster,
+    request: &ClusterReadRequest,
+) -> Result<QueryRows, Refused> {
+    let repeatable = is_volatile_query(&request.query).then(|| {
+        Box::new(ClusterReadRequest {
+            context: Arc::new(request.context.repeatable()),
+            ..request.clone()
         })
     });
-    let question = repeatable.as_deref().unwrap_or(question);
+    let request = repeatable.as_deref().unwrap_or(request);
     tokio::select! {
         biased;
-        rows = ask_in_turn(cluster, question) => rows,
+        rows = ask_in_turn(cluster, request) => rows,
         error = cluster.log.cut_off() => Err(error.into()),
     }
 }
 
-async fn ask_in_turn(cluster: &DataCluster, question: &Question) -> Result<Rows, Refused> {
-    if let Some(held) = &question.snapshot {
-        return match ask(cluster, &held.member, question, question.schema).await {
+async fn ask_in_turn(
+    cluster: &DataCluster,
+    request: &ClusterReadRequest,
+) -> Result<QueryRows, Refused> {
+    if let Some(held) = &request.snapshot {
+        return match ask(cluster, &held.member, request, request.schema).await {
             Ok(rows) => Ok(rows),
             Err(ReadError::Statement(error)) => Err(Refused::Error(error)),
             Err(ReadError::Schema(_)) => Err(Refused::Replan),
@@ -108,49 +117,51 @@ async fn ask_in_turn(cluster: &DataCluster, question: &Question) -> Result<Rows,
             ))),
         };
     }
-    let mut search = Search::of(cluster, question.schema);
+    let mut search = ReplicaSearch::of(cluster, request.schema);
     let mut by_quorum = None;
     'rounds: loop {
         if by_quorum.is_none()
-            && let Some(level) = search.without_lease(question.level).await
+            && let Some(level) = search.without_lease(request.level).await
         {
-            by_quorum = Some(Box::new(Question {
+            by_quorum = Some(Box::new(ClusterReadRequest {
                 level,
-                ..question.clone()
+                ..request.clone()
             }));
         }
-        let question = by_quorum.as_deref().unwrap_or(question);
-        for member in candidates(cluster, question.replica)? {
-            match ask(cluster, &member, question, search.schema).await {
+        let request = by_quorum.as_deref().unwrap_or(request);
+        for member in candidates(cluster, request.replica)? {
+            match ask(cluster, &member, request, search.schema).await {
                 Ok(rows) => return Ok(rows),
                 Err(ReadError::Schema(has)) if has < search.schema => {
                     let earlier = cluster.earlier_schema(has);
-                    if earlier.is_some_and(|earlier| question.holds_under(&earlier))
-                        && let Ok(rows) = ask(cluster, &member, question, has).await
+                    if earlier.is_some_and(|earlier| request.holds_under(&earlier))
+                        && let Ok(rows) = ask(cluster, &member, request, has).await
                     {
                         return Ok(rows);
                     }
-                    search.pass_over(&member, ReadError::Schema(has))?;
+                    search.record_failure(&member, ReadError::Schema(has))?;
                 }
                 Err(ReadError::Schema(has))
-                    if has > search.schema && search.moves_on(question)? =>
+                    if has > search.schema && search.adopt_current_schema(request)? =>
                 {
                     if has == search.schema {
                         continue 'rounds;
                     }
                 }
-                Err(error) => search.pass_over(&member, error)?,
+                Err(error) => search.record_failure(&member, error)?,
             }
         }
-        if question.cancel.is_cancelled() {
+        if request.cancel.is_cancelled() {
             return Err(cancelled().into());
         }
-        search.rest("no replica may answer the read now").await?;
+        search
+            .wait_for_next_round("no replica may answer the read now")
+            .await?;
     }
 }
 
 /// A search for a replica that can answer, in rounds over the in-sync replicas.
-struct Search<'a> {
+struct ReplicaSearch<'a> {
     cluster: &'a DataCluster,
     /// The schema version of the plan, or a later one under which the query can
     /// run as well.
@@ -165,10 +176,10 @@ struct Search<'a> {
     has_logged: bool,
 }
 
-impl<'a> Search<'a> {
-    fn of(cluster: &'a DataCluster, schema: SchemaVersion) -> Search<'a> {
-        cluster.replicas.rest.note_use();
-        Search {
+impl<'a> ReplicaSearch<'a> {
+    fn of(cluster: &'a DataCluster, schema: SchemaVersion) -> ReplicaSearch<'a> {
+        cluster.replicas.idle.note_use();
+        ReplicaSearch {
             cluster,
             schema,
             deadline: cluster.runtime.now() + READ_WAIT_MAX,
@@ -179,9 +190,9 @@ impl<'a> Search<'a> {
     }
 
     /// Continues with the current schema version if the query can run under it.
-    fn moves_on(&mut self, question: &Question) -> Result<bool> {
+    fn adopt_current_schema(&mut self, request: &ClusterReadRequest) -> Result<bool> {
         let now = self.cluster.definition()?.schema.clone();
-        let same = question.holds_under(&now);
+        let same = request.holds_under(&now);
         if same {
             self.schema = now.version;
             self.behind = true;
@@ -191,7 +202,7 @@ impl<'a> Search<'a> {
 
     /// Records why a replica did not answer. Returns the error if no other
     /// replica would answer either.
-    fn pass_over(&mut self, member: &Member, error: ReadError) -> Result<(), Refused> {
+    fn record_failure(&mut self, member: &Member, error: ReadError) -> Result<(), Refused> {
         match error {
             ReadError::Statement(error) => return Err(error.into()),
             ReadError::Schema(has) if has > self.schema => return Err(Refused::Replan),
@@ -212,9 +223,10 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// The level for a strong read in a group that has waited for a lease in vain. On a slow
-    /// network, leases may end before they arrive; a majority of the voters is then asked instead.
-    async fn without_lease(&self, level: Level) -> Option<Level> {
+    /// Returns the level for a strong read after waiting for a lease has timed out. On a slow
+    /// network, leases may expire before they arrive; a majority of the voters is then asked
+    /// instead.
+    async fn without_lease(&self, level: ReadLevel) -> Option<ReadLevel> {
         let log = &self.cluster.log;
         let replicas = &self.cluster.replicas;
         let has_waited = self.reason.is_some()
@@ -226,16 +238,20 @@ impl<'a> Search<'a> {
                     .iter()
                     .any(|it| it.damaged.load(Ordering::Relaxed))
         };
-        if !(has_waited && matches!(level, Level::Strong) && log.voters().len() > 1 && is_sound()) {
+        if !(has_waited
+            && matches!(level, ReadLevel::Strong)
+            && log.voters().len() > 1
+            && is_sound())
+        {
             return None;
         }
         Box::pin(log.prove_leadership()).await.ok()?;
-        Some(Level::Quorum(replicas.unclaimed()))
+        Some(ReadLevel::Quorum(replicas.evaluation_index()))
     }
 
     /// Waits for the next round. Fails if another round would not help.
-    async fn rest(&mut self, refused: &str) -> Result<(), Refused> {
-        self.cluster.log.check_tenure()?;
+    async fn wait_for_next_round(&mut self, refused: &str) -> Result<(), Refused> {
+        self.cluster.log.check_leading()?;
         let behind = std::mem::take(&mut self.behind);
         let newer = self.cluster.definition()?.schema.version > self.schema;
         if newer && !behind {
@@ -262,7 +278,7 @@ impl<'a> Search<'a> {
 pub struct PlainRead<'a> {
     pub query: &'a Arc<Query>,
     pub parameters: &'a [Value],
-    pub level: Level,
+    pub level: ReadLevel,
     /// Creates the context for casts of parameters, which few queries need.
     pub context: &'a dyn Fn() -> Arc<Context>,
 }
@@ -283,21 +299,21 @@ pub fn read_now(
         parameters: read.parameters,
         context: read.context,
     };
-    let _busy = Busy::on(&member);
+    let _busy = InFlightRead::on(&member);
     member.endpoint.read_now(&request)
 }
 
 /// Runs a query and returns all rows at once.
 pub async fn read_all(
     cluster: &DataCluster,
-    question: &Question,
+    request: &ClusterReadRequest,
 ) -> Result<(Index, Vec<Row>), Refused> {
-    let rows = read(cluster, question).await?;
+    let rows = read(cluster, request).await?;
     let mut batches = match rows.stream {
         RowStream::Ready(all) => return Ok((rows.index, all)),
         RowStream::Flowing(batches) => batches,
     };
-    let mut gathered = Gathered::new(question);
+    let mut gathered = RowCollector::new(request);
     while let Some(batch) = batches.recv().await {
         gathered.add(batch?)?;
     }
@@ -305,18 +321,18 @@ pub async fn read_all(
 }
 
 /// Collects rows in memory, up to the memory limit of the statement.
-pub struct Gathered<'a> {
+pub struct RowCollector<'a> {
     pub rows: Vec<Row>,
     bytes: usize,
     limits: &'a Limits,
 }
 
-impl<'a> Gathered<'a> {
-    pub fn new(question: &'a Question) -> Gathered<'a> {
-        Gathered {
+impl<'a> RowCollector<'a> {
+    pub fn new(request: &'a ClusterReadRequest) -> RowCollector<'a> {
+        RowCollector {
             rows: Vec::new(),
             bytes: 0,
-            limits: &question.context.limits,
+            limits: &request.context.limits,
         }
     }
 
@@ -324,7 +340,7 @@ impl<'a> Gathered<'a> {
     pub fn add(&mut self, batch: Vec<Row>) -> Result<()> {
         self.bytes += batch.iter().map(|row| row_bytes(row)).sum::<usize>();
         self.rows.extend(batch);
-        self.limits.check_gathered(self.bytes)
+        self.limits.check_collected(self.bytes)
     }
 }
 
@@ -345,7 +361,10 @@ pub async fn count(stream: RowStream) -> Result<usize> {
 /// Returns the in-sync replicas that answer queries, the least busy first. Replicas
 /// whose rows may be damaged come last. If one was chosen, returns only this one, or the
 /// error why it cannot answer.
-pub fn candidates(cluster: &DataCluster, chosen: Option<Chosen>) -> Result<Vec<Arc<Member>>> {
+pub fn candidates(
+    cluster: &DataCluster,
+    chosen: Option<ChosenReplica>,
+) -> Result<Vec<Arc<Member>>> {
     let Some(definition) = cluster.replicas.definition() else {
         return Ok(Vec::new());
     };
@@ -370,14 +389,14 @@ pub fn candidates(cluster: &DataCluster, chosen: Option<Chosen>) -> Result<Vec<A
     Ok(members)
 }
 
-/// Returns the level at which a chosen replica is read. If others answer the strong
-/// reads, it has no lease. Then a majority of the voters is asked instead.
+/// Returns the level at which a chosen replica is read. If other replicas answer the strong reads,
+/// the chosen one has no lease, so a majority of the voters is asked instead.
 pub async fn level_on(
     cluster: &DataCluster,
-    chosen: Option<Chosen>,
-    level: Level,
-) -> Result<Level> {
-    let (Some(chosen), Level::Strong) = (chosen, level) else {
+    chosen: Option<ChosenReplica>,
+    level: ReadLevel,
+) -> Result<ReadLevel> {
+    let (Some(chosen), ReadLevel::Strong) = (chosen, level) else {
         return Ok(level);
     };
     let definition = cluster.definition()?;
@@ -386,36 +405,36 @@ pub async fn level_on(
         return Ok(level);
     }
     cluster.log.prove_leadership().await?;
-    Ok(Level::Quorum(cluster.replicas.unclaimed()))
+    Ok(ReadLevel::Quorum(cluster.replicas.evaluation_index()))
 }
 
 async fn ask(
     cluster: &DataCluster,
     member: &Arc<Member>,
-    question: &Question,
+    request: &ClusterReadRequest,
     schema: SchemaVersion,
-) -> Result<Rows, ReadError> {
+) -> Result<QueryRows, ReadError> {
     let incarnation = member.incarnation().ok_or(UNKNOWN)?;
     let query = for_replicas(
         cluster,
-        &question.query,
-        &question.parameters,
-        &question.context,
+        &request.query,
+        &request.parameters,
+        &request.context,
     );
-    let request = Read {
+    let read = Read {
         incarnation,
-        level: question.level,
+        level: request.level,
         schema,
         query: query.map_err(ReadError::Statement)?,
-        parameters: question.parameters.clone(),
-        context: question.context.clone(),
-        overlay: question.overlay.clone(),
-        snapshot: question.snapshot.as_ref().map(|held| held.id),
-        cancel: question.cancel.clone(),
+        parameters: request.parameters.clone(),
+        context: request.context.clone(),
+        overlay: request.overlay.clone(),
+        snapshot: request.snapshot.as_ref().map(|held| held.id),
+        cancel: request.cancel.clone(),
     };
-    let _busy = Busy::on(member);
-    let restart = question.context.restart_point();
-    let read = member.endpoint.read(request).await;
+    let _busy = InFlightRead::on(member);
+    let restart = request.context.restart_point();
+    let read = member.endpoint.read(read).await;
     if !matches!(read, Ok(_) | Err(ReadError::Statement(_))) {
         restart();
     }
@@ -423,16 +442,16 @@ async fn ask(
 }
 
 /// Counts a read in flight on a replica until it is dropped.
-struct Busy<'a>(&'a Member);
+struct InFlightRead<'a>(&'a Member);
 
-impl<'a> Busy<'a> {
-    fn on(member: &'a Member) -> Busy<'a> {
+impl<'a> InFlightRead<'a> {
+    fn on(member: &'a Member) -> InFlightRead<'a> {
         member.in_flight.fetch_add(1, Ordering::Relaxed);
-        Busy(member)
+        InFlightRead(member)
     }
 }
 
-impl Drop for Busy<'_> {
+impl Drop for InFlightRead<'_> {
     fn drop(&mut self) {
         self.0.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
@@ -452,9 +471,9 @@ pub async fn snapshot_of(
         let cluster = &transaction.cluster;
         let chosen = transaction.replica;
         let user = transaction.user;
-        let watch = cluster.claims.watch_from(cluster.replicas.stable());
+        let watch = cluster.locks.watch_from(cluster.replicas.stable());
         let schema = transaction.stored_schema(planned).clone();
-        let held = hold_snapshot(cluster, chosen, Level::Strong, schema.version, user).await?;
+        let held = hold_snapshot(cluster, chosen, ReadLevel::Strong, schema.version, user).await?;
         transaction.keep_snapshot(held, schema, watch);
     }
     Ok(transaction.snapshot())
@@ -464,28 +483,30 @@ pub async fn snapshot_of(
 /// and has this schema.
 pub async fn hold_snapshot(
     cluster: &DataCluster,
-    chosen: Option<Chosen>,
-    level: Level,
+    chosen: Option<ChosenReplica>,
+    level: ReadLevel,
     schema: SchemaVersion,
     user: Option<UserId>,
 ) -> Result<HeldSnapshot, Refused> {
     let mut level = level_on(cluster, chosen, level).await?;
-    let mut search = Search::of(cluster, schema);
+    let mut search = ReplicaSearch::of(cluster, schema);
     loop {
         for member in candidates(cluster, chosen)? {
             match open(&member, level, schema, user).await {
                 Ok((id, index)) => return Ok(HeldSnapshot { member, id, index }),
-                Err(error) => search.pass_over(&member, error)?,
+                Err(error) => search.record_failure(&member, error)?,
             }
         }
-        search.rest("no replica may open a snapshot now").await?;
+        search
+            .wait_for_next_round("no replica may open a snapshot now")
+            .await?;
         level = search.without_lease(level).await.unwrap_or(level);
     }
 }
 
 async fn open(
     member: &Member,
-    level: Level,
+    level: ReadLevel,
     schema: SchemaVersion,
     user: Option<UserId>,
 ) -> Result<(SnapshotId, Index), ReadError> {

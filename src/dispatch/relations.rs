@@ -13,8 +13,8 @@ use pyql_planner::{Derived, Plan};
 use pyql_system::CatalogView;
 
 use super::Dispatch;
-use super::live::Viewpoint;
-use super::run::{Call, RunResult};
+use super::live::NodeLiveState;
+use super::run::{PlanCall, RunResult};
 
 impl Dispatch {
     /// Adds the rows of system relations to a plan, so that a replica can run
@@ -41,7 +41,7 @@ impl Dispatch {
     pub(super) fn system_query(
         &self,
         cluster: &Arc<DataCluster>,
-        call: &Call<'_>,
+        call: &PlanCall<'_>,
         query: &Query,
     ) -> Result<RunResult, Refused> {
         let view = self.view(cluster, call)?;
@@ -57,7 +57,11 @@ impl Dispatch {
     }
 
     /// Collects the data that system relations show to a session.
-    pub(super) fn view(&self, cluster: &Arc<DataCluster>, call: &Call<'_>) -> Result<CatalogView> {
+    pub(super) fn view(
+        &self,
+        cluster: &Arc<DataCluster>,
+        call: &PlanCall<'_>,
+    ) -> Result<CatalogView> {
         let mut definition = cluster.definition()?;
         let temporary = call
             .schema
@@ -65,16 +69,21 @@ impl Dispatch {
             .keys()
             .rev()
             .take_while(|it| it.is_temporary());
-        let counters = temporary.filter_map(|id| Some((*id, call.temporary.counters.get(*id)?)));
-        for (id, counter) in counters.chain(call.sequences.iter().flat_map(|own| own.moved())) {
-            Arc::make_mut(&mut definition).counters.insert(id, counter);
+        let sequence_values =
+            temporary.filter_map(|id| Some((*id, call.temporary.allocator.get(*id)?)));
+        for (id, sequence_value) in
+            sequence_values.chain(call.sequences.iter().flat_map(|own| own.moved()))
+        {
+            Arc::make_mut(&mut definition)
+                .sequence_values
+                .insert(id, sequence_value);
         }
         let user = &call.user;
-        let live = Viewpoint {
+        let live = NodeLiveState {
             group: self.group.clone(),
             clusters: self.clusters.clone(),
             manager: self.manager()?.clone(),
-            presences: self.presences.clone(),
+            registry: self.registry.clone(),
             own: cluster.clone(),
             user: user.clone(),
             context: call.context.clone(),

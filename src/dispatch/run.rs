@@ -7,10 +7,10 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::User;
 use pyql_catalog::schema::Schema;
-use pyql_endpoint::{Level, RowStream};
+use pyql_endpoint::{ReadLevel, RowStream};
 use pyql_expression::context::Context;
 use pyql_expression::query::Query;
-use pyql_leader::chosen::Chosen;
+use pyql_leader::chosen::ChosenReplica;
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::refused::Refused;
 use pyql_leader::sequence::OwnSequences;
@@ -21,29 +21,29 @@ use pyql_planner::Plan;
 use pyql_planner::statement::{Copy, CopyDirection, InsertSource, Statement};
 use pyql_system::SessionObjects;
 use pyql_types::id::Index;
+use pyql_types::idempotency::{IdempotencyRecord, Relayed, WriteResult};
 use pyql_types::overlay::Overlay;
-use pyql_types::receipt::{Receipt, Relayed, WriteResult};
 use pyql_types::{Row, Value};
 use tokio_util::sync::CancellationToken;
 
-use super::evaluate::{Caller, Done, Evaluator, Writing};
-use super::read::{self, Question};
+use super::evaluate::{Evaluator, RoutineCaller, WriteOutput, WriteStatement};
+use super::read::{self, ClusterReadRequest};
 use super::{Dispatch, point};
 
-/// An INSERT that returns more values is expected not to fit into a receipt.
+/// An INSERT that returns more values is expected not to fit into an idempotency record.
 const RETURNED_VALUES_MAX: usize = 1000;
 
 /// A plan to be run, with the state of its session.
 #[derive(Clone)]
-pub struct Call<'a> {
+pub struct PlanCall<'a> {
     pub plan: &'a Arc<Plan>,
     pub parameters: Arc<[Value]>,
     pub context: Arc<Context>,
     /// The schema that the plan was made for.
     pub schema: Arc<Schema>,
-    pub level: Level,
+    pub level: ReadLevel,
     /// The replica that the session has chosen for its reads.
-    pub replica: Option<Chosen>,
+    pub replica: Option<ChosenReplica>,
     pub isolation: Isolation,
     pub read_only: bool,
     pub wait_limits: WaitLimits,
@@ -55,10 +55,10 @@ pub struct Call<'a> {
     pub sequences: Option<Arc<OwnSequences>>,
     pub temporary: &'a Arc<Temporary>,
     pub user: Arc<User>,
-    /// The request, if it has come through another node.
+    /// The id of the request, if another node has relayed it.
     pub relayed: Option<Relayed>,
-    /// Takes the transaction of a statement outside a block if its result does not fit into a
-    /// receipt. The session then commits it.
+    /// Receives the transaction of an autocommit statement whose result does not fit into an
+    /// idempotency record. The session then commits it.
     pub uncommitted: Option<&'a Mutex<Option<Box<OpenTransaction>>>>,
     /// What system relations show about the session, if the plan reads any.
     pub session: Option<Arc<SessionObjects>>,
@@ -77,8 +77,8 @@ pub enum RunResult {
 }
 
 impl RunResult {
-    /// The number of rows that a write has written, and those that it returns.
-    pub fn written(&self) -> (u64, &[Row]) {
+    /// Returns the number of rows that a write has changed, and the rows of its RETURNING clause.
+    pub fn write_result(&self) -> (u64, &[Row]) {
         match self {
             RunResult::Wrote { rows, returning } => {
                 (*rows, returning.as_deref().unwrap_or_default())
@@ -89,8 +89,8 @@ impl RunResult {
     }
 }
 
-/// Whether the result of a write is all that another session needs to answer it again.
-pub fn is_answerable_again(plan: &Plan) -> bool {
+/// Whether a resent write can be answered from its idempotency record alone.
+pub fn is_answerable_from_record(plan: &Plan) -> bool {
     let writes_rows = matches!(
         plan.statement,
         Statement::Insert(_)
@@ -103,8 +103,8 @@ pub fn is_answerable_again(plan: &Plan) -> bool {
     (writes_rows || calls_writer) && !plan.uses_temporary() && !plan.has_effects()
 }
 
-/// The result to keep of a schema change that has written so many rows. `None` if it is another
-/// statement, or its answer is not all that its session has got from it.
+/// Returns the result of a schema change for the idempotency record. `None` for other statements,
+/// and for schema changes that have further effects on their session.
 pub fn schema_change_result(plan: &Plan, rows: u64) -> Option<WriteResult> {
     let tag = match &plan.statement {
         Statement::Schema(schema) => schema.tag_with(rows),
@@ -120,7 +120,7 @@ impl Dispatch {
     pub async fn run(
         &self,
         cluster: &Arc<DataCluster>,
-        call: &Call<'_>,
+        call: &PlanCall<'_>,
         transaction: Option<&mut OpenTransaction>,
     ) -> Result<RunResult, Refused> {
         if !call.plan.system || call.plan.is_system_query() {
@@ -128,7 +128,7 @@ impl Dispatch {
         }
         let view = self.view(cluster, call)?;
         let plan = Arc::new(self.inlined(&view, call.plan)?);
-        let call = Call {
+        let call = PlanCall {
             plan: &plan,
             ..call.clone()
         };
@@ -138,9 +138,9 @@ impl Dispatch {
     /// Runs a plan that may call routines which need the session.
     pub async fn run_calling(
         &self,
-        call: &Call<'_>,
+        call: &PlanCall<'_>,
         transaction: &mut OpenTransaction,
-        caller: &mut (dyn Caller + 'static),
+        caller: &mut (dyn RoutineCaller + 'static),
     ) -> Result<RunResult, Refused> {
         let cluster = transaction.cluster.clone();
         let plan = if call.plan.system {
@@ -148,7 +148,7 @@ impl Dispatch {
         } else {
             call.plan.clone()
         };
-        let call = Call {
+        let call = PlanCall {
             plan: &plan,
             ..call.clone()
         };
@@ -163,7 +163,7 @@ impl Dispatch {
     async fn run_plan(
         &self,
         cluster: &Arc<DataCluster>,
-        call: &Call<'_>,
+        call: &PlanCall<'_>,
         transaction: Option<&mut OpenTransaction>,
     ) -> Result<RunResult, Refused> {
         match &call.plan.statement {
@@ -211,21 +211,21 @@ impl Dispatch {
 
 async fn run_query(
     cluster: &Arc<DataCluster>,
-    call: &Call<'_>,
+    call: &PlanCall<'_>,
     query: &Query,
     transaction: Option<&mut OpenTransaction>,
 ) -> Result<RunResult, Refused> {
     let shared = call.plan.shared_query(query);
     let Some(transaction) = transaction else {
-        let mut question = question(cluster, call, shared).await?;
+        let mut request = read_request(cluster, call, shared).await?;
         if call.plan.uses_temporary() {
             let temporary = call.temporary.snapshot();
-            question.overlay = Some(Arc::new(Overlay {
+            request.overlay = Some(Arc::new(Overlay {
                 temporary,
                 ..Overlay::default()
             }));
         }
-        let rows = read::read(cluster, &question).await?;
+        let rows = read::read(cluster, &request).await?;
         return Ok(RunResult::Rows(rows.stream));
     };
     if !transaction.conversions.is_empty() {
@@ -234,17 +234,17 @@ async fn run_query(
     }
     transaction.note_reads(call.plan.tables_read());
     let snapshot = read::snapshot_of(transaction, &call.schema).await?;
-    let mut question = question(cluster, call, shared).await?;
-    question.schema = transaction.read_version(&call.schema, &call.plan.tables)?;
-    question.overlay = transaction.overlay()?;
-    question.snapshot = snapshot;
-    let rows = read::read(cluster, &question).await?;
+    let mut request = read_request(cluster, call, shared).await?;
+    request.schema = transaction.read_version(&call.schema, &call.plan.tables)?;
+    request.overlay = transaction.overlay()?;
+    request.snapshot = snapshot;
+    let rows = read::read(cluster, &request).await?;
     Ok(RunResult::Rows(rows.stream))
 }
 
 /// Logs changes of sequences that were made without a write, so that their
 /// values are not used again.
-pub async fn keep_counters(cluster: &Arc<DataCluster>) -> Result<()> {
+pub async fn log_sequence_values(cluster: &Arc<DataCluster>) -> Result<()> {
     let mut transaction = OpenTransaction::new(cluster.clone(), Isolation::ReadCommitted, false);
     transaction.used_sequence = true;
     let never = CancellationToken::new();
@@ -253,8 +253,8 @@ pub async fn keep_counters(cluster: &Arc<DataCluster>) -> Result<()> {
 
 /// Runs a writing statement outside a transaction block, as a point write
 /// or as a transaction with one statement.
-async fn autocommit(cluster: &Arc<DataCluster>, call: &Call<'_>) -> Result<RunResult, Refused> {
-    let caller = point::Caller {
+async fn autocommit(cluster: &Arc<DataCluster>, call: &PlanCall<'_>) -> Result<RunResult, Refused> {
+    let caller = point::PointContext {
         cluster,
         schema: &call.schema,
         context: &call.context,
@@ -265,10 +265,17 @@ async fn autocommit(cluster: &Arc<DataCluster>, call: &Call<'_>) -> Result<RunRe
         && !call.plan.uses_temporary()
         && (call.uncommitted.is_none() || !returns_many_values(call.plan))
         && let Some(point) = caller.recognise(&call.plan.statement)?
-        && (call.uncommitted.is_none() || point.fits_receipt())
+        && (call.uncommitted.is_none() || point.fits_idempotency_record())
     {
-        let drew = call.used_sequence.load(Ordering::Relaxed);
-        let done = point::run(&caller, point, drew, call.relayed, &call.wait_limits).await;
+        let used_sequence = call.used_sequence.load(Ordering::Relaxed);
+        let done = point::run(
+            &caller,
+            point,
+            used_sequence,
+            call.relayed,
+            &call.wait_limits,
+        )
+        .await;
         if let Some(done) = done? {
             call.used_sequence.store(false, Ordering::Relaxed);
             return Ok(wrote(call, done.rows, done.returning));
@@ -280,7 +287,7 @@ async fn autocommit(cluster: &Arc<DataCluster>, call: &Call<'_>) -> Result<RunRe
 
 async fn write_and_commit(
     cluster: &Arc<DataCluster>,
-    call: &Call<'_>,
+    call: &PlanCall<'_>,
 ) -> Result<RunResult, Refused> {
     let mut transaction = OpenTransaction::new(cluster.clone(), call.isolation, call.read_only);
     transaction.user = Some(call.user.id);
@@ -299,16 +306,16 @@ async fn write_and_commit(
         }
     };
     if let Some(relayed) = call.relayed {
-        let (rows, returning) = ran.written();
-        let mut receipt = Receipt::of_statement(relayed, Some(rows), returning);
-        if !is_answerable_again(call.plan) {
-            receipt.results = Vec::from_iter(schema_change_result(call.plan, rows));
+        let (rows, returning) = ran.write_result();
+        let mut record = IdempotencyRecord::of_statement(relayed, Some(rows), returning);
+        if !is_answerable_from_record(call.plan) {
+            record.results = Vec::from_iter(schema_change_result(call.plan, rows));
         }
-        if let Some(place) = call.uncommitted.filter(|_| receipt.results.is_empty()) {
-            *place.lock() = Some(Box::new(transaction));
+        if let Some(slot) = call.uncommitted.filter(|_| record.results.is_empty()) {
+            *slot.lock() = Some(Box::new(transaction));
             return Ok(ran);
         }
-        transaction.receipt = Some(Arc::new(receipt));
+        transaction.idempotency_record = Some(Arc::new(record));
     }
     let committed = commit(transaction, &call.context, &call.schema, &call.wait_limits);
     if committed.await?.is_some() {
@@ -319,9 +326,9 @@ async fn write_and_commit(
 
 /// Runs a writing statement in an open transaction.
 async fn write(
-    call: &Call<'_>,
+    call: &PlanCall<'_>,
     transaction: &mut OpenTransaction,
-    caller: Option<&mut (dyn Caller + 'static)>,
+    caller: Option<&mut (dyn RoutineCaller + 'static)>,
 ) -> Result<RunResult, Refused> {
     let is_copy = matches!(call.plan.statement, Statement::Copy(_)) && !call.plan.locking;
     if transaction.read_only && !call.plan.writes_only_temporary() && !is_copy {
@@ -357,7 +364,7 @@ async fn write(
         Statement::Insert(_)
         | Statement::Update(_)
         | Statement::Delete(_)
-        | Statement::Compound(_) => evaluator.run(&Writing::of(call.plan)?).await?,
+        | Statement::Compound(_) => evaluator.run(&WriteStatement::of(call.plan)?).await?,
         Statement::Truncate {
             tables,
             restart_identity,
@@ -365,15 +372,15 @@ async fn write(
             evaluator
                 .truncate_statement(tables, *restart_identity)
                 .await?;
-            Done::default()
+            WriteOutput::default()
         }
         Statement::Schema(statement) => {
-            // Changes of temporary objects do not claim the schema, so the statement may
+            // Changes of temporary objects do not lock the schema, so the statement may
             // have to be planned again after it has made some.
-            let place = evaluator.transaction.place();
+            let undo_point = evaluator.transaction.undo_point();
             let rows = evaluator.change_schema(statement).await;
-            let rows = rows.inspect_err(|_| evaluator.transaction.return_to(&place))?;
-            Done::new(rows, Vec::new())
+            let rows = rows.inspect_err(|_| evaluator.transaction.return_to(&undo_point))?;
+            WriteOutput::new(rows, Vec::new())
         }
         _ => return Err(Error::internal("no writing statement").into()),
     };
@@ -385,7 +392,7 @@ async fn write(
     Ok(wrote(call, done.rows, done.returning))
 }
 
-/// Does what a transaction has left for its end: deferred checks and ON COMMIT.
+/// Runs the deferred constraint checks and ON COMMIT actions of a transaction.
 pub async fn complete(
     transaction: &mut OpenTransaction,
     context: &Arc<Context>,
@@ -393,7 +400,7 @@ pub async fn complete(
     wait_limits: &WaitLimits,
 ) -> Result<(), Refused> {
     let has_temporary = transaction
-        .written
+        .write_set
         .temporary
         .as_ref()
         .is_some_and(|it| it.is_used());
@@ -417,7 +424,7 @@ pub async fn commit(
 ) -> Result<Option<Index>, Refused> {
     complete(&mut transaction, context, schema, wait_limits).await?;
     let temporary = transaction.temporary.take();
-    let counters = transaction.sequences.take_temporary();
+    let sequence_values = transaction.sequences.take_temporary();
     // The snapshots of the other levels are strong reads.
     let unconfirmed = (transaction.has_evaluated
         && transaction.isolation == Isolation::ReadCommitted)
@@ -427,12 +434,13 @@ pub async fn commit(
         Box::pin(replicas.confirm_evaluation()).await?;
     }
     if let Some(temporary) = temporary {
-        temporary.commit(&counters);
+        temporary.commit(&sequence_values);
     }
     Ok(index)
 }
 
-/// Tells before a point write has drawn its keys that it would be given up.
+/// Whether the RETURNING rows of an INSERT are likely too large for an idempotency record. This is
+/// checked before a point write allocates sequence values that it would then waste.
 fn returns_many_values(plan: &Plan) -> bool {
     let Statement::Insert(insert) = &plan.statement else {
         return false;
@@ -440,7 +448,7 @@ fn returns_many_values(plan: &Plan) -> bool {
     matches!(&insert.source, InsertSource::Values(rows) if rows.len() * plan.columns.len() > RETURNED_VALUES_MAX)
 }
 
-fn evaluator<'a>(call: &Call<'_>, transaction: &'a mut OpenTransaction) -> Evaluator<'a> {
+fn evaluator<'a>(call: &PlanCall<'_>, transaction: &'a mut OpenTransaction) -> Evaluator<'a> {
     let schema = call.schema.clone();
     let context = call.context.clone();
     Evaluator {
@@ -451,8 +459,12 @@ fn evaluator<'a>(call: &Call<'_>, transaction: &'a mut OpenTransaction) -> Evalu
     }
 }
 
-async fn question(cluster: &DataCluster, call: &Call<'_>, query: Arc<Query>) -> Result<Question> {
-    Ok(Question {
+async fn read_request(
+    cluster: &DataCluster,
+    call: &PlanCall<'_>,
+    query: Arc<Query>,
+) -> Result<ClusterReadRequest> {
+    Ok(ClusterReadRequest {
         query,
         parameters: call.parameters.clone(),
         context: call.context.clone(),
@@ -465,7 +477,7 @@ async fn question(cluster: &DataCluster, call: &Call<'_>, query: Arc<Query>) -> 
     })
 }
 
-fn wrote(call: &Call<'_>, rows: u64, returning: Vec<Row>) -> RunResult {
+fn wrote(call: &PlanCall<'_>, rows: u64, returning: Vec<Row>) -> RunResult {
     let returns = !call.plan.columns.is_empty();
     RunResult::Wrote {
         rows,

@@ -15,22 +15,22 @@ use super::Dispatch;
 /// The maximum time that a client waits until a leader is elected.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
 
-/// The pause before a node that was elected, but could not begin, tries again.
+/// The pause before a newly elected node tries again to start its term.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// The time that open transactions have before the lead is handed over, during which no new
-/// ones begin, and the interval at which they are looked at.
+/// How long open transactions may finish before leadership is transferred. No new ones begin
+/// meanwhile.
 const FINISH_MAX: Duration = Duration::from_secs(1);
 const FINISH_LOOK: Duration = Duration::from_millis(10);
 
-/// The node that serves clients.
+/// Whether this node leads, follows, or cannot serve clients.
 #[derive(Clone)]
-pub enum Role {
-    /// This node.
+pub enum NodeRole {
+    /// This node is the leader.
     Leads(Arc<Dispatch>),
-    /// Another node.
+    /// Another node is the leader.
     Follows(NodeId),
-    /// There is no leader, or it has not begun yet.
+    /// There is no leader, or it has not started to serve yet.
     Unknown,
     /// This node was elected, but cannot serve for this reason. It tries again.
     Failed(Error),
@@ -41,20 +41,20 @@ pub enum Role {
 /// The role of this node, for its front ends.
 pub struct Serving {
     parts: Arc<NodeParts>,
-    role: watch::Sender<Role>,
-    /// Reads while another node leads. It is created when a client first needs it.
+    role: watch::Sender<NodeRole>,
+    /// Runs reads while another node leads. It is created when a client first needs it.
     following: OnceLock<Arc<Dispatch>>,
 }
 
 /// The role of a node that does not lead.
-fn following(now: Leadership) -> Role {
+fn following(now: Leadership) -> NodeRole {
     let leader = now.leader.filter(|_| !now.leads);
-    leader.map_or(Role::Unknown, Role::Follows)
+    leader.map_or(NodeRole::Unknown, NodeRole::Follows)
 }
 
 impl Serving {
     pub fn new(parts: Arc<NodeParts>) -> Arc<Serving> {
-        let role = watch::Sender::new(Role::Unknown);
+        let role = watch::Sender::new(NodeRole::Unknown);
         Arc::new(Serving {
             parts,
             role,
@@ -66,19 +66,19 @@ impl Serving {
         &self.parts
     }
 
-    /// Returns what this node offers while another one leads.
+    /// Returns the [`Dispatch`] that runs reads while another node leads.
     pub fn following(&self) -> &Arc<Dispatch> {
         self.following
             .get_or_init(|| Dispatch::following(&self.parts))
     }
 
-    pub fn role(&self) -> Role {
+    pub fn role(&self) -> NodeRole {
         self.role.borrow().clone()
     }
 
     /// Returns the role as soon as there is a leader. Fails with 57P03 if this node is cut off,
     /// or if none is elected in time.
-    pub async fn known_role(&self) -> Result<Role> {
+    pub async fn known_role(&self) -> Result<NodeRole> {
         let message = "no leader is known: most of the nodes must run and reach each other";
         tokio::select! {
             biased;
@@ -91,16 +91,16 @@ impl Serving {
     /// Like [`Serving::known_role`], but returns the node that leads, which may be this one.
     pub async fn known_leader(&self) -> Result<NodeId> {
         Ok(match self.known_role().await? {
-            Role::Follows(leader) => leader,
+            NodeRole::Follows(leader) => leader,
             _ => self.parts.log.node(),
         })
     }
 
     /// Waits until there is a leader that serves clients.
-    pub async fn leader(&self) -> Role {
+    pub async fn leader(&self) -> NodeRole {
         let mut role = self.role.subscribe();
-        let known = role.wait_for(|role| matches!(role, Role::Leads(_) | Role::Follows(_)));
-        known.await.map_or(Role::Unknown, |role| role.clone())
+        let known = role.wait_for(|role| matches!(role, NodeRole::Leads(_) | NodeRole::Follows(_)));
+        known.await.map_or(NodeRole::Unknown, |role| role.clone())
     }
 
     /// Completes when there is a later leader than `leader`, or this node is cut off. A
@@ -110,22 +110,24 @@ impl Serving {
         let log = &self.parts.log;
         let term = log.term();
         let replaced = role.wait_for(|role| match role {
-            Role::Leads(dispatch) => dispatch.node() != leader,
-            Role::Follows(other) => *other != leader || log.term() != term,
-            Role::CutOff(_) => true,
-            Role::Unknown | Role::Failed(_) => false,
+            NodeRole::Leads(dispatch) => dispatch.node() != leader,
+            NodeRole::Follows(other) => *other != leader || log.term() != term,
+            NodeRole::CutOff(_) => true,
+            NodeRole::Unknown | NodeRole::Failed(_) => false,
         });
         if replaced.await.is_err() {
             std::future::pending().await
         }
     }
 
-    /// Waits until the only node of a group serves clients, or cannot.
-    pub async fn begun(&self) -> Result<Role> {
+    /// Waits until the only node of a group serves clients or has failed to start.
+    pub async fn begun(&self) -> Result<NodeRole> {
         let mut role = self.role.subscribe();
-        let known = role.wait_for(|role| !matches!(role, Role::Unknown)).await;
+        let known = role
+            .wait_for(|role| !matches!(role, NodeRole::Unknown))
+            .await;
         match known.map(|role| role.clone()) {
-            Ok(Role::Failed(error)) => Err(error),
+            Ok(NodeRole::Failed(error)) => Err(error),
             Ok(role) => Ok(role),
             Err(_) => Err(Error::unavailable("the node is shutting down")),
         }
@@ -134,18 +136,18 @@ impl Serving {
     /// Returns the services of this node if it leads.
     pub fn dispatch(&self) -> Option<Arc<Dispatch>> {
         match &*self.role.borrow() {
-            Role::Leads(dispatch) => Some(dispatch.clone()),
+            NodeRole::Leads(dispatch) => Some(dispatch.clone()),
             _ => None,
         }
     }
 
-    fn set(&self, role: Role) {
-        let leads = matches!(role, Role::Leads(_));
+    fn set(&self, role: NodeRole) {
+        let leads = matches!(role, NodeRole::Leads(_));
         let metric = &self.parts.metrics.leader;
         metric.store(leads.into(), Ordering::Relaxed);
         match &role {
-            Role::Leads(dispatch) => self.parts.metrics.led_by(dispatch.node().0),
-            Role::Follows(leader) => self.parts.metrics.led_by(leader.0),
+            NodeRole::Leads(dispatch) => self.parts.metrics.led_by(dispatch.node().0),
+            NodeRole::Follows(leader) => self.parts.metrics.led_by(leader.0),
             _ => {}
         }
         self.role.send_replace(role);
@@ -165,11 +167,11 @@ impl Serving {
             let now = *leadership.borrow_and_update();
             let cut = isolation.borrow_and_update().clone();
             let role = match cut.check() {
-                Err(error) => Role::CutOff(error),
+                Err(error) => NodeRole::CutOff(error),
                 Ok(()) if now.leads && !self.parts.shutdown.is_cancelled() => self
                     .begin(&prepare)
                     .await
-                    .map_or_else(Role::Failed, Role::Leads),
+                    .map_or_else(NodeRole::Failed, NodeRole::Leads),
                 Ok(()) => following(now),
             };
             self.set(role.clone());
@@ -181,7 +183,7 @@ impl Serving {
                 () = self.give_up(&role) => {}
             }
             // When the node stops, its clients may finish first.
-            if let Role::Leads(dispatch) = role
+            if let NodeRole::Leads(dispatch) = role
                 && !stopped.is_cancelled()
             {
                 tracing::warn!(node = %dispatch.node(), "this node no longer leads");
@@ -195,17 +197,17 @@ impl Serving {
         }
     }
 
-    /// Completes when this node has tried to let another one lead, if it has a reason to.
-    async fn give_up(&self, role: &Role) {
+    /// Completes when this node has had a reason to transfer leadership, and has tried to.
+    async fn give_up(&self, role: &NodeRole) {
         match role {
-            Role::Leads(dispatch) => {
+            NodeRole::Leads(dispatch) => {
                 dispatch.group.leaving(false).cancelled().await;
                 if !dispatch.group.ended().is_cancelled() {
-                    self.set(Role::Unknown);
+                    self.set(NodeRole::Unknown);
                     resign(dispatch).await;
                 }
             }
-            Role::Failed(_) => {
+            NodeRole::Failed(_) => {
                 self.parts.runtime.sleep(RETRY).await;
                 self.parts.log.hand_over().await;
             }
@@ -227,7 +229,7 @@ impl Serving {
         };
         let begun = begun.await;
         // A restarted node may believe for a moment that it still leads.
-        let leads = self.parts.log.is_leader() && self.parts.log.check_tenure().is_ok();
+        let leads = self.parts.log.is_leader() && self.parts.log.check_leading().is_ok();
         begun.inspect_err(|error| {
             if leads {
                 tracing::error!(%error, "the node cannot begin to lead")
@@ -238,10 +240,10 @@ impl Serving {
     }
 }
 
-/// Waits a little for the sessions that were asked to leave, and lets another node be elected.
+/// Waits briefly for the sessions that were asked to leave, and then transfers leadership.
 async fn resign(dispatch: &Dispatch) {
     let deadline = dispatch.group.runtime.now() + FINISH_MAX;
-    while !dispatch.presences.is_empty() && dispatch.group.runtime.now() < deadline {
+    while !dispatch.registry.is_empty() && dispatch.group.runtime.now() < deadline {
         dispatch.group.runtime.sleep(FINISH_LOOK).await;
     }
     dispatch.group.log.hand_over().await;

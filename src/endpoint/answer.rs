@@ -8,68 +8,73 @@ use pyql_base::runtime::Runtime;
 use pyql_sqlite::copy::{copy_path, remove_leftovers};
 use pyql_types::id::Term;
 
-use super::message::{Answer, CopyHead, CopyId, Outcome, PART_BYTES, Request};
-use super::{Copied, CopySource, Endpoint, Fault};
+use super::message::{CallResult, CopyHead, CopyId, EndpointAnswer, EndpointRequest, PART_BYTES};
+use super::{CopyProgress, CopySource, Endpoint, Fault};
 
-/// A replica that the leader calls.
-pub struct Called<'a> {
+/// Handles one call of the leader to a replica in this process.
+pub struct CallHandler<'a> {
     pub runtime: &'a Runtime,
     pub replica: &'a dyn Endpoint,
-    /// The files of copies are named after this one.
+    /// The path from which the names of copy files are derived.
     pub beside: &'a Path,
-    /// Counts the rows of a copy.
-    pub told: Arc<Copied>,
+    /// Receives the progress of a copy.
+    pub copy_progress: Arc<CopyProgress>,
     /// The term of the leader, which the replica has admitted.
     pub term: Option<Term>,
 }
 
-impl Called<'_> {
+impl CallHandler<'_> {
     /// Fails if a later leader has called meanwhile, since the answer may show its work.
-    pub async fn answer(&self, request: Request) -> Outcome {
-        let answer = self.carry_out(request).await?;
+    pub async fn answer(&self, request: EndpointRequest) -> CallResult {
+        let answer = self.execute_request(request).await?;
         if let Some(term) = self.term {
             self.replica.admit(term)?;
         }
         Ok(answer)
     }
 
-    async fn carry_out(&self, request: Request) -> Outcome {
+    async fn execute_request(&self, request: EndpointRequest) -> CallResult {
         let replica = self.replica;
         match request {
-            Request::Position => replica.position().await.map(Answer::Position),
-            Request::Alive => replica.alive().await.map(|()| Answer::Done),
-            Request::Renew(grant) => replica.renew(grant).await.map(Answer::Stamp),
-            Request::Revoke => replica.revoke().await.map(|()| Answer::Done),
-            Request::Check => replica.check().await.map(|()| Answer::Done),
-            Request::Hash(request) => replica.table_hash(request).await.map(Answer::Hash),
-            Request::Kept => Ok(self.kept(0)),
-            Request::RestoreDeleted => replica.restore_deleted().await.map(Answer::Position),
+            EndpointRequest::Position => replica.position().await.map(EndpointAnswer::Position),
+            EndpointRequest::Alive => replica.alive().await.map(|()| EndpointAnswer::Done),
+            EndpointRequest::Renew(grant) => replica.renew(grant).await.map(EndpointAnswer::Stamp),
+            EndpointRequest::Revoke => replica.revoke().await.map(|()| EndpointAnswer::Done),
+            EndpointRequest::Check => replica.check().await.map(|()| EndpointAnswer::Done),
+            EndpointRequest::Hash(request) => {
+                replica.table_hash(request).await.map(EndpointAnswer::Hash)
+            }
+            EndpointRequest::SavedRows => Ok(self.saved_rows(0)),
+            EndpointRequest::RestoreDeleted => replica
+                .restore_deleted()
+                .await
+                .map(EndpointAnswer::Position),
             request => self.copy(request).await,
         }
     }
 
     /// Answers the requests that concern copies.
-    async fn copy(&self, request: Request) -> Outcome {
+    async fn copy(&self, request: EndpointRequest) -> CallResult {
         let disk = self.runtime.disk();
         match request {
-            Request::CopyOut(copy) => {
-                let made = self.replica.copy_out(self.told.clone()).await?;
+            EndpointRequest::CopyOut(copy) => {
+                let made = self.replica.copy_out(self.copy_progress.clone()).await?;
                 disk.rename(&made.path, &self.path(copy)).map_err(failed)?;
-                Ok(Answer::Copy(CopyHead {
+                Ok(EndpointAnswer::Copy(CopyHead {
                     copy,
                     index: made.index,
-                    chain: made.chain,
+                    checksum: made.checksum,
                     schema: made.schema,
                     length: disk.length(&self.path(copy)).map_err(failed)?,
                 }))
             }
-            Request::ReadCopy { copy, offset } => {
+            EndpointRequest::ReadCopy { copy, offset } => {
                 let path = self.path(copy);
                 let read = move || disk.read_part(&path, offset, PART_BYTES);
                 let part = self.runtime.blocking(read).await;
-                part.map(Answer::Part).map_err(failed)
+                part.map(EndpointAnswer::Part).map_err(failed)
             }
-            Request::WriteCopy {
+            EndpointRequest::WriteCopy {
                 copy,
                 offset,
                 bytes,
@@ -84,21 +89,21 @@ impl Called<'_> {
                     disk.write_part(&path, offset, &bytes)
                 };
                 let written = self.runtime.blocking(write).await;
-                written.map(|()| Answer::Done).map_err(failed)
+                written.map(|()| EndpointAnswer::Done).map_err(failed)
             }
-            Request::DropCopy(copy) => {
+            EndpointRequest::DropCopy(copy) => {
                 let removed = disk.remove(&self.path(copy));
-                removed.map(|()| Answer::Done).map_err(failed)
+                removed.map(|()| EndpointAnswer::Done).map_err(failed)
             }
-            Request::KeepDifferences(head, written) => {
+            EndpointRequest::KeepDifferences(head, written) => {
                 let source = self.source(head);
-                let added = self.replica.keep_differences(&source, written).await?;
-                Ok(self.kept(added))
+                let added = self.replica.save_differences(&source, written).await?;
+                Ok(self.saved_rows(added))
             }
-            Request::CopyIn(head) => {
-                let told = self.told.clone();
-                let position = self.replica.copy_in(self.source(head), told).await;
-                position.map(Answer::Position)
+            EndpointRequest::CopyIn(head) => {
+                let copy_progress = self.copy_progress.clone();
+                let position = self.replica.copy_in(self.source(head), copy_progress).await;
+                position.map(EndpointAnswer::Position)
             }
             _ => Err(Fault::Failed(
                 "this process does not answer that".to_owned(),
@@ -106,9 +111,9 @@ impl Called<'_> {
         }
     }
 
-    fn kept(&self, added: u64) -> Answer {
-        Answer::Kept {
-            rows: self.replica.kept(),
+    fn saved_rows(&self, added: u64) -> EndpointAnswer {
+        EndpointAnswer::SavedRows {
+            rows: self.replica.saved_rows(),
             added,
         }
     }
@@ -120,7 +125,7 @@ impl Called<'_> {
     fn source(&self, head: CopyHead) -> CopySource {
         CopySource {
             index: head.index,
-            chain: head.chain,
+            checksum: head.checksum,
             path: self.path(head.copy),
             schema: head.schema,
             term: self.term,

@@ -1,4 +1,4 @@
-//! The calls to one replica in another process.
+//! The client for remote procedure calls to one replica in another process.
 
 use std::time::Duration;
 
@@ -6,37 +6,45 @@ use pyql_base::limits::network::transfer_max;
 use pyql_base::runtime::Runtime;
 use pyql_types::id::{ClusterId, ReplicaId, Term};
 
-use super::line::Line;
-use super::message::{self, Answer, Call, CallId, Outcome, PART_BYTES, Request};
-use super::{Copied, Fault};
+use super::message::{
+    self, CallId, CallResult, EndpointAnswer, EndpointCall, EndpointRequest, PART_BYTES,
+};
+use super::transport::Transport;
+use super::{CopyProgress, Fault};
 
 /// The interval at which the process is asked about a call that has no answer yet.
 const PROGRESS_EVERY: Duration = Duration::from_millis(250);
 
-/// The time for a short call to arrive, and for its answer.
-const TRAVEL_MAX: Duration = Duration::from_secs(2);
+/// The round-trip time allowed for a short call.
+const TRANSIT_MAX: Duration = Duration::from_secs(2);
 
-/// A call is given up if the process answers no other one for this time.
+/// A call is abandoned if the process answers no progress request for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// The connection to one replica in another process.
-pub(super) struct Calls {
-    pub(super) line: Line,
+pub(super) struct ReplicaClient {
+    pub(super) transport: Transport,
     pub(super) runtime: Runtime,
     pub(super) cluster: ClusterId,
     pub(super) replica: ReplicaId,
-    /// See [`Call::term`].
+    /// See [`EndpointCall::term`].
     pub(super) term: Option<Term>,
 }
 
-impl Calls {
+impl ReplicaClient {
     /// Waits for the answer as long as the process says that it works on the request.
-    /// The progress of a copy is passed to `told`.
-    pub(super) async fn ask(&self, request: Request, told: &Copied) -> Outcome {
+    /// The progress of a copy is passed to `copy_progress`.
+    pub(super) async fn ask(
+        &self,
+        request: EndpointRequest,
+        copy_progress: &CopyProgress,
+    ) -> CallResult {
         let id = CallId(self.runtime.random_u64());
         let answer_bytes = match request {
-            Request::ReadCopy { .. } | Request::KeepDifferences(..) => PART_BYTES,
-            Request::Fetch(_) | Request::FetchMore(_) | Request::Seed(..) => PART_BYTES,
+            EndpointRequest::ReadCopy { .. } | EndpointRequest::KeepDifferences(..) => PART_BYTES,
+            EndpointRequest::Fetch(_)
+            | EndpointRequest::FetchMore(_)
+            | EndpointRequest::Import(..) => PART_BYTES,
             _ => 0,
         };
         let call = self.encode(request, Some(id))?;
@@ -44,55 +52,67 @@ impl Calls {
         tokio::select! {
             biased;
             outcome = self.send(call) => outcome,
-            fault = self.watch(id, transfer, told) => Err(fault),
+            fault = self.watch(id, transfer, copy_progress) => Err(fault),
         }
     }
 
-    pub(super) async fn ask_within(&self, limit: Duration, request: Request) -> Outcome {
+    pub(super) async fn ask_within(&self, limit: Duration, request: EndpointRequest) -> CallResult {
         let call = self.encode(request, None)?;
         let asked = self.runtime.timeout(limit, self.send(call)).await;
         asked.map_err(|_| self.silent())?
     }
 
-    /// Like [`Calls::ask_within`], but notices before the limit if the call was lost.
-    pub(super) async fn ask_for_rows(&self, limit: Duration, request: Request) -> Outcome {
-        let told = Copied::default();
-        let asked = self.runtime.timeout(limit, self.ask(request, &told)).await;
+    /// Like [`ReplicaClient::ask_within`], but notices before the limit if the call was lost.
+    pub(super) async fn ask_for_rows(
+        &self,
+        limit: Duration,
+        request: EndpointRequest,
+    ) -> CallResult {
+        let copy_progress = CopyProgress::default();
+        let asked = self
+            .runtime
+            .timeout(limit, self.ask(request, &copy_progress))
+            .await;
         asked.map_err(|_| self.silent())?
     }
 
     fn silent(&self) -> Fault {
-        Fault::Unreachable(format!("{} is silent", self.line.place()))
+        Fault::Unreachable(format!("{} is silent", self.transport.location()))
     }
 
     /// Sends a short request that changes nothing. `None` unless it succeeds soon.
-    pub(super) async fn exchange(&self, request: Request) -> Option<Answer> {
-        let exchanged = self.line.exchange(self.encode(request, None).ok()?);
+    pub(super) async fn exchange(&self, request: EndpointRequest) -> Option<EndpointAnswer> {
+        let exchanged = self.transport.exchange(self.encode(request, None).ok()?);
         let answer = self
             .runtime
-            .timeout(TRAVEL_MAX, exchanged)
+            .timeout(TRANSIT_MAX, exchanged)
             .await
             .ok()?
             .ok()?;
-        self.line.decode(&answer).ok()
+        self.transport.decode(&answer).ok()
     }
 
-    /// Completes when a call or its answer must have been lost. Their bytes may need the
-    /// time `transfer`.
-    async fn watch(&self, id: CallId, transfer: Duration, told: &Copied) -> Fault {
+    /// Completes when a call or its answer must have been lost. `transfer` is the time allowed for
+    /// sending their bytes.
+    async fn watch(&self, id: CallId, transfer: Duration, copy_progress: &CopyProgress) -> Fault {
         let mut heard = self.runtime.now();
         let mut missed = None;
         loop {
             self.runtime.sleep(PROGRESS_EVERY).await;
-            let progress = self.ask_within(TRAVEL_MAX, Request::Progress(id)).await;
+            let progress = self
+                .ask_within(TRANSIT_MAX, EndpointRequest::Progress(id))
+                .await;
             let now = self.runtime.now();
             match progress {
-                Ok(Answer::Progress(rows, of_rows)) => {
-                    told.set(rows, of_rows);
+                Ok(EndpointAnswer::Progress(rows, of_rows)) => {
+                    copy_progress.set(rows, of_rows);
                     (heard, missed) = (now, None);
                 }
-                Ok(_) if now.since(*missed.get_or_insert(now)) > TRAVEL_MAX + transfer => {
-                    return Fault::Unreachable(format!("a call to {} was lost", self.line.place()));
+                Ok(_) if now.since(*missed.get_or_insert(now)) > TRANSIT_MAX + transfer => {
+                    return Fault::Unreachable(format!(
+                        "a call to {} was lost",
+                        self.transport.location()
+                    ));
                 }
                 Err(fault) if now.since(heard) > SILENCE_MAX + transfer => return fault,
                 _ => {}
@@ -100,23 +120,27 @@ impl Calls {
         }
     }
 
-    pub(super) fn encode(&self, request: Request, id: Option<CallId>) -> Result<Vec<u8>, Fault> {
-        message::encode(&Call {
+    pub(super) fn encode(
+        &self,
+        request: EndpointRequest,
+        id: Option<CallId>,
+    ) -> Result<Vec<u8>, Fault> {
+        message::encode(&EndpointCall {
             cluster: self.cluster,
             replica: self.replica,
-            database: self.line.database(),
+            database: self.transport.database(),
             request,
             id,
             term: self.term,
         })
     }
 
-    async fn send(&self, call: Vec<u8>) -> Outcome {
-        self.line.decode(&self.line.call(call).await?)
+    async fn send(&self, call: Vec<u8>) -> CallResult {
+        self.transport.decode(&self.transport.call(call).await?)
     }
 }
 
-/// The fault if a process answers another question than it was asked.
+/// The fault for an answer whose kind does not match the request.
 pub(super) fn unexpected<T>() -> Result<T, Fault> {
     Err(Fault::Failed(
         "the replica's process answers another request".to_owned(),

@@ -1,4 +1,4 @@
-//! A connection for short calls to a program, one after the other.
+//! A connection for short calls to an agent, one after the other.
 //!
 //! It begins as an HTTP request with `Upgrade` (RFC 9110, section 7.8), which is
 //! authenticated. After that, each call and each answer is preceded by its length, in four
@@ -12,7 +12,7 @@ use futures::{SinkExt, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
-/// Its name in the header `Upgrade`.
+/// The name of the channel protocol in the `Upgrade` header.
 pub const PROTOCOL: &str = "pyql-calls/1";
 
 /// A longer message ends the connection.

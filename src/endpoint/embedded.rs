@@ -1,7 +1,7 @@
 //! An endpoint for a SQLite replica in this process.
 //!
 //! One thread owns the connection that writes, and processes deliveries, checks
-//! and copies one after another (`writer`). While it is idle, callers prepare and
+//! and copies one after another (`writer`). While it is idle, callers speculatively apply and
 //! commit small entries themselves. Reads run on the caller's thread
 //! within a budget and do not involve the writer. The `gate` decides whether a
 //! read may be answered, from the lease, the incarnation, the stable index and
@@ -27,46 +27,46 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use pyql_base::runtime::{Next, Runtime, SharedWorker, Worker};
 use pyql_catalog::schema::Schema;
-use pyql_catalog::{Counters, EngineKind};
-use pyql_db_server::recent::Recent;
+use pyql_catalog::{EngineKind, SequenceValues};
+use pyql_db_server::recent::ChangeHistory;
 use pyql_executor::dialect::Overlaid;
 use pyql_executor::read::now::ImmediateRead;
 use pyql_executor::read::{Answer, HeldId, ReadFailure, ReadRequest, Reader, SlowReads};
-use pyql_executor::sizes::Size;
+use pyql_executor::sizes::SizeEstimate;
 use pyql_executor::{dialect, sizes};
 use pyql_expression::monitor::Stored;
 use pyql_expression::query::Query;
-use pyql_sqlite::background::{Background, Pace};
+use pyql_sqlite::background::{Background, Throttle};
 use pyql_sqlite::checkpoint::Checkpointer;
 use pyql_sqlite::file::beside;
-use pyql_sqlite::hash::{Waiting, outcomes};
+use pyql_sqlite::hash::{HashConnection, outcomes};
 use pyql_sqlite::{StorageError, copy, difference, hash, transfer};
 use pyql_types::Row;
-use pyql_types::difference::{Difference, Written};
+use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::id::{Incarnation, Index, SchemaVersion, Term, UserId};
 use pyql_vfs::wal_index;
 use tokio::sync::oneshot;
 
 use super::gate::Gate;
-use super::kept::Kept;
-use super::reads::Reads;
+use super::reads::ReadService;
+use super::saved_rows::SavedRows;
 use super::{
-    Applied, Apply, Copied, CopySource, Endpoint, Fault, Grant, HashRequest, Level, Position,
-    Queries, Read, ReadError, ReadNow, RowStream, Rows, SnapshotId, Stamp, Subject, TableHash,
+    Apply, ApplyResult, CopyProgress, CopySource, Endpoint, Fault, HashRequest, HashSubject,
+    LeaseGrant, QueryMode, QueryRows, Read, ReadError, ReadLevel, ReadNow, ReplicaPosition,
+    RowStream, SnapshotId, Stamp, TableHash,
 };
 
 pub use config::EmbeddedConfig;
 use idle::Idle;
-use job::{Job, Pin, Reply};
-use source::File;
-use writer_thread::{Shared, WriterThread, failed, unreadable};
+use job::{JobReply, SnapshotRequest, WriterJob};
+use source::FileSource;
+use writer_thread::{WriterShared, WriterThread, failed, unreadable};
 
 /// The interval at which commits are synced to disk and the size of the
 /// write-ahead log is checked.
 const DURABLE_PERIOD: Duration = Duration::from_millis(500);
 
-/// While its disk has less free space than this, the write-ahead log of a replica
-/// is truncated whenever possible.
+/// The free disk space below which a replica's write-ahead log is truncated whenever possible.
 const DISK_SHORT: u64 = 64 << 20;
 
 /// The interval at which an idle writer checks whether other programs have
@@ -74,17 +74,17 @@ const DISK_SHORT: u64 = 64 << 20;
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// The interval at which a busy writer is checked for progress.
-const WORK_LOOK: Duration = Duration::from_millis(20);
+const PROGRESS_CHECK_PERIOD: Duration = Duration::from_millis(20);
 
 /// The processor time that shows that the writer is working. A writer that only
 /// polls a lock uses less.
-const COMPUTES_MIN: Duration = Duration::from_millis(5);
+const WORKING_CPU_MIN: Duration = Duration::from_millis(5);
 
 /// The share of one thread's time that a copy uses while clients write, at low priority.
 const COPY_SHARE: f64 = 0.5;
 
 /// The disk space that a copy must leave free, above all for the log.
-const COPY_LEAVES: u64 = 48 << 20;
+const COPY_RESERVE_BYTES: u64 = 48 << 20;
 
 /// The maximum time to wait for a snapshot at an index of the log.
 const PIN_WAIT: Duration = Duration::from_secs(1);
@@ -96,15 +96,15 @@ pub struct Embedded {
     user_copies: Option<PathBuf>,
     gate: Arc<Gate>,
     reader: Arc<Reader>,
-    /// Returns rows to other processes.
-    reads: Arc<Reads>,
-    writer: SharedWorker<WriterThread, Job>,
+    /// Serves rows to other processes.
+    reads: Arc<ReadService>,
+    writer: SharedWorker<WriterThread, WriterJob>,
     checkpoints: Worker<()>,
-    /// What the last checkpoint had to leave in the write-ahead log.
+    /// The bytes that the last checkpoint had to leave in the write-ahead log.
     retained_bytes: Arc<AtomicU64>,
     checkpointer: Arc<Mutex<Option<Checkpointer>>>,
     background: Background,
-    kept: Arc<Kept>,
+    saved_rows: Arc<SavedRows>,
     idle: Arc<Idle>,
 }
 
@@ -117,9 +117,9 @@ impl Embedded {
         let path = config.path.clone();
         let user_copies = config.user_copies.clone();
         let reader = Arc::new(Reader::new(path.clone(), SlowReads::on(runtime)));
-        let recent = Arc::<Recent>::default();
+        let recent = Arc::<ChangeHistory>::default();
         let writer = {
-            let shared = Shared {
+            let shared = WriterShared {
                 runtime: runtime.clone(),
                 gate: Arc::clone(&gate),
                 reader: Arc::clone(&reader),
@@ -129,17 +129,17 @@ impl Embedded {
             let open = move || WriterThread::open(config, shared);
             runtime.blocking(open).await?
         };
-        let file = File {
+        let file = FileSource {
             runtime: runtime.clone(),
             path: path.clone(),
             recent,
         };
-        let reads = Arc::new(Reads::new(Box::new(file), &gate, runtime));
+        let reads = Arc::new(ReadService::new(Box::new(file), &gate, runtime));
         let idle = Arc::new(Idle::new(runtime));
         let [checks, syncs] = [idle.clone(), idle.clone()];
         let writer = SharedWorker::start(runtime, "replica-writer", writer, move |writer, jobs| {
             if jobs.is_empty() {
-                writer.look_around();
+                writer.check_while_idle();
             }
             jobs.into_iter().for_each(|job| writer.serve(job));
             Next::JobOrTimeout(checks.pause(CHECK_PERIOD))
@@ -153,7 +153,7 @@ impl Embedded {
             retained.store(checkpoint(), Ordering::Relaxed);
             Next::JobOrTimeout(syncs.pause(DURABLE_PERIOD))
         });
-        let kept = Arc::new(Kept::open(&path));
+        let saved_rows = Arc::new(SavedRows::open(&path));
         let started = |error| Fault::Failed(format!("a thread did not start: {error}"));
         let embedded = Embedded {
             runtime: runtime.clone(),
@@ -166,7 +166,7 @@ impl Embedded {
             checkpoints: checkpoints.map_err(started)?,
             retained_bytes,
             checkpointer,
-            kept,
+            saved_rows,
             idle,
             background: if runtime.is_simulated() {
                 Background::inline()
@@ -183,8 +183,8 @@ impl Embedded {
         &self.path
     }
 
-    /// Returns rows to the leader, if that is in another process.
-    pub fn reads(&self) -> &Arc<Reads> {
+    /// Returns the service from which a leader in another process fetches rows.
+    pub fn reads(&self) -> &Arc<ReadService> {
         &self.reads
     }
 
@@ -208,7 +208,7 @@ impl Embedded {
             && let Err(error) = checkpointer.finish()
         {
             // The write-ahead log remains and is read at the next start.
-            tracing::warn!(%error, "checkpoint");
+            tracing::warn!(%error, "the last checkpoint of a replica failed");
         }
     }
 
@@ -226,17 +226,17 @@ impl Embedded {
         }
     }
 
-    async fn ask<T>(&self, job: impl FnOnce(Reply<T>) -> Job) -> Result<T, Fault> {
+    async fn ask<T>(&self, job: impl FnOnce(JobReply<T>) -> WriterJob) -> Result<T, Fault> {
         let (reply, answer) = oneshot::channel();
         let gone = || Fault::Failed("the replica is closed".to_owned());
         self.send(job(reply));
         answer.await.map_err(|_| gone())?
     }
 
-    fn send(&self, job: Job) {
+    fn send(&self, job: WriterJob) {
         // A user's file may be on any disk.
         if job.is_small() && self.user_copies.is_none() {
-            self.writer.run_or_send(job, WriterThread::serve_briefly)
+            self.writer.run_or_send(job, WriterThread::serve_inline)
         } else {
             self.writer.send(job)
         }
@@ -276,7 +276,7 @@ fn checkpoint(gate: &Gate, checkpointer: &mut Checkpointer, short: bool) {
         }
     });
     if let Err(error) = moved {
-        tracing::warn!(%error, "checkpoint");
+        tracing::warn!(%error, "a checkpoint of a replica failed");
     }
 }
 
@@ -305,8 +305,11 @@ impl Embedded {
     fn check_disk_space(&self) -> Result<(), Fault> {
         let disk = self.runtime.disk();
         let length = |path: &Path| disk.length(path).unwrap_or(0);
-        let needed = length(&self.path) + length(&beside(&self.path, "-wal")) + COPY_LEAVES;
-        let free = self.path.parent().and_then(|place| disk.available(place));
+        let needed = length(&self.path) + length(&beside(&self.path, "-wal")) + COPY_RESERVE_BYTES;
+        let free = self
+            .path
+            .parent()
+            .and_then(|directory| disk.available(directory));
         if free.is_some_and(|free| free < needed) {
             Err(Fault::Failed("the disk has no room for a copy".to_owned()))
         } else {
@@ -321,8 +324,8 @@ impl Endpoint for Embedded {
         self.gate.admit_term(term)
     }
 
-    async fn position(&self) -> Result<Position, Fault> {
-        self.ask(Job::Position).await
+    async fn position(&self) -> Result<ReplicaPosition, Fault> {
+        self.ask(WriterJob::Position).await
     }
 
     fn engine(&self) -> EngineKind {
@@ -333,7 +336,7 @@ impl Endpoint for Embedded {
         Ok(dialect::render(query, &Overlaid::new())?.sql)
     }
 
-    async fn renew(&self, grant: Option<Grant>) -> Result<Stamp, Fault> {
+    async fn renew(&self, grant: Option<LeaseGrant>) -> Result<Stamp, Fault> {
         if let Some(grant) = grant {
             self.gate.take_grant(&grant, self.gate.applied());
         }
@@ -348,14 +351,14 @@ impl Endpoint for Embedded {
     /// Succeeds when the writer answers or is seen working.
     async fn alive(&self) -> Result<(), Fault> {
         let before = self.work_done();
-        let computed = self.writer.busy_time().unwrap_or_default() + COMPUTES_MIN;
+        let computed = self.writer.busy_time().unwrap_or_default() + WORKING_CPU_MIN;
         let position = self.position();
         tokio::pin!(position);
         loop {
             tokio::select! {
                 biased;
                 answered = &mut position => return answered.map(drop),
-                () = self.runtime.sleep(WORK_LOOK) => {}
+                () = self.runtime.sleep(PROGRESS_CHECK_PERIOD) => {}
             }
             // Sorting for a new index does not increase the work counter for
             // seconds.
@@ -366,19 +369,20 @@ impl Endpoint for Embedded {
         }
     }
 
-    fn prepare(&self, request: Apply) {
-        self.send(Job::Prepare(Box::new(request)));
+    fn speculate(&self, request: Apply) {
+        self.send(WriterJob::Speculate(Box::new(request)));
     }
 
-    async fn apply(&self, request: Apply) -> Result<Applied, Fault> {
+    async fn apply(&self, request: Apply) -> Result<ApplyResult, Fault> {
         if request.upto > request.after && self.idle.end() {
             let _ = self.checkpoints.send(());
         }
-        self.ask(|reply| Job::Apply(Box::new(request), reply)).await
+        self.ask(|reply| WriterJob::Apply(Box::new(request), reply))
+            .await
     }
 
     fn stable_at(&self, stable: Index) {
-        // If the others have passed it, it is not in sync, and its last entries may be voided.
+        // If the others have passed it, it is not in sync, and its last entries may be skipped.
         let counts = stable <= self.gate.applied();
         #[cfg(any(test, feature = "testing"))]
         let counts = counts || pyql_base::runtime::Rule::Passed.is_off();
@@ -395,11 +399,11 @@ impl Endpoint for Embedded {
         self.gate.log_at_grant()
     }
 
-    fn queries(&self) -> Queries {
-        Queries::Run
+    fn queries(&self) -> QueryMode {
+        QueryMode::Run
     }
 
-    async fn read(&self, request: Read) -> Result<Rows, ReadError> {
+    async fn read(&self, request: Read) -> Result<QueryRows, ReadError> {
         let level = request.level;
         let incarnation = request.incarnation;
         let held = request.snapshot.is_some();
@@ -423,7 +427,7 @@ impl Endpoint for Embedded {
         }
         let tables = || dialect::tables(&query);
         self.gate.leave(level, snapshot.applied, tables).await?;
-        Ok(Rows {
+        Ok(QueryRows {
             index: snapshot.applied,
             stream: answer.into(),
         })
@@ -433,14 +437,18 @@ impl Endpoint for Embedded {
         self.retained_bytes.load(Ordering::Relaxed)
     }
 
-    fn measure(&self, schema: &Schema, stored: Stored) -> Option<pyql_base::error::Result<Size>> {
+    fn measure(
+        &self,
+        schema: &Schema,
+        stored: Stored,
+    ) -> Option<pyql_base::error::Result<SizeEstimate>> {
         Some(sizes::measure(self.reader.connections(), schema, stored))
     }
 
     fn read_now(&self, request: &ReadNow<'_>) -> Option<Vec<Row>> {
         let applied = self.gate.applied();
         let tables = || dialect::tables(request.query);
-        if request.level == Level::Strong && !self.gate.is_stable(applied, tables) {
+        if request.level == ReadLevel::Strong && !self.gate.is_stable(applied, tables) {
             // The read would have to wait for other replicas.
             return None;
         }
@@ -457,7 +465,7 @@ impl Endpoint for Embedded {
 
     async fn open_snapshot(
         &self,
-        level: Level,
+        level: ReadLevel,
         incarnation: Incarnation,
         schema: SchemaVersion,
         user: Option<UserId>,
@@ -472,7 +480,7 @@ impl Endpoint for Embedded {
         self.reader.close_snapshot(HeldId(id));
     }
 
-    async fn copy_out(&self, told: Arc<Copied>) -> Result<CopySource, Fault> {
+    async fn copy_out(&self, copy_progress: Arc<CopyProgress>) -> Result<CopySource, Fault> {
         let path = self.path.clone();
         let named_after = self.user_copies.as_ref().unwrap_or(&path);
         let target = copy::copy_path(named_after, self.runtime.random_u64());
@@ -484,17 +492,17 @@ impl Endpoint for Embedded {
         let gate = self.gate.clone();
         let before = self.applied();
         let copied = self.background.run(move || {
-            let pace = RefCell::new(Pace::of_share(COPY_SHARE));
+            let pace = RefCell::new(Throttle::of_share(COPY_SHARE));
             let copied = copy_out(&path, &target, &|rows, of_rows| {
-                told.set(rows, of_rows);
+                copy_progress.set(rows, of_rows);
                 if gate.applied() != before {
-                    pace.borrow_mut().rest();
+                    pace.borrow_mut().throttle();
                 }
             });
             match copied {
-                Ok((standing, schema)) => Ok(CopySource {
-                    index: standing.applied,
-                    chain: standing.chain,
+                Ok((log_position, schema)) => Ok(CopySource {
+                    index: log_position.applied,
+                    checksum: log_position.checksum,
                     schema,
                     path: target,
                     term: None,
@@ -509,20 +517,28 @@ impl Endpoint for Embedded {
         copied.await.map_err(failed)
     }
 
-    async fn copy_in(&self, source: CopySource, told: Arc<Copied>) -> Result<Position, Fault> {
-        self.ask(|reply| Job::CopyIn(Box::new(source), told, reply))
+    async fn copy_in(
+        &self,
+        source: CopySource,
+        copy_progress: Arc<CopyProgress>,
+    ) -> Result<ReplicaPosition, Fault> {
+        self.ask(|reply| WriterJob::CopyIn(Box::new(source), copy_progress, reply))
             .await
     }
 
-    async fn restore_deleted(&self) -> Result<Position, Fault> {
-        self.ask(Job::RestoreDeleted).await
+    async fn restore_deleted(&self) -> Result<ReplicaPosition, Fault> {
+        self.ask(WriterJob::RestoreDeleted).await
     }
 
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         self.path.display().to_string()
     }
 
-    async fn keep_differences(&self, source: &CopySource, since: Written) -> Result<u64, Fault> {
+    async fn save_differences(
+        &self,
+        source: &CopySource,
+        since: ChangedKeys,
+    ) -> Result<u64, Fault> {
         let own = self.path.clone();
         let agreed = source.path.clone();
         let now = self.runtime.unix_micros();
@@ -530,30 +546,30 @@ impl Endpoint for Embedded {
         let found = self.background.run(find).await.map_err(failed)?;
         // Rows that a later leader has written meanwhile are no damage.
         self.gate.check_term(source.term)?;
-        let kept = self.kept.clone();
+        let saved_rows = self.saved_rows.clone();
         self.background
-            .run(move || kept.add(found))
+            .run(move || saved_rows.add(found))
             .await
             .map_err(failed)
     }
 
-    fn kept(&self) -> Vec<Difference> {
-        self.kept.rows()
+    fn saved_rows(&self) -> Vec<Difference> {
+        self.saved_rows.rows()
     }
 
     async fn table_hash(&self, request: HashRequest) -> Result<TableHash, Fault> {
         let path = self.path.clone();
-        let opened = self.beside(request.urgent, move || Waiting::open(&path));
+        let opened = self.beside(request.urgent, move || HashConnection::open(&path));
         let waiting = opened.await;
         let from = request.from;
         let at = request.at;
-        let pin = Pin {
+        let pin = SnapshotRequest {
             incarnation: request.incarnation,
             from,
             at,
             waiting: waiting.map_err(unreadable)?,
         };
-        let pinned = self.ask(|reply| Job::Pin(Box::new(pin), reply));
+        let pinned = self.ask(|reply| WriterJob::Pin(Box::new(pin), reply));
         let pinned = self.runtime.timeout(PIN_WAIT, pinned).await;
         let late = |_| Fault::Failed(format!("it does not come to entry {at}"));
         let pinned = pinned.map_err(late)??;
@@ -561,12 +577,12 @@ impl Endpoint for Embedded {
         let limit = request.limit;
         let losses = wal_index::losses();
         let sum = self.beside(request.urgent, move || match request.subject {
-            Subject::Table(table) => pinned.sum(&hash::Piece {
+            HashSubject::Table(table) => pinned.sum(&hash::TableChunk {
                 table,
                 after,
                 limit,
             }),
-            Subject::Outcomes => outcomes::sum(&pinned, at, after.as_deref(), limit).map(Some),
+            HashSubject::Outcomes => outcomes::sum(&pinned, at, after.as_deref(), limit).map(Some),
         });
         let sum = sum.await;
         if wal_index::losses() != losses {
@@ -583,13 +599,13 @@ impl Endpoint for Embedded {
     }
 
     async fn check(&self) -> Result<(), Fault> {
-        self.ask(Job::Check).await
+        self.ask(WriterJob::Check).await
     }
 
     /// Leaves the tables of a user's file to its owner.
-    async fn release(&self, _: Counters) {
+    async fn release(&self, _: SequenceValues) {
         if self.user_copies.is_some()
-            && let Err(fault) = self.ask(Job::Release).await
+            && let Err(fault) = self.ask(WriterJob::Release).await
         {
             tracing::warn!(%fault, "the file still has what belongs to a replica");
         }

@@ -1,7 +1,7 @@
 //! A replica in this process, as the leader of one term uses it.
 //!
-//! Calls from other processes name their term in [`super::message::Call`]. The leader of the
-//! replica's own node calls it directly, so its term is checked here.
+//! Calls from other processes name their term in [`super::message::EndpointCall`]. The leader of
+//! the replica's own node calls it directly, so its term is checked here.
 
 use std::sync::Arc;
 
@@ -9,17 +9,18 @@ use async_trait::async_trait;
 use pyql_base::error::Result;
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
-use pyql_executor::sizes::Size;
+use pyql_executor::sizes::SizeEstimate;
 use pyql_expression::monitor::Stored;
 use pyql_expression::query::Query;
 use pyql_types::Row;
-use pyql_types::difference::{Difference, Written};
+use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::id::{Incarnation, Index, SchemaVersion, Term, UserId};
 
 use super::embedded::Embedded;
 use super::{
-    Applied, Apply, Copied, CopySource, Endpoint, Fault, Grant, HashRequest, Level, Position,
-    Queries, Read, ReadError, ReadNow, Rows, SnapshotId, Stamp, TableHash,
+    Apply, ApplyResult, CopyProgress, CopySource, Endpoint, Fault, HashRequest, LeaseGrant,
+    QueryMode, QueryRows, Read, ReadError, ReadLevel, ReadNow, ReplicaPosition, SnapshotId, Stamp,
+    TableHash,
 };
 
 const DEPOSED: ReadError = ReadError::CannotServe("a later leader has called it");
@@ -39,7 +40,7 @@ impl Fenced {
 
 #[async_trait]
 impl Endpoint for Fenced {
-    async fn position(&self) -> Result<Position, Fault> {
+    async fn position(&self) -> Result<ReplicaPosition, Fault> {
         let position = self.admitted()?.position().await?;
         // It may have waited behind deliveries of a later leader.
         self.admitted().map(|_| position)
@@ -49,13 +50,13 @@ impl Endpoint for Fenced {
         self.admitted()?.alive().await
     }
 
-    async fn apply(&self, request: Apply) -> Result<Applied, Fault> {
+    async fn apply(&self, request: Apply) -> Result<ApplyResult, Fault> {
         self.admitted()?.apply(request).await
     }
 
-    fn prepare(&self, request: Apply) {
+    fn speculate(&self, request: Apply) {
         if let Ok(replica) = self.admitted() {
-            replica.prepare(request);
+            replica.speculate(request);
         }
     }
 
@@ -73,11 +74,11 @@ impl Endpoint for Fenced {
         self.replica.log_at_grant()
     }
 
-    fn queries(&self) -> Queries {
+    fn queries(&self) -> QueryMode {
         self.replica.queries()
     }
 
-    async fn read(&self, request: Read) -> Result<Rows, ReadError> {
+    async fn read(&self, request: Read) -> Result<QueryRows, ReadError> {
         self.admitted().map_err(|_| DEPOSED)?.read(request).await
     }
 
@@ -87,7 +88,7 @@ impl Endpoint for Fenced {
 
     async fn open_snapshot(
         &self,
-        level: Level,
+        level: ReadLevel,
         incarnation: Incarnation,
         schema: SchemaVersion,
         user: Option<UserId>,
@@ -98,47 +99,56 @@ impl Endpoint for Fenced {
             .await
     }
 
-    /// A deposed leader still has to free its snapshots.
+    /// Closes a snapshot without checking the term, since a deposed leader still has to free its
+    /// snapshots.
     async fn close_snapshot(&self, snapshot: SnapshotId) {
         self.replica.close_snapshot(snapshot).await;
     }
 
-    async fn copy_out(&self, told: Arc<Copied>) -> Result<CopySource, Fault> {
-        self.admitted()?.copy_out(told).await
+    async fn copy_out(&self, copy_progress: Arc<CopyProgress>) -> Result<CopySource, Fault> {
+        self.admitted()?.copy_out(copy_progress).await
     }
 
-    async fn copy_in(&self, source: CopySource, told: Arc<Copied>) -> Result<Position, Fault> {
+    async fn copy_in(
+        &self,
+        source: CopySource,
+        copy_progress: Arc<CopyProgress>,
+    ) -> Result<ReplicaPosition, Fault> {
         self.replica
-            .copy_in(source.of_term(Some(self.term)), told)
+            .copy_in(source.of_term(Some(self.term)), copy_progress)
             .await
     }
 
-    async fn restore_deleted(&self) -> Result<Position, Fault> {
+    async fn restore_deleted(&self) -> Result<ReplicaPosition, Fault> {
         self.admitted()?.restore_deleted().await
     }
 
-    fn place(&self) -> String {
-        self.replica.place()
+    fn location(&self) -> String {
+        self.replica.location()
     }
 
-    async fn keep_differences(&self, source: &CopySource, since: Written) -> Result<u64, Fault> {
+    async fn save_differences(
+        &self,
+        source: &CopySource,
+        since: ChangedKeys,
+    ) -> Result<u64, Fault> {
         let source = source.clone().of_term(Some(self.term));
-        self.admitted()?.keep_differences(&source, since).await
+        self.admitted()?.save_differences(&source, since).await
     }
 
-    fn kept(&self) -> Vec<Difference> {
-        self.replica.kept()
+    fn saved_rows(&self) -> Vec<Difference> {
+        self.replica.saved_rows()
     }
 
     fn retained_bytes(&self) -> u64 {
         self.replica.retained_bytes()
     }
 
-    fn measure(&self, schema: &Schema, stored: Stored) -> Option<Result<Size>> {
+    fn measure(&self, schema: &Schema, stored: Stored) -> Option<Result<SizeEstimate>> {
         self.replica.measure(schema, stored)
     }
 
-    async fn renew(&self, grant: Option<Grant>) -> Result<Stamp, Fault> {
+    async fn renew(&self, grant: Option<LeaseGrant>) -> Result<Stamp, Fault> {
         self.admitted()?.renew(grant).await
     }
 

@@ -29,27 +29,27 @@ use pyql_base::runtime::{Instant, Runtime};
 use pyql_catalog::schema::Schema;
 use pyql_executor::dialect;
 use pyql_executor::read::{Admit, Answer as Selected, HeldId, ReadFailure, ReadRequest, SlowReads};
-use pyql_planner::needs::{Joined, Needed, VALUES_MAX, needs};
+use pyql_planner::pushdown::{IndexedJoin, Pushdown, VALUES_MAX, required_rows};
 use pyql_sqlite::StorageError;
 use pyql_sqlite::row_cache::RowCache;
-use pyql_sqlite::writer::Change;
-use pyql_types::fetch::{Outdated, Wanted, Which};
+use pyql_sqlite::writer::PendingChange;
+use pyql_types::fetch::{OutdatedRows, RowFilter, RowRequest};
 use pyql_types::id::{Incarnation, Index, SchemaVersion, TableId, UserId};
 use pyql_types::{Row, Value};
 use pyql_vfs::wal_index;
 
-use super::calls::{Calls, unexpected};
+use super::calls::{ReplicaClient, unexpected};
 use super::gate::Gate;
-use super::message::{Answer, Fetch, Fetched, FetchedSnapshot, Request};
-use super::{Fault, Level, Read, ReadError, Rows, SnapshotId};
+use super::message::{EndpointAnswer, EndpointRequest, Fetch, Fetched, FetchedSnapshot};
+use super::{Fault, QueryRows, Read, ReadError, ReadLevel, SnapshotId};
 
-use contents::Contents;
-use queue::Queue;
+use contents::CachedTables;
+use queue::LookupQueue;
 
 /// The time limit for the replica to return some rows.
 const FETCH_MAX: Duration = Duration::from_secs(60);
 
-/// The number of caches that are begun for one query.
+/// The maximum number of row caches that are started for one query.
 const CACHES_MAX: usize = 3;
 
 /// The maximum number of requests in which the rows for one query are fetched.
@@ -62,37 +62,37 @@ const HINT: &str = "Queries run on rows that are fetched from the database of a 
                     nodes keep copies of the data cluster (docs/databases.md), or raise \
                     temp_file_limit.";
 
-/// The rows that were fetched from one replica.
-pub(super) struct Fetching {
-    calls: Arc<Calls>,
+/// Runs queries on a cache of the rows that it fetches from one replica.
+pub(super) struct RowFetcher {
+    calls: Arc<ReplicaClient>,
     runtime: Runtime,
     directory: PathBuf,
     /// The limits of all files of fetched rows.
     limits: Arc<Limits>,
-    /// Lets rows wait until the other replicas have them.
+    /// Delays results until the other replicas have applied their changes.
     pub(super) gate: Gate,
     /// Locked while a cache is created.
-    current: tokio::sync::Mutex<Option<Arc<Cache>>>,
-    snapshots: Mutex<HashMap<SnapshotId, Held>>,
+    current: tokio::sync::Mutex<Option<Arc<SharedRowCache>>>,
+    snapshots: Mutex<HashMap<SnapshotId, HeldCacheSnapshot>>,
 }
 
-struct Cache {
+struct SharedRowCache {
     incarnation: Incarnation,
     rows: RowCache,
-    queue: Queue,
+    queue: LookupQueue,
     /// Counts the changes that remove rows which still exist. It grows before they are
     /// committed.
     evictions: AtomicU64,
     /// Locked while rows are fetched.
-    state: tokio::sync::Mutex<State>,
+    state: tokio::sync::Mutex<RowCacheState>,
 }
 
-struct State {
-    /// The rows are valid after this entry.
+struct RowCacheState {
+    /// The applied index at which the cached rows are valid.
     applied: Index,
     /// `None` until it was fetched.
     schema: Option<Arc<Schema>>,
-    contents: Contents,
+    contents: CachedTables,
     /// When the replica was last asked with a valid lease.
     confirmed: Option<Instant>,
     file: TemporaryFile,
@@ -100,8 +100,8 @@ struct State {
 
 /// A snapshot that a transaction holds.
 #[derive(Clone)]
-struct Held {
-    cache: Arc<Cache>,
+struct HeldCacheSnapshot {
+    cache: Arc<SharedRowCache>,
     id: HeldId,
     index: Index,
     schema: SchemaVersion,
@@ -109,67 +109,70 @@ struct Held {
 
 /// A snapshot for one query. A stream that reads it can continue to its end when this
 /// is dropped.
-struct Pinned {
-    cache: Arc<Cache>,
+struct QuerySnapshot {
+    cache: Arc<SharedRowCache>,
     id: HeldId,
 }
 
-impl Pinned {
-    fn of(cache: &Arc<Cache>, schema: SchemaVersion) -> Result<Pinned, ReadFailure> {
+impl QuerySnapshot {
+    fn of(
+        cache: &Arc<SharedRowCache>,
+        schema: SchemaVersion,
+    ) -> Result<QuerySnapshot, ReadFailure> {
         let (id, _) = cache
             .rows
             .reader()
             .open_snapshot(None, &keep(cache, schema))?;
         let cache = cache.clone();
-        Ok(Pinned { cache, id })
+        Ok(QuerySnapshot { cache, id })
     }
 }
 
-impl Drop for Pinned {
+impl Drop for QuerySnapshot {
     fn drop(&mut self) {
         self.cache.rows.reader().close_snapshot(self.id);
     }
 }
 
 /// A cache that has the rows for a query.
-struct Filled {
-    cache: Arc<Cache>,
+struct FilledCache {
+    cache: Arc<SharedRowCache>,
     /// Accepts the snapshots that still have these rows.
     admit: Admit,
     /// A snapshot, if the next change may add rows whose joined rows are missing.
-    pinned: Option<Pinned>,
-    /// The rows are valid after this entry.
+    pinned: Option<QuerySnapshot>,
+    /// The applied index at which the cached rows are valid.
     index: Index,
 }
 
-/// What a query needs.
-struct Need<'a> {
+/// The rows and the consistency that a query requires of the cache.
+struct FetchSpec<'a> {
     incarnation: Incarnation,
-    level: Level,
+    level: ReadLevel,
     schema: SchemaVersion,
     /// `None` means all rows of all tables.
-    rows: Option<Needed>,
+    rows: Option<Pushdown>,
     /// The query, for the keys of joined rows.
     read: Option<&'a ReadRequest>,
     limits: &'a Arc<Limits>,
 }
 
 /// Why a cache cannot be used any longer.
-enum Useless {
-    /// It remembers too many searches, or could not be completed.
+enum CacheDefect {
+    /// The cache records too many searches, or could not be completed.
     Worn,
     Full(Error),
 }
 
-impl Fetching {
+impl RowFetcher {
     /// `directory` is for the files of fetched rows.
     pub(super) fn new(
-        calls: &Arc<Calls>,
+        calls: &Arc<ReplicaClient>,
         directory: PathBuf,
         limits: &Arc<NodeLimits>,
-    ) -> Fetching {
+    ) -> RowFetcher {
         let runtime = calls.runtime.clone();
-        Fetching {
+        RowFetcher {
             calls: calls.clone(),
             gate: Gate::new(runtime.clone(), Index(0)),
             runtime,
@@ -184,7 +187,7 @@ impl Fetching {
         self.gate.stable_at(stable);
     }
 
-    pub(super) async fn read(&self, request: Read) -> Result<Rows, ReadError> {
+    pub(super) async fn read(&self, request: Read) -> Result<QueryRows, ReadError> {
         let mut read = ReadRequest {
             query: request.query,
             parameters: request.parameters,
@@ -201,7 +204,7 @@ impl Fetching {
                 .run(keep, &held.cache, read, (request.level, held.index))
                 .await;
         }
-        let need = Need {
+        let spec = FetchSpec {
             incarnation: request.incarnation,
             level: request.level,
             schema: request.schema,
@@ -209,7 +212,7 @@ impl Fetching {
             read: Some(&read),
             limits: &read.context.limits,
         };
-        let filled = self.bring_up(&need).await?;
+        let filled = self.refresh_cache(&spec).await?;
         read.snapshot = filled.pinned.as_ref().map(|pinned| pinned.id);
         self.run(
             filled.admit,
@@ -220,7 +223,7 @@ impl Fetching {
         .await
     }
 
-    fn held(&self, id: SnapshotId) -> Result<Held, ReadError> {
+    fn held(&self, id: SnapshotId) -> Result<HeldCacheSnapshot, ReadError> {
         let held = self.snapshots.lock().get(&id).cloned();
         held.ok_or(ReadError::CannotServe("the snapshot is closed"))
     }
@@ -228,10 +231,10 @@ impl Fetching {
     async fn run(
         &self,
         keep: Admit,
-        cache: &Cache,
+        cache: &SharedRowCache,
         read: ReadRequest,
-        (level, index): (Level, Index),
-    ) -> Result<Rows, ReadError> {
+        (level, index): (ReadLevel, Index),
+    ) -> Result<QueryRows, ReadError> {
         let query = read.query.clone();
         let losses = wal_index::losses();
         let (snapshot, answer) = cache.rows.reader().read(read, keep).await?;
@@ -242,7 +245,7 @@ impl Fetching {
         let index = index.max(snapshot.applied);
         let tables = || dialect::tables(&query);
         self.gate.leave(level, index, tables).await?;
-        Ok(Rows {
+        Ok(QueryRows {
             index,
             stream: answer.into(),
         })
@@ -251,12 +254,12 @@ impl Fetching {
     /// Opens a snapshot of all tables.
     pub(super) async fn open_snapshot(
         &self,
-        level: Level,
+        level: ReadLevel,
         incarnation: Incarnation,
         schema: SchemaVersion,
         user: Option<UserId>,
     ) -> Result<(SnapshotId, Index), ReadError> {
-        let need = Need {
+        let spec = FetchSpec {
             incarnation,
             level,
             schema,
@@ -264,16 +267,16 @@ impl Fetching {
             read: None,
             limits: &self.limits,
         };
-        let Filled {
+        let FilledCache {
             cache,
             admit,
             index,
             ..
-        } = self.bring_up(&need).await?;
+        } = self.refresh_cache(&spec).await?;
         let (id, snapshot) = cache.rows.reader().open_snapshot(user, &admit)?;
         let index = index.max(snapshot.applied);
         let opened = SnapshotId(self.runtime.random_u64());
-        let held = Held {
+        let held = HeldCacheSnapshot {
             cache,
             id,
             index,
@@ -290,46 +293,46 @@ impl Fetching {
     }
 
     /// Returns a cache with the rows that a query needs.
-    async fn bring_up(&self, need: &Need<'_>) -> Result<Filled, ReadError> {
+    async fn refresh_cache(&self, spec: &FetchSpec<'_>) -> Result<FilledCache, ReadError> {
         let began = self.runtime.now();
         for attempt in 1.. {
-            let cache = self.cache(need).await?;
+            let cache = self.cache(spec).await?;
             let mut state = match cache.state.try_lock() {
                 Ok(state) => state,
                 Err(_) => {
-                    if let Some(needed) = &need.rows {
-                        cache.queue.add(need.schema, needed);
+                    if let Some(needed) = &spec.rows {
+                        cache.queue.add(spec.schema, needed);
                     }
                     cache.state.lock().await
                 }
             };
             let was_empty = state.contents.is_empty();
-            let refreshed = self.refresh(&cache, &mut state, need, began).await?;
+            let refreshed = self.refresh(&cache, &mut state, spec, began).await?;
             let index = state.applied;
-            let is_partial = |joined: &Joined| !state.contents.has_all(joined.table);
-            let changes = need.joined().iter().any(is_partial);
+            let is_partial = |joined: &IndexedJoin| !state.contents.has_all(joined.table);
+            let changes = spec.joined().iter().any(is_partial);
             match refreshed {
                 Ok(()) => {
                     let pinned = changes
-                        .then(|| Pinned::of(&cache, need.schema))
+                        .then(|| QuerySnapshot::of(&cache, spec.schema))
                         .transpose()?;
                     let admit = match pinned {
-                        Some(_) => keep(&cache, need.schema),
-                        None => until_eviction(&cache, need.schema),
+                        Some(_) => keep(&cache, spec.schema),
+                        None => until_eviction(&cache, spec.schema),
                     };
                     drop(state);
-                    return Ok(Filled {
+                    return Ok(FilledCache {
                         cache,
                         admit,
                         pinned,
                         index,
                     });
                 }
-                Err(Useless::Full(error)) if was_empty || attempt == CACHES_MAX => {
+                Err(CacheDefect::Full(error)) if was_empty || attempt == CACHES_MAX => {
                     self.discard(&cache).await;
                     return Err(error.hint(HINT).into());
                 }
-                Err(Useless::Worn) if attempt == CACHES_MAX => {
+                Err(CacheDefect::Worn) if attempt == CACHES_MAX => {
                     let reason = "its tables change faster than they are fetched";
                     return Err(ReadError::CannotServe(reason));
                 }
@@ -340,9 +343,9 @@ impl Fetching {
     }
 
     /// Returns the current cache, or a new one without tables.
-    async fn cache(&self, need: &Need<'_>) -> Result<Arc<Cache>, ReadError> {
+    async fn cache(&self, spec: &FetchSpec<'_>) -> Result<Arc<SharedRowCache>, ReadError> {
         let mut current = self.current.lock().await;
-        let fits = |cache: &&Arc<Cache>| cache.incarnation == need.incarnation;
+        let fits = |cache: &&Arc<SharedRowCache>| cache.incarnation == spec.incarnation;
         if let Some(cache) = current.as_ref().filter(fits) {
             return Ok(cache.clone());
         }
@@ -355,15 +358,15 @@ impl Fetching {
             made.map_err(|error| StorageError::failed(error.to_string()))?;
             RowCache::create(&directory, &name, slow)
         });
-        let cache = Arc::new(Cache {
-            incarnation: need.incarnation,
+        let cache = Arc::new(SharedRowCache {
+            incarnation: spec.incarnation,
             rows: created.await.map_err(failed)?,
-            queue: Queue::default(),
+            queue: LookupQueue::default(),
             evictions: AtomicU64::new(0),
-            state: tokio::sync::Mutex::new(State {
+            state: tokio::sync::Mutex::new(RowCacheState {
                 applied: Index(0),
                 schema: None,
-                contents: Contents::default(),
+                contents: CachedTables::default(),
                 confirmed: None,
                 file: TemporaryFile::new(&self.limits),
             }),
@@ -372,7 +375,7 @@ impl Fetching {
         Ok(cache)
     }
 
-    async fn discard(&self, useless: &Arc<Cache>) {
+    async fn discard(&self, useless: &Arc<SharedRowCache>) {
         let mut current = self.current.lock().await;
         if current.as_ref().is_some_and(|it| Arc::ptr_eq(it, useless)) {
             *current = None;
@@ -383,57 +386,57 @@ impl Fetching {
     /// another query has done so since `began`.
     async fn refresh(
         &self,
-        cache: &Arc<Cache>,
-        state: &mut State,
-        need: &Need<'_>,
+        cache: &Arc<SharedRowCache>,
+        state: &mut RowCacheState,
+        spec: &FetchSpec<'_>,
         began: Instant,
-    ) -> Result<Result<(), Useless>, ReadError> {
+    ) -> Result<Result<(), CacheDefect>, ReadError> {
         for round in 0..ROUNDS_MAX {
             let known = state.schema.as_ref().map(|schema| schema.version);
-            if let Some(known) = known.filter(|known| *known > need.schema) {
+            if let Some(known) = known.filter(|known| *known > spec.schema) {
                 return Err(ReadError::Schema(known));
             }
-            let is_current = known == Some(need.schema);
-            let mut missing = state.missing(need);
+            let is_current = known == Some(spec.schema);
+            let mut missing = state.missing(spec);
             if missing.is_empty() && is_current {
-                missing = joined_rows(cache, state, need).await;
+                missing = joined_rows(cache, state, spec).await;
             }
             if state.contents.is_full() {
-                return Ok(Err(Useless::Worn));
+                return Ok(Err(CacheDefect::Worn));
             }
-            let is_new = round > 0 || state.satisfies(need.level, began);
+            let is_new = round > 0 || state.satisfies(spec.level, began);
             if missing.is_empty() && is_current && is_new {
                 return Ok(Ok(()));
             }
             if is_current {
-                cache.queue.take(need.schema, &state.contents, &mut missing);
+                cache.queue.take(spec.schema, &state.contents, &mut missing);
             }
-            if let Err(error) = self.add(cache, state, need, missing).await? {
-                return Ok(Err(Useless::Full(error)));
+            if let Err(error) = self.add(cache, state, spec, missing).await? {
+                return Ok(Err(CacheDefect::Full(error)));
             }
         }
-        Ok(Err(Useless::Worn))
+        Ok(Err(CacheDefect::Worn))
     }
 
     /// Brings the rows up to date and adds those that are missing.
     async fn add(
         &self,
-        cache: &Arc<Cache>,
-        state: &mut State,
-        need: &Need<'_>,
-        missing: Vec<Wanted>,
+        cache: &Arc<SharedRowCache>,
+        state: &mut RowCacheState,
+        spec: &FetchSpec<'_>,
+        missing: Vec<RowRequest>,
     ) -> Result<Result<(), Error>, ReadError> {
         let asked = self.runtime.now();
         let schema = state.schema.as_ref();
         let request = Fetch {
-            incarnation: need.incarnation,
-            level: need.level,
-            schema: need.schema,
+            incarnation: spec.incarnation,
+            level: spec.level,
+            schema: spec.schema,
             known: state.contents.tables(),
             partial: state.contents.partial(),
             since: state.applied,
             wanted: missing.clone(),
-            is_new: schema.is_none_or(|schema| schema.version != need.schema),
+            is_new: schema.is_none_or(|schema| schema.version != spec.schema),
         };
         let snapshot = self.fetch(request).await?;
         let applied = snapshot.applied;
@@ -441,7 +444,7 @@ impl Fetching {
         let widened = snapshot.widened.clone();
         let forgotten = snapshot.forgotten.clone();
         if !snapshot.is_unchanged()
-            && let Err(error) = self.store(cache, state, snapshot, need.limits).await?
+            && let Err(error) = self.store(cache, state, snapshot, spec.limits).await?
         {
             return Ok(Err(error));
         }
@@ -461,18 +464,20 @@ impl Fetching {
             // The query may name tables that the replica does not have.
             contents.retain(|table| schema.table(table).is_some());
         }
-        if need.level == Level::Strong {
+        if spec.level == ReadLevel::Strong {
             state.confirmed = Some(asked);
         }
         Ok(Ok(()))
     }
 
     async fn fetch(&self, request: Fetch) -> Result<FetchedSnapshot, ReadError> {
-        let asked = self.calls.ask_for_rows(FETCH_MAX, Request::Fetch(request));
+        let asked = self
+            .calls
+            .ask_for_rows(FETCH_MAX, EndpointRequest::Fetch(request));
         match asked.await.map_err(unanswered)? {
-            Answer::Fetched(Fetched::Snapshot(snapshot)) => Ok(snapshot),
-            Answer::Fetched(Fetched::Schema(version)) => Err(ReadError::Schema(version)),
-            Answer::Fetched(Fetched::CannotServe(reason)) => {
+            EndpointAnswer::Fetched(Fetched::Snapshot(snapshot)) => Ok(snapshot),
+            EndpointAnswer::Fetched(Fetched::Schema(version)) => Err(ReadError::Schema(version)),
+            EndpointAnswer::Fetched(Fetched::CannotServe(reason)) => {
                 tracing::debug!(replica = %self.calls.replica, reason, "no rows");
                 Err(ReadError::CannotServe("its process returns no rows now"))
             }
@@ -484,8 +489,8 @@ impl Fetching {
     /// the rows need too much room.
     async fn store(
         &self,
-        cache: &Arc<Cache>,
-        state: &mut State,
+        cache: &Arc<SharedRowCache>,
+        state: &mut RowCacheState,
         snapshot: FetchedSnapshot,
         limits: &Arc<Limits>,
     ) -> Result<Result<(), Error>, ReadError> {
@@ -499,7 +504,7 @@ impl Fetching {
         let mut counted = TemporaryFile::new(limits);
         let mut outdated = snapshot.outdated;
         let mut found = snapshot.found;
-        outdated.extend(snapshot.forgotten.into_iter().map(|table| Outdated {
+        outdated.extend(snapshot.forgotten.into_iter().map(|table| OutdatedRows {
             table,
             all: true,
             keys: Vec::new(),
@@ -519,22 +524,26 @@ impl Fetching {
             let fits = counted.resize(size).and_then(|()| state.file.resize(size));
             if let Err(error) = fits {
                 if let Some(id) = more {
-                    let close = self.calls.ask_within(FETCH_MAX, Request::CloseFetch(id));
+                    let close = self
+                        .calls
+                        .ask_within(FETCH_MAX, EndpointRequest::CloseFetch(id));
                     let _ = close.await;
                 }
                 return Ok(Err(error));
             }
             let Some(id) = more else { break };
-            let next = self.calls.ask_for_rows(FETCH_MAX, Request::FetchMore(id));
+            let next = self
+                .calls
+                .ask_for_rows(FETCH_MAX, EndpointRequest::FetchMore(id));
             (outdated, found) = match next.await.map_err(unanswered)? {
-                Answer::FetchedMore(next) => {
+                EndpointAnswer::FetchedMore(next) => {
                     more = more.filter(|_| next.more);
                     (Vec::new(), next.found)
                 }
                 _ => return unexpected().map_err(unanswered),
             };
         }
-        self.gate.announce(&Change {
+        self.gate.announce(&PendingChange {
             tables: &snapshot.changed.into_iter().collect(),
             schema: None,
         });
@@ -545,32 +554,32 @@ impl Fetching {
     }
 }
 
-impl Need<'_> {
-    fn joined(&self) -> &[Joined] {
+impl FetchSpec<'_> {
+    fn joined(&self) -> &[IndexedJoin] {
         self.rows.as_ref().map_or(&[], |rows| &rows.joined)
     }
 }
 
-impl State {
+impl RowCacheState {
     /// The rows that a query needs and the cache lacks, without joined ones.
-    fn missing(&self, need: &Need<'_>) -> Vec<Wanted> {
+    fn missing(&self, spec: &FetchSpec<'_>) -> Vec<RowRequest> {
         let contents = &self.contents;
-        let schema = self.schema.as_ref().filter(|it| it.version == need.schema);
-        let Some(needed) = &need.rows else {
-            let all = [Which::All { after: None }];
+        let schema = self.schema.as_ref().filter(|it| it.version == spec.schema);
+        let Some(needed) = &spec.rows else {
+            let all = [RowFilter::All { after: None }];
             let tables = schema.iter().flat_map(|schema| schema.tables.keys());
             return tables.flat_map(|id| contents.missing(*id, &all)).collect();
         };
         let is_stored = |id: TableId| schema.is_none_or(|schema| schema.table(id).is_some());
         let stored = needed.rows.iter().filter(|(id, _)| is_stored(**id));
-        let mut missing: Vec<Wanted> = stored
+        let mut missing: Vec<RowRequest> = stored
             .flat_map(|(id, rows)| contents.missing(*id, rows))
             .collect();
         if !missing.is_empty() {
             // If their tables are small, joined rows come with the others.
             let joined = needed.joined.iter();
             let joined = joined.filter(|it| is_stored(it.table) && !contents.has_some(it.table));
-            missing.extend(joined.map(|joined| Wanted {
+            missing.extend(joined.map(|joined| RowRequest {
                 table: joined.table,
                 rows: joined.with(Vec::new()),
                 or_all: true,
@@ -579,12 +588,13 @@ impl State {
         missing
     }
 
-    /// Whether the rows are new enough for a read of this level that began then.
-    fn satisfies(&self, level: Level, began: Instant) -> bool {
+    /// Whether the cached rows are fresh enough for a read of this level that began at the given
+    /// time.
+    fn satisfies(&self, level: ReadLevel, began: Instant) -> bool {
         match level {
-            Level::Strong => self.confirmed.is_some_and(|confirmed| confirmed >= began),
-            Level::Any => true,
-            Level::Quorum(index) | Level::Session(index) | Level::Evaluate(index) => {
+            ReadLevel::Strong => self.confirmed.is_some_and(|confirmed| confirmed >= began),
+            ReadLevel::Any => true,
+            ReadLevel::Quorum(index) | ReadLevel::Session(index) | ReadLevel::Evaluate(index) => {
                 self.applied >= index
             }
         }
@@ -599,7 +609,7 @@ impl FetchedSnapshot {
 }
 
 /// Keeps the rows while a query uses them. Their tables must have this schema version.
-fn keep(cache: &Arc<Cache>, schema: SchemaVersion) -> Admit {
+fn keep(cache: &Arc<SharedRowCache>, schema: SchemaVersion) -> Admit {
     let cache = cache.clone();
     Arc::new(move |snapshot| {
         let _kept = &cache;
@@ -613,7 +623,7 @@ fn keep(cache: &Arc<Cache>, schema: SchemaVersion) -> Admit {
 
 /// Like [`keep`], for a snapshot that is opened later. Until then, a request for another
 /// query may remove rows that the cache has now.
-fn until_eviction(cache: &Arc<Cache>, schema: SchemaVersion) -> Admit {
+fn until_eviction(cache: &Arc<SharedRowCache>, schema: SchemaVersion) -> Admit {
     let keep = keep(cache, schema);
     let cache = cache.clone();
     let evictions = cache.evictions.load(Ordering::SeqCst);
@@ -628,11 +638,15 @@ fn until_eviction(cache: &Arc<Cache>, schema: SchemaVersion) -> Admit {
 }
 
 /// Returns the first joined rows that the cache lacks. It must have all others.
-async fn joined_rows(cache: &Arc<Cache>, state: &State, need: &Need<'_>) -> Vec<Wanted> {
-    let Some(read) = need.read else {
+async fn joined_rows(
+    cache: &Arc<SharedRowCache>,
+    state: &RowCacheState,
+    spec: &FetchSpec<'_>,
+) -> Vec<RowRequest> {
+    let Some(read) = spec.read else {
         return Vec::new();
     };
-    for joined in need.joined() {
+    for joined in spec.joined() {
         if state.contents.has_all(joined.table) {
             continue;
         }
@@ -640,9 +654,9 @@ async fn joined_rows(cache: &Arc<Cache>, state: &State, need: &Need<'_>) -> Vec<
             query: joined.keys.clone(),
             ..read.clone()
         };
-        let rows = match keys(cache, read, need.schema).await {
+        let rows = match keys(cache, read, spec.schema).await {
             Some(keys) if keys.len() <= VALUES_MAX => joined.with(keys),
-            _ => Which::All { after: None },
+            _ => RowFilter::All { after: None },
         };
         let missing = state.contents.missing(joined.table, &[rows]);
         if !missing.is_empty() {
@@ -652,9 +666,13 @@ async fn joined_rows(cache: &Arc<Cache>, state: &State, need: &Need<'_>) -> Vec<
     Vec::new()
 }
 
-/// The rows of a query without NULLs. `None` if it fails, as the one that needs the
-/// keys will.
-async fn keys(cache: &Arc<Cache>, read: ReadRequest, schema: SchemaVersion) -> Option<Vec<Row>> {
+/// Runs a query for join keys and returns its rows without NULLs. Returns `None` on an error,
+/// which the main query then reports.
+async fn keys(
+    cache: &Arc<SharedRowCache>,
+    read: ReadRequest,
+    schema: SchemaVersion,
+) -> Option<Vec<Row>> {
     let answer = cache.rows.reader().read(read, keep(cache, schema)).await;
     let (_, answer) = answer.ok()?;
     let mut keys = match answer {
@@ -672,10 +690,10 @@ async fn keys(cache: &Arc<Cache>, read: ReadRequest, schema: SchemaVersion) -> O
 }
 
 /// The rows that a query needs of the tables that the replica has.
-fn stored_rows(read: &ReadRequest) -> Needed {
+fn stored_rows(read: &ReadRequest) -> Pushdown {
     let overlay = read.overlay.as_ref();
     let is_hidden = |id: TableId| overlay.and_then(|it| it.table(id)) == Some(true);
-    let mut needed = needs(&read.query, &read.parameters, &read.context);
+    let mut needed = required_rows(&read.query, &read.parameters, &read.context);
     needed.rows.retain(|id, _| !is_hidden(*id));
     needed.joined.retain(|joined| !is_hidden(joined.table));
     needed

@@ -13,21 +13,21 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use pyql_base::runtime::Runtime;
-use pyql_executor::connections::Snapshot;
+use pyql_executor::connections::SnapshotPosition;
 use pyql_executor::read::{Admit, ReadFailure};
 use pyql_sqlite::StorageError;
-use pyql_sqlite::writer::Change;
+use pyql_sqlite::writer::PendingChange;
 use pyql_types::id::{Incarnation, Index, SchemaVersion, TableId, Term};
 
 use crate::shared_index::SharedIndex;
-use crate::{Apply, Attempt, Fault, Grant, Level, ReadNow, Stamp};
+use crate::{Apply, DeliveryAttempt, Fault, LeaseGrant, ReadLevel, ReadNow, Stamp};
 
 /// The maximum time that a read waits for the applied index. After that, another
 /// replica is asked.
 const READ_WAIT: Duration = Duration::from_secs(1);
 
-/// The same for the stable index. A slow replica may lag by two deliveries before it is
-/// taken out, and a read that began again would wait for later ones.
+/// The maximum time that a read waits for the stable index. A slow replica may lag by two
+/// deliveries before it is taken out of sync, and a restarted read would wait for later ones.
 const STABLE_WAIT: Duration = Duration::from_secs(4);
 
 /// The interval at which long work checks whether its leader was replaced.
@@ -42,7 +42,7 @@ pub(super) struct Gate {
     lease_until: AtomicU64,
     /// Whether a read has needed the lease since [`Gate::take_unread`].
     is_read: AtomicBool,
-    /// How far the leader had applied the log when it granted the last lease.
+    /// The leader's applied index when it granted the last lease.
     log_at_grant: AtomicU64,
     /// Grants that were requested up to this time are no longer valid.
     revoked: Mutex<Stamp>,
@@ -51,12 +51,11 @@ pub(super) struct Gate {
     durable: AtomicU64,
     /// A counter that grows while the writer's database is working.
     work: Arc<AtomicU64>,
-    /// Whether the writer is moving its write-ahead log into the file, which
-    /// does not increase `work`.
+    /// Whether the writer is running a checkpoint, which does not increase `work`.
     moving_log: AtomicBool,
-    changes: RwLock<Changes>,
+    changes: RwLock<LastChanges>,
     /// The latest delivery that has reached this incarnation.
-    latest: Mutex<Option<(Term, Attempt)>>,
+    latest: Mutex<Option<(Term, DeliveryAttempt)>>,
     /// The highest term of a leader that has called, in any incarnation.
     term: AtomicU64,
 }
@@ -64,9 +63,9 @@ pub(super) struct Gate {
 /// The index of the last change of each table, stored before the change becomes
 /// visible.
 #[derive(Default)]
-struct Changes {
+struct LastChanges {
     /// The value for tables that are not in `tables`.
-    floor: Index,
+    baseline: Index,
     tables: HashMap<TableId, Index>,
 }
 
@@ -128,7 +127,7 @@ impl Gate {
         done
     }
 
-    /// Notes a call of a leader. Fails if that of a later term has called.
+    /// Records the term of a calling leader. Fails if a leader of a later term has called.
     pub(super) fn admit_term(&self, term: Term) -> Result<(), Fault> {
         // Every read comes here, so the common case must not write to shared memory.
         if self.term.load(Ordering::Acquire) < term.0 {
@@ -137,8 +136,8 @@ impl Gate {
         self.check_term(Some(term))
     }
 
-    /// Fails if a later leader has called since the one that has asked for some work. Work
-    /// without a term is never refused.
+    /// Fails if a leader with a term later than `term` has called. Work without a term is never
+    /// refused.
     pub(super) fn check_term(&self, term: Option<Term>) -> Result<(), Fault> {
         let highest = Term(self.term.load(Ordering::Acquire));
         if term.is_some_and(|term| term < highest) {
@@ -157,7 +156,7 @@ impl Gate {
         }
     }
 
-    /// Notes a delivery that is about to be applied. Fails if a later one came first.
+    /// Records a delivery that is about to be applied. Fails if a later attempt came first.
     pub(super) fn check_attempt(&self, request: &Apply) -> Result<(), Fault> {
         #[cfg(any(test, feature = "testing"))]
         if pyql_base::runtime::Rule::Attempt.is_off() {
@@ -187,17 +186,17 @@ impl Gate {
         *self.latest.lock() = None;
         self.applied.set(applied);
         self.stable.set(Index(0));
-        *self.changes.write() = Changes {
-            floor: applied,
-            ..Changes::default()
+        *self.changes.write() = LastChanges {
+            baseline: applied,
+            ..LastChanges::default()
         };
     }
 
     /// Stores the indexes of changes that are about to be committed.
-    pub(super) fn announce(&self, change: &Change<'_>) {
+    pub(super) fn announce(&self, change: &PendingChange<'_>) {
         let mut changes = self.changes.write();
         if let Some(index) = change.schema {
-            changes.floor = index;
+            changes.baseline = index;
             changes.tables.clear();
         }
         changes.tables.extend(change.tables);
@@ -213,10 +212,10 @@ impl Gate {
     }
 
     /// Accepts a lease that was granted to this incarnation.
-    pub(super) fn take_grant(&self, grant: &Grant, applied: Index) {
+    pub(super) fn take_grant(&self, grant: &LeaseGrant, applied: Index) {
         let for_time = u64::try_from(grant.for_time.as_nanos()).unwrap_or(0);
         // A stamp in the future is not from this process.
-        if applied < grant.opening || grant.asked > self.now() {
+        if applied < grant.fencing_index || grant.asked > self.now() {
             return;
         }
         let until = grant.asked.0.saturating_add(for_time);
@@ -286,14 +285,16 @@ impl Gate {
     /// entries that a read of this level needs.
     pub(super) async fn enter(
         &self,
-        level: Level,
+        level: ReadLevel,
         incarnation: Incarnation,
     ) -> Result<(), ReadFailure> {
         self.check_incarnation(incarnation)?;
         let wanted = match level {
-            Level::Strong => return self.check_lease(),
-            Level::Any => return Ok(()),
-            Level::Quorum(index) | Level::Session(index) | Level::Evaluate(index) => index,
+            ReadLevel::Strong => return self.check_lease(),
+            ReadLevel::Any => return Ok(()),
+            ReadLevel::Quorum(index) | ReadLevel::Session(index) | ReadLevel::Evaluate(index) => {
+                index
+            }
         };
         if self.applied() >= wanted {
             return Ok(());
@@ -311,14 +312,14 @@ impl Gate {
     /// because it was checked when the snapshot was opened.
     pub(super) fn admit(
         self: &Arc<Gate>,
-        level: Level,
+        level: ReadLevel,
         incarnation: Incarnation,
         schema: SchemaVersion,
         held: bool,
     ) -> Admit {
         let gate = Arc::clone(self);
         let applied_before = self.applied();
-        Arc::new(move |snapshot: Snapshot| {
+        Arc::new(move |snapshot: SnapshotPosition| {
             gate.check_incarnation(incarnation)?;
             if !held && snapshot.applied < applied_before {
                 gate.begin_incarnation(snapshot.applied);
@@ -328,7 +329,7 @@ impl Gate {
                 return Err(ReadFailure::Schema(snapshot.schema));
             }
             match level {
-                Level::Strong if !held => gate.check_lease(),
+                ReadLevel::Strong if !held => gate.check_lease(),
                 _ => Ok(()),
             }
         })
@@ -339,15 +340,17 @@ impl Gate {
     pub(super) fn admits_now(
         &self,
         request: &ReadNow<'_>,
-        snapshot: Snapshot,
+        snapshot: SnapshotPosition,
         applied_before: Index,
         tables: impl FnOnce() -> Vec<TableId>,
     ) -> bool {
         let fresh = match request.level {
-            Level::Strong => self.check_lease().is_ok() && self.is_stable(snapshot.applied, tables),
-            Level::Session(seen) => snapshot.applied >= seen,
-            Level::Any => true,
-            Level::Quorum(_) | Level::Evaluate(_) => false,
+            ReadLevel::Strong => {
+                self.check_lease().is_ok() && self.is_stable(snapshot.applied, tables)
+            }
+            ReadLevel::Session(seen) => snapshot.applied >= seen,
+            ReadLevel::Any => true,
+            ReadLevel::Quorum(_) | ReadLevel::Evaluate(_) => false,
         };
         fresh
             && snapshot.schema == request.schema
@@ -366,11 +369,11 @@ impl Gate {
     /// replicas have applied the changes that they contain.
     pub(super) async fn leave(
         &self,
-        level: Level,
+        level: ReadLevel,
         index: Index,
         tables: impl FnOnce() -> Vec<TableId>,
     ) -> Result<(), ReadFailure> {
-        let waits = matches!(level, Level::Strong | Level::Quorum(_));
+        let waits = matches!(level, ReadLevel::Strong | ReadLevel::Quorum(_));
         if !waits || self.stable.get() >= index {
             return Ok(());
         }
@@ -402,7 +405,7 @@ impl Gate {
     /// can contain.
     fn last_change(&self, index: Index, tables: &[TableId]) -> Index {
         let changes = self.changes.read();
-        let last = |table| *changes.tables.get(table).unwrap_or(&changes.floor);
+        let last = |table| *changes.tables.get(table).unwrap_or(&changes.baseline);
         let changed = tables.iter().map(last).max().unwrap_or(Index(0));
         // Later changes are not in the snapshot.
         changed.min(index)

@@ -6,7 +6,9 @@
 //!
 //! An endpoint never decides the order of writes, nor whether its replica is in sync.
 
+pub mod agent;
 pub mod answer;
+pub mod apply_batch;
 mod calls;
 pub mod channel;
 pub mod directory;
@@ -14,17 +16,15 @@ pub mod embedded;
 pub mod fenced;
 mod fetching;
 mod gate;
-mod kept;
-pub mod line;
 pub mod message;
 mod point_reads;
-pub mod portion;
-pub mod program;
 mod reads;
 pub mod remote;
 pub mod running;
+mod saved_rows;
 mod server;
 pub mod shared_index;
+pub mod transport;
 pub mod user_database;
 
 use std::sync::Arc;
@@ -34,18 +34,18 @@ use std::time::Duration;
 use async_trait::async_trait;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::schema::Schema;
-use pyql_catalog::{Counters, EngineKind, Program};
-use pyql_executor::sizes::Size;
+use pyql_catalog::{Agent, EngineKind, SequenceValues};
+use pyql_executor::sizes::SizeEstimate;
 use pyql_expression::context::Context;
 use pyql_expression::monitor::Stored;
 use pyql_expression::query::Query;
 use pyql_log::command::{Batch, SchemaEntry};
-use pyql_types::difference::{Difference, Written};
+use pyql_types::chunk::ChunkReader;
+use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::id::{
     ClusterId, Incarnation, Index, NodeId, SchemaVersion, TableId, Term, TransactionId, UserId,
 };
 pub use pyql_types::overlay::{Overlay, OverlayRow, OverlayTable};
-use pyql_types::piece::Pieces;
 use pyql_types::write::Outcome;
 use pyql_types::{Row, Value};
 use serde::{Deserialize, Serialize};
@@ -57,14 +57,14 @@ const NO_QUERIES: ReadError = ReadError::CannotServe("it answers no queries");
 /// One replica of a data cluster, local or remote.
 #[async_trait]
 pub trait Endpoint: Send + Sync {
-    /// Notes that the leader of a term calls. Fails if that of a later term has called before.
-    /// Only the process that has the replica can tell.
+    /// Records the term of a calling leader. Fails if a leader of a later term has called before.
+    /// Only the process that hosts the replica can check this.
     fn admit(&self, _term: Term) -> Result<(), Fault> {
         Ok(())
     }
 
     /// The position of the replica in the log, read from its own database.
-    async fn position(&self) -> Result<Position, Fault>;
+    async fn position(&self) -> Result<ReplicaPosition, Fault>;
 
     /// Succeeds if the replica responds, even while it applies a delivery.
     async fn alive(&self) -> Result<(), Fault> {
@@ -72,35 +72,35 @@ pub trait Endpoint: Send + Sync {
     }
 
     /// Applies entries in order, as described at [`Apply`].
-    async fn apply(&self, request: Apply) -> Result<Applied, Fault>;
+    async fn apply(&self, request: Apply) -> Result<ApplyResult, Fault>;
 
     /// Announces entries that will probably be committed. The replica may
     /// execute them in advance, so that an [`Endpoint::apply`] that begins with
     /// them has little left to do. Until then they have no visible effect, and
     /// any other request may discard them.
-    fn prepare(&self, _request: Apply) {}
+    fn speculate(&self, _request: Apply) {}
 
     /// Reports that every in-sync replica has applied the log up to this index, so
     /// that reads do not have to wait for the next delivery.
     fn stable_at(&self, _stable: Index) {}
 
-    /// Its incarnation, if it is in this process.
+    /// Returns the replica's incarnation, if it is in this process.
     fn incarnation(&self) -> Option<Incarnation> {
         None
     }
 
-    /// How far the leader had applied the log when it granted the last lease.
+    /// Returns the leader's applied index when it granted the last lease.
     fn log_at_grant(&self) -> Index {
         Index(0)
     }
 
-    /// How it answers queries.
-    fn queries(&self) -> Queries {
-        Queries::Refuse
+    /// Returns how the endpoint answers queries.
+    fn queries(&self) -> QueryMode {
+        QueryMode::Refuse
     }
 
     /// Runs a query on one snapshot and streams its rows.
-    async fn read(&self, _request: Read) -> Result<Rows, ReadError> {
+    async fn read(&self, _request: Read) -> Result<QueryRows, ReadError> {
         Err(NO_QUERIES)
     }
 
@@ -115,7 +115,7 @@ pub trait Endpoint: Send + Sync {
     /// `user`.
     async fn open_snapshot(
         &self,
-        _level: Level,
+        _level: ReadLevel,
         _incarnation: Incarnation,
         _schema: SchemaVersion,
         _user: Option<UserId>,
@@ -126,44 +126,48 @@ pub trait Endpoint: Send + Sync {
     async fn close_snapshot(&self, _snapshot: SnapshotId) {}
 
     /// Writes a copy of the whole replica at its applied index, which another
-    /// replica of the same engine can load. Progress is reported in `told`.
-    async fn copy_out(&self, told: Arc<Copied>) -> Result<CopySource, Fault>;
+    /// replica of the same engine can load. Progress is reported in `copy_progress`.
+    async fn copy_out(&self, copy_progress: Arc<CopyProgress>) -> Result<CopySource, Fault>;
 
     /// Replaces the database with a copy and begins a new incarnation. If its rows
-    /// are loaded one by one, their number is reported in `told`.
-    async fn copy_in(&self, source: CopySource, told: Arc<Copied>) -> Result<Position, Fault>;
+    /// are loaded one by one, their number is reported in `copy_progress`.
+    async fn copy_in(
+        &self,
+        source: CopySource,
+        copy_progress: Arc<CopyProgress>,
+    ) -> Result<ReplicaPosition, Fault>;
 
     /// Restores a file that was deleted while it was in use, from the connection
     /// that still has it open. The incarnation changes.
-    async fn restore_deleted(&self) -> Result<Position, Fault> {
+    async fn restore_deleted(&self) -> Result<ReplicaPosition, Fault> {
         Err(Fault::Failed("nothing is left of the file".to_owned()))
     }
 
     /// Ends a replica that was removed from the data cluster and leaves its tables to
     /// the owner of the database, with the positions of the sequences as far as they are
     /// known. Nodes remove their own replicas themselves.
-    async fn release(&self, _: Counters) {}
+    async fn release(&self, _: SequenceValues) {}
 
-    /// Uses another address of the process that serves it.
-    fn moved_to(&self, _: &Program) {}
+    /// Switches to a new address of the replica's agent.
+    fn moved_to(&self, _: &Agent) {}
 
-    /// Looks whether that process must be called through one of these nodes.
+    /// Checks whether the replica's agent must be called indirectly, through one of these nodes.
     async fn choose_route(&self, _: &[NodeId]) {}
 
-    /// The location of its database, for messages to operators.
-    fn place(&self) -> String {
+    /// The location of the replica's database, for messages to operators.
+    fn location(&self) -> String {
         String::new()
     }
 
     /// Compares the rows with those of a copy that is to replace them. Stores
     /// the rows that differ although no recent log entry wrote them, and
     /// returns their number.
-    async fn keep_differences(&self, _: &CopySource, _: Written) -> Result<u64, Fault> {
+    async fn save_differences(&self, _: &CopySource, _: ChangedKeys) -> Result<u64, Fault> {
         Ok(0)
     }
 
-    /// The rows stored by [`Endpoint::keep_differences`].
-    fn kept(&self) -> Vec<Difference> {
+    /// The rows stored by [`Endpoint::save_differences`].
+    fn saved_rows(&self) -> Vec<Difference> {
         Vec::new()
     }
 
@@ -173,15 +177,16 @@ pub trait Endpoint: Send + Sync {
         0
     }
 
-    /// Measures a table or index on the calling thread. `None` unless the replica is in this process.
-    fn measure(&self, _: &Schema, _: Stored) -> Option<Result<Size>> {
+    /// Measures a table or index on the calling thread. `None` unless the replica is in this
+    /// process.
+    fn measure(&self, _: &Schema, _: Stored) -> Option<Result<SizeEstimate>> {
         None
     }
 
     /// Renews the lease while a delivery is being applied, and returns the
     /// request for the next one. A replica that is applying a long delivery
     /// still has every acknowledged write, so it may continue to answer reads.
-    async fn renew(&self, _grant: Option<Grant>) -> Result<Stamp, Fault> {
+    async fn renew(&self, _grant: Option<LeaseGrant>) -> Result<Stamp, Fault> {
         Err(Fault::Failed("renewing a lease is not offered".to_owned()))
     }
 
@@ -190,7 +195,7 @@ pub trait Endpoint: Send + Sync {
         Err(Fault::Failed("revoking a lease is not offered".to_owned()))
     }
 
-    /// What kind of database it is.
+    /// Returns the kind of database behind the endpoint.
     fn engine(&self) -> EngineKind;
 
     /// The text of a query in the language of the engine.
@@ -217,30 +222,30 @@ pub trait Endpoint: Send + Sync {
 
 /// How an endpoint answers queries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Queries {
-    /// They run in the replica's file.
+pub enum QueryMode {
+    /// Queries run in the replica's file.
     Run,
-    /// The rows that they read are fetched first. It is used while no replica that
-    /// is in sync can run them, and by sessions that have chosen it.
+    /// The rows that a query reads are fetched first. Such a replica is used while no in-sync
+    /// replica can run queries, and by sessions that have chosen it.
     FetchRows,
-    /// They run on its own node, for the clients of that node. For sessions that have
-    /// chosen it, the rows are fetched.
+    /// Queries run on the replica's own node, for that node's clients. For other sessions that
+    /// have chosen the replica, the rows are fetched.
     OnItsNode,
-    /// It only takes part in writes.
+    /// The replica only takes part in writes.
     Refuse,
 }
 
 /// The position of a replica in the log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Position {
+pub struct ReplicaPosition {
     pub incarnation: Incarnation,
     pub applied: Index,
-    /// The index up to which its data survive a power loss.
+    /// The index up to which the replica's data survive a power loss.
     pub durable: Index,
     /// A hash over the outcomes of all applied entries, which is equal on all
     /// correct replicas at the same index.
-    pub chain: u128,
-    /// The highest term of a leader that delivered to it.
+    pub checksum: u128,
+    /// The highest term of a leader that has delivered to the replica.
     pub term: Term,
     pub schema: SchemaVersion,
 }
@@ -257,19 +262,20 @@ pub struct Apply {
     /// of other data clusters and entries without rows.
     pub upto: Index,
     pub entries: Vec<Delivery>,
-    pub grant: Option<Grant>,
+    pub grant: Option<LeaseGrant>,
     /// Every in-sync replica has applied the log up to this index.
     pub stable: Index,
-    /// `None` if the entries are only prepared, or were applied before.
-    pub attempt: Option<Attempt>,
+    /// `None` if the entries are only speculatively applied, or were applied before.
+    pub attempt: Option<DeliveryAttempt>,
 }
 
-/// Orders the deliveries of a term. A replica refuses one that was overtaken by a later one:
-/// if that has failed, the leader may have voided a transaction of both.
+/// Orders the deliveries of a term. A replica refuses a delivery that a later one has overtaken:
+/// if the later one failed, the leader may have skipped a transaction that both contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Attempt {
-    /// A leader that starts again may continue its term, under a new opening.
-    pub opening: Index,
+pub struct DeliveryAttempt {
+    /// The index of the leader's fencing entry. A leader that restarts may continue its term under
+    /// a new one.
+    pub fencing_index: Index,
     pub number: u64,
 }
 
@@ -277,9 +283,9 @@ impl Apply {
     /// Whether this delivery begins with the entries of `other` and comes from
     /// the same leader to the same incarnation.
     pub fn begins_with(&self, other: &Apply) -> bool {
-        let place = |apply: &Apply| (apply.cluster, apply.term, apply.incarnation, apply.after);
+        let origin = |apply: &Apply| (apply.cluster, apply.term, apply.incarnation, apply.after);
         let mut pairs = self.entries.iter().zip(&other.entries);
-        place(self) == place(other)
+        origin(self) == origin(other)
             && self.upto >= other.upto
             && self.entries.len() >= other.entries.len()
             && pairs.all(|(own, other)| own.is_same(other))
@@ -309,7 +315,8 @@ impl Delivery {
 pub struct Delivery {
     pub index: Index,
     pub content: DeliveryContent,
-    /// Transactions of this entry to skip: repeated and voided ones.
+    /// The transactions of this entry that must not be applied: duplicates, and those that the log
+    /// marks as skipped.
     pub skip: Vec<TransactionId>,
     /// Whether this is a schema change that was reverted. It then only
     /// increases the schema version, by two.
@@ -319,27 +326,27 @@ pub struct Delivery {
 #[derive(Clone)]
 pub enum DeliveryContent {
     Batch(Arc<Batch>),
-    /// One large transaction: its pieces, then the writes of the batch.
-    Pieced(Arc<Batch>, Arc<dyn Pieces>),
+    /// One large transaction: its chunks, then the writes of the batch.
+    Chunked(Arc<Batch>, Arc<dyn ChunkReader>),
     Schema(Arc<SchemaEntry>),
-    /// A schema change with many rows: the pieces come before its writes.
-    PiecedSchema(Arc<SchemaEntry>, Arc<dyn Pieces>),
+    /// A schema change with many rows: the chunks come before its writes.
+    ChunkedSchema(Arc<SchemaEntry>, Arc<dyn ChunkReader>),
 }
 
 /// A lease: the replica may answer strong reads for `for_time` after the time
 /// `asked` of its own clock.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Grant {
+pub struct LeaseGrant {
     /// The stamp of the replica's request.
     pub asked: Stamp,
     pub for_time: Duration,
     /// The index of the entry with which the leader that grants the lease
     /// began. The replica must have applied it.
-    pub opening: Index,
-    /// How far the leader had applied the log. The replica's node must have applied
-    /// as much to answer its clients, so that it knows the users and their rights.
+    pub fencing_index: Index,
+    /// The leader's applied index. The replica's node must have applied as much to answer its
+    /// clients, so that it knows the users and their privileges.
     pub log: Index,
-    /// The incarnation that may use it.
+    /// The incarnation that may use the lease.
     pub incarnation: Incarnation,
 }
 
@@ -350,13 +357,13 @@ pub struct Stamp(pub u64);
 
 /// The result of a delivery.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Applied {
-    pub position: Position,
+pub struct ApplyResult {
+    pub position: ReplicaPosition,
     /// The outcomes of the applied transactions, in order.
     pub outcomes: Vec<Outcome>,
     /// The request for the next lease.
     pub asks: Stamp,
-    /// Whether no strong read has needed its lease since the last delivery.
+    /// Whether no strong read has needed the replica's lease since the last delivery.
     pub is_unread: bool,
 }
 
@@ -365,7 +372,7 @@ pub struct Applied {
 #[derive(Clone, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum Fault {
     #[error("the replica stands at {0:?}, not where the delivery starts")]
-    WrongPosition(Box<Position>),
+    WrongPosition(Box<ReplicaPosition>),
     #[error("the replica has a new incarnation")]
     Incarnation(Incarnation),
     #[error("the leader of a later term has called it")]
@@ -377,13 +384,13 @@ pub enum Fault {
     /// Nothing is known of the replica until it can be reached again.
     #[error("it does not answer: {0}")]
     Unreachable(String),
-    /// The program at this address accepts only the key of another group of nodes.
+    /// The agent at this address accepts only the key of another group of nodes.
     #[error("it does not answer: {0}: it is paired with another group of nodes")]
     PairedElsewhere(String),
     /// The leader has stopped waiting for a delivery, and does not repeat it.
     #[error("the database failed: {0}")]
     Abandoned(String),
-    /// Another program holds a lock, which this schema change needs, or other work.
+    /// Another program holds a lock that this schema change, or other work, needs.
     #[error("{message}")]
     Locked {
         message: String,
@@ -407,7 +414,7 @@ impl Fault {
 
 /// The consistency level of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Level {
+pub enum ReadLevel {
     /// Needs a lease. Rows are returned when the stable index covers them.
     Strong,
     /// Needs no lease, because the caller has confirmed its leadership itself.
@@ -427,7 +434,7 @@ pub enum Level {
 #[derive(Clone)]
 pub struct Read {
     pub incarnation: Incarnation,
-    pub level: Level,
+    pub level: ReadLevel,
     pub schema: SchemaVersion,
     pub query: Arc<Query>,
     pub parameters: Arc<[Value]>,
@@ -441,7 +448,7 @@ pub struct Read {
 /// A query on the newest snapshot that must be answered without waiting.
 pub struct ReadNow<'a> {
     pub incarnation: Incarnation,
-    pub level: Level,
+    pub level: ReadLevel,
     pub schema: SchemaVersion,
     pub query: &'a Arc<Query>,
     pub parameters: &'a [Value],
@@ -453,7 +460,7 @@ pub struct ReadNow<'a> {
 pub struct SnapshotId(pub u64);
 
 /// The rows of a query and the index of the snapshot from which they come.
-pub struct Rows {
+pub struct QueryRows {
     pub index: Index,
     pub stream: RowStream,
 }
@@ -488,7 +495,7 @@ pub enum ReadError {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HashRequest {
     pub incarnation: Incarnation,
-    pub subject: Subject,
+    pub subject: HashSubject,
     /// Hashing starts after the row with this key, in key order. `None` starts
     /// at the first row.
     pub after: Option<Row>,
@@ -506,7 +513,7 @@ pub struct HashRequest {
 
 /// The data to hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Subject {
+pub enum HashSubject {
     /// The rows of a table, and the entries of its indexes for them.
     Table(TableId),
     /// The stored outcomes of transactions, which are returned when an entry is
@@ -526,12 +533,12 @@ pub struct TableHash {
 
 /// The progress of a copy, for status displays.
 #[derive(Debug, Default)]
-pub struct Copied {
+pub struct CopyProgress {
     pub rows: AtomicU64,
     pub of_rows: AtomicU64,
 }
 
-impl Copied {
+impl CopyProgress {
     /// The number of rows that are done, and of all rows.
     pub fn get(&self) -> (u64, u64) {
         (
@@ -551,7 +558,7 @@ impl Copied {
 #[derive(Clone, Debug)]
 pub struct CopySource {
     pub index: Index,
-    pub chain: u128,
+    pub checksum: u128,
     pub schema: Arc<Schema>,
     pub path: std::path::PathBuf,
     /// The term of the leader that wants it installed. It is checked again during the work.

@@ -2,7 +2,7 @@
 //!
 //! A delivery to a replica on another node names only the indexes of the log
 //! entries that concern it. Its node reads the entries from its own log. The
-//! program beside a database has no log and receives their content. Calls and
+//! agent beside a database has no log and receives their content. Calls and
 //! answers are encoded in MessagePack with named fields, so that fields can be
 //! added.
 
@@ -12,12 +12,12 @@ use std::sync::Arc;
 use pyql_base::msgpack;
 use pyql_catalog::group::{Format, Version};
 use pyql_catalog::schema::Schema;
-use pyql_catalog::{Counters, EngineKind};
+use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_log::command::{Batch, SchemaEntry};
 use pyql_types::Row;
-use pyql_types::difference::{Difference, Written};
+use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::digest::Digest;
-use pyql_types::fetch::{Found, Outdated, Wanted};
+use pyql_types::fetch::{FetchedRows, OutdatedRows, RowRequest};
 use pyql_types::id::{
     ClusterId, Incarnation, Index, ReplicaId, SchemaVersion, TableId, Term, TransactionId,
 };
@@ -26,11 +26,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Applied, Apply, Attempt, Delivery, Fault, Grant, HashRequest, Level, Position, SnapshotId,
-    Stamp, TableHash,
+    Apply, ApplyResult, Delivery, DeliveryAttempt, Fault, HashRequest, LeaseGrant, ReadLevel,
+    ReplicaPosition, SnapshotId, Stamp, TableHash,
 };
 
-/// The path of the calls in the HTTP interfaces between nodes and of the program
+/// The path of the calls in the HTTP interfaces between nodes and of the agent
 /// beside a database.
 pub const PATH: &str = "/replica";
 
@@ -44,7 +44,7 @@ pub fn is_supported_format(value: Option<&HeaderValue>) -> bool {
     number.is_some_and(|number| Format(number) >= Format::OLDEST)
 }
 
-/// The header with the public key that pairs a program: it accepts no other from then on.
+/// The header with the public key that pairs an agent. The agent accepts no other key afterwards.
 pub const PAIRING_KEY: &str = "pyql-pairing-key";
 
 /// The size in bytes of the parts in which a copy is sent.
@@ -52,13 +52,13 @@ pub const PART_BYTES: usize = 1 << 20;
 
 /// A call to one replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Call {
+pub struct EndpointCall {
     pub cluster: ClusterId,
     pub replica: ReplicaId,
-    /// The uuid of the database that a program must serve, if it is known.
+    /// The uuid of the database that an agent must serve, if it is known.
     pub database: Option<uuid::Uuid>,
-    pub request: Request,
-    /// Set if the leader may ask for its [`Request::Progress`].
+    pub request: EndpointRequest,
+    /// Set if the leader may ask for its [`EndpointRequest::Progress`].
     pub id: Option<CallId>,
     /// The term of the leader. `None` for a database that is no replica of the caller's group.
     pub term: Option<Term>,
@@ -69,24 +69,24 @@ pub struct Call {
 pub struct CallId(pub u64);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Request {
+pub enum EndpointRequest {
     Position,
     Alive,
-    Apply(Order),
-    /// Like [`Request::Apply`], with the content of each entry.
-    Deliver(Order, Vec<Content>),
+    Apply(DeliveryHeader),
+    /// Like [`EndpointRequest::Apply`], with the content of each entry.
+    Deliver(DeliveryHeader, Vec<EntryContent>),
     /// Stores a part of a large transaction before the delivery that needs it.
-    StorePiece(PieceOf),
+    StoreChunk(EntryChunk),
     /// Ends the replica: its tables belong to the database's owner again. Their
     /// sequences continue at these positions.
-    Release(Counters),
+    Release(SequenceValues),
     /// Describes the database, also if it is no replica yet.
     Describe,
-    /// Names the place to which other programs are sent when the database refuses their writes.
+    /// Names the location to which other programs are sent when the database refuses their writes.
     WriteTo(String),
-    /// Concerns the tables that the database brings, as opened under this id.
-    Seed(SeedId, SeedRequest),
-    Renew(Option<Grant>),
+    /// A step of the import that was opened under this id.
+    Import(ImportId, ImportRequest),
+    Renew(Option<LeaseGrant>),
     Revoke,
     Check,
     Hash(HashRequest),
@@ -94,13 +94,13 @@ pub enum Request {
     Fetch(Fetch),
     /// Reads the next rows of a snapshot from which not all were returned.
     FetchMore(SnapshotId),
-    /// Ends such a snapshot.
+    /// Closes a snapshot that [`EndpointRequest::Fetch`] left open.
     CloseFetch(SnapshotId),
-    Kept,
+    SavedRows,
     RestoreDeleted,
     /// Makes a copy of the replica, which the leader then reads in parts.
     CopyOut(CopyId),
-    /// Asks whether a call runs, and how far it has made or loaded a copy.
+    /// Asks whether a call is still running, and for the progress of its copy.
     Progress(CallId),
     /// Reads a part of a copy.
     ReadCopy {
@@ -115,17 +115,19 @@ pub enum Request {
         bytes: Vec<u8>,
     },
     DropCopy(CopyId),
-    KeepDifferences(CopyHead, Written),
+    KeepDifferences(CopyHead, ChangedKeys),
     CopyIn(CopyHead),
 }
 
-impl Request {
-    /// Whether a short request may need the processor for long.
+impl EndpointRequest {
+    /// Whether the request may need much processor time although its encoding is short.
     pub fn is_long(&self) -> bool {
         match self {
-            Request::Deliver(_, contents) => contents.iter().any(Content::has_pieces),
-            Request::CopyIn(_) | Request::CopyOut(_) | Request::KeepDifferences(..) => true,
-            Request::Hash(_) => true,
+            EndpointRequest::Deliver(_, contents) => contents.iter().any(EntryContent::has_chunks),
+            EndpointRequest::CopyIn(_)
+            | EndpointRequest::CopyOut(_)
+            | EndpointRequest::KeepDifferences(..) => true,
+            EndpointRequest::Hash(_) => true,
             _ => false,
         }
     }
@@ -140,26 +142,26 @@ pub struct CopyId(pub u64);
 pub struct CopyHead {
     pub copy: CopyId,
     pub index: Index,
-    pub chain: u128,
+    pub checksum: u128,
     pub schema: Arc<Schema>,
-    /// Its size in bytes.
+    /// The size of the copy in bytes.
     pub length: u64,
 }
 
 /// A delivery without the content of its entries; see [`super::Apply`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Order {
+pub struct DeliveryHeader {
     pub term: Term,
     pub incarnation: Incarnation,
     pub after: Index,
     pub upto: Index,
     pub entries: Vec<OrderedEntry>,
-    pub grant: Option<Grant>,
+    pub grant: Option<LeaseGrant>,
     pub stable: Index,
-    pub attempt: Option<Attempt>,
+    pub attempt: Option<DeliveryAttempt>,
 }
 
-impl Order {
+impl DeliveryHeader {
     /// The delivery with the content of its entries.
     pub fn with_content(self, cluster: ClusterId, entries: Vec<Delivery>) -> Apply {
         Apply {
@@ -185,30 +187,30 @@ pub struct OrderedEntry {
 
 /// The content of a log entry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Content {
+pub enum EntryContent {
     Batch(Arc<Batch>),
     Schema(Arc<SchemaEntry>),
 }
 
-impl Content {
+impl EntryContent {
     /// Whether it completes a large transaction.
-    fn has_pieces(&self) -> bool {
+    fn has_chunks(&self) -> bool {
         match self {
-            Content::Batch(batch) => batch.pieces.is_some(),
-            Content::Schema(change) => change.pieces.is_some(),
+            EntryContent::Batch(batch) => batch.chunks.is_some(),
+            EntryContent::Schema(change) => change.chunks.is_some(),
         }
     }
 }
 
-/// A piece of the transaction of an entry.
+/// A chunk of the transaction of an entry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct PieceOf {
+pub struct EntryChunk {
     pub entry: Index,
-    /// Its place among the pieces of the entry, from 0.
-    pub place: u64,
-    /// The number of its changes.
+    /// The position of the chunk among those of the entry, from 0.
+    pub position: u64,
+    /// The number of changes in the chunk.
     pub changes: u64,
-    /// The changes as encoded by `types::piece`.
+    /// The changes as encoded by `types::chunk`.
     #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
 }
@@ -217,15 +219,15 @@ pub struct PieceOf {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Fetch {
     pub incarnation: Incarnation,
-    pub level: Level,
+    pub level: ReadLevel,
     pub schema: SchemaVersion,
     /// The tables of which the caller has rows, and the index at which these were
     /// valid.
     pub known: Vec<TableId>,
-    /// Those of these tables of which the caller has only some rows.
+    /// The subset of `known` of which the caller has only some rows.
     pub partial: Vec<TableId>,
     pub since: Index,
-    pub wanted: Vec<Wanted>,
+    pub wanted: Vec<RowRequest>,
     /// Whether the caller needs the schema.
     pub is_new: bool,
 }
@@ -249,11 +251,11 @@ pub struct FetchedSnapshot {
     pub changed: Vec<(TableId, Index)>,
     /// Rows of known tables that have changed. Their current rows are among those
     /// that were found.
-    pub outdated: Vec<Outdated>,
+    pub outdated: Vec<OutdatedRows>,
     /// The known tables whose columns have changed or whose changes are not known any
     /// more. None of their rows is valid.
     pub forgotten: Vec<TableId>,
-    pub found: Vec<Found>,
+    pub found: Vec<FetchedRows>,
     /// The small tables of which all rows are returned although only some were asked for.
     pub widened: Vec<TableId>,
     /// The snapshot, if it has more rows to return.
@@ -263,53 +265,54 @@ pub struct FetchedSnapshot {
 /// The next rows of a snapshot.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FetchedMore {
-    pub found: Vec<Found>,
-    /// Whether there are more.
+    pub found: Vec<FetchedRows>,
+    /// Whether the snapshot has more rows.
     pub more: bool,
 }
 
-/// What a database is and has.
+/// The identity and contents of an agent's database.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Description {
+pub struct DatabaseDescription {
     pub engine: EngineKind,
-    /// Identifies the database for ever.
+    /// The permanent id of the database.
     pub database: uuid::Uuid,
-    /// Identifies the program until it ends.
+    /// The id of the agent's process, which changes at each start.
     pub process: uuid::Uuid,
-    /// The data cluster whose rows it has.
+    /// The data cluster whose rows the database has.
     pub cluster: Option<ClusterId>,
     /// The tables of other programs.
     pub tables: Vec<String>,
-    pub machine: Machine,
-    /// The bytes that the database needs for each of these tables, with its indexes.
+    pub machine: AgentInfo,
+    /// The size in bytes of each of `tables`, with its indexes.
     pub sizes: BTreeMap<String, u64>,
-    /// Whether it cannot refuse the writes of other programs, and its owner has not accepted that.
+    /// Whether the database cannot refuse the writes of other programs, and its owner has not
+    /// accepted that.
     pub is_unguarded: bool,
 }
 
-/// What a program tells about itself, for `pyql doctor`.
+/// The version, clock and disk space of an agent, for `pyql doctor`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Machine {
+pub struct AgentInfo {
     pub version: Version,
-    /// Its clock, in microseconds since 1970.
+    /// The agent's clock, in microseconds since 1970.
     pub time: i64,
-    /// The free and the total bytes of the disk on which it stores copies.
+    /// The free and the total bytes of the disk on which the agent stores copies.
     pub disk: Option<[u64; 2]>,
 }
 
-/// A random number that identifies one attempt to bring tables.
+/// A random number that identifies one attempt to import tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SeedId(pub u64);
+pub struct ImportId(pub u64);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum SeedRequest {
+pub enum ImportRequest {
     /// Locks and describes the tables with these names, or all, for a data cluster with
     /// this schema. Ends an earlier attempt.
     Open(Vec<String>, Arc<Schema>),
-    /// Starts to read the table at a place in [`SeedTables::names`]. Its first `skip` rows
+    /// Starts to read the table at a position in [`ImportTables::names`]. Its first `skip` rows
     /// are only hashed.
     Begin {
-        place: usize,
+        position: usize,
         skip: u64,
     },
     Read,
@@ -324,23 +327,23 @@ pub enum SeedRequest {
     },
 }
 
-/// The next rows of a table that a database brings.
+/// The next rows of a table that is being imported.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct SeedPage {
+pub struct ImportPage {
     pub rows: Vec<Row>,
-    /// The rows that were skipped so far.
+    /// The digest of the rows that were skipped so far.
     pub skipped: Digest,
-    /// All rows so far, skipped or not.
+    /// The digest of all rows so far, skipped or not.
     pub read: Digest,
     pub is_last: bool,
 }
 
-/// The tables that a database brings to a data cluster.
+/// The definitions of the tables that are imported from a database.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct SeedTables {
-    /// What a data cluster cannot have, each with a reason and advice.
+pub struct ImportTables {
+    /// The objects that cannot be imported, each with a reason and advice.
     pub refusals: Vec<String>,
-    /// What the data cluster ignores or does in another way.
+    /// Notes on the objects that the import ignores or alters.
     pub notes: Vec<String>,
     /// Statements that create the extensions and types that the data cluster lacks.
     pub types: Vec<String>,
@@ -356,32 +359,32 @@ pub struct SeedTables {
 }
 
 /// The answer to a call. Each request has the answer of the same name, or
-/// [`Answer::Done`].
+/// [`EndpointAnswer::Done`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Answer {
+pub enum EndpointAnswer {
     Done,
-    Position(Position),
-    Applied(Applied),
+    Position(ReplicaPosition),
+    Applied(ApplyResult),
     Stamp(Stamp),
     Hash(TableHash),
     Fetched(Fetched),
     FetchedMore(FetchedMore),
-    /// All rows that the replica keeps, and how many the request has added.
-    Kept {
+    /// All rows that the replica has saved, and how many of them the request added.
+    SavedRows {
         rows: Vec<Difference>,
         added: u64,
     },
-    Described(Description),
-    SeedOpened(SeedTables),
-    SeedPage(SeedPage),
+    Described(DatabaseDescription),
+    ImportOpened(ImportTables),
+    ImportPage(ImportPage),
     Copy(CopyHead),
     /// The number of rows that are done, and of all rows.
     Progress(u64, u64),
     Part(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
-/// What a node returns for a call.
-pub type Outcome = Result<Answer, Fault>;
+/// The result of a call to a replica in another process.
+pub type CallResult = Result<EndpointAnswer, Fault>;
 
 pub fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, Fault> {
     msgpack::encode(message).map_err(|error| Fault::Failed(error.to_string()))

@@ -7,17 +7,17 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use pyql_planner::needs::by_key;
+use pyql_planner::pushdown::by_key;
 use pyql_types::Row;
 use pyql_types::compare::is_equal;
-use pyql_types::fetch::{Wanted, Which};
+use pyql_types::fetch::{RowFilter, RowRequest};
 use pyql_types::id::{Incarnation, Index, SchemaVersion, TableId};
 use tokio::sync::{Semaphore, oneshot};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::calls::Calls;
-use super::message::{Answer, Fetch, Fetched, FetchedSnapshot, Request};
-use super::{Level, Read, RowStream, Rows};
+use super::calls::ReplicaClient;
+use super::message::{EndpointAnswer, EndpointRequest, Fetch, Fetched, FetchedSnapshot};
+use super::{QueryRows, Read, ReadLevel, RowStream};
 
 /// The number of requests that are under way at once, each for other tables. With two for
 /// one table, each would carry half as many keys and cost as much.
@@ -27,32 +27,33 @@ const REQUESTS_MAX: usize = 4;
 const KEYS_MAX: usize = 64;
 
 pub(super) struct PointReads {
-    calls: Arc<Calls>,
+    calls: Arc<ReplicaClient>,
     turns: [Semaphore; REQUESTS_MAX],
-    /// At most one for each session, the oldest first.
-    waiting: Mutex<Vec<Waiting>>,
+    /// The pending reads, oldest first and at most one per session.
+    waiting: Mutex<Vec<PendingPointRead>>,
 }
 
-/// What the reads of one request have in common.
+/// The properties that point reads must share to be sent in one request.
 #[derive(Clone, Copy, PartialEq)]
-struct Target {
+struct PointReadGroup {
     incarnation: Incarnation,
     schema: SchemaVersion,
     table: TableId,
 }
 
-struct Waiting {
-    target: Target,
-    /// Shared with the read, which so knows whether it was taken.
+struct PendingPointRead {
+    target: PointReadGroup,
+    /// The key to look up. The waiting read shares it, and can so tell whether a request has taken
+    /// it.
     key: Arc<Row>,
     /// Dropped if the request fails, or the read that has sent it is cancelled.
-    answer: Reply,
+    answer: PointReadReply,
 }
 
-type Reply = oneshot::Sender<Arc<FetchedSnapshot>>;
+type PointReadReply = oneshot::Sender<Arc<FetchedSnapshot>>;
 
 impl PointReads {
-    pub(super) fn new(calls: &Arc<Calls>) -> PointReads {
+    pub(super) fn new(calls: &Arc<ReplicaClient>) -> PointReads {
         PointReads {
             calls: calls.clone(),
             turns: std::array::from_fn(|_| Semaphore::new(1)),
@@ -63,31 +64,32 @@ impl PointReads {
     /// Returns the rows, and the entry that must be stable before they are shown. `None` if
     /// it is another kind of read or has failed: then the query must run on fetched rows,
     /// which also returns the errors.
-    pub(super) async fn read(&self, read: &Read) -> Option<(Rows, Index)> {
-        if read.level != Level::Strong || read.overlay.is_some() || read.snapshot.is_some() {
+    pub(super) async fn read(&self, read: &Read) -> Option<(QueryRows, Index)> {
+        if read.level != ReadLevel::Strong || read.overlay.is_some() || read.snapshot.is_some() {
             return None;
         }
         let query = by_key(&read.query, &read.parameters, &read.context)?;
-        let places = query.table.key_positions();
-        let target = Target {
+        let positions = query.table.key_positions();
+        let target = PointReadGroup {
             incarnation: read.incarnation,
             schema: read.schema,
             table: query.table.id,
         };
-        let fetched = self.look_up(target, &places, query.key.clone()).await?;
+        let fetched = self.look_up(target, &positions, query.key.clone()).await?;
         let columns = &query.table.columns;
         let is_it = |row: &&Row| {
-            let mut parts = places.iter().zip(&query.key);
-            row.len() == columns.len() && parts.all(|(place, part)| is_equal(&row[*place], part))
+            let mut parts = positions.iter().zip(&query.key);
+            row.len() == columns.len()
+                && parts.all(|(position, part)| is_equal(&row[*position], part))
         };
         let row = fetched.found.iter().flat_map(|it| &it.rows).find(is_it);
-        // The program may be forged. The row cache refuses such values with an error.
+        // The agent may be forged. The row cache refuses such values with an error.
         let mut values = row.into_iter().flatten().zip(columns);
         if !values.all(|(value, column)| value.has_form_of(&column.ty)) {
             return None;
         }
         let row = row.map(|row| query.columns.iter().map(|it| row[*it].clone()).collect());
-        let rows = Rows {
+        let rows = QueryRows {
             index: fetched.applied,
             stream: RowStream::Ready(Vec::from_iter(row)),
         };
@@ -97,13 +99,13 @@ impl PointReads {
     /// Returns the answer to a request with this key that was sent after the call.
     async fn look_up(
         &self,
-        target: Target,
-        places: &[usize],
+        target: PointReadGroup,
+        positions: &[usize],
         key: Row,
     ) -> Option<Arc<FetchedSnapshot>> {
         let (answer, mut answered) = oneshot::channel();
         let key = Arc::new(key);
-        self.waiting.lock().push(Waiting {
+        self.waiting.lock().push(PendingPointRead {
             target,
             key: key.clone(),
             answer,
@@ -121,15 +123,19 @@ impl PointReads {
                 drop(turn);
                 return answered.await.ok();
             };
-            let fetched = Arc::new(Box::pin(self.fetch(target, places, keys)).await?);
+            let fetched = Arc::new(Box::pin(self.fetch(target, positions, keys)).await?);
             for answer in answers {
                 let _ = answer.send(fetched.clone());
             }
         }
     }
 
-    /// Takes the reads for a request, unless the one with the key `own` was taken before.
-    fn take(&self, target: Target, own: &Arc<Row>) -> Option<(Vec<Row>, Vec<Reply>)> {
+    /// Dequeues the reads for one request, unless the read with the key `own` was dequeued before.
+    fn take(
+        &self,
+        target: PointReadGroup,
+        own: &Arc<Row>,
+    ) -> Option<(Vec<Row>, Vec<PointReadReply>)> {
         let mut waiting = self.waiting.lock();
         waiting.iter().find(|it| Arc::ptr_eq(&it.key, own))?;
         waiting.retain(|it| !it.answer.is_closed());
@@ -144,27 +150,29 @@ impl PointReads {
 
     async fn fetch(
         &self,
-        target: Target,
-        places: &[usize],
+        target: PointReadGroup,
+        positions: &[usize],
         values: Vec<Row>,
     ) -> Option<FetchedSnapshot> {
-        let places = places.to_vec();
+        let positions = positions.to_vec();
         let request = Fetch {
             incarnation: target.incarnation,
-            level: Level::Strong,
+            level: ReadLevel::Strong,
             schema: target.schema,
             known: Vec::new(),
             partial: Vec::new(),
             since: Index(0),
-            wanted: vec![Wanted {
+            wanted: vec![RowRequest {
                 table: target.table,
-                rows: Which::With { places, values },
+                rows: RowFilter::With { positions, values },
                 or_all: false,
             }],
             is_new: false,
         };
-        match self.calls.exchange(Request::Fetch(request)).await? {
-            Answer::Fetched(Fetched::Snapshot(fetched)) if fetched.more.is_none() => Some(fetched),
+        match self.calls.exchange(EndpointRequest::Fetch(request)).await? {
+            EndpointAnswer::Fetched(Fetched::Snapshot(fetched)) if fetched.more.is_none() => {
+                Some(fetched)
+            }
             _ => None,
         }
     }

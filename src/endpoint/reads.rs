@@ -12,16 +12,18 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use pyql_base::runtime::{Instant, Runtime};
 use pyql_catalog::schema::Schema;
-use pyql_db_server::recent::Recent;
-use pyql_executor::connections::Snapshot as Reached;
+use pyql_db_server::recent::ChangeHistory;
+use pyql_executor::connections::SnapshotPosition;
 use pyql_executor::read::{Admit, ReadFailure};
 use pyql_sqlite::StorageError;
-use pyql_types::fetch::{Found, Outdated, Wanted, Which};
+use pyql_types::fetch::{FetchedRows, OutdatedRows, RowFilter, RowRequest};
 use pyql_types::id::{Index, TableId};
 
+use super::apply_batch::failed;
 use super::gate::Gate;
-use super::message::{Answer, Fetch, Fetched, FetchedMore, FetchedSnapshot, Outcome, Request};
-use super::portion::failed;
+use super::message::{
+    CallResult, EndpointAnswer, EndpointRequest, Fetch, Fetched, FetchedMore, FetchedSnapshot,
+};
 use super::{Fault, SnapshotId};
 
 /// The maximum number of snapshots with rows that the leader has not fetched yet.
@@ -39,60 +41,71 @@ const LOOK_UPS_MAX: usize = 256;
 
 /// The database of a replica, from which rows are read.
 #[async_trait]
-pub(super) trait Source: Send + Sync {
+pub(super) trait SnapshotSource: Send + Sync {
     /// The changes since the database was opened.
-    fn recent(&self) -> Result<Arc<Recent>, Fault>;
+    fn recent(&self) -> Result<Arc<ChangeHistory>, Fault>;
 
-    async fn open(&self) -> Result<Box<dyn Snapshot>, Fault>;
+    async fn open(&self) -> Result<Box<dyn SourceSnapshot>, Fault>;
 
-    /// The schema with which [`Source::look_up`] can be called now, if any.
+    /// The schema with which [`SnapshotSource::look_up`] can be called now, if any.
     fn schema(&self) -> Option<Arc<Schema>> {
         None
     }
 
     /// Looks up rows faster than a snapshot could, each at this position or a later
     /// one. `None` if that is not possible, for whatever reason.
-    async fn look_up(&self, _wanted: &[Wanted], _reached: Reached) -> Option<Vec<Found>> {
+    async fn look_up(
+        &self,
+        _wanted: &[RowRequest],
+        _reached: SnapshotPosition,
+    ) -> Option<Vec<FetchedRows>> {
         None
     }
 }
 
 /// A snapshot of a database.
 #[async_trait]
-pub(super) trait Snapshot: Send {
-    fn reached(&self) -> Reached;
+pub(super) trait SourceSnapshot: Send {
+    fn reached(&self) -> SnapshotPosition;
 
     fn schema(&self) -> &Arc<Schema>;
 
     /// Asks for all rows of small tables where that is allowed, and returns these
     /// tables.
-    async fn widen(&mut self, wanted: &mut [Wanted]) -> Result<Vec<TableId>, StorageError>;
+    async fn widen(&mut self, wanted: &mut [RowRequest]) -> Result<Vec<TableId>, StorageError>;
 
     /// Reads some of the rows. What is left in `wanted` can be read with the next
     /// call.
-    async fn find(&mut self, wanted: &mut Vec<Wanted>) -> Result<Vec<Found>, StorageError>;
+    async fn find(
+        &mut self,
+        wanted: &mut Vec<RowRequest>,
+    ) -> Result<Vec<FetchedRows>, StorageError>;
 
     async fn end(self: Box<Self>);
 }
 
-/// The open snapshots, and what decides whether rows may be returned.
-pub struct Reads {
+/// Serves a replica's rows to the leader, and keeps the snapshots that are not fully read.
+pub struct ReadService {
     runtime: Runtime,
     gate: Arc<Gate>,
-    source: Box<dyn Source>,
-    open: Mutex<HashMap<SnapshotId, Open>>,
+    source: Box<dyn SnapshotSource>,
+    open: Mutex<HashMap<SnapshotId, OpenSnapshot>>,
 }
 
 /// A snapshot with rows that the leader has not fetched yet.
-struct Open {
-    snapshot: Box<dyn Snapshot>,
-    wanted: Vec<Wanted>,
+struct OpenSnapshot {
+    snapshot: Box<dyn SourceSnapshot>,
+    wanted: Vec<RowRequest>,
     since: Instant,
 }
 
-impl Reads {
-    pub(super) fn new(source: Box<dyn Source>, gate: &Arc<Gate>, runtime: &Runtime) -> Reads {
-        Reads {
+impl ReadService {
+    pub(super) fn new(
+        source: Box<dyn SnapshotSource>,
+        gate: &Arc<Gate>,
+        runtime: &Runtime,
+    ) -> ReadService {
+        ReadService {
             runtime: runtime.clone(),
             gate: gate.clone(),
             source,
@@ -101,24 +114,26 @@ impl Reads {
     }
 
     /// Answers a request for rows.
-    pub async fn answer(self: &Arc<Self>, request: Request) -> Outcome {
+    pub async fn answer(self: &Arc<Self>, request: EndpointRequest) -> CallResult {
         match request {
-            Request::Fetch(request) => self.fetch(request).await.map(Answer::Fetched),
-            Request::FetchMore(id) => {
-                let reads = self.clone();
-                let more = self.apart(async move { reads.fetch_more(id).await });
-                more.await.map(Answer::FetchedMore)
+            EndpointRequest::Fetch(request) => {
+                self.fetch(request).await.map(EndpointAnswer::Fetched)
             }
-            Request::CloseFetch(id) => {
+            EndpointRequest::FetchMore(id) => {
+                let reads = self.clone();
+                let more = self.run_off_thread(async move { reads.fetch_more(id).await });
+                more.await.map(EndpointAnswer::FetchedMore)
+            }
+            EndpointRequest::CloseFetch(id) => {
                 self.close(id).await;
-                Ok(Answer::Done)
+                Ok(EndpointAnswer::Done)
             }
             _ => Err(Fault::Failed("a request for no rows".to_owned())),
         }
     }
 
     /// Reads many rows, without occupying a thread that serves other calls.
-    async fn apart<T: Send + 'static>(
+    async fn run_off_thread<T: Send + 'static>(
         &self,
         read: impl Future<Output = Result<T, Fault>> + Send + 'static,
     ) -> Result<T, Fault> {
@@ -127,13 +142,17 @@ impl Reads {
     }
 
     /// Keeps a snapshot for the next call if rows are left.
-    async fn keep(&self, snapshot: Box<dyn Snapshot>, wanted: Vec<Wanted>) -> Option<SnapshotId> {
+    async fn keep(
+        &self,
+        snapshot: Box<dyn SourceSnapshot>,
+        wanted: Vec<RowRequest>,
+    ) -> Option<SnapshotId> {
         if wanted.is_empty() {
             snapshot.end().await;
             return None;
         }
         let id = SnapshotId(self.runtime.random_u64());
-        let open = Open {
+        let open = OpenSnapshot {
             snapshot,
             wanted,
             since: self.runtime.now(),
@@ -142,7 +161,7 @@ impl Reads {
         Some(id)
     }
 
-    fn take(&self, id: SnapshotId) -> Result<Open, Fault> {
+    fn take(&self, id: SnapshotId) -> Result<OpenSnapshot, Fault> {
         let open = self.open.lock().remove(&id);
         open.ok_or_else(|| Fault::Failed("the snapshot is closed".to_owned()))
     }
@@ -168,12 +187,12 @@ impl Reads {
         let admit = self.gate.admit(level, incarnation, request.schema, false);
         let recent = self.source.recent()?;
         let (applied, schema) = recent.position();
-        let reached = Reached { applied, schema };
+        let reached = SnapshotPosition { applied, schema };
         if let Some(fetched) = self.look_up(&request, reached, &recent).await {
             return admit(reached).map_or_else(refused, |()| Ok(Fetched::Snapshot(fetched)));
         }
         let reads = self.clone();
-        self.apart(async move { reads.fetch_snapshot(request, admit).await })
+        self.run_off_thread(async move { reads.fetch_snapshot(request, admit).await })
             .await
     }
 
@@ -182,8 +201,8 @@ impl Reads {
     async fn look_up(
         &self,
         request: &Fetch,
-        reached: Reached,
-        recent: &Arc<Recent>,
+        reached: SnapshotPosition,
+        recent: &Arc<ChangeHistory>,
     ) -> Option<FetchedSnapshot> {
         let applied = reached.applied;
         // An earlier snapshot may have seen a commit before `recent` was told of it.
@@ -198,10 +217,10 @@ impl Reads {
             .source
             .schema()
             .filter(|it| it.version == reached.schema)?;
-        let changes = Changes::of(request, &schema, applied, recent);
+        let changes = SnapshotChanges::of(request, &schema, applied, recent);
         let all = || changes.wanted.iter().chain(&request.wanted);
         let look_ups = all().map(|wanted| match &wanted.rows {
-            Which::With { values, .. } if !wanted.or_all => Some(values.len()),
+            RowFilter::With { values, .. } if !wanted.or_all => Some(values.len()),
             _ => None,
         });
         // Changes are recorded before they become visible.
@@ -231,7 +250,7 @@ impl Reads {
         // Only now, since the database may have been opened again before the snapshot.
         // And before the check, which notices if that happens later.
         let recent = self.source.recent()?;
-        let changes = Changes::of(
+        let changes = SnapshotChanges::of(
             &request,
             snapshot.schema(),
             snapshot.reached().applied,
@@ -246,12 +265,12 @@ impl Reads {
 
     async fn fetch_from(
         &self,
-        mut snapshot: Box<dyn Snapshot>,
+        mut snapshot: Box<dyn SourceSnapshot>,
         request: Fetch,
-        changes: Changes,
+        changes: SnapshotChanges,
     ) -> Result<Fetched, Fault> {
         let mut wanted = changes.wanted;
-        let is_stored = |wanted: &Wanted| snapshot.schema().table(wanted.table).is_some();
+        let is_stored = |wanted: &RowRequest| snapshot.schema().table(wanted.table).is_some();
         wanted.extend(request.wanted.into_iter().filter(is_stored));
         let schema = request.is_new.then(|| snapshot.schema().clone());
         let widened = snapshot.widen(&mut wanted).await.map_err(failed)?;
@@ -292,20 +311,25 @@ impl Reads {
     }
 }
 
-/// What has changed in a snapshot since the leader last fetched rows.
+/// The changes in a snapshot since the leader last fetched rows.
 #[derive(Default)]
-struct Changes {
+struct SnapshotChanges {
     /// The last change of each table that was asked for or has changed.
     changed: Vec<(TableId, Index)>,
-    outdated: Vec<Outdated>,
+    outdated: Vec<OutdatedRows>,
     /// The current versions of the outdated rows.
-    wanted: Vec<Wanted>,
+    wanted: Vec<RowRequest>,
     forgotten: Vec<TableId>,
 }
 
-impl Changes {
-    fn of(request: &Fetch, schema: &Schema, applied: Index, recent: &Recent) -> Changes {
-        let mut changes = Changes::default();
+impl SnapshotChanges {
+    fn of(
+        request: &Fetch,
+        schema: &Schema,
+        applied: Index,
+        recent: &ChangeHistory,
+    ) -> SnapshotChanges {
+        let mut changes = SnapshotChanges::default();
         for table in &request.known {
             let most = if request.partial.contains(table) {
                 CHANGES_MAX
@@ -321,15 +345,15 @@ impl Changes {
         changes
     }
 
-    /// Adds the changes of a table of which the leader has rows. If there are more than
-    /// `most`, or they are not known, all rows are forgotten.
+    /// Adds the changes of a table of which the leader has rows. If there are more than `most`, or
+    /// they are unknown, the leader must discard all of the table's rows.
     fn add(
         &mut self,
         table: TableId,
         most: usize,
         (since, applied): (Index, Index),
         schema: &Schema,
-        recent: &Recent,
+        recent: &ChangeHistory,
     ) {
         let touched = recent.since(table, since, applied);
         let definition = schema.table(table);
@@ -340,15 +364,15 @@ impl Changes {
         if !touched.emptied && touched.keys.is_empty() {
             return;
         }
-        self.wanted.push(Wanted {
+        self.wanted.push(RowRequest {
             table,
-            rows: Which::With {
-                places: definition.key_positions(),
+            rows: RowFilter::With {
+                positions: definition.key_positions(),
                 values: touched.keys.clone(),
             },
             or_all: false,
         });
-        self.outdated.push(Outdated {
+        self.outdated.push(OutdatedRows {
             table,
             all: touched.emptied,
             keys: touched.keys,

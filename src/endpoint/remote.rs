@@ -1,5 +1,5 @@
 //! The endpoint of a replica in another process: that of another node, or the
-//! program beside a database.
+//! agent beside a database.
 //!
 //! The replica takes part in every write. Queries run here, on rows that are fetched
 //! from it. Replicas of other nodes answer the clients of their nodes themselves.
@@ -14,31 +14,32 @@ use pyql_base::error::Result;
 use pyql_base::limits::{Limits, NodeLimits};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
-use pyql_catalog::{Counters, EngineKind, Program};
+use pyql_catalog::{Agent, EngineKind, SequenceValues};
 use pyql_executor::dialect::{Overlaid, render};
 use pyql_executor::read::cancelled;
 use pyql_expression::query::Query;
 use pyql_sqlite::transfer::CopyBounds;
 use pyql_sqlite::{copy, untrusted};
-use pyql_types::difference::{Difference, Written};
+use pyql_types::chunk;
+use pyql_types::chunk::ChunkReader;
+use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::id::{
     ClusterId, Incarnation, Index, NodeId, ReplicaId, SchemaVersion, Term, UserId,
 };
-use pyql_types::piece;
-use pyql_types::piece::Pieces;
 use tokio::sync::Notify;
 
-use super::calls::{Calls, unexpected};
-use super::fetching::Fetching;
-use super::line::Line;
+use super::calls::{ReplicaClient, unexpected};
+use super::fetching::RowFetcher;
 use super::message::{
-    Answer, Content, CopyHead, CopyId, Description, Order, OrderedEntry, Outcome, PART_BYTES,
-    PieceOf, Request, SeedId, SeedRequest,
+    CallResult, CopyHead, CopyId, DatabaseDescription, DeliveryHeader, EndpointAnswer,
+    EndpointRequest, EntryChunk, EntryContent, ImportId, ImportRequest, OrderedEntry, PART_BYTES,
 };
 use super::point_reads::PointReads;
+use super::transport::Transport;
 use super::{
-    Applied, Apply, Copied, CopySource, DeliveryContent, Endpoint, Fault, Grant, HashRequest,
-    Level, Position, Queries, Read, ReadError, Rows, SnapshotId, Stamp, TableHash,
+    Apply, ApplyResult, CopyProgress, CopySource, DeliveryContent, Endpoint, Fault, HashRequest,
+    LeaseGrant, QueryMode, QueryRows, Read, ReadError, ReadLevel, ReplicaPosition, SnapshotId,
+    Stamp, TableHash,
 };
 
 /// The time limit for calls that the replica answers from memory.
@@ -48,7 +49,7 @@ const SHORT_MAX: Duration = Duration::from_secs(2);
 const DESCRIBE_MAX: Duration = Duration::from_secs(15);
 
 /// The time limit for locking tables and for reading some of their rows.
-const SEED_MAX: Duration = Duration::from_secs(60);
+const IMPORT_MAX: Duration = Duration::from_secs(60);
 
 /// The time limit for opening the tables of a MySQL database, all of whose rows are examined.
 const EXAMINE_MAX: Duration = Duration::from_secs(30 * 60);
@@ -57,30 +58,30 @@ const EXAMINE_MAX: Duration = Duration::from_secs(30 * 60);
 const HASH_MAX: Duration = Duration::from_secs(60);
 
 /// The disk space that a fetched copy must leave free, above all for the log.
-const COPY_LEAVES: u64 = 48 << 20;
+const COPY_RESERVE_BYTES: u64 = 48 << 20;
 
-/// The memory for the differing rows of one program. Its own file has all of them.
-const KEPT_BYTES_MAX: usize = 256 << 10;
+/// The memory for the differing rows of one agent. The agent's own file has all of them.
+const SAVED_BYTES_MAX: usize = 256 << 10;
 
-/// What the catalog says about the copies that a program may send.
+/// The catalog's constraints on the copies that an agent may send.
 pub struct ExpectedCopy {
     pub schema: Arc<Schema>,
-    /// The size in bytes that its owner's limit on storage permits.
+    /// The maximum size in bytes, which follows from the owner's storage limit.
     pub bytes_max: u64,
 }
 
-/// Returns what is expected now; `None` if the data cluster is gone.
+/// Returns the current constraints on copies; `None` if the data cluster was dropped.
 pub type Expectation = Box<dyn Fn() -> Option<ExpectedCopy> + Send + Sync>;
 
 /// A replica in another process.
 pub struct Remote {
     /// Set unless the process is a node, whose copies are used as they are.
     expectation: Option<Expectation>,
-    calls: Arc<Calls>,
+    calls: Arc<ReplicaClient>,
     engine: EngineKind,
     runtime: Runtime,
-    /// Runs queries.
-    fetching: Fetching,
+    /// Runs queries on rows fetched from the replica.
+    fetching: RowFetcher,
     point_reads: PointReads,
     /// Ends the reads that wait for the process when it is taken out of sync.
     revoked: Notify,
@@ -89,22 +90,22 @@ pub struct Remote {
     limits: Arc<NodeLimits>,
     /// The copy that was last sent to the process, by its path here.
     sent: Mutex<Option<(PathBuf, CopyHead)>>,
-    /// The rows that the replica keeps; `None` until it was asked.
-    kept: Mutex<Option<Vec<Difference>>>,
+    /// The differing rows that the replica has saved; `None` until it was asked for them.
+    saved_rows: Mutex<Option<Vec<Difference>>>,
 }
 
 impl Remote {
     /// `directory` is for the files of copies and of fetched rows.
     pub fn new(
-        line: Line,
+        transport: Transport,
         engine: EngineKind,
         runtime: &Runtime,
         (cluster, replica): (ClusterId, ReplicaId),
         term: Option<Term>,
         (directory, limits): (PathBuf, &Arc<NodeLimits>),
     ) -> Remote {
-        let calls = Arc::new(Calls {
-            line,
+        let calls = Arc::new(ReplicaClient {
+            transport,
             runtime: runtime.clone(),
             cluster,
             replica,
@@ -112,7 +113,7 @@ impl Remote {
         });
         Remote {
             expectation: None,
-            fetching: Fetching::new(&calls, directory.clone(), limits),
+            fetching: RowFetcher::new(&calls, directory.clone(), limits),
             point_reads: PointReads::new(&calls),
             revoked: Notify::new(),
             calls,
@@ -121,7 +122,7 @@ impl Remote {
             directory,
             limits: limits.clone(),
             sent: Mutex::default(),
-            kept: Mutex::default(),
+            saved_rows: Mutex::default(),
         }
     }
 
@@ -133,7 +134,7 @@ impl Remote {
         }
     }
 
-    /// Remembers the rows that the replica keeps: of a program only the last ones.
+    /// Caches the differing rows that the replica has saved; for an agent, only the newest.
     fn keep(&self, mut rows: Vec<Difference>) {
         if self.expectation.is_some() {
             let mut bytes = 0;
@@ -141,11 +142,11 @@ impl Remote {
                 let texts = [&row.held, &row.agreed].into_iter().flatten();
                 bytes += size_of::<Difference>() + row.table.len();
                 bytes += texts.map(String::len).sum::<usize>();
-                bytes > KEPT_BYTES_MAX
+                bytes > SAVED_BYTES_MAX
             });
             rows = rows.split_off(too_many.map_or(0, |at| at + 1));
         }
-        *self.kept.lock() = Some(rows);
+        *self.saved_rows.lock() = Some(rows);
     }
 
     fn expected(&self) -> Option<ExpectedCopy> {
@@ -154,83 +155,87 @@ impl Remote {
             .and_then(|expectation| expectation())
     }
 
-    async fn ask(&self, request: Request) -> Outcome {
-        self.calls.ask(request, &Copied::default()).await
+    async fn ask(&self, request: EndpointRequest) -> CallResult {
+        self.calls.ask(request, &CopyProgress::default()).await
     }
 
-    async fn ask_within(&self, limit: Duration, request: Request) -> Outcome {
+    async fn ask_within(&self, limit: Duration, request: EndpointRequest) -> CallResult {
         self.calls.ask_within(limit, request).await
     }
 
     /// Sends a call that another node has encoded.
     pub async fn pass_on(&self, call: Vec<u8>) -> Result<Vec<u8>, Fault> {
-        self.calls.line.call(call).await
+        self.calls.transport.call(call).await
     }
 
-    /// Asks what the database is and has.
-    pub async fn describe(&self) -> Result<Description, Fault> {
-        match self.ask_within(DESCRIBE_MAX, Request::Describe).await? {
-            Answer::Described(description) => Ok(description),
+    /// Returns the identity and contents of the database.
+    pub async fn describe(&self) -> Result<DatabaseDescription, Fault> {
+        match self
+            .ask_within(DESCRIBE_MAX, EndpointRequest::Describe)
+            .await?
+        {
+            EndpointAnswer::Described(description) => Ok(description),
             _ => unexpected(),
         }
     }
 
     /// Tells the database where to send other programs whose writes it refuses.
-    pub async fn set_write_to(&self, place: String) -> Result<(), Fault> {
-        self.ask_within(DESCRIBE_MAX, Request::WriteTo(place))
+    pub async fn set_write_to(&self, location: String) -> Result<(), Fault> {
+        self.ask_within(DESCRIBE_MAX, EndpointRequest::WriteTo(location))
             .await
             .map(drop)
     }
 
-    /// Sends a request about the tables that the database brings.
-    pub async fn seed(&self, id: SeedId, request: SeedRequest) -> Outcome {
+    /// Sends a step of an import to the agent.
+    pub async fn import(&self, id: ImportId, request: ImportRequest) -> CallResult {
         let limit = match (&request, self.engine) {
-            (SeedRequest::Open(..), EngineKind::Mysql) => EXAMINE_MAX,
-            _ => SEED_MAX,
+            (ImportRequest::Open(..), EngineKind::Mysql) => EXAMINE_MAX,
+            _ => IMPORT_MAX,
         };
         self.calls
-            .ask_for_rows(limit, Request::Seed(id, request))
+            .ask_for_rows(limit, EndpointRequest::Import(id, request))
             .await
     }
 
     /// Sends a delivery with the content of its entries.
-    async fn deliver(&self, apply: Apply) -> Outcome {
+    async fn deliver(&self, apply: Apply) -> CallResult {
         let mut contents = Vec::with_capacity(apply.entries.len());
         for entry in &apply.entries {
-            let (content, pieces) = match &entry.content {
-                DeliveryContent::Batch(batch) => (Content::Batch(batch.clone()), None),
-                DeliveryContent::Schema(change) => (Content::Schema(change.clone()), None),
-                DeliveryContent::Pieced(batch, pieces) => {
-                    (Content::Batch(batch.clone()), Some(pieces))
+            let (content, chunks) = match &entry.content {
+                DeliveryContent::Batch(batch) => (EntryContent::Batch(batch.clone()), None),
+                DeliveryContent::Schema(change) => (EntryContent::Schema(change.clone()), None),
+                DeliveryContent::Chunked(batch, chunks) => {
+                    (EntryContent::Batch(batch.clone()), Some(chunks))
                 }
-                DeliveryContent::PiecedSchema(change, pieces) => {
-                    (Content::Schema(change.clone()), Some(pieces))
+                DeliveryContent::ChunkedSchema(change, chunks) => {
+                    (EntryContent::Schema(change.clone()), Some(chunks))
                 }
             };
-            if let Some(pieces) = pieces {
-                self.send_pieces(entry.index, pieces).await?;
+            if let Some(chunks) = chunks {
+                self.send_chunks(entry.index, chunks).await?;
             }
             contents.push(content);
         }
-        self.ask(Request::Deliver(order(apply), contents)).await
+        self.ask(EndpointRequest::Deliver(order(apply), contents))
+            .await
     }
 
-    async fn send_pieces(&self, entry: Index, pieces: &Arc<dyn Pieces>) -> Result<(), Fault> {
-        for place in 0..pieces.count() {
-            let pieces = pieces.clone();
+    async fn send_chunks(&self, entry: Index, chunks: &Arc<dyn ChunkReader>) -> Result<(), Fault> {
+        for position in 0..chunks.count() {
+            let chunks = chunks.clone();
             let read = self.runtime.blocking(move || {
-                let writes = pieces.read(place)?;
-                let bytes = piece::pack(&writes).map_err(|error| error.to_string())?;
-                Ok((piece::changes(&writes), bytes))
+                let writes = chunks.read(position)?;
+                let bytes = chunk::pack(&writes).map_err(|error| error.to_string())?;
+                Ok((chunk::changes(&writes), bytes))
             });
             let (changes, bytes) = read.await.map_err(Fault::Failed)?;
-            let piece = PieceOf {
+            let chunk = EntryChunk {
                 entry,
-                place: place as u64,
+                position: position as u64,
                 changes,
                 bytes,
             };
-            self.ask(Request::StorePiece(piece)).await?;
+            self.ask(EndpointRequest::StoreChunk(chunk)).await?;
         }
         Ok(())
     }
@@ -249,7 +254,7 @@ impl Remote {
                 break;
             }
             let length = bytes.len() as u64;
-            let request = Request::WriteCopy {
+            let request = EndpointRequest::WriteCopy {
                 copy,
                 offset,
                 bytes,
@@ -260,7 +265,7 @@ impl Remote {
         let head = CopyHead {
             copy,
             index: source.index,
-            chain: source.chain,
+            checksum: source.checksum,
             schema: source.schema.clone(),
             length: offset,
         };
@@ -276,7 +281,7 @@ impl Remote {
         read.map_err(|error| Fault::Failed(format!("a copy cannot be read: {error}")))
     }
 
-    /// Fetches a copy from a program, and writes its rows to a new file at `path`. Returns the
+    /// Fetches a copy from an agent, and writes its rows to a new file at `path`. Returns the
     /// catalog's schema for it. `before` is what was expected when the copy was asked for.
     async fn fetch_untrusted(
         &self,
@@ -315,10 +320,10 @@ impl Remote {
         rewritten.await.map_err(|error| refused(&error.to_string()))
     }
 
-    /// The bytes that a copy may take of the disk.
+    /// The disk space that a copy may take, in bytes.
     fn room(&self) -> u64 {
         let free = self.runtime.disk().available(&self.directory);
-        free.map_or(u64::MAX, |free| free.saturating_sub(COPY_LEAVES))
+        free.map_or(u64::MAX, |free| free.saturating_sub(COPY_RESERVE_BYTES))
     }
 
     fn check_room(&self, bytes: u64) -> Result<(), Fault> {
@@ -328,14 +333,14 @@ impl Remote {
         Ok(())
     }
 
-    /// Fetches a copy as it is.
+    /// Fetches a copy without validating it.
     async fn fetch(&self, head: &CopyHead, path: &Path) -> Result<(), Fault> {
         self.check_room(head.length)?;
         let mut offset = 0;
         while offset < head.length {
             let copy = head.copy;
-            let part = match self.ask(Request::ReadCopy { copy, offset }).await? {
-                Answer::Part(part) if !part.is_empty() => part,
+            let part = match self.ask(EndpointRequest::ReadCopy { copy, offset }).await? {
+                EndpointAnswer::Part(part) if !part.is_empty() => part,
                 _ => return Err(Fault::Failed("a copy broke off".to_owned())),
             };
             let disk = self.runtime.disk();
@@ -352,13 +357,13 @@ impl Remote {
     }
 }
 
-fn order(apply: Apply) -> Order {
+fn order(apply: Apply) -> DeliveryHeader {
     let entry = |entry: super::Delivery| OrderedEntry {
         index: entry.index,
         skip: entry.skip,
         reverted: entry.reverted,
     };
-    Order {
+    DeliveryHeader {
         term: apply.term,
         incarnation: apply.incarnation,
         after: apply.after,
@@ -372,32 +377,39 @@ fn order(apply: Apply) -> Order {
 
 #[async_trait]
 impl Endpoint for Remote {
-    async fn position(&self) -> Result<Position, Fault> {
-        let asked = self.kept.lock().is_some();
+    async fn position(&self) -> Result<ReplicaPosition, Fault> {
+        let asked = self.saved_rows.lock().is_some();
         if !asked
-            && let Answer::Kept { rows, .. } = self.ask_within(SHORT_MAX, Request::Kept).await?
+            && let EndpointAnswer::SavedRows { rows, .. } = self
+                .ask_within(SHORT_MAX, EndpointRequest::SavedRows)
+                .await?
         {
             self.keep(rows);
         }
-        match self.ask_within(SHORT_MAX, Request::Position).await? {
-            Answer::Position(position) => Ok(position),
+        match self
+            .ask_within(SHORT_MAX, EndpointRequest::Position)
+            .await?
+        {
+            EndpointAnswer::Position(position) => Ok(position),
             _ => unexpected(),
         }
     }
 
     async fn alive(&self) -> Result<(), Fault> {
-        self.ask_within(SHORT_MAX, Request::Alive).await.map(drop)
+        self.ask_within(SHORT_MAX, EndpointRequest::Alive)
+            .await
+            .map(drop)
     }
 
-    async fn apply(&self, request: Apply) -> Result<Applied, Fault> {
+    async fn apply(&self, request: Apply) -> Result<ApplyResult, Fault> {
         self.stable_at(request.stable);
-        let applied = if self.calls.line.has_log() {
-            self.ask(Request::Apply(order(request))).await?
+        let applied = if self.calls.transport.has_log() {
+            self.ask(EndpointRequest::Apply(order(request))).await?
         } else {
             self.deliver(request).await?
         };
         match applied {
-            Answer::Applied(applied) => Ok(applied),
+            EndpointAnswer::Applied(applied) => Ok(applied),
             _ => unexpected(),
         }
     }
@@ -406,18 +418,18 @@ impl Endpoint for Remote {
         self.fetching.stable_at(stable);
     }
 
-    fn queries(&self) -> Queries {
-        if self.calls.line.has_log() {
-            Queries::OnItsNode
+    fn queries(&self) -> QueryMode {
+        if self.calls.transport.has_log() {
+            QueryMode::OnItsNode
         } else {
-            Queries::FetchRows
+            QueryMode::FetchRows
         }
     }
 
-    async fn read(&self, request: Read) -> Result<Rows, ReadError> {
+    async fn read(&self, request: Read) -> Result<QueryRows, ReadError> {
         let cancel = request.cancel.clone();
         let answered = async {
-            // The program beside a file would open a snapshot for each request.
+            // The agent beside a file would open a snapshot for each request.
             if self.engine != EngineKind::Sqlite
                 && let Some((rows, changed)) = self.point_reads.read(&request).await
             {
@@ -436,7 +448,7 @@ impl Endpoint for Remote {
 
     async fn open_snapshot(
         &self,
-        level: Level,
+        level: ReadLevel,
         incarnation: Incarnation,
         schema: SchemaVersion,
         user: Option<UserId>,
@@ -451,11 +463,15 @@ impl Endpoint for Remote {
         self.fetching.close_snapshot(snapshot);
     }
 
-    async fn copy_out(&self, told: Arc<Copied>) -> Result<CopySource, Fault> {
+    async fn copy_out(&self, copy_progress: Arc<CopyProgress>) -> Result<CopySource, Fault> {
         let copy = CopyId(self.runtime.random_u64());
         let before = self.expected();
-        let head = match self.calls.ask(Request::CopyOut(copy), &told).await? {
-            Answer::Copy(head) => head,
+        let head = match self
+            .calls
+            .ask(EndpointRequest::CopyOut(copy), &copy_progress)
+            .await?
+        {
+            EndpointAnswer::Copy(head) => head,
             _ => return unexpected(),
         };
         let name = format!("{}.fetched-{:016x}", self.calls.replica, copy.0);
@@ -470,43 +486,58 @@ impl Endpoint for Remote {
         };
         // If this fails, the node deletes the copy at its next start.
         let _ = self
-            .ask_within(SHORT_MAX, Request::DropCopy(head.copy))
+            .ask_within(SHORT_MAX, EndpointRequest::DropCopy(head.copy))
             .await;
         let schema = fetched.inspect_err(|_| drop(self.runtime.disk().remove(&path)))?;
         Ok(CopySource {
             index: head.index,
-            chain: head.chain,
+            checksum: head.checksum,
             schema,
             path,
             term: None,
         })
     }
 
-    async fn copy_in(&self, source: CopySource, told: Arc<Copied>) -> Result<Position, Fault> {
+    async fn copy_in(
+        &self,
+        source: CopySource,
+        copy_progress: Arc<CopyProgress>,
+    ) -> Result<ReplicaPosition, Fault> {
         let sent = self.send(&source).await;
         *self.sent.lock() = None;
         let _ = self.runtime.disk().remove(&source.path);
-        match self.calls.ask(Request::CopyIn(sent?), &told).await? {
-            Answer::Position(position) => Ok(position),
+        match self
+            .calls
+            .ask(EndpointRequest::CopyIn(sent?), &copy_progress)
+            .await?
+        {
+            EndpointAnswer::Position(position) => Ok(position),
             _ => unexpected(),
         }
     }
 
-    async fn restore_deleted(&self) -> Result<Position, Fault> {
-        match self.ask(Request::RestoreDeleted).await? {
-            Answer::Position(position) => Ok(position),
+    async fn restore_deleted(&self) -> Result<ReplicaPosition, Fault> {
+        match self.ask(EndpointRequest::RestoreDeleted).await? {
+            EndpointAnswer::Position(position) => Ok(position),
             _ => unexpected(),
         }
     }
 
-    fn place(&self) -> String {
-        self.calls.line.place()
+    fn location(&self) -> String {
+        self.calls.transport.location()
     }
 
-    async fn keep_differences(&self, source: &CopySource, since: Written) -> Result<u64, Fault> {
+    async fn save_differences(
+        &self,
+        source: &CopySource,
+        since: ChangedKeys,
+    ) -> Result<u64, Fault> {
         let head = self.send(source).await?;
-        match self.ask(Request::KeepDifferences(head, since)).await? {
-            Answer::Kept { rows, added } => {
+        match self
+            .ask(EndpointRequest::KeepDifferences(head, since))
+            .await?
+        {
+            EndpointAnswer::SavedRows { rows, added } => {
                 self.keep(rows);
                 Ok(added)
             }
@@ -514,20 +545,25 @@ impl Endpoint for Remote {
         }
     }
 
-    fn kept(&self) -> Vec<Difference> {
-        self.kept.lock().clone().unwrap_or_default()
+    fn saved_rows(&self) -> Vec<Difference> {
+        self.saved_rows.lock().clone().unwrap_or_default()
     }
 
-    async fn renew(&self, grant: Option<Grant>) -> Result<Stamp, Fault> {
-        match self.ask_within(SHORT_MAX, Request::Renew(grant)).await? {
-            Answer::Stamp(stamp) => Ok(stamp),
+    async fn renew(&self, grant: Option<LeaseGrant>) -> Result<Stamp, Fault> {
+        match self
+            .ask_within(SHORT_MAX, EndpointRequest::Renew(grant))
+            .await?
+        {
+            EndpointAnswer::Stamp(stamp) => Ok(stamp),
             _ => unexpected(),
         }
     }
 
     async fn revoke(&self) -> Result<(), Fault> {
         self.revoked.notify_waiters();
-        self.ask_within(SHORT_MAX, Request::Revoke).await.map(drop)
+        self.ask_within(SHORT_MAX, EndpointRequest::Revoke)
+            .await
+            .map(drop)
     }
 
     fn engine(&self) -> EngineKind {
@@ -535,16 +571,16 @@ impl Endpoint for Remote {
     }
 
     async fn choose_route(&self, nodes: &[NodeId]) {
-        if let Line::Program(line, detour) = &self.calls.line
-            && let Ok(probe) = self.calls.encode(Request::Alive, None)
+        if let Transport::Agent(transport, route) = &self.calls.transport
+            && let Ok(probe) = self.calls.encode(EndpointRequest::Alive, None)
         {
-            detour.choose(line, nodes, probe).await;
+            route.choose(transport, nodes, probe).await;
         }
     }
 
-    fn moved_to(&self, to: &Program) {
-        if let Line::Program(line, _) = &self.calls.line {
-            line.move_to(to);
+    fn moved_to(&self, to: &Agent) {
+        if let Transport::Agent(transport, _) = &self.calls.transport {
+            transport.move_to(to);
         }
     }
 
@@ -555,27 +591,29 @@ impl Endpoint for Remote {
     async fn table_hash(&self, request: HashRequest) -> Result<TableHash, Fault> {
         match self
             .calls
-            .ask_for_rows(HASH_MAX, Request::Hash(request))
+            .ask_for_rows(HASH_MAX, EndpointRequest::Hash(request))
             .await?
         {
-            Answer::Hash(hash) => Ok(hash),
+            EndpointAnswer::Hash(hash) => Ok(hash),
             _ => unexpected(),
         }
     }
 
-    /// Leaves the tables to the owner of the program's database. The replicas of
+    /// Leaves the tables to the owner of the agent's database. The replicas of
     /// nodes are removed by their nodes.
-    async fn release(&self, counters: Counters) {
-        if self.calls.line.has_log() {
+    async fn release(&self, sequence_values: SequenceValues) {
+        if self.calls.transport.has_log() {
             return;
         }
-        if let Err(fault) = self.ask(Request::Release(counters)).await {
+        if let Err(fault) = self.ask(EndpointRequest::Release(sequence_values)).await {
             tracing::warn!(%fault, "a removed replica was not told");
         }
     }
 
     async fn check(&self) -> Result<(), Fault> {
-        self.ask_within(SHORT_MAX, Request::Check).await.map(drop)
+        self.ask_within(SHORT_MAX, EndpointRequest::Check)
+            .await
+            .map(drop)
     }
 }
 
@@ -590,27 +628,31 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let data = directory.path();
         let runtime = Runtime::simulated(1);
-        let line = Line::Node {
+        let transport = Transport::Node {
             peers: Peers::open(data, &runtime).unwrap(),
             node: NodeId(2),
         };
         let id = (ClusterId(uuid::Uuid::nil()), ReplicaId(1));
         let space = (data.to_owned(), &Arc::new(NodeLimits::new(None, data)));
-        let trusted = Remote::new(line, EngineKind::Sqlite, &runtime, id, None, space);
+        let trusted = Remote::new(transport, EngineKind::Sqlite, &runtime, id, None, space);
         // Three of these rows fit, since each also has a fixed size.
         let row = |noticed| Difference {
             noticed,
             table: "t".to_owned(),
-            held: Some("h".repeat(KEPT_BYTES_MAX / 8)),
-            agreed: Some("a".repeat(KEPT_BYTES_MAX / 8)),
+            held: Some("h".repeat(SAVED_BYTES_MAX / 8)),
+            agreed: Some("a".repeat(SAVED_BYTES_MAX / 8)),
         };
         let rows: Vec<_> = (0..10).map(row).collect();
         trusted.keep(rows.clone());
-        assert_eq!(trusted.kept().len(), rows.len());
+        assert_eq!(trusted.saved_rows().len(), rows.len());
 
         let untrusted = trusted.expecting(Box::new(|| None));
         untrusted.keep(rows);
-        let kept: Vec<_> = untrusted.kept().iter().map(|row| row.noticed).collect();
-        assert_eq!(kept, [7, 8, 9]);
+        let saved_rows: Vec<_> = untrusted
+            .saved_rows()
+            .iter()
+            .map(|row| row.noticed)
+            .collect();
+        assert_eq!(saved_rows, [7, 8, 9]);
     }
 }

@@ -1,35 +1,36 @@
-//! The calls that a process is working on. The leader asks for those that take long: to
-//! show their progress, and to notice that a call or its answer was lost.
+//! The calls that a process is working on. The leader polls those that take long, to show their
+//! progress and to notice a lost call or answer.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use super::Copied;
-use super::message::{Answer, CallId};
+use super::CopyProgress;
+use super::message::{CallId, EndpointAnswer};
 
 #[derive(Default)]
-pub struct Running(Mutex<HashMap<CallId, Weak<Copied>>>);
+pub struct RunningCopies(Mutex<HashMap<CallId, Weak<CopyProgress>>>);
 
-impl Running {
-    /// Returns the counters for a call. It runs until they are dropped.
-    pub fn begin(&self, call: Option<CallId>) -> Arc<Copied> {
-        let told = Arc::default();
+impl RunningCopies {
+    /// Registers a call and returns its progress counters. It counts as running until they are
+    /// dropped.
+    pub fn begin(&self, call: Option<CallId>) -> Arc<CopyProgress> {
+        let copy_progress = Arc::default();
         if let Some(call) = call {
             let mut calls = self.0.lock();
-            calls.retain(|_, told| told.strong_count() > 0);
-            calls.insert(call, Arc::downgrade(&told));
+            calls.retain(|_, copy_progress| copy_progress.strong_count() > 0);
+            calls.insert(call, Arc::downgrade(&copy_progress));
         }
-        told
+        copy_progress
     }
 
-    /// The progress of a call, or [`Answer::Done`] if it does not run.
-    pub fn progress(&self, call: CallId) -> Answer {
-        let told = self.0.lock().get(&call).and_then(Weak::upgrade);
-        let counted = told.map(|told| told.get());
-        counted.map_or(Answer::Done, |(rows, of_rows)| {
-            Answer::Progress(rows, of_rows)
+    /// The progress of a call, or [`EndpointAnswer::Done`] if it does not run.
+    pub fn progress(&self, call: CallId) -> EndpointAnswer {
+        let copy_progress = self.0.lock().get(&call).and_then(Weak::upgrade);
+        let counted = copy_progress.map(|copy_progress| copy_progress.get());
+        counted.map_or(EndpointAnswer::Done, |(rows, of_rows)| {
+            EndpointAnswer::Progress(rows, of_rows)
         })
     }
 }

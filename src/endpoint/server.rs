@@ -16,26 +16,26 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use pyql_base::runtime::{Instant, Runtime};
-use pyql_catalog::{Counters, EngineKind};
+use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_db_server::connection::Server;
-use pyql_db_server::snapshot::{Snapshot, Waiting};
+use pyql_db_server::snapshot::{IdleReader, ServerSnapshot};
 use pyql_db_server::writer::Writer;
-use pyql_sqlite::hash::Piece;
+use pyql_sqlite::hash::TableChunk;
 use pyql_sqlite::position::LogPosition;
-use pyql_sqlite::writer::Portion;
+use pyql_sqlite::writer::ApplyBatch;
 use pyql_sqlite::{StorageError, copy, difference};
-use pyql_types::difference::{Difference, Written};
+use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::id::{ClusterId, Index, Term};
 use pyql_types::write::Outcome;
 use tokio::sync::{Mutex, MutexGuard, oneshot};
 
+use super::apply_batch::{Suspect, batch_of, failed};
 use super::gate::Gate;
-use super::kept::Kept;
-use super::portion::{Suspect, failed, portion};
-use super::reads::Reads;
+use super::reads::ReadService;
+use super::saved_rows::SavedRows;
 use super::{
-    Applied, Apply, Copied, CopySource, Endpoint, Fault, Grant, HashRequest, Position, Stamp,
-    Subject, TableHash,
+    Apply, ApplyResult, CopyProgress, CopySource, Endpoint, Fault, HashRequest, HashSubject,
+    LeaseGrant, ReplicaPosition, Stamp, TableHash,
 };
 
 use source::Readers;
@@ -46,7 +46,7 @@ const DURABLE_PERIOD: Duration = Duration::from_millis(500);
 /// The maximum time to wait for a snapshot at an index of the log.
 const PIN_WAIT: Duration = Duration::from_secs(5);
 
-/// The time for which a short call waits for those before it.
+/// The maximum time that a short call waits for earlier calls.
 const BUSY_MAX: Duration = Duration::from_secs(2);
 
 /// The number of tries to release tables that other programs have locked. Each waits for
@@ -54,23 +54,22 @@ const BUSY_MAX: Duration = Duration::from_secs(2);
 const RELEASE_TRIES: u32 = 15;
 
 /// An endpoint for a replica in a database server.
-pub(crate) struct InServer {
+pub(crate) struct ServerEndpoint {
     runtime: Runtime,
     server: Arc<dyn Server>,
     cluster: ClusterId,
     gate: Arc<Gate>,
-    pub reads: Arc<Reads>,
+    pub reads: Arc<ReadService>,
     readers: Readers,
-    /// The files of copies are named after this one.
+    /// The path from which the names of copy files are derived.
     copies: PathBuf,
-    kept: Arc<Kept>,
-    state: Mutex<State>,
-    /// The connection that shows that the server responds while the other one is
-    /// busy.
-    pulse: Mutex<Option<Waiting>>,
+    saved_rows: Arc<SavedRows>,
+    state: Mutex<ServerWriterState>,
+    /// A second connection, which checks that the server responds while the writer is busy.
+    heartbeat: Mutex<Option<IdleReader>>,
 }
 
-struct State {
+struct ServerWriterState {
     /// `None` if the database could not be opened; each request tries again.
     writer: Option<Writer>,
     /// The last known position, which a new connection must have reached.
@@ -81,25 +80,25 @@ struct State {
     durable: Index,
     durable_asked: Option<Instant>,
     /// Snapshots that are to be taken when the replica reaches their index.
-    pins: Vec<Pin>,
+    pins: Vec<PendingSnapshot>,
 }
 
 /// A snapshot that is to be taken when exactly the entries up to `at` are
 /// applied.
-struct Pin {
+struct PendingSnapshot {
     at: Index,
-    waiting: Waiting,
-    reply: oneshot::Sender<Result<Snapshot, Fault>>,
+    waiting: IdleReader,
+    reply: oneshot::Sender<Result<ServerSnapshot, Fault>>,
 }
 
-impl InServer {
+impl ServerEndpoint {
     /// The files of copies are named after `copies`.
     pub(crate) fn new(
         server: Arc<dyn Server>,
         cluster: ClusterId,
         copies: PathBuf,
         runtime: &Runtime,
-    ) -> InServer {
+    ) -> ServerEndpoint {
         let gate = Arc::new(Gate::new(runtime.clone(), Index(0)));
         let readers = Readers {
             runtime: runtime.clone(),
@@ -107,16 +106,16 @@ impl InServer {
             recent: Arc::default(),
             idle: Arc::default(),
         };
-        InServer {
-            reads: Arc::new(Reads::new(Box::new(readers.clone()), &gate, runtime)),
+        ServerEndpoint {
+            reads: Arc::new(ReadService::new(Box::new(readers.clone()), &gate, runtime)),
             readers,
             gate,
             runtime: runtime.clone(),
             server,
             cluster,
-            kept: Arc::new(Kept::open(&copies)),
+            saved_rows: Arc::new(SavedRows::open(&copies)),
             copies,
-            state: Mutex::new(State {
+            state: Mutex::new(ServerWriterState {
                 writer: None,
                 reached: None,
                 term: Term(0),
@@ -125,7 +124,7 @@ impl InServer {
                 durable_asked: None,
                 pins: Vec::new(),
             }),
-            pulse: Mutex::new(None),
+            heartbeat: Mutex::new(None),
         }
     }
 
@@ -137,7 +136,7 @@ impl InServer {
 
     /// The open writer. Fails if the database has the rows of another data
     /// cluster.
-    async fn writer<'a>(&self, state: &'a mut State) -> Result<&'a mut Writer, Fault> {
+    async fn writer<'a>(&self, state: &'a mut ServerWriterState) -> Result<&'a mut Writer, Fault> {
         let writer = self.open(state).await?;
         match writer.cluster() {
             Some(cluster) if cluster != self.cluster => Err(Fault::Failed(
@@ -147,9 +146,9 @@ impl InServer {
         }
     }
 
-    /// Opens the database if that is necessary. If it fails, the replica is away:
-    /// no copy could repair it, and it may still have its rows.
-    async fn open<'a>(&self, state: &'a mut State) -> Result<&'a mut Writer, Fault> {
+    /// Opens the database if that is necessary. A failure makes the replica unreachable, not
+    /// faulty: no copy could repair it, and it may still have its rows.
+    async fn open<'a>(&self, state: &'a mut ServerWriterState) -> Result<&'a mut Writer, Fault> {
         if state.writer.as_ref().is_some_and(Writer::is_closed) {
             state.writer = None;
         }
@@ -161,22 +160,22 @@ impl InServer {
             }
         };
         // An open connection, too, reads its position again after a failure.
-        let found = open.standing();
+        let found = open.log_position();
         let same = |reached: LogPosition| {
             let later = found.applied > reached.applied;
-            later || (found.applied, found.chain) == (reached.applied, reached.chain)
+            later || (found.applied, found.checksum) == (reached.applied, reached.checksum)
         };
         if !state.reached.is_none_or(same) {
             self.begin_incarnation(state);
         }
         *self.readers.recent.lock() = Some(open.recent().clone());
-        self.gate.applied_to(open.standing().applied);
-        state.reached = Some(open.standing());
-        state.term = state.term.max(open.standing().term);
+        self.gate.applied_to(open.log_position().applied);
+        state.reached = Some(open.log_position());
+        state.term = state.term.max(open.log_position().term);
         Ok(state.writer.insert(open))
     }
 
-    fn begin_incarnation(&self, state: &mut State) {
+    fn begin_incarnation(&self, state: &mut ServerWriterState) {
         self.gate.begin_incarnation(Index(0));
         // Their prepared statements may be for other tables.
         self.readers.idle.lock().clear();
@@ -189,20 +188,20 @@ impl InServer {
         state.pins.clear();
     }
 
-    /// Whether it is time to ask the server what is on disk.
-    fn is_due(&self, state: &State) -> bool {
+    /// Whether it is time to ask the server how much of its log is durable.
+    fn is_due(&self, state: &ServerWriterState) -> bool {
         let asked = state.durable_asked;
         asked.is_none_or(|asked| self.runtime.now().since(asked) >= DURABLE_PERIOD)
     }
 
-    async fn check_in(&self, state: &mut State) -> Result<(), Fault> {
+    async fn check_in(&self, state: &mut ServerWriterState) -> Result<(), Fault> {
         match self.writer(state).await?.check().await {
             Ok(()) => Ok(()),
             Err(error) => Err(self.fault(state, error).await),
         }
     }
 
-    async fn position_in(&self, state: &mut State) -> Result<Position, Fault> {
+    async fn position_in(&self, state: &mut ServerWriterState) -> Result<ReplicaPosition, Fault> {
         let now = self.runtime.now();
         let due = self.is_due(state);
         let writer = self.writer(state).await?;
@@ -211,17 +210,17 @@ impl InServer {
         } else {
             None
         };
-        let standing = writer.standing();
+        let log_position = writer.log_position();
         if let Some(durable) = durable {
             (state.durable, state.durable_asked) = (durable, Some(now));
         }
-        Ok(Position {
+        Ok(ReplicaPosition {
             incarnation: self.gate.incarnation(),
-            applied: standing.applied,
-            durable: state.durable.min(standing.applied),
-            chain: standing.chain,
-            term: state.term.max(standing.term),
-            schema: standing.schema,
+            applied: log_position.applied,
+            durable: state.durable.min(log_position.applied),
+            checksum: log_position.checksum,
+            term: state.term.max(log_position.term),
+            schema: log_position.schema,
         })
     }
 
@@ -229,34 +228,34 @@ impl InServer {
     /// take it.
     async fn apply_and_pin(
         &self,
-        state: &mut State,
-        mut portion: Portion<'_>,
+        state: &mut ServerWriterState,
+        mut batch: ApplyBatch<'_>,
     ) -> Result<Vec<Outcome>, StorageError> {
         state.pins.retain(|pin| !pin.reply.is_closed());
         let mut outcomes = Vec::new();
         loop {
-            let State { writer, pins, .. } = &mut *state;
+            let ServerWriterState { writer, pins, .. } = &mut *state;
             let writer = writer.as_mut();
             let writer = writer.ok_or_else(|| StorageError::failed("the database is closed"))?;
-            let places = pins.iter().map(|pin| pin.at);
-            let Some(at) = places.filter(|at| *at < portion.upto).min() else {
-                outcomes.extend(writer.apply(&portion, &mut |_| {}).await?);
-                take_pins(pins, portion.upto).await;
+            let indexes = pins.iter().map(|pin| pin.at);
+            let Some(at) = indexes.filter(|at| *at < batch.upto).min() else {
+                outcomes.extend(writer.apply(&batch, &mut |_| {}).await?);
+                take_pins(pins, batch.upto).await;
                 return Ok(outcomes);
             };
-            let before = portion.entries.partition_point(|entry| entry.index <= at);
-            let later = portion.entries.split_off(before);
-            if !portion.entries.is_empty() {
-                let upto = std::mem::replace(&mut portion.upto, at);
-                outcomes.extend(writer.apply(&portion, &mut |_| {}).await?);
-                (portion.after, portion.upto) = (at, upto);
+            let before = batch.entries.partition_point(|entry| entry.index <= at);
+            let later = batch.entries.split_off(before);
+            if !batch.entries.is_empty() {
+                let upto = std::mem::replace(&mut batch.upto, at);
+                outcomes.extend(writer.apply(&batch, &mut |_| {}).await?);
+                (batch.after, batch.upto) = (at, upto);
             }
-            portion.entries = later;
+            batch.entries = later;
             take_pins(pins, at).await;
         }
     }
 
-    async fn fault(&self, state: &mut State, error: StorageError) -> Fault {
+    async fn fault(&self, state: &mut ServerWriterState, error: StorageError) -> Fault {
         match error {
             StorageError::WrongPosition => match self.position_in(state).await {
                 Ok(position) => Fault::WrongPosition(Box::new(position)),
@@ -285,10 +284,10 @@ impl InServer {
 
     /// Takes a snapshot when the replica has applied exactly the entries up to
     /// `at`, or at once if it has applied those up to `from`.
-    async fn snapshot_at(&self, request: &HashRequest) -> Result<Snapshot, Fault> {
+    async fn snapshot_at(&self, request: &HashRequest) -> Result<ServerSnapshot, Fault> {
         let waiting = self.readers.connection().await?;
         let (reply, snapshot) = oneshot::channel();
-        let pin = Pin {
+        let pin = PendingSnapshot {
             at: request.at,
             waiting,
             reply,
@@ -317,35 +316,35 @@ impl InServer {
 
 /// Takes the snapshots that are due when exactly the entries up to `at` are
 /// applied.
-async fn take_pins(pins: &mut Vec<Pin>, at: Index) {
-    let due: Vec<Pin> = pins.extract_if(.., |pin| pin.at <= at).collect();
-    for Pin { waiting, reply, .. } in due {
+async fn take_pins(pins: &mut Vec<PendingSnapshot>, at: Index) {
+    let due: Vec<PendingSnapshot> = pins.extract_if(.., |pin| pin.at <= at).collect();
+    for PendingSnapshot { waiting, reply, .. } in due {
         let _ = reply.send(waiting.pin().await.map_err(failed));
     }
 }
 
 #[async_trait]
-impl Endpoint for InServer {
+impl Endpoint for ServerEndpoint {
     fn admit(&self, term: Term) -> Result<(), Fault> {
         self.gate.admit_term(term)
     }
 
-    async fn position(&self) -> Result<Position, Fault> {
+    async fn position(&self) -> Result<ReplicaPosition, Fault> {
         let mut state = self.lock_soon(&self.state).await?;
         self.check_in(&mut state).await?;
         self.position_in(&mut state).await
     }
 
     async fn alive(&self) -> Result<(), Fault> {
-        let mut pulse = self.lock_soon(&self.pulse).await?;
+        let mut heartbeat = self.lock_soon(&self.heartbeat).await?;
         // The server may have closed the connection because it was idle.
-        if let Some(mut known) = pulse.take()
+        if let Some(mut known) = heartbeat.take()
             && known.responds().await
         {
-            *pulse = Some(known);
+            *heartbeat = Some(known);
         } else {
-            *pulse = Some(
-                Waiting::connect(&*self.server, &self.runtime)
+            *heartbeat = Some(
+                IdleReader::connect(&*self.server, &self.runtime)
                     .await
                     .map_err(failed)?,
             );
@@ -353,7 +352,7 @@ impl Endpoint for InServer {
         Ok(())
     }
 
-    async fn apply(&self, request: Apply) -> Result<Applied, Fault> {
+    async fn apply(&self, request: Apply) -> Result<ApplyResult, Fault> {
         let mut state = self.state.lock().await;
         let state = &mut *state;
         let writer = self.writer(state).await?;
@@ -374,18 +373,18 @@ impl Endpoint for InServer {
         if request.entries.is_empty() && self.is_due(state) {
             self.check_in(state).await?;
         }
-        let outcomes = match self.apply_and_pin(state, portion(&request)).await {
+        let outcomes = match self.apply_and_pin(state, batch_of(&request)).await {
             Ok(outcomes) => outcomes,
             Err(error) => return Err(self.fault(state, error).await),
         };
         state.suspect = Suspect::default();
-        state.reached = state.writer.as_ref().map(Writer::standing);
+        state.reached = state.writer.as_ref().map(Writer::log_position);
         let position = self.position_in(state).await?;
         self.gate.applied_to(position.applied);
         if let Some(grant) = &request.grant {
             self.gate.take_grant(grant, position.applied);
         }
-        Ok(Applied {
+        Ok(ApplyResult {
             position,
             outcomes,
             asks: self.gate.now(),
@@ -393,36 +392,40 @@ impl Endpoint for InServer {
         })
     }
 
-    async fn copy_out(&self, told: Arc<Copied>) -> Result<CopySource, Fault> {
+    async fn copy_out(&self, copy_progress: Arc<CopyProgress>) -> Result<CopySource, Fault> {
         let path = copy::copy_path(&self.copies, self.runtime.random_u64());
-        let waiting = Waiting::connect(&*self.server, &self.runtime).await;
+        let waiting = IdleReader::connect(&*self.server, &self.runtime).await;
         let mut snapshot = waiting.map_err(failed)?.pin().await.map_err(failed)?;
-        let tell = |rows, of_rows| told.set(rows, of_rows);
-        if let Err(error) = snapshot.copy_out(&path, &self.runtime, &tell).await {
+        let on_progress = |rows, of_rows| copy_progress.set(rows, of_rows);
+        if let Err(error) = snapshot.copy_out(&path, &self.runtime, &on_progress).await {
             // The incomplete copy is useless.
             let _ = self.runtime.disk().remove(&path);
             return Err(failed(error));
         }
         Ok(CopySource {
-            index: snapshot.standing.applied,
-            chain: snapshot.standing.chain,
+            index: snapshot.log_position.applied,
+            checksum: snapshot.log_position.checksum,
             schema: snapshot.schema.clone(),
             path,
             term: None,
         })
     }
 
-    async fn copy_in(&self, source: CopySource, told: Arc<Copied>) -> Result<Position, Fault> {
+    async fn copy_in(
+        &self,
+        source: CopySource,
+        copy_progress: Arc<CopyProgress>,
+    ) -> Result<ReplicaPosition, Fault> {
         let mut state = self.state.lock().await;
         let state = &mut *state;
         let copied = async {
-            let standing = copy::inspect(&source.path).map_err(failed)?;
-            if (standing.applied, standing.chain) != (source.index, source.chain) {
+            let log_position = copy::inspect(&source.path).map_err(failed)?;
+            if (log_position.applied, log_position.checksum) != (source.index, source.checksum) {
                 return Err(Fault::Failed("the copy is not what it says".to_owned()));
             }
             let writer = self.open(state).await?;
             let copied = writer
-                .copy_in(&source.path, &|rows| told.set(rows, 0))
+                .copy_in(&source.path, &|rows| copy_progress.set(rows, 0))
                 .await;
             copied.map_err(failed)?;
             writer.set_cluster(self.cluster).await.map_err(failed)
@@ -442,14 +445,18 @@ impl Endpoint for InServer {
         self.position_in(state).await
     }
 
-    fn place(&self) -> String {
-        self.server.place()
+    fn location(&self) -> String {
+        self.server.location()
     }
 
-    async fn keep_differences(&self, source: &CopySource, since: Written) -> Result<u64, Fault> {
+    async fn save_differences(
+        &self,
+        source: &CopySource,
+        since: ChangedKeys,
+    ) -> Result<u64, Fault> {
         let own = self.copy_out(Arc::default()).await?.path;
         let agreed = source.path.clone();
-        let kept = self.kept.clone();
+        let saved_rows = self.saved_rows.clone();
         let now = self.runtime.unix_micros();
         let find = move || {
             let found = difference::find(&own, &agreed, &since, now);
@@ -460,16 +467,16 @@ impl Endpoint for InServer {
         // Rows that a later leader has written meanwhile are no damage.
         self.gate.check_term(source.term)?;
         self.runtime
-            .blocking(move || kept.add(found))
+            .blocking(move || saved_rows.add(found))
             .await
             .map_err(failed)
     }
 
-    fn kept(&self) -> Vec<Difference> {
-        self.kept.rows()
+    fn saved_rows(&self) -> Vec<Difference> {
+        self.saved_rows.rows()
     }
 
-    async fn renew(&self, grant: Option<Grant>) -> Result<Stamp, Fault> {
+    async fn renew(&self, grant: Option<LeaseGrant>) -> Result<Stamp, Fault> {
         if let Some(grant) = grant {
             self.gate.take_grant(&grant, self.gate.applied());
         }
@@ -488,15 +495,15 @@ impl Endpoint for InServer {
     async fn table_hash(&self, request: HashRequest) -> Result<TableHash, Fault> {
         let mut snapshot = self.snapshot_at(&request).await?;
         let sum = match request.subject {
-            Subject::Table(table) => {
-                let piece = Piece {
+            HashSubject::Table(table) => {
+                let chunk = TableChunk {
                     table,
                     after: request.after,
                     limit: request.limit,
                 };
-                snapshot.sum(&piece).await
+                snapshot.sum(&chunk).await
             }
-            Subject::Outcomes => {
+            HashSubject::Outcomes => {
                 let after = request.after.as_deref();
                 let limit = request.limit;
                 let sum = snapshot.outcomes_sum(request.at, after, limit).await;
@@ -525,12 +532,12 @@ impl Endpoint for InServer {
     }
 
     /// Leaves the tables to the owner of the database.
-    async fn release(&self, counters: Counters) {
+    async fn release(&self, sequence_values: SequenceValues) {
         let mut state = self.state.lock().await;
         let state = &mut *state;
         for attempt in 1..=RELEASE_TRIES {
             let released = match self.writer(state).await {
-                Ok(writer) => writer.release(&counters).await.map_err(failed),
+                Ok(writer) => writer.release(&sequence_values).await.map_err(failed),
                 Err(fault) => Err(fault),
             };
             let Err(fault) = released else { break };

@@ -1,4 +1,4 @@
-//! The databases of users that programs serve as replicas: what differs between
+//! The databases of users that agents serve as replicas: what differs between
 //! the engines. SQLite is implemented here, and database servers in the crate `rest`.
 
 use std::collections::BTreeMap;
@@ -16,8 +16,8 @@ use pyql_types::Row;
 use pyql_types::id::{ClusterId, Index};
 
 use super::embedded::{Embedded, EmbeddedConfig};
-use super::reads::Reads;
-use super::server::InServer;
+use super::reads::ReadService;
+use super::server::ServerEndpoint;
 use super::{Endpoint, Fault};
 
 /// A database of a user, which may have tables that are not the replica's.
@@ -32,11 +32,11 @@ pub trait UserDatabase: Send + Sync {
         cluster: ClusterId,
         copies: PathBuf,
         runtime: &Runtime,
-    ) -> Result<Opened, Fault>;
+    ) -> Result<OpenReplica, Fault>;
 
     /// The data cluster whose rows the database has, and the tables of other
     /// programs. Changes nothing.
-    async fn describe(&self, runtime: &Runtime) -> Result<Description, StorageError>;
+    async fn describe(&self, runtime: &Runtime) -> Result<DatabaseContents, StorageError>;
 
     /// Estimates the bytes of the tables with these names, without reading them.
     async fn sizes(&self, names: &[String], runtime: &Runtime) -> Result<Sizes, StorageError>;
@@ -46,8 +46,8 @@ pub trait UserDatabase: Send + Sync {
         Ok(true)
     }
 
-    /// Stores the place that these triggers name in their error, if the engine permits that.
-    async fn set_write_to(&self, _place: &str, _: &Runtime) -> Result<(), StorageError> {
+    /// Stores the location that these triggers name in their error, if the engine permits that.
+    async fn set_write_to(&self, _location: &str, _: &Runtime) -> Result<(), StorageError> {
         Ok(())
     }
 
@@ -57,17 +57,17 @@ pub trait UserDatabase: Send + Sync {
         runtime: &Runtime,
     ) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError>;
 
-    /// Describes all tables but the replica's `own` as [`UserDatabase::open_seed`] would, without
+    /// Describes all tables but the replica's `own` as [`UserDatabase::open_import`] would, without
     /// locking or changing anything.
     async fn examine(&self, own: &[String], runtime: &Runtime) -> Result<Existing, StorageError>;
 
     /// Locks the tables with these names, or all if there are no names, and
     /// describes them.
-    async fn open_seed(
+    async fn open_import(
         &self,
         names: &[String],
         runtime: &Runtime,
-    ) -> Result<(Box<dyn Seed>, Existing), StorageError>;
+    ) -> Result<(Box<dyn ImportSource>, Existing), StorageError>;
 }
 
 /// The bytes of tables, by their names.
@@ -80,22 +80,22 @@ pub fn room_needed<'a>(sizes: impl Iterator<Item = &'a u64>) -> u64 {
 
 /// An open replica.
 #[derive(Clone)]
-pub struct Opened {
+pub struct OpenReplica {
     pub replica: Arc<dyn Endpoint>,
     /// Returns rows to the leader, which runs queries on them.
-    pub reads: Arc<Reads>,
+    pub reads: Arc<ReadService>,
 }
 
-impl Opened {
+impl OpenReplica {
     /// Opens the replica in a database server. The files of copies are named after `copies`.
     pub fn in_server(
         server: Arc<dyn Server>,
         cluster: ClusterId,
         copies: PathBuf,
         runtime: &Runtime,
-    ) -> Opened {
-        let replica = InServer::new(server, cluster, copies, runtime);
-        Opened {
+    ) -> OpenReplica {
+        let replica = ServerEndpoint::new(server, cluster, copies, runtime);
+        OpenReplica {
             reads: replica.reads.clone(),
             replica: Arc::new(replica),
         }
@@ -103,22 +103,22 @@ impl Opened {
 }
 
 /// The data cluster whose rows a database has, and its other tables.
-pub type Description = (Option<ClusterId>, Vec<String>);
+pub type DatabaseContents = (Option<ClusterId>, Vec<String>);
 
-/// The locked tables that a database brings to a data cluster. They are unlocked
+/// The locked tables of a database that are being imported. They are unlocked
 /// when it is dropped.
 #[async_trait]
-pub trait Seed: Send {
+pub trait ImportSource: Send {
     /// Estimates the rows of all tables without reading them.
     fn rows(&self) -> Option<u64>;
 
-    /// Starts at the first row of the table with this place in the description.
-    async fn begin(&mut self, place: usize) -> Result<(), StorageError>;
+    /// Starts at the first row of the table with this position in the description.
+    async fn begin(&mut self, position: usize) -> Result<(), StorageError>;
 
     /// Reads the next rows of that table. There are none at its end.
     async fn next(&mut self) -> Result<Vec<Row>, StorageError>;
 
-    /// Makes sure that no other program can keep [`Seed::finish`] from succeeding.
+    /// Makes sure that no other program can keep [`ImportSource::finish`] from succeeding.
     async fn seal(&mut self) -> Result<(), StorageError> {
         Ok(())
     }
@@ -135,7 +135,7 @@ pub trait Seed: Send {
 /// A SQLite file of a user.
 pub struct SqliteFile {
     path: PathBuf,
-    /// Keeps other programs from serving the file as a replica, too.
+    /// Keeps other agents from serving the same file.
     lock: parking_lot::Mutex<Option<FileLock>>,
 }
 
@@ -171,7 +171,7 @@ impl UserDatabase for SqliteFile {
         cluster: ClusterId,
         copies: PathBuf,
         runtime: &Runtime,
-    ) -> Result<Opened, Fault> {
+    ) -> Result<OpenReplica, Fault> {
         self.lock(runtime)?;
         let config = EmbeddedConfig {
             path: self.path.clone(),
@@ -180,13 +180,13 @@ impl UserDatabase for SqliteFile {
             user_copies: Some(copies),
         };
         let replica = Embedded::open(config, runtime).await?;
-        Ok(Opened {
+        Ok(OpenReplica {
             reads: replica.reads().clone(),
             replica: Arc::new(replica),
         })
     }
 
-    async fn describe(&self, runtime: &Runtime) -> Result<Description, StorageError> {
+    async fn describe(&self, runtime: &Runtime) -> Result<DatabaseContents, StorageError> {
         let path = self.path.clone();
         runtime.blocking(move || user_file::describe(&path)).await
     }
@@ -215,31 +215,31 @@ impl UserDatabase for SqliteFile {
         runtime.blocking(move || user_file::schema(&path)).await
     }
 
-    async fn open_seed(
+    async fn open_import(
         &self,
         names: &[String],
         runtime: &Runtime,
-    ) -> Result<(Box<dyn Seed>, Existing), StorageError> {
-        let (seed, existing) = user_file::Seed::open(&self.path, names, runtime).await?;
-        Ok((Box::new(seed), existing))
+    ) -> Result<(Box<dyn ImportSource>, Existing), StorageError> {
+        let (import, existing) = user_file::FileImport::open(&self.path, names, runtime).await?;
+        Ok((Box::new(import), existing))
     }
 }
 
 #[async_trait]
-impl Seed for user_file::Seed {
+impl ImportSource for user_file::FileImport {
     fn rows(&self) -> Option<u64> {
         self.rows
     }
 
-    async fn begin(&mut self, place: usize) -> Result<(), StorageError> {
-        user_file::Seed::begin(self, place).await
+    async fn begin(&mut self, position: usize) -> Result<(), StorageError> {
+        user_file::FileImport::begin(self, position).await
     }
 
     async fn next(&mut self) -> Result<Vec<Row>, StorageError> {
-        user_file::Seed::next(self).await
+        user_file::FileImport::next(self).await
     }
 
     async fn finish(self: Box<Self>) -> Result<(), StorageError> {
-        user_file::Seed::finish(*self).await
+        user_file::FileImport::finish(*self).await
     }
 }

@@ -44,35 +44,35 @@ const CACHE_KIB: i64 = 8_192;
 
 /// The position in the log that a snapshot contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Snapshot {
+pub struct SnapshotPosition {
     pub applied: Index,
     pub schema: SchemaVersion,
 }
 
 pub struct ReadConnection {
     connection: Connection,
-    bound: Arc<Bound>,
+    bound: Arc<QueryBudget>,
     /// The last position that was read, and the data version at that time.
-    position: Cell<Option<(DataVersion, Snapshot)>>,
+    position: Cell<Option<(DataVersion, SnapshotPosition)>>,
     /// The snapshot that an open transaction keeps for the next read.
-    kept: Cell<Option<Snapshot>>,
+    cached_snapshot: Cell<Option<SnapshotPosition>>,
 }
 
 /// SQLite's counter of the changes that a connection has found in the file.
 type DataVersion = u32;
 
 /// The limits of a query on a connection.
-struct Bound {
+struct QueryBudget {
     /// The number of ticks that are left. The largest value means no limit.
     ticks: AtomicUsize,
-    stop: Mutex<Option<Stop>>,
+    stop: Mutex<Option<StopCheck>>,
 }
 
 /// Called at every tick; `true` stops the query.
-pub type Stop = Box<dyn Fn() -> bool + Send>;
+pub type StopCheck = Box<dyn Fn() -> bool + Send>;
 
-impl Bound {
-    /// Called at every tick; `true` stops the query.
+impl QueryBudget {
+    /// Counts a tick. Returns `true` if the query must stop.
     fn is_spent(&self) -> bool {
         let stopped = self.stop.lock().as_ref().is_some_and(|stop| stop());
         let ticks = self.ticks.load(Ordering::Relaxed);
@@ -99,7 +99,7 @@ impl ReadConnection {
         // memory.
         connection.pragma_update(None, "temp_store", "FILE")?;
         query::prepare_connection(&connection)?;
-        let bound = Arc::new(Bound {
+        let bound = Arc::new(QueryBudget {
             ticks: AtomicUsize::new(usize::MAX),
             stop: Mutex::new(None),
         });
@@ -109,7 +109,7 @@ impl ReadConnection {
             connection,
             bound,
             position: Cell::new(None),
-            kept: Cell::new(None),
+            cached_snapshot: Cell::new(None),
         })
     }
 
@@ -119,7 +119,7 @@ impl ReadConnection {
 
     /// Sets the limits for the following queries. Without `ticks`, their number
     /// is not limited.
-    pub(super) fn limit(&self, ticks: Option<usize>, stop: Option<Stop>) {
+    pub(super) fn limit(&self, ticks: Option<usize>, stop: Option<StopCheck>) {
         let ticks = ticks.unwrap_or(usize::MAX);
         self.bound.ticks.store(ticks, Ordering::Relaxed);
         *self.bound.stop.lock() = stop;
@@ -128,7 +128,7 @@ impl ReadConnection {
     /// Runs `body` on one snapshot and passes the snapshot's position to it.
     pub(super) fn on_snapshot<T>(
         &self,
-        body: impl FnOnce(Snapshot) -> Result<T, Failure>,
+        body: impl FnOnce(SnapshotPosition) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let database = |error: rusqlite::Error| Failure::Database(error.to_string());
         let mut statement = self
@@ -138,8 +138,12 @@ impl ReadConnection {
         let mut rows = statement.query([]).map_err(database)?;
         let row = rows.next().map_err(database)?;
         let row = row.ok_or_else(|| Failure::Database("the position is missing".to_owned()))?;
-        let number = |place| row.get::<_, i64>(place).map(|n| n as u64).map_err(database);
-        let snapshot = Snapshot {
+        let number = |position| {
+            row.get::<_, i64>(position)
+                .map(|n| n as u64)
+                .map_err(database)
+        };
+        let snapshot = SnapshotPosition {
             applied: Index(number(0)?),
             schema: SchemaVersion(number(1)?),
         };
@@ -151,13 +155,16 @@ impl ReadConnection {
     /// Runs a query and returns the position of its snapshot with the result.
     /// The snapshot contains the entries up to `applied`, the applied index that
     /// the caller knows, and is kept for the next call.
-    pub(super) fn on_kept_snapshot<T>(
+    pub(super) fn on_cached_snapshot<T>(
         &self,
         applied: Index,
         mut read: impl FnMut() -> Result<T, Failure>,
-    ) -> Result<(Snapshot, T), Failure> {
-        let kept = self.kept.get().filter(|kept| kept.applied >= applied);
-        let done = match kept {
+    ) -> Result<(SnapshotPosition, T), Failure> {
+        let cached = self
+            .cached_snapshot
+            .get()
+            .filter(|it| it.applied >= applied);
+        let done = match cached {
             Some(snapshot) => read().map(|value| (snapshot, value)),
             None => {
                 self.end_snapshot()?;
@@ -166,7 +173,7 @@ impl ReadConnection {
             }
         };
         match &done {
-            Ok((snapshot, _)) => self.kept.set(Some(*snapshot)),
+            Ok((snapshot, _)) => self.cached_snapshot.set(Some(*snapshot)),
             // Some errors make SQLite end the transaction.
             Err(_) => self.end_snapshot()?,
         }
@@ -175,7 +182,7 @@ impl ReadConnection {
 
     /// Ends the transaction that keeps a snapshot, if there is one.
     pub(super) fn end_snapshot(&self) -> Result<(), Failure> {
-        self.kept.set(None);
+        self.cached_snapshot.set(None);
         if self.connection.is_autocommit() {
             Ok(())
         } else {
@@ -201,7 +208,7 @@ impl ReadConnection {
         &self,
         applied: Index,
         mut read: impl FnMut() -> Result<T, Failure>,
-    ) -> Result<(Snapshot, T), Failure> {
+    ) -> Result<(SnapshotPosition, T), Failure> {
         if let Some((version, snapshot)) = self.position.get()
             && snapshot.applied >= applied
         {
@@ -234,7 +241,7 @@ impl ReadConnection {
     }
 
     /// Begins a transaction that stays open until the connection is closed.
-    pub(super) fn hold(&self) -> Result<Snapshot, Failure> {
+    pub(super) fn hold(&self) -> Result<SnapshotPosition, Failure> {
         let database = |error: rusqlite::Error| Failure::Database(error.to_string());
         self.connection.execute_batch("BEGIN").map_err(database)?;
         self.on_snapshot(Ok)
@@ -246,7 +253,7 @@ pub struct Connections {
     path: PathBuf,
     idle: Mutex<Vec<ReadConnection>>,
     open: AtomicUsize,
-    /// Increases when another file is put at the path.
+    /// The generation of the file, which increases when the file is replaced.
     file: AtomicUsize,
     /// The number of [`SnapshotPause`]s. It changes while `idle` is locked.
     pauses: AtomicUsize,
@@ -376,7 +383,7 @@ impl Drop for Borrowed {
         connection.limit(None, None);
         let mut idle = self.home.idle.lock();
         let current = self.file == self.home.file.load(Ordering::Acquire);
-        let is_free = match connection.kept.get() {
+        let is_free = match connection.cached_snapshot.get() {
             Some(_) if self.home.pauses.load(Ordering::Relaxed) > 0 => {
                 connection.end_snapshot().is_ok()
             }

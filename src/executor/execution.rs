@@ -16,17 +16,17 @@ use pyql_expression::context::Context;
 use pyql_types::overlay::Overlay;
 use pyql_types::{Row, Value};
 
-use super::dialect::{Rendered, Source};
+use super::dialect::{FunctionSource, Rendered};
 use super::join_table::JoinTable;
 
-/// The memory of a hash table beyond which a query starts again without: enough for some 500,000
-/// groups or 3 million joined rows.
+/// The maximum memory of a hash table, enough for some 500,000 groups or 3 million joined rows. A
+/// query that exceeds it restarts without hash tables.
 const HASH_BYTES_MAX: usize = 256 << 20;
 
-/// A hash table may also use only this part of the statement's memory.
+/// The divisor that limits a hash table to a fraction of the statement's memory.
 const PART_OF_STATEMENT: usize = 4;
 
-/// The state of the error after which the query starts again. Clients do not see it.
+/// The SQLSTATE that restarts a query without hash tables. Clients never see it.
 pub(super) const HASH_TOO_LARGE: SqlState = SqlState(*b"PYQLG");
 
 /// One execution of a rendered query.
@@ -39,7 +39,7 @@ pub struct Execution {
 }
 
 impl Execution {
-    /// The same execution of another form of the query.
+    /// Returns a copy of this execution for another rendered form of the query.
     pub(super) fn of_form(&self, rendered: &Arc<Rendered>) -> Arc<Execution> {
         Arc::new(Execution {
             rendered: rendered.clone(),
@@ -47,10 +47,12 @@ impl Execution {
         })
     }
 
-    /// The limit for a hash table that begins now. Those of joins share one part.
+    /// The memory limit for a new hash table. The hash tables of joins share one allowance.
     pub(super) fn hash_memory(&self) -> HashMemory {
         let tables = self.rendered.sources.iter();
-        let joins = tables.filter(|it| matches!(it, Source::Keys(_))).count();
+        let joins = tables
+            .filter(|it| matches!(it, FunctionSource::Keys(_)))
+            .count();
         let room = self.context.limits.statement_bytes() / PART_OF_STATEMENT / joins.max(1);
         HashMemory(memory::of_thread().saturating_add_unsigned(room.min(HASH_BYTES_MAX)))
     }
@@ -72,7 +74,7 @@ impl HashMemory {
 
 thread_local! {
     static JOIN_TABLES: RefCell<Vec<Rc<JoinTable>>> = const { RefCell::new(Vec::new()) };
-    /// The number of rows of each recursive common table since it last started.
+    /// The number of rows of each recursive CTE since it last started.
     static RECURSIONS: RefCell<BTreeMap<usize, u64>> = const { RefCell::new(BTreeMap::new()) };
     static CURRENT: RefCell<Option<Arc<Execution>>> = const { RefCell::new(None) };
     static FAILURE: RefCell<Option<Error>> = const { RefCell::new(None) };
@@ -80,22 +82,22 @@ thread_local! {
 }
 
 /// Keeps an execution as the current one of this thread until dropped.
-pub struct Entered {
+pub struct ExecutionGuard {
     outer: Option<Arc<Execution>>,
     outer_tables: Vec<Rc<JoinTable>>,
     outer_recursions: BTreeMap<usize, u64>,
 }
 
-pub fn enter(execution: Arc<Execution>) -> Entered {
+pub fn enter(execution: Arc<Execution>) -> ExecutionGuard {
     FAILURE.set(None);
-    Entered {
+    ExecutionGuard {
         outer: CURRENT.replace(Some(execution)),
         outer_tables: JOIN_TABLES.take(),
         outer_recursions: RECURSIONS.take(),
     }
 }
 
-impl Drop for Entered {
+impl Drop for ExecutionGuard {
     fn drop(&mut self) {
         CURRENT.set(self.outer.take());
         JOIN_TABLES.set(std::mem::take(&mut self.outer_tables));
@@ -104,12 +106,12 @@ impl Drop for Entered {
     }
 }
 
-/// Notes that the recursive common table with this number starts from its first row.
+/// Notes that the recursive CTE with this number starts from its first row.
 pub(super) fn start_recursion(table: usize) {
     RECURSIONS.with_borrow_mut(|all| all.insert(table, 0));
 }
 
-/// Counts a row of a recursive common table, and returns how many it has had.
+/// Counts a row of a recursive CTE, and returns how many it has had.
 pub(super) fn count_recursion(table: usize) -> u64 {
     RECURSIONS.with_borrow_mut(|all| {
         let rows = all.entry(table).or_default();

@@ -14,21 +14,21 @@ use rusqlite::Connection;
 use rusqlite::functions::{Aggregate, Context, FunctionFlags};
 use rusqlite::types::{ToSql, ToSqlOutput, Value as SqlValue, ValueRef};
 
-use super::dialect::{ARGUMENTS, Computed, Source};
+use super::dialect::{ARGUMENTS, ComputedExpression, FunctionSource};
 use super::{execution, values};
 
 const VOLATILE: FunctionFlags = FunctionFlags::SQLITE_UTF8.union(FunctionFlags::SQLITE_DIRECTONLY);
 
 /// The flags of a function whose result depends only on its arguments.
-pub(super) const STEADY: FunctionFlags = VOLATILE.union(FunctionFlags::SQLITE_DETERMINISTIC);
+pub(super) const DETERMINISTIC: FunctionFlags = VOLATILE.union(FunctionFlags::SQLITE_DETERMINISTIC);
 
 /// Allows any number of arguments.
 pub(super) const VARIADIC: i32 = -1;
 
 /// A value that is passed to SQLite.
-pub(crate) struct Stored(pub(super) Value);
+pub(crate) struct SqliteValue(pub(super) Value);
 
-impl ToSql for Stored {
+impl ToSql for SqliteValue {
     fn to_sql(&self) -> rusqlite::Result<ToSqlOutput<'_>> {
         values::check_copy(&self.0).map_err(execution::fail)?;
         Ok(values::encode(&self.0))
@@ -37,19 +37,23 @@ impl ToSql for Stored {
 
 /// Registers all functions on a connection.
 pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
-    connection.create_scalar_function("pyql_compute", VARIADIC, STEADY, |call| compute(call))?;
+    connection.create_scalar_function("pyql_compute", VARIADIC, DETERMINISTIC, |call| {
+        compute(call)
+    })?;
     connection.create_scalar_function("pyql_compute_volatile", VARIADIC, VOLATILE, |call| {
         compute(call)
     })?;
-    connection.create_scalar_function("pyql_overlaid", VARIADIC, STEADY, |call| overlaid(call))?;
+    connection.create_scalar_function("pyql_overlaid", VARIADIC, DETERMINISTIC, |call| {
+        overlaid(call)
+    })?;
     connection.create_scalar_function("pyql_should_scan", 0, VOLATILE, |_| {
         Ok(read_ahead::should_scan())
     })?;
-    connection.create_scalar_function("pyql_limit", 1, STEADY, |call| {
+    connection.create_scalar_function("pyql_limit", 1, DETERMINISTIC, |call| {
         let state = SqlState::INVALID_ROW_COUNT_IN_LIMIT;
         row_count(call, -1, state, "LIMIT must not be negative")
     })?;
-    connection.create_scalar_function("pyql_offset", 1, STEADY, |call| {
+    connection.create_scalar_function("pyql_offset", 1, DETERMINISTIC, |call| {
         let state = SqlState::INVALID_ROW_COUNT_IN_OFFSET;
         row_count(call, 0, state, "OFFSET must not be negative")
     })?;
@@ -67,7 +71,7 @@ pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
                 .map(|()| true)
         })
     })?;
-    connection.create_aggregate_function("pyql_single", 1, STEADY, Single)
+    connection.create_aggregate_function("pyql_single", 1, DETERMINISTIC, Single)
 }
 
 pub(super) fn number(call: &Context<'_>) -> Result<usize> {
@@ -88,20 +92,22 @@ pub(super) fn arguments<'a>(
     types: impl Iterator<Item = &'a Type>,
 ) -> Result<Vec<Value>> {
     let types = types.zip(1..);
-    types.map(|(ty, place)| argument(call, place, ty)).collect()
+    types
+        .map(|(ty, position)| argument(call, position, ty))
+        .collect()
 }
 
-pub(super) fn argument(call: &Context<'_>, place: usize, ty: &Type) -> Result<Value> {
-    values::decode(stored_argument(call, place)?, ty)
+pub(super) fn argument(call: &Context<'_>, position: usize, ty: &Type) -> Result<Value> {
+    values::decode(stored_argument(call, position)?, ty)
 }
 
-/// An argument as SQLite has it. Reading it counts as work.
+/// Returns an argument in SQLite's representation, and charges the work of reading it.
 #[inline]
-pub(super) fn stored_argument<'a>(call: &'a Context<'_>, place: usize) -> Result<ValueRef<'a>> {
-    if place >= call.len() {
+pub(super) fn stored_argument<'a>(call: &'a Context<'_>, position: usize) -> Result<ValueRef<'a>> {
+    if position >= call.len() {
         return Err(missing());
     }
-    let stored = call.get_raw(place);
+    let stored = call.get_raw(position);
     limits::spend(match stored {
         ValueRef::Text(bytes) | ValueRef::Blob(bytes) => 8 + bytes.len(),
         _ => 8,
@@ -129,20 +135,21 @@ fn compute(call: &Context<'_>) -> rusqlite::Result<Computation> {
             [one, other] => value(&[argument(call, 1, one)?, argument(call, 2, other)?]),
             many => value(&arguments(call, many.iter())?),
         };
-        value.map(|it| Computation::Value(Stored(it)))
+        value.map(|it| Computation::Value(SqliteValue(it)))
     })
 }
 
 fn compute_short(
     call: &Context<'_>,
-    computed: &Computed,
+    computed: &ComputedExpression,
     parameters: &[Value],
 ) -> Option<Computation> {
-    let argument = |place: usize| match (place + 1 < call.len()).then(|| call.get_raw(place + 1))? {
-        ValueRef::Integer(number) => Some(number.into()),
-        ValueRef::Text(text) => ShortDecimal::parse(text),
-        _ => None,
-    };
+    let argument =
+        |position: usize| match (position + 1 < call.len()).then(|| call.get_raw(position + 1))? {
+            ValueRef::Integer(number) => Some(number.into()),
+            ValueRef::Text(text) => ShortDecimal::parse(text),
+            _ => None,
+        };
     let number = computed.arithmetic.as_ref()?.value(&argument, parameters)?;
     if !matches!(computed.expression.ty, Type::Numeric(_)) {
         return number.to_i64().map(Computation::Integer);
@@ -154,9 +161,9 @@ fn compute_short(
 
 /// The result of `pyql_compute`.
 enum Computation {
-    Value(Stored),
+    Value(SqliteValue),
     Integer(i64),
-    /// A text, and the position at which it begins.
+    /// A numeric as text: a buffer, and the offset at which the text begins.
     Numeric([u8; PRINTED_BYTES], usize),
 }
 
@@ -174,13 +181,13 @@ impl ToSql for Computation {
 fn overlaid(call: &Context<'_>) -> rusqlite::Result<bool> {
     execution::with(|execution| {
         let source = execution.rendered.sources.get(number(call)?);
-        let Some(Source::Overlay { table, types, key }) = source else {
+        let Some(FunctionSource::Overlay { table, types, key }) = source else {
             return Err(missing());
         };
         let Some(overlay) = execution.overlay.as_deref() else {
             return Ok(false);
         };
-        let key = arguments(call, key.iter().map(|place| &types[*place]))?;
+        let key = arguments(call, key.iter().map(|position| &types[*position]))?;
         if let Some(spilled) = &overlay.spilled {
             return spilled.rows.holds(*table, &key);
         }

@@ -12,50 +12,51 @@ use pyql_types::{Row, Value};
 use rusqlite::functions::Context;
 use rusqlite::types::ValueRef;
 
-use super::dialect::{Grouping, Source};
+use super::aggregates::{AggregateState, lookup};
+use super::dialect::{FunctionSource, HashGrouping};
 use super::execution::{Execution, HashMemory};
-use super::folds::{Folding, fold};
 use super::functions::{self, missing, stored_argument};
 use super::values;
 
-/// Up to this many groups are sorted. More would take longer than finding them.
+/// The maximum number of groups that are sorted. Sorting more would take longer than grouping.
 const SORTED_MAX: usize = 50_000;
 
-/// The work that merging a group or one of its aggregates counts as.
+/// The work units charged for merging a group or one of its aggregates.
 const MERGE_UNITS: usize = 16;
 
 pub(super) struct Groups {
     execution: Arc<Execution>,
     number: usize,
-    /// The number of each group, for keys of one integer and for all others.
+    /// The index of each group whose key is a single integer. `by_bytes` has the others.
+    /// next map.
     by_integer: HashMap<i64, usize, RandomState>,
     by_bytes: HashMap<Box<[u8]>, usize, RandomState>,
     /// The keys of the current row.
     key: Vec<u8>,
-    /// For each group its carried values.
+    /// The carried values of each group.
     rows: Vec<Row>,
-    /// For one group after the other its aggregates; `None` before their first row.
-    foldings: Vec<Option<Folding>>,
+    /// The states of the aggregates, group by group; `None` before an aggregate's first row.
+    states: Vec<Option<AggregateState>>,
     memory: HashMemory,
 }
 
 #[derive(Clone)]
-enum Key {
-    /// Of the only group of a query without GROUP BY.
+enum GroupKey {
+    /// The key of the only group of a query without GROUP BY.
     None,
     Integer(i64),
     Bytes(Box<[u8]>),
 }
 
-fn grouping(execution: &Execution, number: usize) -> Result<&Grouping> {
+fn grouping(execution: &Execution, number: usize) -> Result<&HashGrouping> {
     match execution.rendered.sources.get(number) {
-        Some(Source::Groups(grouping)) => Ok(grouping),
+        Some(FunctionSource::Groups(grouping)) => Ok(grouping),
         _ => Err(missing()),
     }
 }
 
 impl Groups {
-    /// `number` is that of their source in the query.
+    /// Creates an empty table. `number` is the index of its source in the query.
     pub(crate) fn new(execution: &Arc<Execution>, number: usize) -> Groups {
         Groups {
             execution: execution.clone(),
@@ -64,7 +65,7 @@ impl Groups {
             by_bytes: HashMap::default(),
             key: Vec::new(),
             rows: Vec::new(),
-            foldings: Vec::new(),
+            states: Vec::new(),
             memory: execution.hash_memory(),
         }
     }
@@ -74,7 +75,7 @@ impl Groups {
         self.memory.check()?;
         let execution = &*self.execution;
         let grouping = grouping(execution, self.number)?;
-        let width = grouping.folds.len();
+        let width = grouping.aggregates.len();
         let new = self.rows.len();
         let group = match &grouping.carried[..grouping.keys] {
             [] => 0,
@@ -85,8 +86,8 @@ impl Groups {
             }
             types => {
                 self.key.clear();
-                for (ty, place) in types.iter().zip(1..) {
-                    values::put_key(stored_argument(call, place)?, ty, &mut self.key)?;
+                for (ty, position) in types.iter().zip(1..) {
+                    values::put_key(stored_argument(call, position)?, ty, &mut self.key)?;
                 }
                 let known = self.by_bytes.get(&self.key[..]).copied();
                 known.unwrap_or_else(|| *self.by_bytes.entry(self.key[..].into()).or_insert(new))
@@ -95,54 +96,54 @@ impl Groups {
         if group == new {
             self.rows
                 .push(functions::arguments(call, grouping.carried.iter())?);
-            self.foldings.extend((0..width).map(|_| None));
+            self.states.extend((0..width).map(|_| None));
         }
-        for (it, folding) in grouping
-            .folds
+        for (it, running) in grouping
+            .aggregates
             .iter()
-            .zip(&mut self.foldings[group * width..])
+            .zip(&mut self.states[group * width..])
         {
             let first = it.first_argument;
             if it.has_filter && stored_argument(call, first - 1)? != ValueRef::Integer(1) {
                 continue;
             }
-            let fold = fold(execution, it.fold)?;
-            let folding = match folding {
-                Some(folding) => folding,
-                None => folding.insert(Folding::start(execution, fold)?),
+            let aggregate = lookup(execution, it.aggregate)?;
+            let running = match running {
+                Some(running) => running,
+                None => running.insert(AggregateState::start(execution, aggregate)?),
             };
-            folding.step(fold, call, first)?;
+            running.step(aggregate, call, first)?;
         }
         Ok(())
     }
 
     /// Adds the groups that another thread has found in other rows.
     pub(super) fn merge(&mut self, mut other: Groups) -> Result<()> {
-        let width = grouping(&self.execution, self.number)?.folds.len();
+        let width = grouping(&self.execution, self.number)?.aggregates.len();
         // In the order of their numbers, the rows and aggregates are read front to back.
-        let mut keys = vec![Key::None; other.rows.len()];
+        let mut keys = vec![GroupKey::None; other.rows.len()];
         for (key, number) in other.by_integer.drain() {
-            keys[number] = Key::Integer(key);
+            keys[number] = GroupKey::Integer(key);
         }
         for (key, number) in other.by_bytes.drain() {
-            keys[number] = Key::Bytes(key);
+            keys[number] = GroupKey::Bytes(key);
         }
-        let mut foldings = other.foldings.into_iter();
+        let mut states = other.states.into_iter();
         for (key, row) in keys.into_iter().zip(other.rows) {
             spend(MERGE_UNITS * (1 + width))?;
-            let foldings = foldings.by_ref().take(width);
+            let states = states.by_ref().take(width);
             let new = self.rows.len();
             let group = match key {
-                Key::None => 0,
-                Key::Integer(key) => *self.by_integer.entry(key).or_insert(new),
-                Key::Bytes(key) => *self.by_bytes.entry(key).or_insert(new),
+                GroupKey::None => 0,
+                GroupKey::Integer(key) => *self.by_integer.entry(key).or_insert(new),
+                GroupKey::Bytes(key) => *self.by_bytes.entry(key).or_insert(new),
             };
             if group == new {
                 self.rows.push(row);
-                self.foldings.extend(foldings);
+                self.states.extend(states);
                 continue;
             }
-            for (other, own) in foldings.zip(&mut self.foldings[group * width..]) {
+            for (other, own) in states.zip(&mut self.states[group * width..]) {
                 match (own, other) {
                     (Some(own), Some(other)) => own.merge(other)?,
                     (own @ None, other) => *own = other,
@@ -153,15 +154,16 @@ impl Groups {
         Ok(())
     }
 
-    /// The rows. Few are in the order of their keys, as in the form of the query that sorts.
+    /// Returns one row per group. Up to [`SORTED_MAX`] groups are sorted by key, as without
+    /// hashing.
     pub(crate) fn finish(mut self) -> Result<Vec<Row>> {
         let grouping = grouping(&self.execution, self.number)?;
-        let mut foldings = self.foldings.into_iter();
+        let mut states = self.states.into_iter();
         for row in &mut self.rows {
-            row.reserve_exact(grouping.folds.len());
-            for (it, folding) in grouping.folds.iter().zip(&mut foldings) {
-                row.push(match folding {
-                    Some(folding) => folding.finish(fold(&self.execution, it.fold)?)?,
+            row.reserve_exact(grouping.aggregates.len());
+            for (it, running) in grouping.aggregates.iter().zip(&mut states) {
+                row.push(match running {
+                    Some(running) => running.finish(lookup(&self.execution, it.aggregate)?)?,
                     None => Value::Null,
                 });
             }

@@ -9,28 +9,32 @@ use rusqlite::Connection;
 use rusqlite::functions::{Aggregate, Context};
 use rusqlite::types::Null;
 
-use super::functions::{self, STEADY, VARIADIC};
+use super::functions::{self, DETERMINISTIC, VARIADIC};
 use super::group_table::Groups;
 use super::{execution, parallel_scan};
 
 pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
-    connection.create_aggregate_function("pyql_group", VARIADIC, STEADY, Hashing)
+    connection.create_aggregate_function("pyql_group", VARIADIC, DETERMINISTIC, Hashing)
 }
 
 struct Hashing;
 
-type State = AssertUnwindSafe<Groups>;
+type GroupingState = AssertUnwindSafe<Groups>;
 
-impl Aggregate<State, Null> for Hashing {
-    fn init(&self, call: &mut Context<'_>) -> rusqlite::Result<State> {
+impl Aggregate<GroupingState, Null> for Hashing {
+    fn init(&self, call: &mut Context<'_>) -> rusqlite::Result<GroupingState> {
         execution::with(|it| Ok(AssertUnwindSafe(Groups::new(it, functions::number(call)?))))
     }
 
-    fn step(&self, call: &mut Context<'_>, groups: &mut State) -> rusqlite::Result<()> {
+    fn step(&self, call: &mut Context<'_>, groups: &mut GroupingState) -> rusqlite::Result<()> {
         groups.0.step(call).map_err(execution::fail)
     }
 
-    fn finalize(&self, _: &mut Context<'_>, groups: Option<State>) -> rusqlite::Result<Null> {
+    fn finalize(
+        &self,
+        _: &mut Context<'_>,
+        groups: Option<GroupingState>,
+    ) -> rusqlite::Result<Null> {
         // SQLite also calls this to clean up after a query has failed.
         scope::check().map_err(execution::fail)?;
         if !execution::has_failed() {

@@ -1,4 +1,4 @@
-//! The two halves of a join through a hash table.
+//! The build and probe sides of a hash join.
 //!
 //! The aggregate `pyql_hash` collects the rows of one side, and returns the number of their table.
 //! The table-valued function `_pyql_hashed` takes that number and a key, and returns the rows.
@@ -13,30 +13,31 @@ use rusqlite::types::{ToSqlOutput, ValueRef};
 use rusqlite::vtab::{Context, Filters, IndexInfo, VTabCursor};
 use rusqlite::{Connection, ffi};
 
-use super::dialect::Source;
+use super::dialect::FunctionSource;
 use super::dialect::scans::KEYS_MAX;
 use super::execution::{self, HashMemory};
-use super::functions::{STEADY, VARIADIC, missing, number};
+use super::functions::{DETERMINISTIC, VARIADIC, missing, number};
 use super::join_table::{JoinTable, RowNumber};
 use super::table_function::{self, TableFunction};
 
-/// The work that a value counts as, in addition to its bytes.
+/// The work units charged for a value, in addition to its bytes.
 const VALUE_UNITS: usize = 8;
 
 pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
-    connection.create_aggregate_function("pyql_hash", VARIADIC, STEADY, Collect)?;
+    connection.create_aggregate_function("pyql_hash", VARIADIC, DETERMINISTIC, Collect)?;
     table_function::register::<Matches, Matches>(connection, "_pyql_hashed")
 }
 
 struct Collect;
 
-/// The table, its limit, and room for a key.
-type State = std::panic::AssertUnwindSafe<(JoinTable, HashMemory, Vec<u8>)>;
+/// The hash table, its memory limit, and a buffer for keys.
+type BuildState = std::panic::AssertUnwindSafe<(JoinTable, HashMemory, Vec<u8>)>;
 
-impl Aggregate<State, Option<i64>> for Collect {
-    fn init(&self, call: &mut functions::Context<'_>) -> rusqlite::Result<State> {
+impl Aggregate<BuildState, Option<i64>> for Collect {
+    fn init(&self, call: &mut functions::Context<'_>) -> rusqlite::Result<BuildState> {
         execution::with(|execution| {
-            let Some(Source::Keys(keys)) = execution.rendered.sources.get(number(call)?) else {
+            let Some(FunctionSource::Keys(keys)) = execution.rendered.sources.get(number(call)?)
+            else {
                 return Err(missing());
             };
             let width = call.len().checked_sub(1 + keys.len()).ok_or_else(missing)?;
@@ -49,11 +50,15 @@ impl Aggregate<State, Option<i64>> for Collect {
         })
     }
 
-    fn step(&self, call: &mut functions::Context<'_>, state: &mut State) -> rusqlite::Result<()> {
+    fn step(
+        &self,
+        call: &mut functions::Context<'_>,
+        state: &mut BuildState,
+    ) -> rusqlite::Result<()> {
         let (table, memory, buffer) = &mut state.0;
         let mut units = 0;
         let values = (1..call.len())
-            .map(|place| call.get_raw(place))
+            .map(|position| call.get_raw(position))
             .inspect(|value| {
                 units += match value {
                     ValueRef::Text(bytes) | ValueRef::Blob(bytes) => VALUE_UNITS + bytes.len(),
@@ -69,7 +74,7 @@ impl Aggregate<State, Option<i64>> for Collect {
     fn finalize(
         &self,
         _: &mut functions::Context<'_>,
-        state: Option<State>,
+        state: Option<BuildState>,
     ) -> rusqlite::Result<Option<i64>> {
         // SQLite also calls this to clean up after a query has failed.
         scope::check().map_err(execution::fail)?;
@@ -79,7 +84,7 @@ impl Aggregate<State, Option<i64>> for Collect {
 
 impl<const WIDTH: usize> TableFunction<WIDTH> for Matches {
     fn hidden_columns() -> impl Iterator<Item = String> {
-        (0..=KEYS_MAX).map(|place| format!("a{place}"))
+        (0..=KEYS_MAX).map(|position| format!("a{position}"))
     }
 
     fn best_index(info: &mut IndexInfo) -> rusqlite::Result<bool> {
@@ -91,7 +96,7 @@ impl<const WIDTH: usize> TableFunction<WIDTH> for Matches {
 #[derive(Default)]
 struct Matches {
     base: ffi::sqlite3_vtab_cursor,
-    /// `None` before the first search, or if there are no rows at all.
+    /// The hash table; `None` before the first probe, or if the build side is empty.
     table: Option<Rc<JoinTable>>,
     row: Option<RowNumber>,
     buffer: Vec<u8>,

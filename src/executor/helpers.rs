@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use pyql_vfs::read_ahead::ReadAhead;
 
-use super::connections::{Connections, Snapshot};
+use super::connections::{Connections, SnapshotPosition};
 use super::execution::Execution;
 use super::parallel_scan::{Helped, Helping, Scan};
 use super::query::{self, Failure};
-use super::slow::Turn;
+use super::slow::ComputePermit;
 
 /// The setting with the maximum number of helpers of a scan.
 const HELPERS_MAX: &str = "max_parallel_workers_per_gather";
@@ -19,8 +19,8 @@ const HELPERS_MAX: &str = "max_parallel_workers_per_gather";
 /// Lets the query of this thread have helpers, until the result is dropped.
 pub(super) fn offer(
     connections: &Arc<Connections>,
-    snapshot: Snapshot,
-    turn: &Arc<Turn>,
+    snapshot: SnapshotPosition,
+    turn: &Arc<ComputePermit>,
 ) -> Helped {
     let connections = connections.clone();
     let own = turn.clone();
@@ -48,14 +48,14 @@ pub(super) fn offer(
 
 struct Helper {
     connections: Arc<Connections>,
-    snapshot: Snapshot,
+    snapshot: SnapshotPosition,
     scan: Arc<Scan>,
     execution: Arc<Execution>,
     sql: Arc<str>,
 }
 
 impl Helper {
-    fn run(self, turn: &Arc<Turn>) {
+    fn run(self, turn: &Arc<ComputePermit>) {
         let Ok(connection) = self.connections.borrow() else {
             return;
         };

@@ -9,7 +9,7 @@ use rusqlite::types::ValueRef;
 
 use super::values;
 
-/// The position of a row. The memory of a table is limited, so that it fits.
+/// The index of a row. The memory limit of a hash table keeps it within 32 bits.
 pub(super) type RowNumber = u32;
 
 /// The end of a list of rows.
@@ -39,7 +39,7 @@ enum Cell {
     Blob(u32, usize),
 }
 
-enum Key<'a> {
+enum JoinKey<'a> {
     Integer(i64),
     Bytes(&'a [u8]),
 }
@@ -53,7 +53,7 @@ impl JoinTable {
         }
     }
 
-    /// Adds a row, whose values follow those of its key. `buffer` is room for the key.
+    /// Adds a row, whose values follow those of its key. `buffer` is scratch space for the key.
     pub(crate) fn add<'v>(
         &mut self,
         mut values: impl Iterator<Item = ValueRef<'v>>,
@@ -62,8 +62,8 @@ impl JoinTable {
         let row = self.next.len() as RowNumber;
         let ends = match self.key(&mut values, buffer)? {
             None => return Ok(()),
-            Some(Key::Integer(key)) => self.by_integer.entry(key).or_insert([row; 2]),
-            Some(Key::Bytes(key)) => self.by_bytes.entry(key.into()).or_insert([row; 2]),
+            Some(JoinKey::Integer(key)) => self.by_integer.entry(key).or_insert([row; 2]),
+            Some(JoinKey::Bytes(key)) => self.by_bytes.entry(key.into()).or_insert([row; 2]),
         };
         if let Some(next) = self
             .next
@@ -95,8 +95,8 @@ impl JoinTable {
         buffer: &mut Vec<u8>,
     ) -> Result<Option<RowNumber>> {
         let ends = self.key(&mut key, buffer)?.and_then(|key| match key {
-            Key::Integer(key) => self.by_integer.get(&key),
-            Key::Bytes(key) => self.by_bytes.get(key),
+            JoinKey::Integer(key) => self.by_integer.get(&key),
+            JoinKey::Bytes(key) => self.by_bytes.get(key),
         });
         Ok(ends.map(|[first, _]| *first))
     }
@@ -123,17 +123,17 @@ impl JoinTable {
         &self,
         values: &mut impl Iterator<Item = ValueRef<'v>>,
         buffer: &'b mut Vec<u8>,
-    ) -> Result<Option<Key<'b>>> {
+    ) -> Result<Option<JoinKey<'b>>> {
         buffer.clear();
         for (ty, value) in self.key_types.iter().zip(values) {
             match value {
                 ValueRef::Null => return Ok(None),
                 ValueRef::Integer(key) if self.key_types.len() == 1 && ty.is_integer() => {
-                    return Ok(Some(Key::Integer(key)));
+                    return Ok(Some(JoinKey::Integer(key)));
                 }
                 _ => values::put_key(value, ty, buffer)?,
             }
         }
-        Ok(Some(Key::Bytes(buffer)))
+        Ok(Some(JoinKey::Bytes(buffer)))
     }
 }

@@ -57,7 +57,7 @@ pub fn check_storable(schema: &Schema, changed: impl Iterator<Item = TableId>) -
     {
         let folded = table.folded_name();
         let is_reserved = folded.starts_with("sqlite_") || folded.starts_with("_pyql_");
-        if is_reserved && !schema.is_arriving(table.id.0) {
+        if is_reserved && !schema.is_importing(table.id.0) {
             return Err(Error::unsupported(format!("the table name {}", table.name)));
         }
         check_key_types(table)?;
@@ -126,8 +126,8 @@ pub fn create_table(table: &Table, schema: &Schema, name: &str, filled: Option<&
     let key = key_columns(table);
     let rowid = rowid_column(table);
     let mut text = format!("CREATE TABLE {} (", quote(name));
-    for (place, column) in table.columns.iter().enumerate() {
-        if place > 0 {
+    for (position, column) in table.columns.iter().enumerate() {
+        if position > 0 {
             text.push_str(", ");
         }
         let _ = write!(
@@ -219,7 +219,8 @@ pub fn side_table_name(id: ObjectId) -> String {
     format!("_pyql_unique_{id}")
 }
 
-/// `entry` is the encoded index entry, `owner` the key of its row.
+/// The CREATE TABLE statement of a side table. Its column `entry` is the encoded index entry, and
+/// `owner` the key of the row.
 pub fn create_side_table(id: ObjectId) -> String {
     format!(
         "CREATE TABLE {} (entry BLOB PRIMARY KEY, owner BLOB NOT NULL) WITHOUT ROWID",

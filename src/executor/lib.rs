@@ -7,11 +7,11 @@
 //!
 //! It never changes a replica, and knows nothing of the log.
 
+mod aggregates;
 pub mod collations;
 pub mod connections;
 pub mod dialect;
 pub mod execution;
-mod folds;
 mod functions;
 mod group_table;
 mod groups;
@@ -35,4 +35,4 @@ mod temporary_table;
 pub mod testing;
 pub mod values;
 mod windows;
-mod written;
+mod write_set;

@@ -3,7 +3,7 @@
 //! They are in `.cargo/config.toml`, which Cargo does not read for `cargo install --git` or for a
 //! crate from a registry. No answer is wrong without them, but the program says that they are missing.
 
-/// What an operator can do about it.
+/// The advice for operators whose SQLite lacks the options.
 pub(super) const REMEDY: &str = "Build pyql with LIBSQLITE3_FLAGS=\"-DHAVE_FDATASYNC=1 \
     -DSQLITE_MAX_VARIABLE_NUMBER=250000\" in the environment.";
 

@@ -16,24 +16,24 @@ use pyql_base::error::{Error, Result};
 
 use super::execution::{Execution, HASH_TOO_LARGE};
 use super::group_table::Groups;
-use super::slow::Turn;
+use super::slow::ComputePermit;
 
 /// The number of ranges. The query waits for its helpers for at most one of them.
 const RANGES: u32 = 256;
 
-/// What the threads of one scan share.
+/// The state that the threads of a parallel scan share.
 #[derive(Default)]
 pub(super) struct Scan {
     /// The number of the next range.
     next: AtomicU32,
     /// Whether the query no longer waits for results.
     is_abandoned: AtomicBool,
-    results: Mutex<Results>,
+    results: Mutex<ScanResults>,
     helper_left: Condvar,
 }
 
 #[derive(Default)]
-struct Results {
+struct ScanResults {
     /// The number of helpers that may have taken a range, and are not done.
     working: usize,
     groups: Vec<Groups>,
@@ -43,24 +43,24 @@ struct Results {
 /// Starts the helpers for a scan. They get the execution, and the SQL of the aggregation.
 pub(super) type StartHelpers = Box<dyn Fn(&Arc<Scan>, &Arc<Execution>, &Arc<str>)>;
 
-/// What this thread has to do with scans.
-struct Role {
-    turn: Arc<Turn>,
-    /// `None` for a helper.
+/// The role of the current thread in parallel scans.
+struct ScanThread {
+    turn: Arc<ComputePermit>,
+    /// Starts the helper threads; `None` on a helper thread.
     start: Option<StartHelpers>,
     scan: Option<Arc<Scan>>,
 }
 
 thread_local! {
-    static ROLE: RefCell<Option<Role>> = const { RefCell::new(None) };
+    static ROLE: RefCell<Option<ScanThread>> = const { RefCell::new(None) };
 }
 
-/// While this exists, the query of this thread may have helpers.
+/// A guard during whose lifetime the query of this thread may start helper threads.
 pub(super) struct Helped(());
 
 impl Helped {
-    pub(crate) fn begin(turn: &Arc<Turn>, start: StartHelpers) -> Helped {
-        ROLE.set(Some(Role {
+    pub(crate) fn begin(turn: &Arc<ComputePermit>, start: StartHelpers) -> Helped {
+        ROLE.set(Some(ScanThread {
             turn: turn.clone(),
             start: Some(start),
             scan: None,
@@ -86,16 +86,17 @@ pub(super) fn abandon() {
     });
 }
 
-/// While this exists, this thread is a helper. Unless it has ended, its ranges count as lost.
+/// A guard that marks this thread as a helper. If it is dropped before its end, its ranges count
+/// as lost.
 pub(super) struct Helping {
     scan: Arc<Scan>,
     failure: Option<Error>,
 }
 
 impl Helping {
-    pub(crate) fn begin(turn: &Arc<Turn>, scan: &Arc<Scan>) -> Helping {
+    pub(crate) fn begin(turn: &Arc<ComputePermit>, scan: &Arc<Scan>) -> Helping {
         scan.results.lock().working += 1;
-        ROLE.set(Some(Role {
+        ROLE.set(Some(ScanThread {
             turn: turn.clone(),
             start: None,
             scan: Some(scan.clone()),
@@ -139,7 +140,7 @@ impl Scan {
     }
 
     /// Waits for the helpers, and returns their groups.
-    fn results(&self, turn: &Arc<Turn>) -> Result<Vec<Groups>> {
+    fn results(&self, turn: &Arc<ComputePermit>) -> Result<Vec<Groups>> {
         self.close();
         if self.results.lock().working > 0 {
             // They have the same time limit, and are cancelled with the query.
@@ -161,8 +162,8 @@ impl Scan {
 pub(super) struct Ranges {
     scan: Arc<Scan>,
     keys: [i64; 2],
-    /// The turn of a helper, which leaves when other queries need the processor.
-    helper: Option<Arc<Turn>>,
+    /// The permit of a helper thread, which stops when other queries need the processor.
+    helper: Option<Arc<ComputePermit>>,
 }
 
 impl Ranges {
@@ -196,7 +197,7 @@ impl Iterator for Ranges {
     }
 }
 
-/// `None` if it is empty.
+/// The first and last key of a range; `None` if the range is empty.
 fn range(keys: [i64; 2], number: u32) -> Option<[i64; 2]> {
     let [first, last] = keys.map(i128::from);
     let start = |number: u32| first + (last - first + 1) * i128::from(number) / i128::from(RANGES);

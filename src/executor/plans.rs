@@ -24,15 +24,15 @@ const SLOW_TIME: Duration = Duration::from_secs(5);
 const MAX_MARKS: usize = 4096;
 
 pub(super) struct Plans {
-    cache: Cache<(usize, Overlaid), Kept>,
+    cache: Cache<(usize, Overlaid), CachedPlan>,
     marks: Mutex<HashMap<u64, Instant>>,
     /// The number of marks, so that no lock is needed if there are none.
     marked: AtomicUsize,
 }
 
 #[derive(Clone)]
-struct Kept {
-    /// Prevents another query from getting the same address.
+struct CachedPlan {
+    /// Keeps the query's allocation alive, so that no other query gets its address.
     query: Weak<Query>,
     rendered: Arc<Rendered>,
 }
@@ -52,17 +52,17 @@ impl Plans {
         overlay: Option<&Overlay>,
     ) -> Result<Arc<Rendered>> {
         let key = (Arc::as_ptr(query) as usize, overlaid(query, overlay));
-        if let Some(kept) = self.cache.get(&key)
-            && std::ptr::eq(kept.query.as_ptr(), Arc::as_ptr(query))
+        if let Some(cached) = self.cache.get(&key)
+            && std::ptr::eq(cached.query.as_ptr(), Arc::as_ptr(query))
         {
-            return Ok(kept.rendered);
+            return Ok(cached.rendered);
         }
         let rendered = Arc::new(dialect::render(query, &key.1)?);
-        let kept = Kept {
+        let cached = CachedPlan {
             query: Arc::downgrade(query),
             rendered: rendered.clone(),
         };
-        self.cache.insert(key, kept);
+        self.cache.insert(key, cached);
         Ok(rendered)
     }
 

@@ -15,10 +15,11 @@ use pyql_types::{Row, Type, Value};
 use rusqlite::types::{ToSql, ToSqlOutput};
 use rusqlite::{Connection, ErrorCode, Statement, ffi};
 
-use super::dialect::{ARGUMENTS, Binding, Rendered};
+use super::dialect::{ARGUMENTS, BoundParameter, Rendered};
 use super::execution::{self, Execution};
 use super::{
-    collations, folds, functions, groups, hash_join, parallel_scan, rows, values, windows, written,
+    aggregates, collations, functions, groups, hash_join, parallel_scan, rows, values, windows,
+    write_set,
 };
 
 /// The number of prepared statements that are cached for each connection.
@@ -53,13 +54,13 @@ pub fn prepare_connection(connection: &Connection) -> rusqlite::Result<()> {
     connection.set_prepared_statement_cache_capacity(STATEMENT_CACHE);
     collations::register(connection)?;
     functions::register(connection)?;
-    folds::register(connection)?;
+    aggregates::register(connection)?;
     groups::register(connection)?;
     hash_join::register(connection)?;
     windows::register(connection)?;
     rows::register(connection)?;
     super::temporary_table::register(connection)?;
-    written::register(connection)
+    write_set::register(connection)
 }
 
 /// SQLite's flag of the optimization that replaces `x` with 0 in the other terms
@@ -173,8 +174,8 @@ pub fn collect(connection: &Connection, execution: &Arc<Execution>) -> Result<Ve
 
 fn read_row(stored: &rusqlite::Row<'_>, columns: &[Type]) -> Result<Row, Failure> {
     let mut row = Vec::with_capacity(columns.len());
-    for (place, ty) in columns.iter().enumerate() {
-        let value = stored.get_ref(place).map_err(failed)?;
+    for (position, ty) in columns.iter().enumerate() {
+        let value = stored.get_ref(position).map_err(failed)?;
         values::check_decoded(&value, ty).map_err(Failure::of_function)?;
         row.push(values::decode(value, ty).map_err(|e| Failure::Database(e.message().to_owned()))?);
     }
@@ -182,9 +183,9 @@ fn read_row(stored: &rusqlite::Row<'_>, columns: &[Type]) -> Result<Row, Failure
 }
 
 /// A borrowed value that is passed to SQLite.
-struct Bound<'a>(&'a Value);
+struct BorrowedValue<'a>(&'a Value);
 
-impl ToSql for Bound<'_> {
+impl ToSql for BorrowedValue<'_> {
     fn to_sql(&self) -> rusqlite::Result<ToSqlOutput<'_>> {
         values::check_copy(self.0).map_err(execution::fail)?;
         Ok(values::encode(self.0))
@@ -197,18 +198,20 @@ fn bind(
     parameters: &[Value],
     context: &dyn Fn() -> Arc<Context>,
 ) -> Result<(), Failure> {
-    for (place, binding) in rendered.bindings.iter().enumerate() {
+    for (position, binding) in rendered.bindings.iter().enumerate() {
         // The last parameters may not occur in the SQL text.
-        if place >= statement.parameter_count() {
+        if position >= statement.parameter_count() {
             break;
         }
         let bound = match binding {
-            Binding::Constant(value) => statement.raw_bind_parameter(place + 1, Bound(value)),
-            Binding::Parameter(index) => match parameters.get(*index) {
-                Some(value) => statement.raw_bind_parameter(place + 1, Bound(value)),
+            BoundParameter::Constant(value) => {
+                statement.raw_bind_parameter(position + 1, BorrowedValue(value))
+            }
+            BoundParameter::Parameter(index) => match parameters.get(*index) {
+                Some(value) => statement.raw_bind_parameter(position + 1, BorrowedValue(value)),
                 None => return Err(Failure::Statement(no_parameter(*index))),
             },
-            Binding::Computed(expression) => {
+            BoundParameter::Computed(expression) => {
                 let scope = RowScope {
                     relation: ARGUMENTS,
                     row: &[],
@@ -216,7 +219,7 @@ fn bind(
                 };
                 let value = evaluate(expression, &scope, &context());
                 let value = value.map_err(Failure::of_function)?;
-                statement.raw_bind_parameter(place + 1, Bound(&value))
+                statement.raw_bind_parameter(position + 1, BorrowedValue(&value))
             }
         };
         bound.map_err(failed)?;

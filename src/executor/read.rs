@@ -29,12 +29,12 @@ use pyql_vfs::read_ahead::ReadAhead;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::connections::{Borrowed, Connections, ReadConnection, Snapshot};
+use super::connections::{Borrowed, Connections, ReadConnection, SnapshotPosition};
 use super::dialect::Rendered;
 use super::execution::Execution;
 use super::plans::Plans;
 use super::query::{self, Failure};
-use super::slow::{SlowThreads, Turn, Unwanted};
+use super::slow::{ComputePermit, SlowThreads, Unwanted};
 use super::{helpers, strategy};
 
 /// The number of ticks (of 1,000 steps each) that a query may run on the
@@ -62,8 +62,8 @@ const BATCHES_AHEAD: usize = 4;
 /// the buffer is empty.
 const LARGE_BATCH_BYTES: usize = 1 << 20;
 
-/// The maximum size of the remaining rows that a stream may buffer, in bytes,
-/// so that another query of its transaction can use the snapshot.
+/// The maximum size in bytes of the rows that a stream buffers to release its snapshot for another
+/// query of the transaction.
 const GATHERED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The maximum number of snapshots that are held open for all users; see
@@ -119,7 +119,7 @@ impl From<ReadFailure> for Error {
 }
 
 /// Decides whether a read may use a snapshot.
-pub type Admit = Arc<dyn Fn(Snapshot) -> Result<(), ReadFailure> + Send + Sync>;
+pub type Admit = Arc<dyn Fn(SnapshotPosition) -> Result<(), ReadFailure> + Send + Sync>;
 
 /// The rows of a query.
 #[derive(Debug)]
@@ -160,16 +160,16 @@ pub struct Reader {
     closing: CancellationToken,
 }
 
-struct Held {
+struct SnapshotConnection {
     connection: Borrowed,
-    snapshot: Snapshot,
+    snapshot: SnapshotPosition,
 }
 
 /// A held snapshot, which one query at a time can read. If another query needs
 /// it while a stream waits for its client, the stream buffers its remaining
 /// rows and releases the snapshot. Otherwise both could wait for each other.
 struct HeldSnapshot {
-    held: Mutex<Held>,
+    held: Mutex<SnapshotConnection>,
     /// The number of queries that wait for the snapshot.
     waiting: AtomicUsize,
     wanted: Notify,
@@ -179,7 +179,7 @@ struct HeldSnapshot {
 impl HeldSnapshot {
     /// Waits until the snapshot is free. `None` if the result is no longer
     /// needed.
-    fn lock(&self, turn: &Arc<Turn>) -> Option<MutexGuard<'_, Held>> {
+    fn lock(&self, turn: &Arc<ComputePermit>) -> Option<MutexGuard<'_, SnapshotConnection>> {
         if let Some(held) = self.held.try_lock() {
             return Some(held);
         }
@@ -242,7 +242,7 @@ impl Reader {
         &self,
         request: ReadRequest,
         admit: Admit,
-    ) -> Result<(Snapshot, Answer), ReadFailure> {
+    ) -> Result<(SnapshotPosition, Answer), ReadFailure> {
         let overlay = request.overlay.as_deref();
         let limits = &request.context.limits;
         let rendered = limits.run(|| self.plans.get(&request.query, overlay))?;
@@ -267,7 +267,7 @@ impl Reader {
         let source = self.source(&request)?;
         let (rows, receiver) = mpsc::channel(BATCHES_AHEAD);
         let (opened, snapshot) = oneshot::channel();
-        let stream = Stream {
+        let stream = StreamingQuery {
             connections: self.connections.clone(),
             query: request.query.clone(),
             execution: execution(&request, &rendered),
@@ -281,7 +281,7 @@ impl Reader {
         };
         let user = &request.context.actor.login;
         let unwanted = stream.unwanted();
-        let job = Box::new(move |turn: &Arc<Turn>| stream.run(&source, turn));
+        let job = Box::new(move |turn: &Arc<ComputePermit>| stream.run(&source, turn));
         slow.run(user, unwanted, job)
             .map_err(|_| ReadFailure::CannotServe("too many slow queries"))?;
         // The query may wait long for its turn, but a cancelled client must not
@@ -301,14 +301,14 @@ impl Reader {
         &self,
         user: Option<UserId>,
         admit: &Admit,
-    ) -> Result<(HeldId, Snapshot), ReadFailure> {
+    ) -> Result<(HeldId, SnapshotPosition), ReadFailure> {
         let share = self.snapshot_shares.take(&user);
         let share = share.ok_or(ReadFailure::CannotServe("too many snapshots are held open"))?;
         let connection = self.connections.borrow().map_err(tell)?;
         let snapshot = connection.hold().map_err(tell)?;
         admit(snapshot)?;
         let id = HeldId(self.next_held.fetch_add(1, Ordering::Relaxed));
-        let held = Held {
+        let held = SnapshotConnection {
             connection,
             snapshot,
         };
@@ -344,7 +344,7 @@ impl Reader {
         rendered: &Arc<Rendered>,
         admit: &Admit,
         ticks: Option<usize>,
-    ) -> Result<Option<(Snapshot, Answer)>, ReadFailure> {
+    ) -> Result<Option<(SnapshotPosition, Answer)>, ReadFailure> {
         let execution = execution(request, rendered);
         let mut rows = Vec::new();
         let mut bytes = 0;
@@ -392,13 +392,12 @@ enum SourceConnection {
 }
 
 impl SourceConnection {
-    /// Runs `body` on the snapshot. Returns `None` if the snapshot is in use
-    /// and the caller cannot wait because it has no turn to give up, or if the
-    /// result is no longer needed.
+    /// Runs `body` on the snapshot. Returns `None` if the snapshot is in use and the caller has no
+    /// permit to yield while it waits, or if the result is no longer needed.
     fn with<T>(
         &self,
-        turn: Option<&Arc<Turn>>,
-        body: impl FnOnce(&ReadConnection, Snapshot) -> Result<T, ReadFailure>,
+        turn: Option<&Arc<ComputePermit>>,
+        body: impl FnOnce(&ReadConnection, SnapshotPosition) -> Result<T, ReadFailure>,
     ) -> Option<Result<T, ReadFailure>> {
         match self {
             SourceConnection::Newest(connections) => {
@@ -453,14 +452,14 @@ impl SourceConnection {
 }
 
 /// A query that runs on a slow thread and streams its rows.
-struct Stream {
+struct StreamingQuery {
     connections: Arc<Connections>,
     query: Arc<Query>,
     execution: Arc<Execution>,
     admit: Admit,
     cancel: CancellationToken,
     closing: CancellationToken,
-    opened: Option<oneshot::Sender<Result<Snapshot, ReadFailure>>>,
+    opened: Option<oneshot::Sender<Result<SnapshotPosition, ReadFailure>>>,
     rows: mpsc::Sender<Result<Vec<Row>>>,
     /// Batches that were buffered to release the snapshot for another query.
     gathered: Vec<Vec<Row>>,
@@ -470,12 +469,12 @@ struct Stream {
 /// The result of sending a batch.
 enum Sending {
     Sent,
-    /// It was not sent, because another query waits for the snapshot.
+    /// The batch was not sent, because another query waits for the snapshot.
     Wanted(Vec<Row>),
 }
 
-impl Stream {
-    fn run(mut self, source: &SourceConnection, turn: &Arc<Turn>) {
+impl StreamingQuery {
+    fn run(mut self, source: &SourceConnection, turn: &Arc<ComputePermit>) {
         let outcome = source.with(Some(turn), |connection, snapshot| {
             let own = turn.clone();
             let stop = move || own.is_over() || read_ahead::has_searched_enough();
@@ -517,7 +516,7 @@ impl Stream {
         &self,
         connection: &ReadConnection,
         source: &SourceConnection,
-        turn: &Arc<Turn>,
+        turn: &Arc<ComputePermit>,
     ) -> Result<Vec<Vec<Row>>, ReadFailure> {
         let mut gathered: Vec<Vec<Row>> = Vec::new();
         let mut batch = Vec::new();
@@ -562,7 +561,7 @@ impl Stream {
     }
 
     /// Sends the buffered batches after the snapshot was released.
-    fn send_gathered(&mut self, turn: &Arc<Turn>) -> Result<(), Failure> {
+    fn send_gathered(&mut self, turn: &Arc<ComputePermit>) -> Result<(), Failure> {
         for batch in std::mem::take(&mut self.gathered) {
             turn.yield_while(|| {
                 futures::executor::block_on(async {
@@ -585,19 +584,19 @@ impl Stream {
         batch: Vec<Row>,
         bytes: usize,
         source: &SourceConnection,
-        turn: &Arc<Turn>,
+        turn: &Arc<ComputePermit>,
     ) -> Result<Sending, Failure> {
-        let places = if bytes > LARGE_BATCH_BYTES {
+        let slots = if bytes > LARGE_BATCH_BYTES {
             BATCHES_AHEAD
         } else {
             1
         };
         let cancelled = self.cancel.is_cancelled() || self.closing.is_cancelled();
         if !cancelled
-            && let Ok(mut room) = self.rows.try_reserve_many(places)
-            && let Some(place) = room.next()
+            && let Ok(mut room) = self.rows.try_reserve_many(slots)
+            && let Some(permit) = room.next()
         {
-            place.send(Ok(batch));
+            permit.send(Ok(batch));
             return Ok(Sending::Sent);
         }
         turn.yield_while(|| {
@@ -606,7 +605,7 @@ impl Stream {
                     biased;
                     () = self.closing.cancelled() => Err(Failure::Interrupted),
                     () = self.cancel.cancelled() => Err(Failure::Interrupted),
-                    room = self.rows.reserve_many(places) => {
+                    room = self.rows.reserve_many(slots) => {
                         let mut room = room.map_err(|_| Failure::Interrupted)?;
                         room.next().ok_or(Failure::Interrupted)?.send(Ok(batch));
                         Ok(Sending::Sent)
@@ -630,8 +629,8 @@ impl Stream {
     }
 }
 
-/// A panic must also send an error.
-impl Drop for Stream {
+/// Sends an error if the thread panics.
+impl Drop for StreamingQuery {
     fn drop(&mut self) {
         if !self.ended {
             self.fail(ReadFailure::Database("a read was given up".to_owned()));

@@ -1,7 +1,7 @@
 //! `_pyql_rows`: the table-valued function for functions in FROM, LATERAL and `=
 //! ANY (array)`.
 //!
-//! Its first argument is the index of a [`Source`] of the running query.
+//! Its first argument is the index of a [`FunctionSource`] of the running query.
 
 use std::ffi::c_int;
 use std::sync::Arc;
@@ -16,9 +16,9 @@ use rusqlite::vtab::{Context, Filters, IndexInfo, VTabCursor};
 use rusqlite::{Connection, ffi};
 
 use super::dialect::from::MAX_SOURCE_ARGUMENTS;
-use super::dialect::{ARGUMENTS, Source};
+use super::dialect::{ARGUMENTS, FunctionSource};
 use super::execution::{self, Execution};
-use super::functions::{Stored, missing};
+use super::functions::{SqliteValue, missing};
 use super::parallel_scan::Ranges;
 use super::table_function::TableFunction;
 use super::{table_function, values};
@@ -34,7 +34,7 @@ pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
 impl<const WIDTH: usize> TableFunction<WIDTH> for RowsCursor {
     fn hidden_columns() -> impl Iterator<Item = String> {
         // The index of the source, followed by its arguments.
-        (0..=MAX_SOURCE_ARGUMENTS).map(|place| format!("a{place}"))
+        (0..=MAX_SOURCE_ARGUMENTS).map(|position| format!("a{position}"))
     }
 
     fn best_index(info: &mut IndexInfo) -> rusqlite::Result<bool> {
@@ -46,16 +46,16 @@ impl<const WIDTH: usize> TableFunction<WIDTH> for RowsCursor {
 #[derive(Default)]
 struct RowsCursor {
     base: ffi::sqlite3_vtab_cursor,
-    rows: Rows,
-    place: usize,
+    rows: SourceRows,
+    position: usize,
 }
 
-enum Rows {
+enum SourceRows {
     Listed(Vec<Vec<Value>>),
     /// A series of one column, whose rows are not stored because there may be
     /// many.
     Series {
-        /// `None` after the end.
+        /// The current value; `None` after the end.
         current: Option<Value>,
         rest: Series,
     },
@@ -66,9 +66,9 @@ enum Rows {
     },
 }
 
-impl Default for Rows {
-    fn default() -> Rows {
-        Rows::Listed(Vec::new())
+impl Default for SourceRows {
+    fn default() -> SourceRows {
+        SourceRows::Listed(Vec::new())
     }
 }
 
@@ -76,7 +76,7 @@ impl Default for Rows {
 // requires.
 unsafe impl VTabCursor for RowsCursor {
     fn filter(&mut self, _: c_int, _: Option<&str>, call: &Filters<'_>) -> rusqlite::Result<()> {
-        self.place = 0;
+        self.position = 0;
         self.rows = execution::with(|execution| {
             let source = table_function::source(execution, call.iter().next());
             let read = |types: &[Type]| -> Result<Vec<Value>> {
@@ -89,67 +89,73 @@ unsafe impl VTabCursor for RowsCursor {
     }
 
     fn next(&mut self) -> rusqlite::Result<()> {
-        self.place += 1;
+        self.position += 1;
         match &mut self.rows {
-            Rows::Listed(_) => {}
-            Rows::Series { current, rest } => {
+            SourceRows::Listed(_) => {}
+            SourceRows::Series { current, rest } => {
                 *current = rest.next().transpose().map_err(execution::fail)?
             }
-            Rows::Ranges { current, rest } => *current = rest.next(),
+            SourceRows::Ranges { current, rest } => *current = rest.next(),
         }
         Ok(())
     }
 
     fn eof(&self) -> bool {
         match &self.rows {
-            Rows::Listed(rows) => self.place >= rows.len(),
-            Rows::Series { current, .. } => current.is_none(),
-            Rows::Ranges { current, .. } => current.is_none(),
+            SourceRows::Listed(rows) => self.position >= rows.len(),
+            SourceRows::Series { current, .. } => current.is_none(),
+            SourceRows::Ranges { current, .. } => current.is_none(),
         }
     }
 
     fn column(&self, answer: &mut Context, column: c_int) -> rusqlite::Result<()> {
         let column = usize::try_from(column).unwrap_or(usize::MAX);
         match &self.rows {
-            Rows::Listed(rows) => match rows.get(self.place).and_then(|row| row.get(column)) {
-                Some(value) => answer.set_result(values::encode(value)),
-                None => answer.set_result(Stored(Value::Null)),
-            },
-            Rows::Series { current, .. } => match column {
-                0 => answer.set_result(Stored(current.clone().unwrap_or(Value::Null))),
+            SourceRows::Listed(rows) => {
+                match rows.get(self.position).and_then(|row| row.get(column)) {
+                    Some(value) => answer.set_result(values::encode(value)),
+                    None => answer.set_result(SqliteValue(Value::Null)),
+                }
+            }
+            SourceRows::Series { current, .. } => match column {
+                0 => answer.set_result(SqliteValue(current.clone().unwrap_or(Value::Null))),
                 // The column of WITH ORDINALITY.
-                _ => answer.set_result(self.place as i64 + 1),
+                _ => answer.set_result(self.position as i64 + 1),
             },
-            Rows::Ranges { current, .. } => {
+            SourceRows::Ranges { current, .. } => {
                 answer.set_result(current.and_then(|it| it.get(column).copied()))
             }
         }
     }
 
     fn rowid(&self) -> rusqlite::Result<i64> {
-        Ok(self.place as i64)
+        Ok(self.position as i64)
     }
 }
 
 type ReadArguments<'a> = &'a dyn Fn(&[Type]) -> Result<Vec<Value>>;
 
-fn rows(execution: &Arc<Execution>, source: &Source, read: ReadArguments<'_>) -> Result<Rows> {
+fn rows(
+    execution: &Arc<Execution>,
+    source: &FunctionSource,
+    read: ReadArguments<'_>,
+) -> Result<SourceRows> {
     let rows = match source {
-        Source::Calls {
+        FunctionSource::Calls {
             calls,
             leaves,
             ordinality,
             packed,
         } => {
             let mut rows = called(execution, calls, &read(leaves)?, *packed)?;
-            if *ordinality && let Rows::Listed(rows) = &mut rows {
+            if *ordinality && let SourceRows::Listed(rows) = &mut rows {
                 for (row, number) in rows.iter_mut().zip(1..) {
                     row.push(Value::Int(number));
                 }
             }
             return Ok(rows);
         }
-        Source::Elements(element) => {
+        FunctionSource::Elements(element) => {
             let array = read(&[Type::Array(Box::new(element.clone()))])?;
             match array.into_iter().next() {
                 Some(Value::Array(array)) => array
@@ -161,29 +167,29 @@ fn rows(execution: &Arc<Execution>, source: &Source, read: ReadArguments<'_>) ->
                 _ => vec![vec![Value::Null]],
             }
         }
-        Source::Records(_) => {
+        FunctionSource::Records(_) => {
             let array = read(&[Type::Array(Box::new(Type::Record))])?;
             match array.into_iter().next() {
                 Some(Value::Array(array)) => array.values.iter().map(fields).collect(),
                 _ => Vec::new(),
             }
         }
-        Source::Groups(grouping) => match execution::take_groups().ok_or_else(missing)? {
+        FunctionSource::Groups(grouping) => match execution::take_groups().ok_or_else(missing)? {
             // Without GROUP BY there is a row in any case. Its columns are NULL.
             rows if rows.is_empty() && grouping.keys == 0 => vec![Vec::new()],
             rows => rows,
         },
-        Source::Ranges(sql) => match read(&[Type::Int8, Type::Int8])?[..] {
+        FunctionSource::Ranges(sql) => match read(&[Type::Int8, Type::Int8])?[..] {
             [Value::Int(first), Value::Int(last)] => {
                 let mut rest = Ranges::begin([first, last], execution, sql);
                 let current = rest.next();
-                return Ok(Rows::Ranges { current, rest });
+                return Ok(SourceRows::Ranges { current, rest });
             }
             _ => Vec::new(),
         },
-        Source::Overlay { .. } | Source::Keys(_) => return Err(missing()),
+        FunctionSource::Overlay { .. } | FunctionSource::Keys(_) => return Err(missing()),
     };
-    Ok(Rows::Listed(rows))
+    Ok(SourceRows::Listed(rows))
 }
 
 fn fields(record: &Value) -> Vec<Value> {
@@ -198,11 +204,11 @@ fn called(
     calls: &[Expression],
     leaves: &[Value],
     packed: bool,
-) -> Result<Rows> {
+) -> Result<SourceRows> {
     let mut lists = Vec::new();
     for call in calls {
         match call_rows(execution, call, leaves, calls.len() == 1)? {
-            Rows::Listed(rows) if call.is_spread() => {
+            SourceRows::Listed(rows) if call.is_spread() => {
                 let spread = |row: Vec<Value>| match row.first() {
                     _ if packed => row,
                     Some(Value::Record(fields)) => fields.to_vec(),
@@ -210,15 +216,15 @@ fn called(
                 };
                 lists.push(rows.into_iter().map(spread).collect());
             }
-            Rows::Listed(rows) if packed && width(call) > 1 => {
+            SourceRows::Listed(rows) if packed && width(call) > 1 => {
                 let records = rows.into_iter().map(|row| vec![Value::Record(row.into())]);
                 lists.push(records.collect());
             }
-            Rows::Listed(rows) => lists.push(rows),
+            SourceRows::Listed(rows) => lists.push(rows),
             series => return Ok(series),
         }
     }
-    Ok(Rows::Listed(match <[_; 1]>::try_from(lists) {
+    Ok(SourceRows::Listed(match <[_; 1]>::try_from(lists) {
         Ok([rows]) => rows,
         Err(lists) => {
             let widths = calls
@@ -245,9 +251,9 @@ fn width(call: &Expression) -> usize {
 /// Shorter lists are filled with NULLs.
 fn side_by_side(lists: &[Vec<Vec<Value>>], widths: &[usize]) -> Vec<Vec<Value>> {
     let length = lists.iter().map(Vec::len).max().unwrap_or(0);
-    let row = |place: usize| {
+    let row = |position: usize| {
         let cells = lists.iter().zip(widths).flat_map(|(list, width)| {
-            let cell = move |column: usize| list.get(place).and_then(|row| row.get(column));
+            let cell = move |column: usize| list.get(position).and_then(|row| row.get(column));
             (0..*width).map(move |column| cell(column).cloned().unwrap_or(Value::Null))
         });
         cells.collect()
@@ -255,13 +261,13 @@ fn side_by_side(lists: &[Vec<Vec<Value>>], widths: &[usize]) -> Vec<Vec<Value>> 
     (0..length).map(row).collect()
 }
 
-/// Calls a function in FROM. The rows of a series are listed unless it `may_flow`.
+/// Calls a function in FROM. A series is materialized unless `may_flow` is set.
 fn call_rows(
     execution: &Execution,
     call: &Expression,
     leaves: &[Value],
     may_flow: bool,
-) -> Result<Rows> {
+) -> Result<SourceRows> {
     let scope = RowScope {
         relation: ARGUMENTS,
         row: leaves,
@@ -273,18 +279,18 @@ fn call_rows(
     } = &call.kind
     else {
         let value = evaluate(call, &scope, &execution.context)?;
-        return Ok(Rows::Listed(vec![vec![value]]));
+        return Ok(SourceRows::Listed(vec![vec![value]]));
     };
     if !function.is_set() {
         let value = evaluate(call, &scope, &execution.context)?;
-        return Ok(Rows::Listed(vec![vec![value]]));
+        return Ok(SourceRows::Listed(vec![vec![value]]));
     }
     let given = arguments
         .iter()
         .map(|argument| evaluate(argument, &scope, &execution.context))
         .collect::<Result<Vec<Value>>>()?;
     if function.strict && given.iter().any(Value::is_null) {
-        return Ok(Rows::Listed(Vec::new()));
+        return Ok(SourceRows::Listed(Vec::new()));
     }
     let context = Call {
         context: &execution.context,
@@ -294,9 +300,9 @@ fn call_rows(
     if let (FunctionBody::Series(start), true) = (function.body, may_flow) {
         let mut rest = start(&context, &given)?;
         let current = rest.next().transpose()?;
-        return Ok(Rows::Series { current, rest });
+        return Ok(SourceRows::Series { current, rest });
     }
     all_rows(function, &context, &given)
         .ok_or_else(missing)?
-        .map(Rows::Listed)
+        .map(SourceRows::Listed)
 }

@@ -11,16 +11,16 @@ use rusqlite::Connection;
 use super::connections::Connections;
 use crate::layout::{index_name, side_table_name};
 
-/// The work that a page counts as.
+/// The work units charged for each page.
 const UNITS_PER_PAGE: usize = 2_000;
 
-/// The inner pages of a table with a rowid hold only keys, and no payload.
+/// The query for the pages of a B-tree. The interior pages of a rowid table hold no payload.
 const PAGES: &str =
     "SELECT pgsize, iif(pagetype = 'leaf' OR pagetype = 'internal' AND payload > 0, ncell, 0)
     FROM dbstat('main') WHERE name = ?";
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Size {
+pub struct SizeEstimate {
     pub bytes: u64,
     pub rows: u64,
 }
@@ -28,7 +28,7 @@ pub struct Size {
 /// The size of a database file.
 pub struct FileSize {
     pub bytes: u64,
-    /// The part that is free pages.
+    /// The size of the free pages.
     pub free_bytes: u64,
 }
 
@@ -46,8 +46,12 @@ impl FileSize {
     }
 }
 
-/// Reads all pages of a table or index. What the file does not have is empty.
-pub fn measure(connections: &Arc<Connections>, schema: &Schema, stored: Stored) -> Result<Size> {
+/// Measures a table or index by reading all its pages. One that the file lacks has size zero.
+pub fn measure(
+    connections: &Arc<Connections>,
+    schema: &Schema,
+    stored: Stored,
+) -> Result<SizeEstimate> {
     let borrowed = connections
         .borrow()
         .map_err(|_| failed("it cannot be opened"))?;
@@ -55,7 +59,7 @@ pub fn measure(connections: &Arc<Connections>, schema: &Schema, stored: Stored) 
         .end_snapshot()
         .map_err(|_| failed("it cannot be read"))?;
     let connection = borrowed.connection();
-    let mut size = Size::default();
+    let mut size = SizeEstimate::default();
     match stored {
         Stored::Database(_) => size.bytes = FileSize::of(connection).map_err(failed)?.bytes,
         Stored::FreePages => size.bytes = FileSize::of(connection).map_err(failed)?.free_bytes,
@@ -74,15 +78,15 @@ pub fn measure(connections: &Arc<Connections>, schema: &Schema, stored: Stored) 
 
 /// Estimates the size of a table from the pages between its root and its first row. `None` if the
 /// file does not have it.
-pub(super) fn estimate(connection: &Connection, table: &Table) -> Option<Size> {
+pub(super) fn estimate(connection: &Connection, table: &Table) -> Option<SizeEstimate> {
     if table.id.is_temporary() || table.namespace.is_system() {
         return None;
     }
     estimate_named(connection, &table.storage_name())
 }
 
-/// The same for the table that has this name in the file.
-pub fn estimate_named(connection: &Connection, name: &str) -> Option<Size> {
+/// Like [`estimate`], for the table with this storage name.
+pub fn estimate_named(connection: &Connection, name: &str) -> Option<SizeEstimate> {
     let sql = "SELECT pagetype, ncell, pgsize FROM dbstat('main') WHERE name = ?";
     let mut statement = connection.prepare_cached(sql).ok()?;
     let mut pages = statement.query([name]).ok()?;
@@ -94,19 +98,19 @@ pub fn estimate_named(connection: &Connection, name: &str) -> Option<Size> {
             "internal" => leaves = leaves.saturating_mul(cells + 1),
             "leaf" => {
                 let [rows, bytes] = [cells, bytes].map(|it| u64::from(it) * u64::from(leaves));
-                return Some(Size { bytes, rows });
+                return Some(SizeEstimate { bytes, rows });
             }
             _ => {}
         }
     }
 }
 
-fn add_pages(connection: &Connection, name: &str, size: &mut Size) -> Result<()> {
+fn add_pages(connection: &Connection, name: &str, size: &mut SizeEstimate) -> Result<()> {
     let mut statement = connection.prepare_cached(PAGES).map_err(failed)?;
     let mut pages = statement.query([name]).map_err(failed)?;
     while let Some(page) = pages.next().map_err(failed)? {
         limits::spend(UNITS_PER_PAGE)?;
-        let number = |place| page.get::<_, i64>(place).map_err(failed);
+        let number = |position| page.get::<_, i64>(position).map_err(failed);
         size.bytes += number(0)? as u64;
         size.rows += number(1)? as u64;
     }

@@ -56,31 +56,31 @@ static COMPUTING: AtomicUsize = AtomicUsize::new(0);
 /// Returns whether the result is no longer needed. Called often.
 pub(super) type Unwanted = Box<dyn Fn() -> bool + Send + Sync>;
 
-type Job = Box<dyn FnOnce(&Arc<Turn>) + Send>;
+type SlowJob = Box<dyn FnOnce(&Arc<ComputePermit>) + Send>;
 
 /// A pool of threads for long queries. When it is dropped, idle threads end at
 /// once and the others after their job.
 pub struct SlowThreads {
-    shared: Arc<Shared>,
+    shared: Arc<SlowPool>,
 }
 
-struct Shared {
-    state: Mutex<State>,
+struct SlowPool {
+    state: Mutex<PoolState>,
     /// Wakes idle threads.
     wake: Condvar,
     max_computing: usize,
 }
 
-struct State {
+struct PoolState {
     /// Jobs that an idle or new thread will take.
-    queue: VecDeque<(Arc<Turn>, Job)>,
+    queue: VecDeque<(Arc<ComputePermit>, SlowJob)>,
     threads: usize,
     idle: usize,
-    users: HashMap<Arc<str>, User>,
+    users: HashMap<Arc<str>, UserUsage>,
     /// Jobs that wait for permission to compute.
-    waiting: Vec<Waiting>,
+    waiting: Vec<WaitingJob>,
     computing: usize,
-    /// Whether these count in [`COMPUTING`].
+    /// Whether the computing jobs of this pool count in [`COMPUTING`].
     are_queries: bool,
     /// The number of times that a waiting job was allowed to continue.
     turns: u64,
@@ -90,21 +90,21 @@ struct State {
 
 /// The jobs of one user and the time that they have used together.
 #[derive(Default)]
-struct User {
+struct UserUsage {
     jobs: usize,
     computing: u32,
     computed: Duration,
 }
 
-struct Waiting {
-    turn: Arc<Turn>,
+struct WaitingJob {
+    turn: Arc<ComputePermit>,
     thread: Thread,
     computed: Duration,
 }
 
-/// Controls when one job may compute.
-pub struct Turn {
-    shared: Arc<Shared>,
+/// A job's permit to compute, which the pool grants in time slices.
+pub struct ComputePermit {
+    shared: Arc<SlowPool>,
     user: Arc<str>,
     unwanted: Unwanted,
     time: Mutex<Time>,
@@ -127,8 +127,8 @@ impl SlowThreads {
         SlowThreads::computing(processors.clamp(MIN_COMPUTING, MAX_COMPUTING))
     }
 
-    /// For jobs that pause more than they compute and do not yield to others.
-    pub fn resting() -> SlowThreads {
+    /// Creates a pool for jobs that mostly wait, and do not yield to others.
+    pub fn throttled() -> SlowThreads {
         let threads = SlowThreads::computing(MAX_COMPUTING);
         threads.shared.state.lock().are_queries = false;
         threads
@@ -136,8 +136,8 @@ impl SlowThreads {
 
     fn computing(max_computing: usize) -> SlowThreads {
         SlowThreads {
-            shared: Arc::new(Shared {
-                state: Mutex::new(State {
+            shared: Arc::new(SlowPool {
+                state: Mutex::new(PoolState {
                     queue: VecDeque::new(),
                     threads: 0,
                     idle: 0,
@@ -157,13 +157,18 @@ impl SlowThreads {
 
     /// Runs a job of this user on a thread. Fails if the user already has too
     /// many threads, or if no thread can be started.
-    pub fn run(&self, user: &Arc<str>, unwanted: Unwanted, job: Job) -> Result<(), TooMany> {
+    pub fn run(&self, user: &Arc<str>, unwanted: Unwanted, job: SlowJob) -> Result<(), TooMany> {
         self.shared.run(user, unwanted, job)
     }
 }
 
-impl Shared {
-    fn run(self: &Arc<Self>, user: &Arc<str>, unwanted: Unwanted, job: Job) -> Result<(), TooMany> {
+impl SlowPool {
+    fn run(
+        self: &Arc<Self>,
+        user: &Arc<str>,
+        unwanted: Unwanted,
+        job: SlowJob,
+    ) -> Result<(), TooMany> {
         let mut state = self.state.lock();
         let jobs = state.users.values().map(|user| user.jobs).sum::<usize>();
         let own = state.users.get(user).map_or(0, |user| user.jobs);
@@ -179,7 +184,7 @@ impl Shared {
             }
         }
         state.enter(user);
-        let turn = Turn::new(self, user, unwanted);
+        let turn = ComputePermit::new(self, user, unwanted);
         state.queue.push_back((Arc::new(turn), job));
         drop(state);
         self.wake.notify_one();
@@ -187,11 +192,11 @@ impl Shared {
     }
 }
 
-/// There is no thread for the job.
+/// The error when no thread is available for a job.
 #[derive(Debug)]
 pub struct TooMany;
 
-fn start(shared: &Arc<Shared>) -> std::io::Result<()> {
+fn start(shared: &Arc<SlowPool>) -> std::io::Result<()> {
     let shared = shared.clone();
     std::thread::Builder::new()
         .name("slow-reads".to_owned())
@@ -211,7 +216,7 @@ impl Drop for SlowThreads {
     }
 }
 
-fn work(shared: &Shared) {
+fn work(shared: &SlowPool) {
     lower_priority();
     let mut state = shared.state.lock();
     loop {
@@ -237,9 +242,9 @@ fn work(shared: &Shared) {
     state.threads -= 1;
 }
 
-impl Turn {
-    fn new(shared: &Arc<Shared>, user: &Arc<str>, unwanted: Unwanted) -> Turn {
-        Turn {
+impl ComputePermit {
+    fn new(shared: &Arc<SlowPool>, user: &Arc<str>, unwanted: Unwanted) -> ComputePermit {
+        ComputePermit {
             shared: shared.clone(),
             user: user.clone(),
             unwanted,
@@ -255,7 +260,7 @@ impl Turn {
     /// Called by a job from time to time while it computes. If its time slice
     /// is over, waits until the job may continue. Returns `true` if the job
     /// should end.
-    pub(super) fn is_over(self: &Arc<Turn>) -> bool {
+    pub(super) fn is_over(self: &Arc<ComputePermit>) -> bool {
         if (self.unwanted)() {
             return true;
         }
@@ -281,7 +286,7 @@ impl Turn {
 
     /// Lets other jobs compute while this one waits for something other than
     /// the processor.
-    pub(super) fn yield_while<T>(self: &Arc<Turn>, wait: impl FnOnce() -> T) -> T {
+    pub(super) fn yield_while<T>(self: &Arc<ComputePermit>, wait: impl FnOnce() -> T) -> T {
         self.stop(&mut self.shared.state.lock());
         let waited = wait();
         self.begin(self.shared.state.lock());
@@ -305,12 +310,12 @@ impl Turn {
         COMPUTING.load(Ordering::Relaxed) > self.shared.max_computing
     }
 
-    /// Runs another job of the same user, if there is a thread for it. It is no longer needed
-    /// when this one is not, or when `unwanted` says so.
+    /// Runs another job of the same user, if a thread is available. It is cancelled with this job,
+    /// or when `unwanted` returns `true`.
     pub(super) fn run_beside(
-        self: &Arc<Turn>,
+        self: &Arc<ComputePermit>,
         unwanted: impl Fn() -> bool + Send + Sync + 'static,
-        job: Job,
+        job: SlowJob,
     ) {
         let own = Arc::downgrade(self);
         let unwanted = move || unwanted() || own.upgrade().is_none_or(|it| it.is_unwanted());
@@ -319,11 +324,11 @@ impl Turn {
 
     /// Waits until the job may compute. If its result is no longer needed, the
     /// job continues immediately, so that it can end.
-    fn begin<'a>(self: &'a Arc<Turn>, mut state: MutexGuard<'a, State>) {
+    fn begin<'a>(self: &'a Arc<ComputePermit>, mut state: MutexGuard<'a, PoolState>) {
         if state.waiting.is_empty() {
             state.last_turn = Instant::now();
         }
-        let waiting = Waiting {
+        let waiting = WaitingJob {
             turn: self.clone(),
             thread: std::thread::current(),
             computed: self.time.lock().computed,
@@ -348,14 +353,14 @@ impl Turn {
     }
 
     /// Ends the time slice and lets the next job compute.
-    fn stop(&self, state: &mut State) {
+    fn stop(&self, state: &mut PoolState) {
         self.account(state);
         state.grant(self.shared.max_computing);
     }
 
     /// Ends the time slice, if there is one. There is none if a job panics
     /// while it waits.
-    fn account(&self, state: &mut State) {
+    fn account(&self, state: &mut PoolState) {
         let mut time = self.time.lock();
         if !std::mem::take(&mut time.computes) {
             return;
@@ -371,14 +376,14 @@ impl Turn {
     }
 }
 
-impl State {
+impl PoolState {
     /// Registers a job of a user. A new user starts with the lowest computing
     /// time of the others, so that it gets no advantage from the time before.
     fn enter(&mut self, name: &Arc<str>) {
         let least = self.users.values().map(|user| user.computed).min();
-        let user = self.users.entry(name.clone()).or_insert_with(|| User {
+        let user = self.users.entry(name.clone()).or_insert_with(|| UserUsage {
             computed: least.unwrap_or_default(),
-            ..User::default()
+            ..UserUsage::default()
         });
         user.jobs += 1;
     }
@@ -400,7 +405,7 @@ impl State {
         }
     }
 
-    fn waits(&self, turn: &Arc<Turn>) -> bool {
+    fn waits(&self, turn: &Arc<ComputePermit>) -> bool {
         self.waiting.iter().any(|it| Arc::ptr_eq(&it.turn, turn))
     }
 
@@ -419,12 +424,12 @@ impl State {
         self.turns += 1;
         self.last_turn = Instant::now();
         let shortest_first = self.turns.is_multiple_of(2);
-        let order = |waiting: &Waiting| {
+        let order = |waiting: &WaitingJob| {
             let user = self.users.get(&waiting.turn.user);
             let of_user = user.map(|user| user.computed + SLICE * user.computing);
             (of_user, shortest_first.then_some(waiting.computed))
         };
-        let next = (0..self.waiting.len()).min_by_key(|place| order(&self.waiting[*place]));
+        let next = (0..self.waiting.len()).min_by_key(|position| order(&self.waiting[*position]));
         if let Some(next) = next {
             let next = self.waiting.remove(next);
             self.compute(&next.turn.user);
@@ -472,7 +477,7 @@ mod tests {
         for _ in 0..count {
             let unwanted = end.clone();
             let unwanted = Box::new(move || unwanted.load(Ordering::Relaxed));
-            let job = Box::new(|turn: &Arc<Turn>| while !turn.is_over() {});
+            let job = Box::new(|turn: &Arc<ComputePermit>| while !turn.is_over() {});
             threads.run(&user(name), unwanted, job).unwrap();
         }
     }
@@ -481,7 +486,7 @@ mod tests {
     /// it ends.
     fn long(threads: &SlowThreads, name: &str) -> mpsc::Receiver<()> {
         let (ended, end) = mpsc::channel();
-        let job = Box::new(move |turn: &Arc<Turn>| {
+        let job = Box::new(move |turn: &Arc<ComputePermit>| {
             for _ in 0..3 {
                 std::thread::sleep(SLICE);
                 assert!(!turn.is_over());
@@ -507,7 +512,7 @@ mod tests {
     fn what_cannot_be_interrupted_keeps_nobody_waiting() {
         let threads = SlowThreads::computing(1);
         let (end, wait) = mpsc::channel::<()>();
-        let stuck = Box::new(move |_: &Arc<Turn>| {
+        let stuck = Box::new(move |_: &Arc<ComputePermit>| {
             let _ = wait.recv();
         });
         threads.run(&user("a"), Box::new(|| false), stuck).unwrap();
@@ -520,7 +525,7 @@ mod tests {
         let threads = SlowThreads::computing(2);
         let end = Arc::new(AtomicBool::new(false));
         endless(&threads, "a", MAX_THREADS / 2, &end);
-        let job = || Box::new(|_: &Arc<Turn>| ());
+        let job = || Box::new(|_: &Arc<ComputePermit>| ());
         let refused = threads.run(&user("a"), Box::new(|| false), job());
         assert!(refused.is_err());
         endless(&threads, "b", MAX_THREADS / 4, &end);
@@ -534,14 +539,14 @@ mod tests {
         let mut state = threads.shared.state.lock();
         let turns = waiting.iter().map(|(name, slices)| {
             let computed = SLICE * *slices;
-            let turn = Turn::new(&threads.shared, &user(name), Box::new(|| false));
+            let turn = ComputePermit::new(&threads.shared, &user(name), Box::new(|| false));
             turn.time.lock().computed = computed;
             (Arc::new(turn), computed)
         });
-        let turns: Vec<(Arc<Turn>, Duration)> = turns.collect();
+        let turns: Vec<(Arc<ComputePermit>, Duration)> = turns.collect();
         for (turn, computed) in &turns {
             state.enter(&turn.user);
-            state.waiting.push(Waiting {
+            state.waiting.push(WaitingJob {
                 turn: turn.clone(),
                 thread: std::thread::current(),
                 computed: *computed,
@@ -551,14 +556,14 @@ mod tests {
             let before = state.waiting.len();
             state.grant_next();
             assert_eq!(state.waiting.len() + 1, before);
-            let taken = |(turn, _): &(Arc<Turn>, _)| !state.waits(turn);
+            let taken = |(turn, _): &(Arc<ComputePermit>, _)| !state.waits(turn);
             let taken: Vec<bool> = turns.iter().map(taken).collect();
             taken
         };
         let mut known = vec![false; turns.len()];
         let mut order = Vec::new();
         for taken in (0..turns.len()).map(next) {
-            order.extend((0..taken.len()).find(|place| taken[*place] && !known[*place]));
+            order.extend((0..taken.len()).find(|position| taken[*position] && !known[*position]));
             known = taken;
         }
         order

@@ -22,19 +22,20 @@ use super::execution::Execution;
 use super::query::{self, Failure};
 use super::{plans, sizes};
 
-/// The time for which the sizes of a query's tables are not measured again.
+/// How long the measured sizes of a query's tables stay valid.
 const MEASURED_FOR: Duration = Duration::from_secs(2);
 
 /// The maximum number of tables that are measured for a query.
 const TABLES_MAX: usize = 128;
 
-/// With fewer rows, SQLite's plan is good enough.
+/// The minimum number of rows for which the scanning form is considered.
 const ROWS_MIN: u64 = 10_000;
 
 /// The part of the rows that SQLite must read anyway for scans to be faster, as a fraction.
 const READ_ANYWAY: (u64, u64) = (3, 4);
 
-/// A query gives up searching when it has read this part of its tables in scattered pages.
+/// A query abandons index searches after reading its tables' size divided by this in scattered
+/// pages.
 const SEARCHED_PART: u64 = 4;
 
 /// Whether the session asks for hash tables in all joins that can have them.
@@ -84,7 +85,8 @@ fn scanning(
     found
 }
 
-/// `None` if the query has no form that scans. If that is due to an error, the other form reports it.
+/// Renders the scanning form for the current table sizes. Returns `None` if there is none; errors
+/// are left to the other form.
 fn measure(
     connection: &Connection,
     query: &Query,
@@ -129,7 +131,7 @@ fn measure(
     })
 }
 
-/// Whether the result consists of groups. Of other rows, a client may fetch only the first.
+/// Whether the query returns groups. A client may fetch only the first rows of other queries.
 fn is_aggregated(query: &Query) -> bool {
     match &query.body {
         Body::Select(select) => {

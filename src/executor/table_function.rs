@@ -10,7 +10,7 @@ use rusqlite::types::ValueRef;
 use rusqlite::vtab::{IndexConstraintOp, IndexInfo, Module, VTab, VTabConnection, VTabCursor};
 use rusqlite::{Connection, ffi};
 
-use super::dialect::Source;
+use super::dialect::FunctionSource;
 use super::dialect::from::{NARROW_COLUMNS, WIDE_COLUMNS};
 use super::execution::Execution;
 
@@ -36,7 +36,7 @@ where
     connection.create_module(format!("{name}_wide").as_str(), wide, None)
 }
 
-/// The table as which SQLite knows a function. All state is in its cursors.
+/// The virtual table that implements a function for SQLite. All state is in its cursors.
 #[repr(C)]
 struct VirtualTable<F, const WIDTH: usize> {
     base: ffi::sqlite3_vtab,
@@ -58,7 +58,7 @@ unsafe impl<'vtab, F: TableFunction<WIDTH>, const WIDTH: usize> VTab<'vtab>
         _: &[u8],
         _: &[&[u8]],
     ) -> rusqlite::Result<(Cow<'static, CStr>, Self)> {
-        let columns = (0..WIDTH).map(|place| format!("c{place}"));
+        let columns = (0..WIDTH).map(|position| format!("c{position}"));
         let hidden = F::hidden_columns().map(|name| format!("{name} HIDDEN"));
         let columns: Vec<String> = columns.chain(hidden).collect();
         let declaration = CString::new(format!("CREATE TABLE x({})", columns.join(",")))?;
@@ -82,7 +82,7 @@ unsafe impl<'vtab, F: TableFunction<WIDTH>, const WIDTH: usize> VTab<'vtab>
 /// of rows. Returns `false` if it does not have their values yet.
 pub(super) fn use_arguments(info: &mut IndexInfo, width: usize, rows: i64) -> bool {
     let mut arguments = Vec::new();
-    for (place, constraint) in info.constraints().enumerate() {
+    for (position, constraint) in info.constraints().enumerate() {
         let column = usize::try_from(constraint.column()).ok();
         let Some(argument) = column.and_then(|it| it.checked_sub(width)) else {
             continue;
@@ -91,10 +91,10 @@ pub(super) fn use_arguments(info: &mut IndexInfo, width: usize, rows: i64) -> bo
         if !constraint.is_usable() || !equal {
             return false;
         }
-        arguments.push((place, argument));
+        arguments.push((position, argument));
     }
-    for (place, argument) in arguments {
-        let mut usage = info.constraint_usage(place);
+    for (position, argument) in arguments {
+        let mut usage = info.constraint_usage(position);
         usage.set_argv_index(argument as c_int + 1);
         usage.set_omit(true);
     }
@@ -107,7 +107,7 @@ pub(super) fn use_arguments(info: &mut IndexInfo, width: usize, rows: i64) -> bo
 pub(super) fn source<'a>(
     execution: &'a Execution,
     number: Option<ValueRef<'_>>,
-) -> Option<&'a Source> {
+) -> Option<&'a FunctionSource> {
     let number = number?.as_i64().ok()?;
     execution
         .rendered

@@ -1,21 +1,21 @@
 //! `_pyql_temporary`: the table-valued function that returns the rows of a temporary table.
 //!
-//! Its argument is the index of a [`Source::Overlay`] of the running query. SQLite plans
+//! Its argument is the index of a [`FunctionSource::Overlay`] of the running query. SQLite plans
 //! without knowing the table, so the first column of the primary key is offered once more
 //! under a fixed name, `first_key`. SQLite checks all conditions again.
 
 use std::ffi::c_int;
 
-use pyql_types::overlay::{FoundRows, Search};
+use pyql_types::overlay::{FoundRows, RowSearch};
 use pyql_types::value::{Row, Value};
 use pyql_types::{Type, encode};
 use rusqlite::types::ValueRef;
 use rusqlite::vtab::{Context, Filters, IndexConstraintOp as Op, IndexInfo, VTabCursor};
 use rusqlite::{Connection, ffi};
 
-use super::dialect::Source;
+use super::dialect::FunctionSource;
 use super::dialect::from::{NARROW_COLUMNS, WIDE_COLUMNS};
-use super::functions::{Stored, missing};
+use super::functions::{SqliteValue, missing};
 use super::table_function::TableFunction;
 use super::{execution, table_function, values};
 
@@ -38,15 +38,15 @@ impl<const WIDTH: usize> TableFunction<WIDTH> for Cursor<WIDTH> {
         ["source", "first_key"].into_iter().map(str::to_owned)
     }
 
-    /// The plan's text has `column operator collation` for each further argument. Its number
-    /// is 1 for ascending and -1 for descending keys.
+    /// Chooses a plan. Its text has `column operator collation` for each further argument, and its
+    /// number is 1 for ascending and -1 for descending keys.
     fn best_index(info: &mut IndexInfo) -> rusqlite::Result<bool> {
         let mut source = None;
-        let mut places = Vec::new();
+        let mut positions = Vec::new();
         let mut conditions = Vec::new();
         let mut rows = ESTIMATED_ROWS;
         let mut may_use_key = true;
-        for (place, constraint) in info
+        for (position, constraint) in info
             .constraints()
             .enumerate()
             .filter(|(_, it)| it.is_usable())
@@ -62,7 +62,7 @@ impl<const WIDTH: usize> TableFunction<WIDTH> for Cursor<WIDTH> {
                 _ => continue,
             };
             match usize::try_from(constraint.column()) {
-                Ok(column) if column == WIDTH => source = Some(place),
+                Ok(column) if column == WIDTH => source = Some(position),
                 Ok(column) => {
                     let is_key = column > WIDTH;
                     rows = rows.min(if is_key {
@@ -71,8 +71,8 @@ impl<const WIDTH: usize> TableFunction<WIDTH> for Cursor<WIDTH> {
                         found
                     });
                     may_use_key &= is_key;
-                    places.push(place);
-                    conditions.push(format!("{column} {operator} {}", info.collation(place)?));
+                    positions.push(position);
+                    conditions.push(format!("{column} {operator} {}", info.collation(position)?));
                 }
                 Err(_) => {}
             }
@@ -80,8 +80,8 @@ impl<const WIDTH: usize> TableFunction<WIDTH> for Cursor<WIDTH> {
         let Some(source) = source else {
             return Ok(false);
         };
-        for (place, argument) in [source].into_iter().chain(places).zip(1..) {
-            info.constraint_usage(place).set_argv_index(argument);
+        for (position, argument) in [source].into_iter().chain(positions).zip(1..) {
+            info.constraint_usage(position).set_argv_index(argument);
         }
         info.constraint_usage(source).set_omit(true);
         let order: Vec<_> = info
@@ -129,14 +129,15 @@ unsafe impl<const WIDTH: usize> VTabCursor for Cursor<WIDTH> {
                 .overlay
                 .as_ref()
                 .and_then(|it| it.temporary.as_ref());
-            let (Some(Source::Overlay { table, types, key }), Some(tables)) = (source, tables)
+            let (Some(FunctionSource::Overlay { table, types, key }), Some(tables)) =
+                (source, tables)
             else {
                 return Err(missing());
             };
             let first_key = key.first().copied().unwrap_or_default();
-            let mut search = Search {
+            let mut search = RowSearch {
                 descending: (order != 0).then_some(order < 0),
-                ..Search::default()
+                ..RowSearch::default()
             };
             for (condition, value) in conditions.unwrap_or_default().split(',').zip(arguments) {
                 if value == ValueRef::Null {
@@ -160,18 +161,18 @@ unsafe impl<const WIDTH: usize> VTabCursor for Cursor<WIDTH> {
     }
 
     fn column(&self, answer: &mut Context, column: c_int) -> rusqlite::Result<()> {
-        let place = match usize::try_from(column).unwrap_or(usize::MAX) {
+        let position = match usize::try_from(column).unwrap_or(usize::MAX) {
             column if column == WIDTH => return answer.set_result(self.source),
             column if column > WIDTH => self.first_key,
             column => column,
         };
-        match self.row.as_ref().and_then(|row| row.get(place)) {
+        match self.row.as_ref().and_then(|row| row.get(position)) {
             Some(value) => answer.set_result(values::encode(value)),
-            None => answer.set_result(Stored(Value::Null)),
+            None => answer.set_result(SqliteValue(Value::Null)),
         }
     }
 
-    /// SQLite recognises by this number a row that several conditions of an OR find.
+    /// The number by which SQLite deduplicates a row that several branches of an OR find.
     fn rowid(&self) -> rusqlite::Result<i64> {
         Ok(self
             .row
@@ -182,7 +183,7 @@ unsafe impl<const WIDTH: usize> VTabCursor for Cursor<WIDTH> {
 
 /// Adds a condition of the plan to a search, if SQLite compares its values as we do.
 fn narrow(
-    search: &mut Search,
+    search: &mut RowSearch,
     condition: &str,
     value: ValueRef<'_>,
     types: &[Type],
@@ -192,12 +193,12 @@ fn narrow(
     let column = words.next()?;
     let operator = words.next()?;
     let collation = words.next()?;
-    let place = column
+    let position = column
         .parse()
         .ok()
         .filter(|it| *it < types.len())
         .unwrap_or(first_key);
-    let ty = types.get(place)?;
+    let ty = types.get(position)?;
     let list = match operator {
         "=" if collation == "BINARY" => &mut search.equal,
         _ if values::collation(ty).unwrap_or("BINARY") != collation => return None,
@@ -205,6 +206,6 @@ fn narrow(
         ">" => &mut search.at_least,
         _ => &mut search.at_most,
     };
-    list.push((place, values::decode(value, ty).ok()?));
+    list.push((position, values::decode(value, ty).ok()?));
     Some(())
 }

@@ -132,7 +132,8 @@ pub fn decode(stored: ValueRef<'_>, ty: &Type) -> Result<Value> {
     }
 }
 
-/// Appends bytes that are the same exactly for values that GROUP BY does not tell apart.
+/// Appends the hash key of a value: bytes that are equal exactly if GROUP BY treats the values as
+/// equal.
 #[inline]
 pub(super) fn put_key(stored: ValueRef<'_>, ty: &Type, key: &mut Vec<u8>) -> Result<()> {
     let mut put = |tag: u8, number: u64, bytes: &[u8]| {
@@ -323,14 +324,14 @@ mod tests {
             ),
         ];
         for (value, ty, expected) in cases {
-            let kept = stored(&value);
-            assert_eq!(kept, expected, "{value:?}");
-            assert_eq!(decode((&kept).into(), &ty).unwrap(), value);
+            let encoded = stored(&value);
+            assert_eq!(encoded, expected, "{value:?}");
+            assert_eq!(decode((&encoded).into(), &ty).unwrap(), value);
         }
         let list = Value::Array(Arc::new(list));
-        let kept = stored(&list);
+        let encoded = stored(&list);
         let ty = Type::Array(Box::new(Type::Int4));
-        assert_eq!(decode((&kept).into(), &ty).unwrap(), list);
+        assert_eq!(decode((&encoded).into(), &ty).unwrap(), list);
         assert_eq!(
             stored(&Value::Float(f64::NAN)),
             SqlValue::Text("NaN".into())
@@ -349,8 +350,11 @@ mod tests {
             (SqlValue::Real(0.5), Type::Int4),
             (SqlValue::Integer(1 << 40), Type::Date),
         ];
-        for (kept, ty) in cases {
-            assert!(decode((&kept).into(), &ty).is_err(), "{kept:?} as {ty}");
+        for (encoded, ty) in cases {
+            assert!(
+                decode((&encoded).into(), &ty).is_err(),
+                "{encoded:?} as {ty}"
+            );
         }
     }
 }

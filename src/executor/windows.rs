@@ -1,4 +1,4 @@
-//! `pyql_fold_over`: evaluates any aggregate of the registry over the frame of
+//! `pyql_aggregate_frame`: evaluates any aggregate of the registry over the frame of
 //! a window.
 //!
 //! The rows of the frame are stored and aggregated again whenever the frame
@@ -15,51 +15,56 @@ use pyql_types::Value;
 use rusqlite::Connection;
 use rusqlite::functions::{Aggregate, Context, FunctionFlags, WindowAggregate};
 
+use super::aggregates;
 use super::execution::{self, Execution};
-use super::folds;
-use super::functions::{self, Stored, VARIADIC};
+use super::functions::{self, SqliteValue, VARIADIC};
 
 /// The maximum number of rows in a frame.
 const MAX_FRAME_ROWS: usize = 1_000_000;
 
 pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_DIRECTONLY;
-    connection.create_window_function("pyql_fold_over", VARIADIC, flags, FoldsOver)
+    connection.create_window_function(
+        "pyql_aggregate_frame",
+        VARIADIC,
+        flags,
+        SqliteWindowAggregate,
+    )
 }
 
-struct FoldsOver;
+struct SqliteWindowAggregate;
 
-struct Frame {
+struct FrameRows {
     execution: Arc<Execution>,
     number: usize,
     rows: VecDeque<Vec<Value>>,
     /// The result for `rows`; `None` after they have changed.
-    known: Option<Value>,
+    result: Option<Value>,
 }
 
-type State = AssertUnwindSafe<Frame>;
+type FrameState = AssertUnwindSafe<FrameRows>;
 
-impl Aggregate<State, Option<Stored>> for FoldsOver {
-    fn init(&self, call: &mut Context<'_>) -> rusqlite::Result<State> {
+impl Aggregate<FrameState, Option<SqliteValue>> for SqliteWindowAggregate {
+    fn init(&self, call: &mut Context<'_>) -> rusqlite::Result<FrameState> {
         execution::with(|execution| {
-            Ok(AssertUnwindSafe(Frame {
+            Ok(AssertUnwindSafe(FrameRows {
                 execution: execution.clone(),
                 number: functions::number(call)?,
                 rows: VecDeque::new(),
-                known: None,
+                result: None,
             }))
         })
     }
 
-    fn step(&self, call: &mut Context<'_>, frame: &mut State) -> rusqlite::Result<()> {
+    fn step(&self, call: &mut Context<'_>, frame: &mut FrameState) -> rusqlite::Result<()> {
         frame.0.add(call).map_err(execution::fail)
     }
 
     fn finalize(
         &self,
         _: &mut Context<'_>,
-        frame: Option<State>,
-    ) -> rusqlite::Result<Option<Stored>> {
+        frame: Option<FrameState>,
+    ) -> rusqlite::Result<Option<SqliteValue>> {
         // As for other aggregates, this is also called after a failure.
         limits::scope::check().map_err(execution::fail)?;
         match frame {
@@ -69,22 +74,22 @@ impl Aggregate<State, Option<Stored>> for FoldsOver {
     }
 }
 
-impl WindowAggregate<State, Option<Stored>> for FoldsOver {
-    fn value(&self, frame: Option<&mut State>) -> rusqlite::Result<Option<Stored>> {
+impl WindowAggregate<FrameState, Option<SqliteValue>> for SqliteWindowAggregate {
+    fn value(&self, frame: Option<&mut FrameState>) -> rusqlite::Result<Option<SqliteValue>> {
         match frame {
             Some(frame) => frame.0.value().map_err(execution::fail),
             None => Ok(None),
         }
     }
 
-    fn inverse(&self, _: &mut Context<'_>, frame: &mut State) -> rusqlite::Result<()> {
+    fn inverse(&self, _: &mut Context<'_>, frame: &mut FrameState) -> rusqlite::Result<()> {
         frame.0.rows.pop_front();
-        frame.0.known = None;
+        frame.0.result = None;
         Ok(())
     }
 }
 
-impl Frame {
+impl FrameRows {
     fn add(&mut self, call: &Context<'_>) -> Result<()> {
         if self.rows.len() >= MAX_FRAME_ROWS {
             return Err(Error::new(
@@ -92,28 +97,28 @@ impl Frame {
                 "a window's frame holds too many rows",
             ));
         }
-        let fold = folds::fold(&self.execution, self.number)?;
-        let row = functions::arguments(call, fold.arguments.iter())?;
+        let aggregate = aggregates::lookup(&self.execution, self.number)?;
+        let row = functions::arguments(call, aggregate.arguments.iter())?;
         self.rows.push_back(row);
-        self.known = None;
+        self.result = None;
         Ok(())
     }
 
-    fn value(&mut self) -> Result<Option<Stored>> {
-        if self.known.is_none() {
-            self.known = Some(self.folded()?);
+    fn value(&mut self) -> Result<Option<SqliteValue>> {
+        if self.result.is_none() {
+            self.result = Some(self.compute()?);
         }
-        Ok(self.known.clone().map(Stored))
+        Ok(self.result.clone().map(SqliteValue))
     }
 
-    fn folded(&self) -> Result<Value> {
-        let fold = folds::fold(&self.execution, self.number)?;
-        let mut accumulator = folds::start(&self.execution, fold)?
+    fn compute(&self) -> Result<Value> {
+        let aggregate = aggregates::lookup(&self.execution, self.number)?;
+        let mut accumulator = aggregates::start(&self.execution, aggregate)?
             .ok_or_else(|| Error::internal("a window's function is no aggregate"))?;
         let mut empty = true;
         for row in &self.rows {
             limits::spend(16)?;
-            if !folds::is_skipped(fold, row) {
+            if !aggregates::is_skipped(aggregate, row) {
                 accumulator.step(row)?;
                 empty = false;
             }

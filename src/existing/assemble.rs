@@ -1,4 +1,4 @@
-//! Makes definitions for the engines whose databases do not print them as PostgreSQL does.
+//! Builds PostgreSQL definitions for engines whose databases print them in another dialect.
 
 use pyql_catalog::schema::Action;
 use pyql_types::Type;
@@ -30,7 +30,7 @@ impl Constraint {
         }
     }
 
-    /// The actions are words such as `SET NULL`.
+    /// Builds a foreign key. The actions are words such as `SET NULL`.
     pub fn foreign_key(
         columns: Vec<String>,
         (parent, parent_columns): (String, Vec<String>),
@@ -82,7 +82,8 @@ impl Index {
 }
 
 impl Identity {
-    /// Numbers a column from 1, or after `last`, unless a statement gives a value.
+    /// Builds an identity that numbers a column from 1, or after `last`, unless a statement gives
+    /// a value.
     pub fn counting(
         name: String,
         (table, column): (&str, &str),

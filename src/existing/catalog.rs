@@ -1,5 +1,4 @@
-//! Describes the tables of a database as those of a data cluster are described,
-//! for everything that works with a [`Schema`].
+//! Converts the tables of an existing database to a [`Schema`].
 
 use std::sync::Arc;
 
@@ -25,10 +24,10 @@ impl Existing {
             let id = TableId(next(&mut schema).0);
             tables.push(described(table, id, &mut schema));
         }
-        for (place, table) in self.tables.iter().enumerate() {
+        for (position, table) in self.tables.iter().enumerate() {
             for constraint in &table.constraints {
-                let key = foreign_key(constraint, &tables[place], &tables, &mut schema);
-                tables[place].foreign_keys.extend(key);
+                let key = foreign_key(constraint, &tables[position], &tables, &mut schema);
+                tables[position].foreign_keys.extend(key);
             }
         }
         let tables = tables.into_iter().map(|table| (table.id, Arc::new(table)));

@@ -37,14 +37,14 @@ const CONNECTIONS: usize = 16;
 const CONNECTION_WAIT: Duration = Duration::from_secs(3);
 
 /// Limits the number of statements that run at the same time.
-pub struct Places {
+pub struct StatementSlots {
     free: Arc<Semaphore>,
     runtime: Runtime,
 }
 
-impl Places {
-    pub fn new(runtime: &Runtime) -> Places {
-        Places {
+impl StatementSlots {
+    pub fn new(runtime: &Runtime) -> StatementSlots {
+        StatementSlots {
             free: Arc::new(Semaphore::new(CONNECTIONS)),
             runtime: runtime.clone(),
         }
@@ -70,12 +70,12 @@ pub struct Selected {
 
 /// Rows that are sent together.
 #[derive(Default)]
-pub struct Batch {
+pub struct RowBatch {
     rows: Vec<Row>,
     bytes: usize,
 }
 
-impl Batch {
+impl RowBatch {
     /// Adds a row. Returns the rows if they should be sent.
     pub fn add(&mut self, row: Row) -> Option<Vec<Row>> {
         self.bytes += row_bytes(&row);
@@ -116,13 +116,13 @@ pub fn stored_uuid(found: &str, table: &str) -> Result<Uuid> {
     Uuid::parse_str(found).map_err(damaged)
 }
 
-/// Changes all but the names in a statement of [`pyql_planner::pyql`]. They are its only quoted
-/// parts.
+/// Transforms the text between the names in a statement of [`pyql_planner::pyql`]. Names are its
+/// only quoted parts.
 pub fn between_names(sql: &str, mut change: impl FnMut(&str) -> String) -> String {
     let parts = sql
         .split('"')
         .enumerate()
-        .map(|(place, part)| match place % 2 {
+        .map(|(position, part)| match position % 2 {
             0 => change(part),
             _ => part.to_owned(),
         });

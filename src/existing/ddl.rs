@@ -16,9 +16,9 @@ use super::{
     Column, Comment, Constraint, ConstraintKind, Existing, MAX_NAME_BYTES, Refusal, Sequence, Table,
 };
 
-/// When a statement runs if rows are copied, too.
+/// When a statement runs, relative to the copying of rows.
 #[derive(Clone, Copy, PartialEq)]
-enum When {
+enum DdlPhase {
     BeforeRows,
     /// Foreign keys, because rows are copied in any order, and comments.
     AfterRows,
@@ -27,10 +27,10 @@ enum When {
 }
 
 /// A statement, and the object that it creates.
-struct Step {
+struct DdlStep {
     object: String,
     sql: String,
-    when: When,
+    when: DdlPhase,
 }
 
 impl Existing {
@@ -45,7 +45,7 @@ impl Existing {
     /// those that come after them, without types and the positions of sequences.
     pub fn ddl_around_rows(&self) -> [Vec<String>; 2] {
         let steps = self.steps_of_tables();
-        [When::BeforeRows, When::AfterRows].map(|when| {
+        [DdlPhase::BeforeRows, DdlPhase::AfterRows].map(|when| {
             let chosen = steps.iter().filter(|step| step.when == when);
             chosen.map(|step| step.sql.clone()).collect()
         })
@@ -96,8 +96,8 @@ impl Existing {
     }
 
     /// Whether a schema has what a step changes, and the parent of a foreign key.
-    fn has_tables(&self, step: &Step, schema: &Schema) -> bool {
-        if step.when == When::AtEnd {
+    fn has_tables(&self, step: &DdlStep, schema: &Schema) -> bool {
+        if step.when == DdlPhase::AtEnd {
             // The sequence was refused, or the table that it numbers.
             return false;
         }
@@ -133,8 +133,8 @@ impl Existing {
             let is_reported = self.unsupported.iter().any(|it| it.object == object);
             (!is_reported).then(|| Refusal {
                 object,
-                reason: format!("it refers to the table {parent}, which is not brought"),
-                advice: "Bring that table, too, or drop the constraint.".to_owned(),
+                reason: format!("it refers to the table {parent}, which is not imported"),
+                advice: "Import that table, too, or drop the constraint.".to_owned(),
             })
         })
     }
@@ -149,22 +149,22 @@ impl Existing {
             .filter(|new| self.unsupported.iter().all(|it| it.object != new.object))
     }
 
-    fn steps(&self) -> Vec<Step> {
+    fn steps(&self) -> Vec<DdlStep> {
         let types = self.creating(&self.needed_types());
-        let when = When::BeforeRows;
+        let when = DdlPhase::BeforeRows;
         let types = types
             .into_iter()
-            .map(|(object, sql)| Step { object, sql, when });
+            .map(|(object, sql)| DdlStep { object, sql, when });
         types.chain(self.steps_of_tables()).collect()
     }
 
-    fn steps_of_tables(&self) -> Vec<Step> {
+    fn steps_of_tables(&self) -> Vec<DdlStep> {
         let mut steps = Vec::new();
         let mut add = |object, sql| {
-            steps.push(Step {
+            steps.push(DdlStep {
                 object,
                 sql,
-                when: When::BeforeRows,
+                when: DdlPhase::BeforeRows,
             })
         };
         for sequence in &self.sequences {
@@ -191,10 +191,10 @@ impl Existing {
             }
         }
         let mut add = |object, sql| {
-            steps.push(Step {
+            steps.push(DdlStep {
                 object,
                 sql,
-                when: When::AfterRows,
+                when: DdlPhase::AfterRows,
             })
         };
         // The keys to which foreign keys refer exist by now.
@@ -209,10 +209,10 @@ impl Existing {
             add(format!("comment of table {table}"), sql);
         }
         let mut add = |object, sql| {
-            steps.push(Step {
+            steps.push(DdlStep {
                 object,
                 sql,
-                when: When::AtEnd,
+                when: DdlPhase::AtEnd,
             })
         };
         for sequence in self.all_sequences() {
@@ -267,8 +267,7 @@ fn parent(constraint: &Constraint) -> Option<&str> {
     }
 }
 
-/// Plans a statement as a data cluster with this schema would, and returns the
-/// schema after it.
+/// Plans a statement against this schema, and returns the schema that results.
 pub fn applied(schema: &Arc<Schema>, sql: &str) -> Result<Arc<Schema>> {
     let mut schema = schema.clone();
     for parsed in parse::parse(sql)? {

@@ -17,10 +17,10 @@ use pyql_types::Type;
 use super::Column;
 
 pub use parse::Dialect;
-use term::{Kind, Term, is_number};
+use term::{Term, TypeClass, is_number};
 
 fn translate(sql: &str, dialect: Dialect, columns: &[Column]) -> Option<Term> {
-    walk::Walk::new(dialect, columns).term(&parse::parse(sql, dialect)?)
+    walk::ExpressionTranslator::new(dialect, columns).term(&parse::parse(sql, dialect)?)
 }
 
 /// Translates the condition of a CHECK constraint.
@@ -36,23 +36,27 @@ pub fn value(sql: &str, dialect: Dialect, columns: &[Column], ty: &Type) -> Opti
     }
     let is_mysql = dialect == Dialect::Mysql;
     let printed = |format: &str| format!("to_char({}, '{format}')", term.sql);
-    Some(match (term.kind, Kind::of(ty)) {
+    Some(match (term.kind, TypeClass::of(ty)) {
         // SQLite computes with floats instead.
-        (Kind::Decimal, _) if !is_mysql => return None,
+        (TypeClass::Decimal, _) if !is_mysql => return None,
         (from, to) if from == to => term.sql,
-        (Kind::Null, _)
-        | (Kind::Integer | Kind::Decimal, Kind::Integer | Kind::Decimal | Kind::Float) => term.sql,
-        (Kind::Bool, Kind::Integer) => term.number().sql,
-        (Kind::Integer | Kind::Uuid | Kind::Json, Kind::Text) => term.cast("text", Kind::Text).sql,
-        (Kind::Instant | Kind::Timestamp | Kind::Date, Kind::Timestamp | Kind::Date)
-            if is_mysql =>
-        {
-            term.sql
+        (TypeClass::Null, _)
+        | (
+            TypeClass::Integer | TypeClass::Decimal,
+            TypeClass::Integer | TypeClass::Decimal | TypeClass::Float,
+        ) => term.sql,
+        (TypeClass::Bool, TypeClass::Integer) => term.number().sql,
+        (TypeClass::Integer | TypeClass::Uuid | TypeClass::Json, TypeClass::Text) => {
+            term.cast("text", TypeClass::Text).sql
         }
-        (Kind::Timestamp, Kind::Text) if columns.is_empty() && !is_mysql => {
+        (
+            TypeClass::Instant | TypeClass::Timestamp | TypeClass::Date,
+            TypeClass::Timestamp | TypeClass::Date,
+        ) if is_mysql => term.sql,
+        (TypeClass::Timestamp, TypeClass::Text) if columns.is_empty() && !is_mysql => {
             printed("YYYY-MM-DD HH24:MI:SS")
         }
-        (Kind::Date, Kind::Text) if columns.is_empty() => printed("YYYY-MM-DD"),
+        (TypeClass::Date, TypeClass::Text) if columns.is_empty() => printed("YYYY-MM-DD"),
         _ => return None,
     })
 }

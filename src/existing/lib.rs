@@ -37,10 +37,10 @@ pub struct Existing {
     pub types: Vec<TypeDefinition>,
     /// All sequences except those of identity columns.
     pub sequences: Vec<Sequence>,
-    /// What COMMENT ON has said about the tables.
+    /// The comments on the tables and their parts.
     pub comments: Vec<Comment>,
-    /// What the engine found that a data cluster cannot have. See
-    /// [`Existing::refusals`] for the complete list.
+    /// The unsupported objects that the engine found. See [`Existing::refusals`] for the complete
+    /// list.
     pub unsupported: Vec<Refusal>,
     /// Sentences about what is limited, altered or ignored.
     pub notes: Vec<String>,
@@ -57,7 +57,7 @@ pub struct Refusal {
 }
 
 /// Advice that ends with a statement for the database which removes the obstacle.
-pub fn mending(advice: &str, statement: &str) -> String {
+pub fn advice_with_statement(advice: &str, statement: &str) -> String {
     format!("{advice} Run: {statement};")
 }
 
@@ -99,7 +99,7 @@ pub struct Table {
 pub struct Column {
     pub name: String,
     /// `None` unless the type is built into data clusters. If the database or an extension
-    /// defines it, the values are brought as the texts that PostgreSQL prints for them.
+    /// defines it, the values are imported as the texts that PostgreSQL prints for them.
     pub ty: Option<Type>,
     /// The type as the database names it.
     pub declared: String,
@@ -127,7 +127,7 @@ pub struct Sequence {
     pub min: i64,
     pub max: i64,
     pub cycle: bool,
-    /// The last value that was drawn or, if `called` is false, the next one.
+    /// The last value that was allocated or, if `called` is false, the next one.
     pub last: i64,
     pub called: bool,
     /// The table and column with which the sequence is dropped.
@@ -170,7 +170,7 @@ pub struct Index {
 }
 
 impl Sequence {
-    /// Whether the sequence belongs to a table, or one of its defaults draws from it.
+    /// Whether the sequence belongs to a table, or one of its defaults uses it.
     fn is_used_by(&self, table: &Table) -> bool {
         let names = [&self.name, &quote(&self.name)];
         let names = names.map(|name| format!("nextval('public.{}'", name.replace('\'', "''")));
@@ -249,11 +249,11 @@ impl Existing {
         self.refuse(
             object,
             "it would change or refuse rows in this database only",
-            mending(advice, &format!("DROP TRIGGER {quoted}")),
+            advice_with_statement(advice, &format!("DROP TRIGGER {quoted}")),
         );
     }
 
-    /// Adds something that a data cluster cannot have.
+    /// Records an object that cannot be imported.
     pub fn refuse(
         &mut self,
         object: impl Into<String>,

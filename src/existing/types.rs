@@ -17,7 +17,7 @@ pub struct TypeDefinition {
     pub declared: String,
     /// The statements of PostgreSQL that create it.
     pub statements: Vec<String>,
-    /// Why no table that uses it can be brought.
+    /// Why tables that use the type cannot be imported.
     pub refusal: Option<Refusal>,
 }
 
@@ -52,7 +52,7 @@ impl Existing {
         loop {
             let user = path.last().map_or(statements, |it| &it.statements);
             match left.iter().position(|it| it.is_named_in(user)) {
-                Some(place) => path.push(left.remove(place)),
+                Some(position) => path.push(left.remove(position)),
                 None if path.is_empty() => return ordered,
                 None => ordered.extend(path.pop()),
             }
@@ -81,7 +81,8 @@ impl Existing {
         steps.into_iter().map(|(_, sql)| sql).collect()
     }
 
-    /// Whether a data cluster defines a type alike. `None` if it has none of that name.
+    /// Whether a data cluster has an equivalent definition of the type. `None` if it has no type
+    /// of that name.
     pub fn is_alike(&self, own: &TypeDefinition, known: &Schema) -> Option<bool> {
         let meaning_in = |schema: &Schema| {
             let found = schema.user_type_named(Namespace::Public, &own.name)?;
@@ -102,12 +103,9 @@ impl Existing {
     pub fn leave_out_types_of(&mut self, known: &Schema) {
         let needed: Vec<_> = self.needed_types().into_iter().cloned().collect();
         let unused = self.types.iter().filter(|it| !needed.contains(it));
-        self.notes.extend(unused.map(|it| {
-            format!(
-                "type {} is ignored: no table that is brought uses it",
-                it.name
-            )
-        }));
+        self.notes.extend(
+            unused.map(|it| format!("type {} is ignored: no imported table uses it", it.name)),
+        );
         let mut new = Vec::new();
         for own in needed {
             match self.is_alike(&own, known) {
@@ -126,7 +124,7 @@ impl Existing {
     }
 }
 
-/// A text that is equal for types that are defined alike, whatever their oids are.
+/// Returns a text that is equal for equivalent type definitions, regardless of their oids.
 fn meaning(ty: &Type, schema: &Schema) -> String {
     let Some(user) = schema.user_type(ty.element()) else {
         return ty.to_string();

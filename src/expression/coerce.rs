@@ -94,7 +94,7 @@ fn cast_to(expression: Expression, to: &Type, strength: Strength) -> Expression 
     }
 }
 
-/// Whether the value is a name for a reg type, or an array of such names. They
+/// Whether the value is an object name to be cast to a reg type, or an array of such names. They
 /// are looked up in the schema when the cast is evaluated.
 fn names_an_object(value: &Value, to: &Type) -> bool {
     match (value, to) {

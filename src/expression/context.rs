@@ -16,41 +16,40 @@ use pyql_parser::call_stack::Frame;
 use pyql_types::Value;
 use pyql_types::settings::{Io, Settings};
 
-use super::draws::{Draws, Sequences};
 use super::effects::Effects;
 use super::invocation::Invocation;
 use super::replay::Replay;
+use super::sequences::{JournaledSequences, Sequences};
 
 /// The work that may be spent on evaluating constant expressions while one
 /// statement is planned. The remaining ones are evaluated when the statement
 /// runs.
 pub const FOLDING_UNITS: usize = 4 * BRIEF_UNITS;
 
-/// Everything that an evaluation uses besides rows and parameters. Pinning
-/// creates one context per statement, so that all replicas receive the same
-/// values.
+/// Everything that an evaluation uses besides rows and parameters. Each statement has one context,
+/// from which constant folding takes the values that all replicas receive.
 pub struct Context {
     pub settings: Arc<Settings>,
     /// The value of `now()`, in microseconds since 2000-01-01 UTC.
     pub transaction_time: i64,
     pub statement_time: i64,
-    /// The current user, with whose rights the statement runs.
+    /// The current user, with whose privileges the statement runs.
     pub actor: Arc<Actor>,
     /// The data cluster's name.
     pub database: Arc<str>,
     pub database_oid: u32,
     pub schema: Arc<Schema>,
     pub system: Arc<Schema>,
-    /// The users and data clusters, to look up names and access rights.
+    /// The users and data clusters, to look up names and privileges.
     pub catalog: Arc<Catalog>,
     /// The state of the generator behind `random()` and `gen_random_uuid()`.
     pub random: Mutex<RandomState>,
-    /// `None` where sequences must not be advanced, as in checks and index
+    /// Access to sequences; `None` where they must not advance, as in checks and index
     /// expressions.
     pub sequences: Option<Arc<dyn Sequences>>,
     /// The settings by name, for `current_setting`.
     pub variables: Arc<dyn Variables>,
-    /// `None` where there is no session.
+    /// Access to the session; `None` if there is none.
     pub effects: Option<Arc<dyn Effects>>,
     pub calling: Calling,
     /// The limits on the resources of an evaluation.
@@ -67,15 +66,17 @@ pub struct Context {
 #[derive(Clone, Default)]
 pub struct Calling {
     pub routines: Option<Arc<dyn Routines>>,
-    /// `None` unless the work can be repeated for routines that need the session.
+    /// The results of routine calls; `None` unless the evaluation can be repeated for routines
+    /// that need the session.
     pub replay: Option<Arc<Replay>>,
     /// Whether `session_replication_role` is `replica`, which selects other triggers.
     pub is_replica: bool,
     /// The number of triggers whose routines are running.
     pub trigger_depth: u32,
-    /// In a script, when its current step began. The statement's time is that of the client's.
+    /// In a script, the start of its current step. The statement time remains that of the client's
+    /// statement.
     pub step_time: Option<i64>,
-    /// Those who have written the stored code that is running.
+    /// The authors of the stored code that is running.
     pub authors: Authors,
     /// The innermost routine or DO block that is running.
     pub frame: Option<Arc<Frame>>,
@@ -95,7 +96,7 @@ impl Context {
         self.run_volatile(|context| routines.run(invocation, context))
     }
 
-    /// Runs work that may move sequences within the limits, which may start it again.
+    /// Runs work that may advance sequences, within the limits. The work may be restarted.
     pub fn run_volatile<T: Send>(&self, work: impl Fn(&Context) -> Result<T> + Sync) -> Result<T> {
         if scope::is_entered() {
             return work(self);
@@ -107,12 +108,12 @@ impl Context {
         })
     }
 
-    /// Returns a context for one query or expression, which takes the same values from sequences
-    /// if it starts again.
+    /// Returns a context for one query or expression, in which a restart gets the same sequence
+    /// values.
     pub fn repeatable(&self) -> Context {
         let sequences = self.sequences.clone();
         Context {
-            sequences: sequences.map(|all| Arc::new(Draws::new(all)) as _),
+            sequences: sequences.map(|all| Arc::new(JournaledSequences::new(all)) as _),
             ..self.over(&self.schema)
         }
     }
@@ -157,7 +158,7 @@ impl Context {
         }
     }
 
-    /// The same without any limit by rights, for work that a user does not ask for.
+    /// Returns a copy of the context without privilege checks, for internal work.
     pub fn unlimited(&self, schema: &Arc<Schema>) -> Context {
         Context {
             actor: Arc::new(self.actor.unlimited()),
@@ -165,7 +166,7 @@ impl Context {
         }
     }
 
-    /// Returns a function to call whenever the work from here on is started again.
+    /// Returns a function that must be called whenever the work from this point on is restarted.
     pub fn restart_point(&self) -> impl Fn() + use<> {
         let point = self.effects.clone().map(|it| (it.mark(), it));
         let replay = self.calling.replay.clone().map(|it| (it.mark(), it));

@@ -1,5 +1,5 @@
-//! Converts plans to PostgreSQL's SQL. The text is canonical, and parsing it
-//! gives the same plan.
+//! Deparses plans to canonical SQL, which binds to the same plan again. For the SQL that clients
+//! see in the catalogs, see [`deparse_stored`](crate::function::deparse_stored).
 //!
 //! It is used for stored defaults, checks and index keys, for the log and for
 //! EXPLAIN. Implicit casts are omitted, as in PostgreSQL, since binding the
@@ -36,7 +36,7 @@ pub fn expression(
         let columns = table.columns.iter().map(|column| column.name.clone());
         deparser.relations.insert(
             relation,
-            Named {
+            RelationNames {
                 alias: None,
                 columns: columns.collect(),
             },
@@ -67,7 +67,7 @@ pub fn over_rows(
         let columns = table.columns.iter().map(|it| it.name.clone()).collect();
         deparser.relations.insert(
             *relation,
-            Named {
+            RelationNames {
                 alias: Some((*alias).to_owned()),
                 columns,
             },
@@ -94,7 +94,7 @@ pub fn identifier(name: &str) -> String {
 }
 
 /// The names that a relation and its columns have in the text.
-struct Named {
+struct RelationNames {
     /// `None` if its columns are written without a qualifier.
     alias: Option<String>,
     columns: Vec<String>,
@@ -103,7 +103,7 @@ struct Named {
 struct Deparser<'a> {
     schema: &'a Schema,
     out: String,
-    relations: HashMap<RelationId, Named>,
+    relations: HashMap<RelationId, RelationNames>,
     commons: HashMap<CommonTableId, (String, Vec<String>)>,
     /// All aliases in use. They are unique, so that no alias hides another.
     aliases: Vec<String>,
@@ -453,9 +453,9 @@ impl<'a> Deparser<'a> {
     }
 
     fn call(&mut self, function: FunctionRef, arguments: &[Expression]) {
-        if let (Some(Intrinsic::Field), [record, place]) = (function.intrinsic, arguments)
-            && let ExpressionKind::Constant(Value::Int(place)) = place.kind
-            && let Some((name, _)) = record.ty.field(place as usize)
+        if let (Some(Intrinsic::Field), [record, position]) = (function.intrinsic, arguments)
+            && let ExpressionKind::Constant(Value::Int(position)) = position.kind
+            && let Some((name, _)) = record.ty.field(position as usize)
         {
             self.parenthesized(record);
             return self.push(&format!(".{}", identifier(name)));

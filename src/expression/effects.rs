@@ -25,8 +25,8 @@ pub trait Effects: Send + Sync {
     fn setting(&self, name: &str) -> Option<String>;
     /// The number of the transaction. With `assigns`, it gets one if it has none.
     fn transaction_number(&self, assigns: bool) -> Option<i64>;
-    /// Interrupts a session when the statement has ended. Returns whether there is one with this
-    /// process id. Fails with 42501 if the user may not.
+    /// Cancels or terminates a session after the statement has ended. Returns whether one with
+    /// this process id exists. Fails with 42501 if the user lacks the privilege.
     fn interrupt(&self, process: i32, how: Interrupt, authors: &Authors) -> Result<bool>;
     fn monitor(&self) -> &dyn Monitor;
     /// The address of the client, and the one to which it has connected. A REST request has neither.
@@ -37,8 +37,7 @@ pub trait Effects: Send + Sync {
     fn random_bytes(&self, bytes: &mut [u8]);
     /// The number of effects that the statement has had so far.
     fn mark(&self) -> usize;
-    /// Announces that the work since a mark is done again, so that its effects do not
-    /// count twice.
+    /// Rewinds to a mark before work is repeated, so that its effects do not count twice.
     fn rewind(&self, mark: usize);
 }
 
@@ -48,12 +47,12 @@ pub struct AdvisoryLock {
     /// Whether the key was given as two numbers. Such keys differ from all others.
     pub is_pair: bool,
     pub is_shared: bool,
-    /// Whether it ends with the transaction instead of the session.
+    /// Whether the lock is released at the end of the transaction instead of the session.
     pub is_of_transaction: bool,
 }
 
 impl AdvisoryLock {
-    /// PostgreSQL's name of its mode.
+    /// PostgreSQL's name of the lock's mode.
     pub fn mode_name(self) -> &'static str {
         if self.is_shared {
             "ShareLock"

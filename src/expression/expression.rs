@@ -245,17 +245,17 @@ pub enum GuardPart {
 }
 
 impl Expression {
-    /// Whether it is a call of a set-returning function.
+    /// Whether the expression calls a set-returning function.
     pub fn is_set_call(&self) -> bool {
         matches!(&self.kind, ExpressionKind::Call { function, .. } if function.is_set())
     }
 
-    /// Whether it is a call of a routine that needs the session.
+    /// Whether the expression calls a routine that needs the session.
     pub fn is_session_call(&self) -> bool {
         matches!(&self.kind, ExpressionKind::Call { function, .. } if function.needs_session())
     }
 
-    /// The oid of the routine that it calls, and the arguments for that.
+    /// The oid and the arguments of the routine that the expression calls.
     pub fn called_routine(&self) -> Option<(i64, &[Expression])> {
         match &self.kind {
             ExpressionKind::Call {
@@ -275,7 +275,7 @@ impl Expression {
         }
     }
 
-    /// Whether its values are records that become several columns in FROM.
+    /// Whether the expression returns records that expand to several columns in FROM.
     pub fn is_spread(&self) -> bool {
         self.ty.is_composite() || matches!(self.ty, Type::Row(_)) && self.called_routine().is_some()
     }
@@ -360,7 +360,7 @@ pub struct CommonTable {
     pub materialized: Option<bool>,
 }
 
-/// The number of a common table, unique within a plan.
+/// The number of a CTE, unique within a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CommonTableId(pub u32);
 
@@ -409,7 +409,7 @@ pub enum From {
         table: Arc<Table>,
         alias: String,
     },
-    /// A common table of this or an outer query.
+    /// A CTE of this or an outer query.
     Common {
         relation: RelationId,
         common: CommonTableId,
@@ -465,7 +465,7 @@ pub struct RowLock {
 }
 
 impl Query {
-    /// Its columns if it is only a list of expressions.
+    /// The query's select list, if it has no other clause.
     pub fn without_clauses(&self) -> Option<&[Expression]> {
         let Body::Select(select) = &self.body else {
             return None;

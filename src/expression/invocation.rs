@@ -19,22 +19,23 @@ pub struct Invocation {
     pub firing: Option<Firing>,
 }
 
-/// Why a trigger calls its routine. The result has the row type of the table.
+/// The trigger event for which a routine is called. The result has the row type of the table.
 pub struct Firing {
     pub trigger: Arc<Trigger>,
     pub table: Arc<Table>,
     pub event: Event,
-    /// Records, or NULL.
+    /// The OLD row as a record, or NULL.
     pub old: Value,
     pub new: Value,
     /// The transition tables of the trigger, each as an array of records.
     pub tables: Vec<(String, Value)>,
-    /// Whether it runs as the owner of the table, as it does BEFORE the action of a foreign key.
+    /// Whether the trigger runs as the owner of the table, as a BEFORE trigger does for the action
+    /// of a foreign key.
     pub is_as_owner: bool,
 }
 
 impl Invocation {
-    /// Those who have written the routine, and the trigger that calls it.
+    /// The authors of the routine and of the trigger that calls it.
     pub fn authors(&self, schema: &Schema, roles: &Roles) -> Authors {
         let mut authors = schema.authors_of(self.routine.id.0, roles);
         // Another transaction may have replaced or dropped the routine since the call was planned.
@@ -48,7 +49,8 @@ impl Invocation {
         authors
     }
 
-    /// The oid of the object whose owner it runs as. `None` if it has the rights of its caller.
+    /// The oid of the object as whose owner the routine runs. `None` if it has the privileges of
+    /// its caller.
     pub fn definer(&self) -> Option<u32> {
         match &self.firing {
             _ if self.routine.options.is_security_definer => Some(self.routine.id.0),

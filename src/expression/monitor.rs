@@ -4,21 +4,21 @@ use pyql_base::error::Result;
 use pyql_catalog::authors::Authors;
 use pyql_types::id::{ObjectId, TableId};
 
-/// The node, as the user of a session may see it.
+/// The state of the node, as far as the user of a session may see it.
 pub trait Monitor: Send + Sync {
-    /// The process ids of the sessions for which one waits; 0 stands for a prepared transaction or a
-    /// REST request.
+    /// The process ids of the sessions that block a session; 0 stands for a prepared transaction
+    /// or a REST request.
     fn blockers(&self, process: i32) -> Vec<i32>;
     /// When this node began to lead, in microseconds since 2000-01-01 UTC.
     fn started_at(&self) -> i64;
     /// The size in bytes on a replica of this node; `None` if it has none. Fails with 42501 for a data
     /// cluster that the user may not see.
     fn size(&self, of: Stored, authors: &Authors) -> Result<Option<u64>>;
-    /// Fails with 42501 unless the user administers the data cluster.
+    /// Resets statistics. Fails with 42501 unless the user administers the data cluster.
     fn reset(&self, counters: Counters, authors: &Authors) -> Result<()>;
 }
 
-/// What takes space on disk.
+/// An object whose size on disk can be measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Stored {
     /// The rows of a table, which are also the index of its primary key.
@@ -32,7 +32,7 @@ pub enum Stored {
 
 #[derive(Clone, Copy, Debug)]
 pub enum Counters {
-    /// Those of the data cluster and its tables.
+    /// The statistics of the data cluster and its tables.
     Database,
     Statements,
 }
@@ -44,8 +44,8 @@ pub enum Interrupt {
     Terminate,
 }
 
-/// Whether the system relation or function with this name shows or resets what followers know of
-/// their reads.
+/// Whether the system relation or function with this name shows or resets the read statistics of
+/// followers.
 pub fn concerns_followers(name: &str) -> bool {
     matches!(
         name,

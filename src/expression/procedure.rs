@@ -15,7 +15,7 @@ pub enum Procedure {
     SetEmbedded,
     /// Removes a node from the group.
     RemoveNode,
-    /// Sets a limit on what users can make the nodes keep.
+    /// Sets a limit on the resources that users can occupy on the nodes.
     SetLimit,
     /// Sets the users who may join databases.
     SetJoinUsers,
@@ -28,7 +28,7 @@ pub enum Procedure {
 pub struct Parameter {
     pub name: &'static str,
     pub ty: Type,
-    /// The value of a missing argument. `None` if it must not be missing.
+    /// The value of an omitted argument; `None` if the argument is required.
     pub default: Option<Value>,
 }
 
@@ -97,7 +97,7 @@ impl Procedure {
     }
 
     /// Returns the parameters as text, as in the output of psql's `\df`.
-    pub fn shown_parameters(self, with_defaults: bool) -> String {
+    pub fn format_parameters(self, with_defaults: bool) -> String {
         let parameters = self.parameters().into_iter().map(|parameter| {
             let Parameter { name, ty, default } = parameter;
             let ty = type_name(&ty);

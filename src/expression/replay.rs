@@ -1,7 +1,7 @@
 //! Lets an expression call a routine that runs statements.
 //!
 //! Expressions are computed without waiting, often inside an engine, but statements wait for
-//! claims and replicas. So the work is done in rounds. A call whose result is not known ends
+//! locks and replicas. So the work is done in rounds. A call whose result is not known ends
 //! the round; the routine then runs, and the next round finds its result here. Volatile
 //! built-in functions give the same values in each round, so that the rounds repeat each other.
 //!
@@ -19,7 +19,7 @@ use pyql_types::{Value, row_bytes};
 
 use super::invocation::Invocation;
 
-/// How many times more calls a round may collect than the one before it. With LIMIT, few of
+/// The factor by which a round may collect more calls than the previous one. With LIMIT, few of
 /// them may turn out to be needed.
 const GROWTH: usize = 4;
 
@@ -34,7 +34,8 @@ pub enum Repetition {
     /// The result may differ, but the call changes nothing.
     Harmless,
     Changing,
-    /// The same for a STABLE routine, which may open a cursor but must not see what its caller writes.
+    /// A STABLE routine with side effects: it may open a cursor, but must not see what its caller
+    /// its caller writes.
     StableChanging,
 }
 
@@ -42,34 +43,34 @@ pub enum Repetition {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Collecting {
     Nothing,
-    /// Those of the same routine, if it changes nothing.
+    /// Only calls of the same routine, if that has no side effects.
     Harmless,
-    /// No result determines which calls are made.
+    /// All calls, since no result determines which calls are made.
     All,
 }
 
-/// The results of calls in one piece of work.
-pub struct Replay(Mutex<State>);
+/// The recorded results of the calls in one evaluation.
+pub struct Replay(Mutex<ReplayState>);
 
 /// A call that a round has found without a result.
-pub struct Wanted {
+pub struct PendingCall {
     pub invocation: Invocation,
-    /// Whether it comes after a missing result, and so may not be needed.
+    /// Whether the call is speculative: it follows a missing result, and so may not be needed.
     pub is_guess: bool,
     pub is_stable: bool,
-    place: usize,
+    position: usize,
 }
 
-struct State {
+struct ReplayState {
     collecting: Collecting,
     /// The maximum length of `wanted`.
     room: usize,
-    /// The places in `calls`, by the function and its arguments.
-    places: HashMap<Vec<u8>, usize>,
-    calls: Vec<Calls>,
-    /// The places of the counted calls of this round.
+    /// The positions in `calls`, by the function and its arguments.
+    positions: HashMap<Vec<u8>, usize>,
+    calls: Vec<RecordedCalls>,
+    /// The positions of the counted calls of this round.
     trail: Vec<usize>,
-    wanted: Vec<Wanted>,
+    wanted: Vec<PendingCall>,
     /// The steps that other routines have made since a result is missing.
     guessed_steps: usize,
     bytes: usize,
@@ -77,9 +78,9 @@ struct State {
 
 /// The calls of one function with the same arguments.
 #[derive(Default)]
-struct Calls {
+struct RecordedCalls {
     results: Vec<Arc<[Value]>>,
-    /// How many this round has made.
+    /// The number of these calls in the current round.
     made: usize,
     changes: bool,
     /// Whether a result depends on what other calls have written before.
@@ -88,14 +89,14 @@ struct Calls {
 
 impl Replay {
     pub fn new(collecting: Collecting) -> Replay {
-        Replay(Mutex::new(State {
+        Replay(Mutex::new(ReplayState {
             collecting,
             room: if collecting == Collecting::Nothing {
                 1
             } else {
                 GROWTH
             },
-            places: HashMap::new(),
+            positions: HashMap::new(),
             calls: Vec::new(),
             trail: Vec::new(),
             wanted: Vec::new(),
@@ -117,8 +118,8 @@ impl Replay {
         }
         key.extend(invocation.result.to_string().bytes());
         let state = &mut *self.0.lock();
-        let (place, number) = state.count(key);
-        let calls = &mut state.calls[place];
+        let (position, number) = state.count(key);
+        let calls = &mut state.calls[position];
         calls.changes = matches!(
             repetition,
             Repetition::Changing | Repetition::StableChanging
@@ -137,11 +138,11 @@ impl Replay {
         let ends = calls.changes && !is_exact;
         if is_taken {
             let is_guess = !is_exact && !state.wanted.is_empty();
-            state.wanted.push(Wanted {
+            state.wanted.push(PendingCall {
                 invocation,
                 is_guess,
                 is_stable: is_same || repetition == Repetition::StableChanging,
-                place,
+                position,
             });
         }
         if ends || state.wanted.len() >= state.room {
@@ -162,8 +163,8 @@ impl Replay {
         let mut key = [&[0; 4], name.as_bytes()].concat();
         encode_row(arguments, &mut key);
         let mut state = self.0.lock();
-        let (place, number) = state.count(key);
-        if let Some(result) = state.calls[place].results.get(number) {
+        let (position, number) = state.count(key);
+        if let Some(result) = state.calls[position].results.get(number) {
             return Ok(result[0].clone());
         }
         if changes && !state.wanted.is_empty() {
@@ -171,7 +172,7 @@ impl Replay {
         }
         drop(state);
         let value = call()?;
-        self.0.lock().keep(place, vec![value.clone()]);
+        self.0.lock().keep(position, vec![value.clone()]);
         Ok(value)
     }
 
@@ -192,23 +193,24 @@ impl Replay {
         }
     }
 
-    /// Returns the place to which [`Replay::rewind`] can return.
+    /// Returns the position to which [`Replay::rewind`] can return.
     pub fn mark(&self) -> (usize, usize) {
         let state = self.0.lock();
         (state.trail.len(), state.wanted.len())
     }
 
-    /// Announces that the work since a mark is done again.
+    /// Rewinds to a mark before the work since then is repeated.
     pub fn rewind(&self, (calls, wanted): (usize, usize)) {
         let state = &mut *self.0.lock();
-        for place in state.trail.drain(calls.min(state.trail.len())..) {
-            state.calls[place].made -= 1;
+        for position in state.trail.drain(calls.min(state.trail.len())..) {
+            state.calls[position].made -= 1;
         }
         state.wanted.truncate(wanted);
     }
 
-    /// Ends a round. Its outcome counts only if no calls are returned.
-    pub fn take_wanted(&self) -> Vec<Wanted> {
+    /// Ends a round and returns its pending calls. The round's result is valid only if there are
+    /// none.
+    pub fn take_wanted(&self) -> Vec<PendingCall> {
         let mut state = self.0.lock();
         if state.collecting != Collecting::Nothing && state.wanted.len() >= state.room {
             state.room *= GROWTH;
@@ -217,17 +219,17 @@ impl Replay {
         std::mem::take(&mut state.wanted)
     }
 
-    /// Keeps the result of a call. Returns the size of all that is kept, in bytes.
-    pub fn answer(&self, wanted: &Wanted, result: Vec<Value>) -> usize {
+    /// Records the result of a call. Returns the size of all recorded results, in bytes.
+    pub fn answer(&self, wanted: &PendingCall, result: Vec<Value>) -> usize {
         let mut state = self.0.lock();
-        if state.calls[wanted.place].changes && state.collecting == Collecting::Harmless {
+        if state.calls[wanted.position].changes && state.collecting == Collecting::Harmless {
             state.forget_guesses();
         }
-        state.keep(wanted.place, result);
+        state.keep(wanted.position, result);
         state.bytes
     }
 
-    /// Fails if the last round has left out a call that has changed something.
+    /// Fails if the last round has omitted a call that had side effects.
     pub fn check_complete(&self) -> Result<()> {
         let state = self.0.lock();
         if state
@@ -244,25 +246,25 @@ impl Replay {
     }
 }
 
-impl State {
+impl ReplayState {
     fn is_guessing(&self) -> bool {
         self.collecting != Collecting::All && !self.wanted.is_empty()
     }
 
-    /// Counts a call. Returns its place, and how many equal ones this round has made before.
+    /// Counts a call. Returns its position, and how many equal ones this round has made before.
     fn count(&mut self, key: Vec<u8>) -> (usize, usize) {
-        let bytes = key.len() + 2 * size_of::<Calls>();
-        let place = *self.places.entry(key).or_insert(self.calls.len());
-        if place == self.calls.len() {
-            self.calls.push(Calls::default());
+        let bytes = key.len() + 2 * size_of::<RecordedCalls>();
+        let position = *self.positions.entry(key).or_insert(self.calls.len());
+        if position == self.calls.len() {
+            self.calls.push(RecordedCalls::default());
             self.bytes += bytes;
         }
-        self.trail.push(place);
-        self.calls[place].made += 1;
-        (place, self.calls[place].made - 1)
+        self.trail.push(position);
+        self.calls[position].made += 1;
+        (position, self.calls[position].made - 1)
     }
 
-    /// Forgets the results that were computed ahead, since a call before them has written.
+    /// Discards the speculative results, since a call before them has written.
     fn forget_guesses(&mut self) {
         for calls in self.calls.iter_mut().filter(|it| it.sees_changes) {
             for result in calls.results.drain(calls.made.min(calls.results.len())..) {
@@ -272,9 +274,9 @@ impl State {
         }
     }
 
-    fn keep(&mut self, place: usize, result: Vec<Value>) {
+    fn keep(&mut self, position: usize, result: Vec<Value>) {
         self.bytes += row_bytes(&result);
-        self.calls[place].results.push(result.into());
+        self.calls[position].results.push(result.into());
     }
 }
 
@@ -286,7 +288,7 @@ fn is_like(call: &Invocation, first: &Invocation) -> bool {
         && pairs.all(|(own, other)| !own.0.is_null() || other.0.is_null())
 }
 
-/// No client sees this error, because the round has a wanted call.
+/// The error that ends a round with a pending call. No client sees it.
 fn round_ends() -> Error {
     Error::internal("the result of a function is not known yet")
 }

@@ -20,7 +20,7 @@ use pyql_types::id::{ColumnId, ObjectId, TableId};
 
 use crate::deparse::identifier;
 
-/// The name of whatever has been dropped. Users cannot give it to anything, so binding it fails.
+/// The name printed for a dropped object. Users cannot create it, so binding it fails.
 const DROPPED: &str = "_pyql_dropped";
 
 /// Returns the text of an expression over the columns of `table`, or of a query.
@@ -160,7 +160,7 @@ fn named_ranges<'a>(entries: &'a [RangeEntry], schema: &'a Schema) -> Vec<NamedR
 }
 
 impl<'a> NamedRange<'a> {
-    /// Whether the user has not chosen its alias, and all mentions of that are fragments.
+    /// Whether the alias was not chosen by the user, and all references to it are fragments.
     fn can_change_alias(&self) -> bool {
         let entry = self.entry;
         entry.relation.is_some() && !entry.is_aliased && !entry.unqualified.contains(&entry.alias)

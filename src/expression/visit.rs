@@ -47,8 +47,7 @@ pub fn columns(expression: &Expression, visit: &mut dyn FnMut(RelationId, usize)
     }
 }
 
-/// Returns the number of expressions that it consists of, including those in
-/// subqueries.
+/// Returns the number of nodes of an expression, including those in subqueries.
 pub fn size(expression: &Expression) -> usize {
     let mut count = 1;
     children(expression, &mut |child| count += size(child));
@@ -303,7 +302,7 @@ pub fn is_volatile_call(part: &Expression) -> bool {
     }
 }
 
-/// Whether the query, or one in its WITH or FROM, has a recursive common table.
+/// Whether the query, or one in its WITH or FROM, has a recursive CTE.
 pub fn has_recursion(query: &Query) -> bool {
     let mut found = query.with.iter().any(|common| common.recursive);
     queries_beside(query, &mut |inner| found = found || has_recursion(inner));
@@ -312,42 +311,42 @@ pub fn has_recursion(query: &Query) -> bool {
 
 /// Returns the relations that FROM items define.
 pub fn relations_of(from: &[From]) -> BTreeSet<RelationId> {
-    let mut names = Names::default();
+    let mut names = RelationUsage::default();
     from.iter().for_each(|item| names.from(item));
     names.own
 }
 
 /// Returns the relations that a query and all queries in it define.
 pub fn relations_within(query: &Query) -> BTreeSet<RelationId> {
-    let mut names = Names::default();
+    let mut names = RelationUsage::default();
     names.query(query);
     names.own
 }
 
-/// Whether the query refers to a column or common table of an outer query.
+/// Whether the query refers to a column or CTE of an outer query.
 pub fn depends_on_outside(query: &Query) -> bool {
-    let mut names = Names::default();
+    let mut names = RelationUsage::default();
     names.query(query);
     !names.used.is_subset(&names.own) || !names.used_commons.is_subset(&names.own_commons)
 }
 
-/// The common tables of outer queries that a query refers to.
+/// The CTEs of outer queries that a query refers to.
 pub fn outer_commons(query: &Query) -> BTreeSet<CommonTableId> {
-    let mut names = Names::default();
+    let mut names = RelationUsage::default();
     names.query(query);
     &names.used_commons - &names.own_commons
 }
 
-/// The relations and common tables that are defined and used in a query.
+/// The relations and CTEs that are defined and used in a query.
 #[derive(Default)]
-struct Names {
+struct RelationUsage {
     own: BTreeSet<RelationId>,
     used: BTreeSet<RelationId>,
     own_commons: BTreeSet<CommonTableId>,
     used_commons: BTreeSet<CommonTableId>,
 }
 
-impl Names {
+impl RelationUsage {
     fn query(&mut self, query: &Query) {
         for common in &query.with {
             self.own_commons.insert(common.id);

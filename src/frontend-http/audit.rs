@@ -1,8 +1,8 @@
-//! The audit log of HTTP requests, and the end of their logins.
+//! The audit log of HTTP requests, and the throttling of failed logins.
 //!
 //! Every request of a known user that is not listed in [`is_audited`] as harmless is logged, so a
-//! new route cannot be forgotten. SQL of the console is logged by its session, and backups by their
-//! jobs.
+//! new route cannot be forgotten. SQL of the console is logged by its session, and backups by
+//! their jobs.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -13,11 +13,11 @@ use axum::http::{Extensions, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
 use percent_encoding::percent_decode_str;
-use pyql_auth::audit::{Entry, Outcome};
+use pyql_auth::audit::{AuditEntry, AuditOutcome};
 use pyql_catalog::SYSTEM_CLUSTER;
 use pyql_frontend::logins::Logins;
 use pyql_planner::pyql::Json;
-use pyql_session::Client;
+use pyql_session::ClientInfo;
 
 use super::error::Failure;
 use super::request_id;
@@ -39,12 +39,12 @@ tokio::task_local! {
 struct Audited {
     action: String,
     client: Option<SocketAddr>,
-    entry: Option<Entry>,
+    entry: Option<AuditEntry>,
 }
 
-/// The address of the client that has sent a request, to whichever node.
+/// The address of the client that has sent a request, also if another node has relayed it.
 pub fn client(extensions: &Extensions) -> Option<SocketAddr> {
-    extensions.get::<Client>()?.address
+    extensions.get::<ClientInfo>()?.address
 }
 
 /// Answers a request, and logs its outcome if it is audited.
@@ -61,10 +61,10 @@ pub(super) async fn around(request: Request, next: Next) -> Response {
         let response = next.run(request).await;
         let status = response.status();
         let outcome = match status {
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Outcome::Refused,
-            StatusCode::GATEWAY_TIMEOUT => Outcome::Unknown,
-            _ if status.is_success() => Outcome::Done,
-            _ => Outcome::Failed,
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => AuditOutcome::Refused,
+            StatusCode::GATEWAY_TIMEOUT => AuditOutcome::Unknown,
+            _ if status.is_success() => AuditOutcome::Done,
+            _ => AuditOutcome::Failed,
         };
         if let Some(entry) = CURRENT.with(|current| current.borrow_mut().entry.take()) {
             entry.end(outcome, Some(status.as_str()));
@@ -93,7 +93,7 @@ pub fn note_user(name: &str) {
     let _ = CURRENT.try_with(|current| {
         let mut current = current.borrow_mut();
         if current.entry.is_none() {
-            let mut entry = Entry::begin(current.action.clone(), Some(name), current.client);
+            let mut entry = AuditEntry::begin(current.action.clone(), Some(name), current.client);
             entry.request_id = request_id::current();
             current.entry = Some(entry);
         }
@@ -126,8 +126,8 @@ pub(super) fn note_body(body: &Json) {
     }
 }
 
-/// Ends a login with a password for `name`, or with a token: logs a failure, and holds the result
-/// back while this client has to wait.
+/// Completes a login with a password for `name`, or with a token: logs a failure, and delays the
+/// result while this client is throttled.
 pub async fn end_login<T>(
     logins: &Logins,
     parts: &Parts,
@@ -137,10 +137,10 @@ pub async fn end_login<T>(
     let client = client(&parts.extensions);
     match &checked {
         Err(failure) if failure.status == StatusCode::UNAUTHORIZED => {
-            let mut entry = Entry::login(name, client);
+            let mut entry = AuditEntry::login(name, client);
             entry.detail = Some(format!("{} {}", parts.method, parts.uri.path()));
             entry.request_id = request_id::current();
-            entry.end(Outcome::Refused, Some(failure.status.as_str()));
+            entry.end(AuditOutcome::Refused, Some(failure.status.as_str()));
         }
         Ok(_) if name.is_some() => {}
         // Tokens cannot be guessed, so a valid one never waits.

@@ -9,8 +9,8 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use pyql_backup::format::DAMAGED;
-use pyql_backup::job::Call;
-use pyql_backup::message::{NO_JOB, Request};
+use pyql_backup::job::JobCall;
+use pyql_backup::message::{JobRequest, NO_JOB};
 use pyql_base::error::Error;
 use serde_json::json;
 use uuid::Uuid;
@@ -18,12 +18,12 @@ use uuid::Uuid;
 use super::Http;
 use super::body::Body;
 use super::error::{Failure, ok};
-use super::request::Caller;
+use super::request::RestCaller;
 use super::unread::NoBody;
 
-type Answer = Result<Response, Failure>;
+type RouteResult = Result<Response, Failure>;
 
-/// The maximum length of a [`Request`].
+/// The maximum length of a [`JobRequest`].
 const REQUEST_BYTES_MAX: usize = 4096;
 
 pub(super) fn routes() -> Router<Arc<Http>> {
@@ -36,15 +36,15 @@ pub(super) fn routes() -> Router<Arc<Http>> {
 
 async fn begin(
     State(http): State<Arc<Http>>,
-    caller: Caller,
+    caller: RestCaller,
     Path(id): Path<Uuid>,
     body: Body,
-) -> Answer {
+) -> RouteResult {
     if body.0.len() > REQUEST_BYTES_MAX {
         let text = format!("the request is longer than {REQUEST_BYTES_MAX} bytes");
         return Err(Failure::error(StatusCode::BAD_REQUEST, text));
     }
-    let request: Request = serde_json::from_slice(&body.0)
+    let request: JobRequest = serde_json::from_slice(&body.0)
         .map_err(|error| Failure::error(StatusCode::BAD_REQUEST, error.to_string()))?;
     let job = http
         .backups
@@ -52,12 +52,20 @@ async fn begin(
     Ok(ok(&json!(job.map_err(failure)?.progress())))
 }
 
-async fn progress(State(http): State<Arc<Http>>, caller: Caller, Path(id): Path<Uuid>) -> Answer {
+async fn progress(
+    State(http): State<Arc<Http>>,
+    caller: RestCaller,
+    Path(id): Path<Uuid>,
+) -> RouteResult {
     let job = http.backups.find(&caller.user, id).map_err(failure)?;
     Ok(ok(&json!(job.progress())))
 }
 
-async fn end(State(http): State<Arc<Http>>, caller: Caller, Path(id): Path<Uuid>) -> Answer {
+async fn end(
+    State(http): State<Arc<Http>>,
+    caller: RestCaller,
+    Path(id): Path<Uuid>,
+) -> RouteResult {
     let job = http.backups.find(&caller.user, id).map_err(failure)?;
     job.cancel.cancel();
     Ok(ok(&json!({"message": "ended"})))
@@ -65,34 +73,34 @@ async fn end(State(http): State<Arc<Http>>, caller: Caller, Path(id): Path<Uuid>
 
 async fn read_part(
     State(http): State<Arc<Http>>,
-    caller: Caller,
+    caller: RestCaller,
     Path((id, number)): Path<(Uuid, u32)>,
-) -> Answer {
+) -> RouteResult {
     let job = http.backups.find(&caller.user, id).map_err(failure)?;
-    let part = job.call(Call::Read(number)).await.map_err(failure)?;
+    let part = job.call(JobCall::Read(number)).await.map_err(failure)?;
     Ok(([(CONTENT_TYPE, "application/octet-stream")], part).into_response())
 }
 
 async fn write_part(
     State(http): State<Arc<Http>>,
-    caller: Caller,
+    caller: RestCaller,
     Path(id): Path<Uuid>,
     body: Body,
-) -> Answer {
+) -> RouteResult {
     let job = http.backups.find(&caller.user, id).map_err(failure)?;
-    job.call(Call::Write(body.0)).await.map_err(failure)?;
+    job.call(JobCall::Write(body.0)).await.map_err(failure)?;
     Ok(ok(&json!(job.progress())))
 }
 
 async fn finish(
     State(http): State<Arc<Http>>,
-    caller: Caller,
+    caller: RestCaller,
     Path(id): Path<Uuid>,
     _: NoBody,
-) -> Answer {
+) -> RouteResult {
     let job = http.backups.find(&caller.user, id).map_err(failure)?;
     if job.progress().is_waiting() {
-        job.call(Call::Finish).await.map_err(failure)?;
+        job.call(JobCall::Finish).await.map_err(failure)?;
     }
     Ok(ok(&json!(job.progress())))
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
-use pyql_base::limits::apart_if_large;
+use pyql_base::limits::offload_if_large;
 use pyql_planner::pyql::Json;
 use pyql_types::settings::{Io, Settings};
 
@@ -32,7 +32,7 @@ impl Body {
         if self.0.trim_ascii().is_empty() {
             return Err("empty body".to_owned());
         }
-        let parsed = apart_if_large(REST_USER, self.0.len(), || Json::parse(&self.0));
+        let parsed = offload_if_large(REST_USER, self.0.len(), || Json::parse(&self.0));
         let parsed = parsed.map_err(|error| error.to_string())?;
         let parsed = parsed.map_err(|error| error.to_string())?;
         audit::note_body(&parsed);

@@ -15,8 +15,8 @@ use futures::future::{join, join_all};
 use http_body_util::{BodyExt, Limited};
 use pyql_base::error::Error;
 use pyql_catalog::group::Version;
-use pyql_catalog::{Node, Place, Program};
-use pyql_endpoint::message::Machine;
+use pyql_catalog::{Agent, Node, ReplicaLocation};
+use pyql_endpoint::message::AgentInfo;
 use pyql_peer as peer;
 use pyql_types::id::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,7 @@ use serde_json::json;
 
 use super::Http;
 use super::error::{Failure, ok};
-use super::request::Operator;
+use super::request::AdminWithoutQuorum;
 
 /// The path of a [`Checkup`], and that of the [`Vitals`] of the node that is asked.
 pub const GROUP: &str = "/pyql/checkup";
@@ -36,46 +36,46 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// The maximum length of its answer.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
-/// The headers that the other nodes need to know the user.
+/// The headers that other nodes need to authenticate the user.
 const CREDENTIALS: [&str; 2] = ["authorization", "authentication"];
 
-/// What one node has found out about all.
+/// The state of all nodes and agents, as one node has collected it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Checkup {
     /// The time of the node that was asked, in microseconds since 1970.
     pub time: i64,
-    pub nodes: Vec<Examined>,
-    /// The programs beside databases.
-    pub programs: Vec<ExaminedProgram>,
+    pub nodes: Vec<ExaminedNode>,
+    /// The agents of the joined databases.
+    pub agents: Vec<ExaminedAgent>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct ExaminedProgram {
+pub struct ExaminedAgent {
     pub address: String,
-    /// Why it has not described its database.
+    /// Why the agent has not described its database.
     pub failure: Option<String>,
-    /// `None` after a failure.
-    pub machine: Option<Machine>,
-    /// See [`Examined::clock`].
+    /// The agent's machine; `None` after a failure.
+    pub machine: Option<AgentInfo>,
+    /// See [`ExaminedNode::clock`].
     pub clock: Option<[i64; 2]>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Examined {
+pub struct ExaminedNode {
     pub id: u64,
     pub address: String,
     pub is_voter: bool,
-    /// The version with which it has last registered.
+    /// The version with which the node has last registered.
     pub version: Version,
     pub answers: bool,
-    /// `None` also if it answers but refuses the request.
+    /// The node's report; `None` if it does not answer or refuses the request.
     pub vitals: Option<Vitals>,
-    /// By how many microseconds its clock is ahead of that of the node that was asked, at least and
-    /// at most.
+    /// The lower and upper bound, in microseconds, on how far the node's clock is ahead of that of
+    /// the node that was asked.
     pub clock: Option<[i64; 2]>,
 }
 
-/// What a node tells about itself. Times are in microseconds since 1970.
+/// A node's report on its own state. Times are in microseconds since 1970.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Vitals {
     pub time: i64,
@@ -84,9 +84,10 @@ pub struct Vitals {
     /// The free and the total bytes of the log's disk.
     pub disk: Option<[u64; 2]>,
     pub refuses_writes: bool,
-    /// Whether it was started from an older copy of its directory, and has no vote.
+    /// Whether the node was started from an older copy of its directory, and therefore may not
+    /// vote.
     pub is_rolled_back: bool,
-    /// When the certificate for clients ends; `None` if it was generated.
+    /// When the certificate for clients expires; `None` if it was generated.
     pub certificate_ends: Option<i64>,
 }
 
@@ -96,7 +97,7 @@ pub(super) fn routes() -> Router<Arc<Http>> {
         .route(NODE, get(node))
 }
 
-async fn node(State(http): State<Arc<Http>>, _: Operator) -> Response {
+async fn node(State(http): State<Arc<Http>>, _: AdminWithoutQuorum) -> Response {
     ok(&json!(vitals(&http).await))
 }
 
@@ -114,10 +115,11 @@ async fn vitals(http: &Http) -> Vitals {
     }
 }
 
-/// Fails on a node that was removed, which no longer hears of the group.
+/// Returns the [`Checkup`] of the group. Fails on a node that was removed, which gets no more
+/// updates.
 async fn group(
     State(http): State<Arc<Http>>,
-    _: Operator,
+    _: AdminWithoutQuorum,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
     let dispatch = &http.dispatch;
@@ -128,35 +130,35 @@ async fn group(
     let catalog = dispatch.catalog();
     let nodes = catalog.nodes.values();
     let nodes = join_all(nodes.map(|node| examine(&http, node, &headers)));
-    let mut programs = Vec::new();
+    let mut agents = Vec::new();
     for cluster in catalog.clusters.values() {
         for replica in cluster.replicas.values() {
-            if let Place::Remote(program) = &replica.place {
-                programs.push(examine_program(&http, cluster.id, program));
+            if let ReplicaLocation::Remote(agent) = &replica.location {
+                agents.push(examine_agent(&http, cluster.id, agent));
             }
         }
     }
-    let (nodes, programs) = join(nodes, join_all(programs)).await;
+    let (nodes, agents) = join(nodes, join_all(agents)).await;
     Ok(ok(&json!(Checkup {
         time: dispatch.runtime().unix_micros(),
         nodes,
-        programs,
+        agents,
     })))
 }
 
-async fn examine_program(http: &Http, cluster: ClusterId, program: &Program) -> ExaminedProgram {
+async fn examine_agent(http: &Http, cluster: ClusterId, agent: &Agent) -> ExaminedAgent {
     let runtime = http.dispatch.runtime();
     let sent = runtime.unix_micros();
-    let asked = pyql_manager::ask_program(&http.dispatch.group, cluster, program.clone());
+    let asked = pyql_manager::ask_agent(&http.dispatch.group, cluster, agent.clone());
     let (machine, failure) = match runtime.timeout(ANSWER_MAX, asked).await {
         Ok(Ok(description)) => (Some(description.machine), None),
         Ok(Err(fault)) => (None, Some(fault.to_string())),
         Err(_) => (None, Some("no answer in time".to_owned())),
     };
     let own = [runtime.unix_micros(), sent];
-    ExaminedProgram {
+    ExaminedAgent {
         failure,
-        address: program.address.clone(),
+        address: agent.address.clone(),
         clock: machine
             .as_ref()
             .map(|it| own.map(|own| it.time.saturating_sub(own))),
@@ -164,7 +166,7 @@ async fn examine_program(http: &Http, cluster: ClusterId, program: &Program) -> 
     }
 }
 
-async fn examine(http: &Http, node: &Node, headers: &HeaderMap) -> Examined {
+async fn examine(http: &Http, node: &Node, headers: &HeaderMap) -> ExaminedNode {
     let runtime = http.dispatch.runtime();
     let is_own = node.id == http.dispatch.node();
     let sent = runtime.unix_micros();
@@ -183,7 +185,7 @@ async fn examine(http: &Http, node: &Node, headers: &HeaderMap) -> Examined {
             [runtime.unix_micros(), sent].map(|own| it.time.saturating_sub(own))
         }
     });
-    Examined {
+    ExaminedNode {
         id: node.id.0,
         address: node.address.clone(),
         is_voter: http.dispatch.group.log.voters().contains_key(&node.id),
@@ -194,7 +196,8 @@ async fn examine(http: &Http, node: &Node, headers: &HeaderMap) -> Examined {
     }
 }
 
-/// Returns `None` without an answer, and `Some(None)` for another one than expected.
+/// Asks another node for its [`Vitals`]. Returns `None` without an answer, and `Some(None)` for an
+/// unexpected one.
 async fn ask(http: &Http, node: NodeId, headers: &HeaderMap) -> Option<Option<Vitals>> {
     let mut request = hyper::Request::get(NODE);
     for name in CREDENTIALS {

@@ -12,12 +12,12 @@ use pyql_catalog::SYSTEM_CLUSTER;
 use pyql_catalog::schema::Namespace;
 use pyql_planner::pyql;
 use pyql_types::id::ClusterId;
-use pyql_types::receipt::Relayed;
+use pyql_types::idempotency::Relayed;
 use serde_json::{Map, json};
 
 use super::body::Body;
 use super::error::{Failure, answer, ok};
-use super::request::{Caller, Creation, NamedCluster};
+use super::request::{Creation, NamedCluster, RestCaller};
 use super::unread::NoBody;
 use super::{Http, views, write};
 
@@ -33,7 +33,7 @@ pub(super) fn routes() -> Router<Arc<Http>> {
 
 async fn create(
     State(http): State<Arc<Http>>,
-    caller: Caller,
+    caller: RestCaller,
     creation: Creation,
     Path(name): Path<String>,
     _: NoBody,
@@ -47,7 +47,7 @@ async fn create(
 
 pub(super) async fn create_named(
     http: &Http,
-    caller: &Caller,
+    caller: &RestCaller,
     name: &str,
     request: Option<Relayed>,
 ) -> Result<ClusterId, Failure> {
@@ -74,13 +74,13 @@ pub(super) async fn create_named(
 /// Returns the descriptions of all tables, by name.
 async fn tables(
     State(http): State<Arc<Http>>,
-    caller: Caller,
+    caller: RestCaller,
     Path(name): Path<String>,
 ) -> Result<Response, Failure> {
     let mut described = Map::new();
     match caller.home(&http, &name)? {
         NamedCluster::System => {
-            for view in views::View::ALL {
+            for view in views::RestSystemTable::ALL {
                 let table = view.table();
                 described.insert(table.name.clone(), views::describe(&table));
             }
@@ -100,7 +100,7 @@ async fn tables(
 /// Handles `POST /cluster/{cluster}/table/create`.
 pub(super) async fn create_table(
     http: &Http,
-    caller: &Caller,
+    caller: &RestCaller,
     name: &str,
     body: &Body,
 ) -> Result<Response, Failure> {

@@ -34,7 +34,7 @@ pub fn credentials(headers: &HeaderMap) -> Result<Credentials, Failure> {
     })
 }
 
-/// The error for a user or password that is wrong. It does not say which.
+/// The error for a wrong user name or password. It does not reveal which was wrong.
 pub fn wrong_password() -> Failure {
     Failure::error(StatusCode::UNAUTHORIZED, "wrong user or password")
 }

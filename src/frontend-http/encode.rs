@@ -28,14 +28,14 @@ impl RowEncoder {
         let mut members: Vec<(&str, usize, Type)> = keys
             .zip(types)
             .enumerate()
-            .map(|(place, (key, ty))| (key, place, ty))
+            .map(|(position, (key, ty))| (key, position, ty))
             .collect();
         members.sort_by(|a, b| a.0.cmp(b.0));
-        let members = members.into_iter().map(|(key, place, ty)| {
+        let members = members.into_iter().map(|(key, position, ty)| {
             let mut name = String::new();
             print_text(key, &mut name);
             name.push(':');
-            (name, place, ty)
+            (name, position, ty)
         });
         RowEncoder {
             members: members.collect(),
@@ -48,12 +48,12 @@ impl RowEncoder {
     /// Appends a row.
     pub fn row(&self, row: &[Value], out: &mut String) {
         out.push('{');
-        for (number, (name, place, ty)) in self.members.iter().enumerate() {
+        for (number, (name, position, ty)) in self.members.iter().enumerate() {
             if number > 0 {
                 out.push(',');
             }
             out.push_str(name);
-            self.value(row.get(*place).unwrap_or(&Value::Null), ty, out);
+            self.value(row.get(*position).unwrap_or(&Value::Null), ty, out);
         }
         out.push('}');
     }

@@ -11,11 +11,11 @@ use hyper::body::Incoming;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
 use pyql_dispatch::Dispatch;
-use pyql_dispatch::serving::{Role, Serving};
+use pyql_dispatch::serving::{NodeRole, Serving};
 use pyql_frontend::logins::Logins;
 use pyql_host as host;
 use pyql_manager::Quorum;
-use pyql_manager::detour::DETOUR;
+use pyql_manager::indirect_route::INDIRECT;
 use pyql_peer as peer;
 use pyql_peer::keys::Key;
 use tokio::sync::Semaphore;
@@ -24,12 +24,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::error::Failure;
 use super::quorum::quorum_json;
-use super::relay::{self, ATTEMPT, Attempt};
+use super::relay::{self, ATTEMPT, RelayAttempt};
 use super::router::router;
-use super::server::{Answer, route};
+use super::server::{RequestHandler, route};
 use super::{Http, request_id, system};
 
-/// The REST API of a node, whoever leads.
+/// The REST API of a node, whether or not the node leads.
 pub struct Front {
     serving: Arc<Serving>,
     /// Signs this process's own service token. No other process has this key.
@@ -39,7 +39,7 @@ pub struct Front {
     leading: Mutex<Option<(Arc<Dispatch>, Router)>>,
     /// The routes about the state of this node while it does not lead.
     following: Router,
-    /// Limits the bodies that are kept while the leader answers their requests.
+    /// Limits the memory for request bodies that are kept for a retry while the leader answers.
     room: Semaphore,
 }
 
@@ -74,7 +74,7 @@ impl Front {
             peer::OUTCOME,
             peer::READS,
             host::PATH,
-            DETOUR,
+            INDIRECT,
         ]
         .contains(&path)
     }
@@ -84,7 +84,7 @@ impl Front {
         self.serving.dispatch()
     }
 
-    /// The services that this node has whoever leads.
+    /// The [`Dispatch`] that this node has whether or not it leads.
     pub fn following(&self) -> &Arc<Dispatch> {
         self.serving.following()
     }
@@ -92,15 +92,16 @@ impl Front {
     /// Answers a request that another node has passed on.
     pub async fn answer_node(&self, mut request: Request<Incoming>) -> Response {
         relay::learn_client(&mut request);
-        let attempt = Attempt::of(request.headers());
+        let attempt = RelayAttempt::of(request.headers());
         let dispatch = match (self.serving.dispatch(), attempt) {
             (Some(dispatch), _)
-                if attempt.is_none_or(|it| Some(it.opening) == dispatch.group.opening()) =>
+                if attempt
+                    .is_none_or(|it| Some(it.fencing_index) == dispatch.group.fencing_index()) =>
             {
                 dispatch
             }
             (dispatch, Some(_)) => {
-                return relay::refusal(dispatch.and_then(|it| it.group.opening()));
+                return relay::refusal(dispatch.and_then(|it| it.group.fencing_index()));
             }
             _ if system::is_about_node(request.uri().path()) => {
                 return route(self.following.clone(), request).await;
@@ -139,20 +140,20 @@ impl Front {
 
     async fn answer_client(&self, request: Request<Incoming>) -> Result<Response> {
         let role = match self.serving.role() {
-            role @ Role::Leads(_) => role,
+            role @ NodeRole::Leads(_) => role,
             _ if system::is_about_node(request.uri().path()) => {
                 return Ok(route(self.following.clone(), request).await);
             }
             _ => self.serving.known_role().await?,
         };
         match role {
-            Role::Leads(dispatch) => Ok(route(self.routes(dispatch), request).await),
+            NodeRole::Leads(dispatch) => Ok(route(self.routes(dispatch), request).await),
             _ => Box::pin(relay::pass_on(&self.serving, &self.room, request)).await,
         }
     }
 }
 
-impl Answer for Front {
+impl RequestHandler for Front {
     async fn answer(&self, mut request: Request<Incoming>) -> Response {
         // If it were passed on, the leader would take it for a call of this node.
         if Front::is_call(request.uri().path()) {

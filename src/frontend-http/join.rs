@@ -7,7 +7,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{delete, get, post};
-use pyql_auth::rights;
+use pyql_auth::account;
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::SYSTEM_CLUSTER;
 use pyql_catalog::group::Version;
@@ -16,7 +16,7 @@ use pyql_manager::joining::Applicant;
 use pyql_manager::members::NodeRecord;
 use pyql_planner::pyql::{Json, check_description};
 use pyql_session::joining;
-use pyql_session::joining::Joining;
+use pyql_session::joining::JoinOptions;
 use pyql_types::id::NodeId;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
@@ -25,9 +25,9 @@ use super::Http;
 use super::body::Body;
 use super::clusters::create_named;
 use super::error::{Failure, ok};
-use super::request::{Admin, Caller, Joiner, NamedCluster};
+use super::request::{Admin, Joiner, NamedCluster, RestCaller};
 
-/// The members of a request to join a data cluster. The original's programs send `consistency`,
+/// The members of a request to join a data cluster. The original's endpoints send `consistency`,
 /// which every table has here.
 const JOIN_MEMBERS: &[&str] = &[
     "name",
@@ -83,10 +83,10 @@ async fn remove_node(
     Ok(ok(&json!({ "message": message })))
 }
 
-/// Removes the replica of a program from a data cluster. Its tables stay.
+/// Removes the replica of an agent from a data cluster. Its tables stay.
 async fn remove(
     State(http): State<Arc<Http>>,
-    caller: Caller,
+    caller: RestCaller,
     Path((name, endpoint)): Path<(String, String)>,
 ) -> Result<Response, Failure> {
     let missing = || {
@@ -108,13 +108,13 @@ async fn remove(
 
 /// Finds a data cluster whose replicas a user changes. Every write waits for these, so
 /// only its owner and admins can add or remove any.
-fn changed_cluster(http: &Http, caller: &Caller, name: &str) -> Result<NamedCluster, Failure> {
+fn changed_cluster(http: &Http, caller: &RestCaller, name: &str) -> Result<NamedCluster, Failure> {
     let found = caller.home(http, name);
     match &found {
         Ok(NamedCluster::Data(cluster)) if !cluster.is_administered_by(&caller.user) => {
             Err(Failure::unauthorized())
         }
-        Err(_) if rights::is_admin(&caller.user) => {
+        Err(_) if account::is_admin(&caller.user) => {
             // Admins need no access to the rows.
             let catalog = http.dispatch.catalog();
             match catalog.clusters_named(name, &caller.user).as_slice() {
@@ -129,7 +129,7 @@ fn changed_cluster(http: &Http, caller: &Caller, name: &str) -> Result<NamedClus
 /// Sets whether nodes keep replicas of a data cluster, or only joined databases.
 async fn set_embedded(
     State(http): State<Arc<Http>>,
-    caller: Caller,
+    caller: RestCaller,
     Path(name): Path<String>,
     body: Body,
 ) -> Result<Response, Failure> {
@@ -201,12 +201,12 @@ async fn join(
     field("database.name", database.and_then(|it| it.get("name")))?;
     let uuid = field("database.uuid", database.and_then(|it| it.get("uuid")))?;
     let wrong = |_| Failure::error(StatusCode::BAD_REQUEST, "database.uuid is not a uuid");
-    let joining = Joining {
+    let joining = JoinOptions {
         applicant: Applicant {
             address,
             token,
             database: Some(uuid::Uuid::parse_str(&uuid).map_err(wrong)?),
-            by_admin: rights::is_admin(&caller.user),
+            by_admin: account::is_admin(&caller.user),
             replace: matches!(body.get("replace"), Some(Json::Bool(true))),
         },
         tables: match body.get("tables") {
@@ -258,7 +258,7 @@ fn check_join(body: &Json) -> Result<(), Error> {
     for table in tables {
         let Json::Object(named) = table else { continue };
         for (name, description) in named {
-            // The original's programs wrap a description in its name twice.
+            // The original's endpoints wrap a description in its name twice.
             match description.get(name) {
                 Some(inner @ Json::Object(_)) => {
                     description.check_members(&[name.as_str()])?;
@@ -285,7 +285,7 @@ fn check_all_read(sent: &Json, read: &serde_json::Value) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the names of the tables that a database brings: a list of names, or of
+/// Returns the names of the tables to import: a list of names, or of
 /// objects whose members are named after the tables.
 fn table_names(tables: Option<&Json>) -> Result<Vec<String>, Failure> {
     let wrong = || Failure::error(StatusCode::BAD_REQUEST, "expected a list of tables");
@@ -306,8 +306,8 @@ fn table_names(tables: Option<&Json>) -> Result<Vec<String>, Failure> {
 }
 
 /// Admits a node to the group, on behalf of an administrator.
-async fn join_node(http: &Http, caller: &Caller, body: &Body) -> Result<Response, Failure> {
-    if !rights::is_admin(&caller.user) {
+async fn join_node(http: &Http, caller: &RestCaller, body: &Body) -> Result<Response, Failure> {
+    if !account::is_admin(&caller.user) {
         return Err(Failure::unauthorized());
     }
     let record: NodeRecord = serde_json::from_slice(&body.0).map_err(|error| {

@@ -14,13 +14,13 @@ use pyql_manager::{Manager, Quorum};
 
 use super::Http;
 
-use page::{ConstHistogram, Labels, Page, label};
+use page::{ConstHistogram, Labels, MetricsPage, label};
 
 /// Renders what the node has counted, and what it knows of the group.
 pub(super) async fn render(State(http): State<Arc<Http>>) -> String {
     let quorum = http.recent_quorum().await;
     let dispatch = &http.dispatch;
-    let mut page = Page::new();
+    let mut page = MetricsPage::new();
     timings(&mut page, dispatch.metrics());
     counts(&mut page, dispatch.metrics());
     errors(&mut page, dispatch.metrics());
@@ -33,7 +33,7 @@ pub(super) async fn render(State(http): State<Arc<Http>>) -> String {
     page.encode()
 }
 
-fn timings(page: &mut Page, metrics: &Metrics) {
+fn timings(page: &mut MetricsPage, metrics: &Metrics) {
     let stages = [
         ("queue", &metrics.queue),
         ("log", &metrics.log),
@@ -61,7 +61,7 @@ fn timings(page: &mut Page, metrics: &Metrics) {
     page.histograms("comparison_seconds", help, [comparison]);
 }
 
-fn counts(page: &mut Page, metrics: &Metrics) {
+fn counts(page: &mut MetricsPage, metrics: &Metrics) {
     for (name, help, counter) in [
         ("entries", "Entries of writes", &metrics.entries),
         (
@@ -86,7 +86,7 @@ fn counts(page: &mut Page, metrics: &Metrics) {
     page.gauge("leader", "Whether this node leads", leads);
 }
 
-fn errors(page: &mut Page, metrics: &Metrics) {
+fn errors(page: &mut MetricsPage, metrics: &Metrics) {
     let kinds = Kind::ALL.map(Kind::label).map(|kind| {
         let count = metrics.sql_errors.get(kind).map_or(0, |count| *count);
         (label("kind", kind), count)
@@ -100,7 +100,7 @@ fn errors(page: &mut Page, metrics: &Metrics) {
     page.counters("http_errors", "Failed requests of REST clients", classes);
 }
 
-fn node(page: &mut Page, dispatch: &Dispatch, quorum: &Quorum) {
+fn node(page: &mut MetricsPage, dispatch: &Dispatch, quorum: &Quorum) {
     let view = dispatch.group.quorum_view();
     let log = &dispatch.group.log;
     page.gauge(
@@ -152,7 +152,7 @@ fn node(page: &mut Page, dispatch: &Dispatch, quorum: &Quorum) {
     );
 }
 
-fn replicas(page: &mut Page, dispatch: &Dispatch) {
+fn replicas(page: &mut MetricsPage, dispatch: &Dispatch) {
     let catalog = dispatch.catalog();
     let now = dispatch.runtime().unix_micros();
     let replicas = catalog
@@ -172,9 +172,9 @@ fn replicas(page: &mut Page, dispatch: &Dispatch) {
         states,
     );
 
-    let lost = replicas.map(|replica| (label("replica", replica.id), replica.lost_votes(now)));
+    let lost = replicas.map(|replica| (label("replica", replica.id), replica.divergences(now)));
     let help = "How often it differed within the last hour";
-    page.gauges("replica_lost_votes", help, lost);
+    page.gauges("replica_divergences", help, lost);
 
     let failures = dispatch.metrics().taken_out.iter();
     let failures = failures.map(|entry| (label("replica", entry.key()), *entry));
@@ -182,7 +182,7 @@ fn replicas(page: &mut Page, dispatch: &Dispatch) {
     page.counters("replica_failures", help, failures);
 }
 
-fn lag(page: &mut Page, dispatch: &Dispatch, manager: &Manager) {
+fn lag(page: &mut MetricsPage, dispatch: &Dispatch, manager: &Manager) {
     let nodes = dispatch.group.log.followers().into_iter();
     let nodes = nodes.filter_map(|(id, follower)| Some((label("node_id", id), follower.behind?)));
     page.gauges("node_lag_entries", "Log entries that a node lacks", nodes);
@@ -210,8 +210,8 @@ fn lag(page: &mut Page, dispatch: &Dispatch, manager: &Manager) {
     );
 }
 
-fn activity(page: &mut Page, dispatch: &Dispatch) {
-    let sessions = dispatch.presences().views();
+fn activity(page: &mut MetricsPage, dispatch: &Dispatch) {
+    let sessions = dispatch.registry().views();
     let states = ["active", "idle", "idle in transaction"].map(|state| {
         let count = sessions
             .iter()
@@ -259,7 +259,7 @@ mod tests {
         metrics.applied(7, Duration::from_secs(1));
         metrics.logged(3);
         metrics.comparison.record(Duration::from_secs(2));
-        let mut page = Page::new();
+        let mut page = MetricsPage::new();
         timings(&mut page, &metrics);
         counts(&mut page, &metrics);
         let text = page.encode();

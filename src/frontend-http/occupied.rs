@@ -6,18 +6,18 @@ use std::task::{Context, Poll};
 use axum::body::{Body, Bytes};
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 
-pub(super) struct Occupied<T> {
+pub(super) struct GuardedBody<T> {
     body: Body,
     _held: T,
 }
 
-impl<T> Occupied<T> {
-    pub(super) fn new(body: Body, held: T) -> Occupied<T> {
-        Occupied { body, _held: held }
+impl<T> GuardedBody<T> {
+    pub(super) fn new(body: Body, held: T) -> GuardedBody<T> {
+        GuardedBody { body, _held: held }
     }
 }
 
-impl<T: Unpin> HttpBody for Occupied<T> {
+impl<T: Unpin> HttpBody for GuardedBody<T> {
     type Data = Bytes;
     type Error = axum::Error;
 

@@ -9,37 +9,41 @@ use pyql_types::id::{ClusterId, UserId};
 use quick_cache::sync::Cache;
 
 /// The maximum number of plans.
-const KEPT_PLANS: usize = 2048;
+const CACHED_PLANS: usize = 2048;
 /// The maximum length of a cached statement. Longer ones usually have long
 /// lists and are planned each time.
-const MAX_KEPT_BYTES: usize = 4096;
+const CACHED_TEXT_BYTES_MAX: usize = 4096;
 
 /// The data cluster, user, statement text and parameter types of a plan.
-type Key = (ClusterId, UserId, String, Vec<u32>);
+type PlanKey = (ClusterId, UserId, String, Vec<u32>);
 
 /// The cached plans. A session checks whether a plan is still valid.
-pub(super) struct PlanCache(Cache<Key, Arc<Plan>>);
+pub(super) struct PlanCache(Cache<PlanKey, Arc<Plan>>);
 
 impl PlanCache {
     pub(super) fn new() -> PlanCache {
-        PlanCache(Cache::new(KEPT_PLANS))
+        PlanCache(Cache::new(CACHED_PLANS))
     }
 
     /// Returns the cache key of a statement, or `None` if it is too long to be
     /// cached.
-    pub(super) fn key(cluster: ClusterId, user: UserId, statement: &Translation) -> Option<Key> {
-        if statement.sql.len() > MAX_KEPT_BYTES {
+    pub(super) fn key(
+        cluster: ClusterId,
+        user: UserId,
+        statement: &Translation,
+    ) -> Option<PlanKey> {
+        if statement.sql.len() > CACHED_TEXT_BYTES_MAX {
             return None;
         }
         let types = statement.types.iter().flatten().map(|ty| ty.oid());
         Some((cluster, user, statement.sql.clone(), types.collect()))
     }
 
-    pub(super) fn get(&self, key: &Key) -> Option<Arc<Plan>> {
+    pub(super) fn get(&self, key: &PlanKey) -> Option<Arc<Plan>> {
         self.0.get(key)
     }
 
-    pub(super) fn keep(&self, key: Key, plan: Arc<Plan>) {
+    pub(super) fn keep(&self, key: PlanKey, plan: Arc<Plan>) {
         self.0.insert(key, plan);
     }
 }

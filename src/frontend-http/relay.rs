@@ -16,22 +16,23 @@ use hyper::body::{Frame, Incoming};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_dispatch::serving::Serving;
 use pyql_peer as peer;
-use pyql_session::Client;
+use pyql_session::ClientInfo;
 use pyql_types::id::{Index, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::body::MAX_BODY_BYTES;
 
-/// The header with an [`Attempt`], which only nodes may send.
+/// The header with an [`RelayAttempt`], which only nodes may send.
 pub(super) const ATTEMPT: HeaderName = HeaderName::from_static("pyql-attempt");
 
-/// The header with the [`Client`] of a request that is passed on.
+/// The header with the [`ClientInfo`] of a request that is passed on.
 const CLIENT: HeaderName = HeaderName::from_static("pyql-client");
 
-/// In an answer with the status 421: the request was not run, and this is the opening of the
-/// node, or 0. Without this header, the node has lost the lead while it ran the request.
-const OPENING: HeaderName = HeaderName::from_static("pyql-opening");
+/// The header of a response with status 421 for a request that was not run: the index of the
+/// node's fencing entry, or 0. Without this header, the node has lost leadership while it ran the
+/// request.
+const FENCING_INDEX: HeaderName = HeaderName::from_static("pyql-fencing-index");
 
 /// Headers that concern one connection only (RFC 9110, section 7.6.1).
 const OF_CONNECTION: [HeaderName; 4] = [
@@ -41,10 +42,10 @@ const OF_CONNECTION: [HeaderName; 4] = [
     HeaderName::from_static("keep-alive"),
 ];
 
-/// So many bytes of each body are kept for another attempt.
+/// The number of bytes of each body that are always kept for a retry.
 const OWN_BYTES: usize = 64 << 10;
 
-/// Longer bodies are kept while they have at most so many further bytes together.
+/// The bytes beyond [`OWN_BYTES`] that all bodies together may keep for a retry.
 pub(super) const SHARED_BYTES: usize = 64 << 20;
 
 /// The time limit for a client to send its body.
@@ -54,44 +55,44 @@ const BODY_MAX: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(25);
 const RETRIES_MAX: Duration = Duration::from_secs(5);
 
-/// An attempt to have a request answered.
+/// One attempt to relay a request to the leader.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Attempt {
+pub(super) struct RelayAttempt {
     /// A random number that all attempts of a request share.
     pub(super) key: u64,
     /// How far the sender had applied the log before the first attempt.
     pub(super) since: Index,
-    /// The only term in which this attempt may run.
-    pub(super) opening: Index,
-    /// The term of the last attempt that may have run.
+    /// The fencing index of the only term in which this attempt may run.
+    pub(super) fencing_index: Index,
+    /// The fencing index of the last earlier attempt that may have run.
     pub(super) lost: Option<Index>,
 }
 
-impl Attempt {
-    pub(super) fn of(headers: &HeaderMap) -> Option<Attempt> {
+impl RelayAttempt {
+    pub(super) fn of(headers: &HeaderMap) -> Option<RelayAttempt> {
         serde_json::from_slice(headers.get(ATTEMPT)?.as_bytes()).ok()
     }
 }
 
-/// Notes in a request that another node has passed on who has sent it.
+/// Adds the original client's address to a request that another node has relayed.
 pub(super) fn learn_client(request: &mut Request<Incoming>) {
     let told = request.headers().get(CLIENT);
-    let client = told.and_then(|text| serde_json::from_slice::<Client>(text.as_bytes()).ok());
+    let client = told.and_then(|text| serde_json::from_slice::<ClientInfo>(text.as_bytes()).ok());
     request.extensions_mut().insert(client.unwrap_or_default());
 }
 
 /// Why an attempt has no answer.
-enum Failed {
-    /// It has not run. The leader may have told its opening.
+enum AttemptFailure {
+    /// The attempt has not run. Has the leader's fencing index, if it has sent one.
     Refused(Index),
     Lost,
 }
 
 /// The answer to an attempt that is not for the term of this node.
-pub(super) fn refusal(opening: Option<Index>) -> Response {
+pub(super) fn refusal(fencing_index: Option<Index>) -> Response {
     (
         StatusCode::MISDIRECTED_REQUEST,
-        [(OPENING, opening.unwrap_or_default().0)],
+        [(FENCING_INDEX, fencing_index.unwrap_or_default().0)],
     )
         .into_response()
 }
@@ -107,18 +108,18 @@ pub(super) async fn pass_on(
     remove_connection_headers(&mut parts.headers);
     // The client may have sent this header itself.
     parts.headers.remove(CLIENT);
-    let client = serde_json::to_string(&parts.extensions.get::<Client>());
+    let client = serde_json::to_string(&parts.extensions.get::<ClientInfo>());
     if let Some(client) = client.ok().and_then(|text| text.parse().ok()) {
         parts.headers.insert(CLIENT, client);
     }
     let (body, _share) = match tokio::time::timeout(BODY_MAX, receive(body, room)).await {
-        Ok(Some(Received::Kept(body, share))) => (body, share),
-        Ok(Some(Received::TooLong(body))) => {
+        Ok(Some(RelayedBody::Buffered(body, share))) => (body, share),
+        Ok(Some(RelayedBody::TooLong(body))) => {
             let request = Request::from_parts(parts, body);
             let sent = send(serving, serving.known_leader().await?, request).await;
             return sent.map_err(|failed| match failed {
-                Failed::Lost => lost(),
-                Failed::Refused(_) => unreachable(),
+                AttemptFailure::Lost => lost(),
+                AttemptFailure::Refused(_) => unreachable(),
             });
         }
         Ok(None) | Err(_) => {
@@ -127,10 +128,10 @@ pub(super) async fn pass_on(
         }
     };
     let since = serving.parts().log.state().applied;
-    let mut attempt = Attempt {
+    let mut attempt = RelayAttempt {
         key: rand::random(),
         since,
-        opening: Index(0),
+        fencing_index: Index(0),
         lost: None,
     };
     let answer = send_until_answered(serving, &parts, &body, &mut attempt).await;
@@ -149,15 +150,15 @@ pub(super) async fn pass_on(
 }
 
 /// The body of a request.
-enum Received<'a> {
-    /// All of it, with its share of the room.
-    Kept(Bytes, SemaphorePermit<'a>),
-    /// It is passed on as it arrives.
+enum RelayedBody<'a> {
+    /// The whole body, with the permit for its memory.
+    Buffered(Bytes, SemaphorePermit<'a>),
+    /// A body that is too long to keep, which is forwarded as it arrives.
     TooLong(peer::Body),
 }
 
-/// Receives a body as far as there is room for it. `None` if it breaks off.
-async fn receive(mut body: Incoming, room: &Semaphore) -> Option<Received<'_>> {
+/// Receives a body, and buffers it if there is enough memory. `None` if the connection fails.
+async fn receive(mut body: Incoming, room: &Semaphore) -> Option<RelayedBody<'_>> {
     let mut bytes = BytesMut::new();
     let mut share = room.try_acquire_many(0).ok()?;
     while let Some(frame) = body.frame().await {
@@ -168,24 +169,26 @@ async fn receive(mut body: Incoming, room: &Semaphore) -> Option<Received<'_>> {
             _ => {
                 let begun = stream::iter([Ok(Frame::data(bytes.freeze()))]);
                 let all = StreamBody::new(begun.chain(BodyStream::new(body)));
-                return Some(Received::TooLong(peer::Body::new(all.map_err(Into::into))));
+                return Some(RelayedBody::TooLong(peer::Body::new(
+                    all.map_err(Into::into),
+                )));
             }
         }
     }
-    Some(Received::Kept(bytes.freeze(), share))
+    Some(RelayedBody::Buffered(bytes.freeze(), share))
 }
 
 async fn send_until_answered(
     serving: &Serving,
     parts: &Parts,
     body: &[u8],
-    attempt: &mut Attempt,
+    attempt: &mut RelayAttempt,
 ) -> Result<Response> {
     let log = &serving.parts().log;
     let runtime = &serving.parts().runtime;
     let path: Vec<&str> = parts.uri.path().split('/').collect();
     let only_reads = parts.method == Method::GET;
-    let has_receipt = matches!(
+    let is_recorded = matches!(
         path[..],
         ["", "cluster", _, "create"]
             | ["", "cluster", _, "table", _]
@@ -195,11 +198,13 @@ async fn send_until_answered(
     let mut deadline = None;
     while deadline.is_none_or(|it| runtime.now() < it) {
         let leader = serving.known_leader().await?;
-        let opening = log.state().opening;
-        attempt.opening = attempt.opening.max(opening.map_or(Index(0), |it| it.index));
-        // Only a later opening keeps a lost attempt out of the log.
+        let fencing_entry = log.state().fencing_entry;
+        attempt.fencing_index = attempt
+            .fencing_index
+            .max(fencing_entry.map_or(Index(0), |it| it.index));
+        // Only a later fencing entry keeps a lost attempt out of the log.
         let is_settled =
-            |lost| opening.is_some_and(|newest| newest.index > lost && newest.node == leader);
+            |lost| fencing_entry.is_some_and(|newest| newest.index > lost && newest.node == leader);
         if attempt.lost.is_none_or(is_settled) {
             let mut request = Request::from_parts(parts.clone(), peer::body(body.to_vec()));
             let text = serde_json::to_string(attempt)
@@ -211,10 +216,14 @@ async fn send_until_answered(
             );
             match send(serving, leader, request).await {
                 Ok(answer) => return Ok(answer),
-                Err(Failed::Refused(told)) => attempt.opening = attempt.opening.max(told),
-                Err(Failed::Lost) if only_reads => {}
-                Err(Failed::Lost) if has_receipt => attempt.lost = Some(attempt.opening),
-                Err(Failed::Lost) => return Err(lost()),
+                Err(AttemptFailure::Refused(told)) => {
+                    attempt.fencing_index = attempt.fencing_index.max(told)
+                }
+                Err(AttemptFailure::Lost) if only_reads => {}
+                Err(AttemptFailure::Lost) if is_recorded => {
+                    attempt.lost = Some(attempt.fencing_index)
+                }
+                Err(AttemptFailure::Lost) => return Err(lost()),
             }
         }
         deadline.get_or_insert(runtime.now() + RETRIES_MAX);
@@ -227,33 +236,35 @@ async fn send(
     serving: &Serving,
     leader: NodeId,
     request: Request<peer::Body>,
-) -> Result<Response, Failed> {
+) -> Result<Response, AttemptFailure> {
     let peers = serving
         .parts()
         .peers
         .as_ref()
-        .ok_or(Failed::Refused(Index(0)))?;
+        .ok_or(AttemptFailure::Refused(Index(0)))?;
     let answered = tokio::select! {
         biased;
         answered = peers.forward(leader, request) => answered,
-        () = serving.replaced(leader) => return Err(Failed::Lost),
+        () = serving.replaced(leader) => return Err(AttemptFailure::Lost),
     };
     match answered {
         Ok(answer) if answer.status() == StatusCode::MISDIRECTED_REQUEST => {
             let told = answer
                 .headers()
-                .get(OPENING)
+                .get(FENCING_INDEX)
                 .and_then(|it| u64::from_str(it.to_str().ok()?).ok());
-            Err(told.map_or(Failed::Lost, |it| Failed::Refused(Index(it))))
+            Err(told.map_or(AttemptFailure::Lost, |it| {
+                AttemptFailure::Refused(Index(it))
+            }))
         }
         Ok(mut answer) => {
             remove_connection_headers(answer.headers_mut());
             Ok(answer.map(Body::new))
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotConnected => {
-            Err(Failed::Refused(Index(0)))
+            Err(AttemptFailure::Refused(Index(0)))
         }
-        Err(_) => Err(Failed::Lost),
+        Err(_) => Err(AttemptFailure::Lost),
     }
 }
 

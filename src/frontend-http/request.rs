@@ -9,59 +9,60 @@ use axum::http::{HeaderMap, StatusCode};
 use pyql_auth::header::Credentials;
 use pyql_auth::ticket::Ticket;
 use pyql_auth::token::{Purpose, TokenError};
-use pyql_auth::{rights, token};
+use pyql_auth::{account, token};
 use pyql_catalog::schema::Table;
 use pyql_catalog::{Catalog, Cluster, SYSTEM_CLUSTER, User};
 use pyql_planner::pyql;
-use pyql_session::Client;
+use pyql_session::ClientInfo;
 use pyql_types::id::{ClusterId, UserId};
-use pyql_types::receipt::Relayed;
+use pyql_types::idempotency::Relayed;
 use serde_json::json;
 use uuid::Uuid;
 
 use super::credentials::{credentials, wrong_password};
 use super::error::Failure;
 use super::quorum::quorum_json;
-use super::relay::Attempt;
+use super::relay::RelayAttempt;
 use super::{Http, audit, now};
 
-/// The headers in which a client may name a write, so that a repetition is applied once.
+/// The headers in which a client may send an idempotency key, so that a repeated write is applied
+/// once.
 const REQUEST_ID: [&str; 2] = ["idempotency-key", "pyql-request-id"];
 
 /// The header with the ticket of a session of the console.
 const TICKET: &str = "pyql-ticket";
 
 /// Authentication level `cluster`: any user, on a node that is in quorum.
-pub(super) struct Caller {
+pub(super) struct RestCaller {
     /// The user. If a service account has authenticated, this is the user that
     /// it represents.
     pub(super) user: Arc<User>,
     /// The id in the credentials.
     pub(super) id: UserId,
     pub(super) request_id: Option<String>,
-    /// `None` unless another node has passed the request on.
-    pub(super) attempt: Option<Attempt>,
-    pub(super) client: Client,
+    /// The relay attempt; `None` unless another node has passed the request on.
+    pub(super) attempt: Option<RelayAttempt>,
+    pub(super) client: ClientInfo,
 }
 
 /// Authentication level `pyql`: administrators, on a node that is in quorum.
 pub(super) struct Admin;
 
 /// Like level `cluster`, but also accepts join tokens.
-pub(super) struct Joiner(pub(super) Caller);
+pub(super) struct Joiner(pub(super) RestCaller);
 
 /// Authentication level `local`: requires this process's own service token.
-pub(super) struct Local;
+pub(super) struct LocalService;
 
 /// Like level `pyql`, but does not require a quorum.
-pub(super) struct Operator;
+pub(super) struct AdminWithoutQuorum;
 
 /// Any user that this node knows, even if it is not in quorum.
-pub(super) struct Observer(pub(super) Arc<User>);
+pub(super) struct KnownUser(pub(super) Arc<User>);
 
 /// A request that creates a user or a data cluster, and that another node may send again.
 pub(super) enum Creation {
-    /// An earlier leader has done it.
+    /// An earlier leader has already created the object.
     Done,
     Due(Option<Relayed>),
 }
@@ -73,10 +74,13 @@ pub(super) enum NamedCluster {
     Data(Arc<Cluster>),
 }
 
-impl FromRequestParts<Arc<Http>> for Caller {
+impl FromRequestParts<Arc<Http>> for RestCaller {
     type Rejection = Failure;
 
-    async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Caller, Failure> {
+    async fn from_request_parts(
+        parts: &mut Parts,
+        http: &Arc<Http>,
+    ) -> Result<RestCaller, Failure> {
         let mut quorum = http.recent_quorum().await;
         // The users and all else in the catalog may be outdated on a deposed leader.
         if quorum.in_quorum && http.dispatch.group.confirm_lead().await.is_err() {
@@ -100,33 +104,36 @@ impl FromRequestParts<Arc<Http>> for Admin {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Admin, Failure> {
-        let caller = Caller::from_request_parts(parts, http).await?;
-        if !rights::is_admin(&caller.user) {
+        let caller = RestCaller::from_request_parts(parts, http).await?;
+        if !account::is_admin(&caller.user) {
             return Err(Failure::unauthorized());
         }
         Ok(Admin)
     }
 }
 
-impl FromRequestParts<Arc<Http>> for Operator {
+impl FromRequestParts<Arc<Http>> for AdminWithoutQuorum {
     type Rejection = Failure;
 
-    async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Operator, Failure> {
+    async fn from_request_parts(
+        parts: &mut Parts,
+        http: &Arc<Http>,
+    ) -> Result<AdminWithoutQuorum, Failure> {
         let (caller, purpose) = authenticate(http, parts).await?;
         refuse_join(purpose)?;
-        if !rights::is_admin(&caller.user) {
+        if !account::is_admin(&caller.user) {
             return Err(Failure::unauthorized());
         }
-        Ok(Operator)
+        Ok(AdminWithoutQuorum)
     }
 }
 
-impl FromRequestParts<Arc<Http>> for Observer {
+impl FromRequestParts<Arc<Http>> for KnownUser {
     type Rejection = Failure;
 
-    async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Observer, Failure> {
+    async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<KnownUser, Failure> {
         let (caller, purpose) = authenticate(http, parts).await?;
-        refuse_join(purpose).map(|()| Observer(caller.user))
+        refuse_join(purpose).map(|()| KnownUser(caller.user))
     }
 }
 
@@ -149,15 +156,18 @@ impl FromRequestParts<Arc<Http>> for Joiner {
     }
 }
 
-impl FromRequestParts<Arc<Http>> for Local {
+impl FromRequestParts<Arc<Http>> for LocalService {
     type Rejection = Failure;
 
-    async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Local, Failure> {
+    async fn from_request_parts(
+        parts: &mut Parts,
+        http: &Arc<Http>,
+    ) -> Result<LocalService, Failure> {
         if let Ok(Credentials::Token(text)) = credentials(&parts.headers)
             && let Ok(checked) = token::check(&http.local_key, &text, now())
             && checked.purpose == Purpose::Use
         {
-            return Ok(Local);
+            return Ok(LocalService);
         }
         authenticate(http, parts).await?;
         Err(Failure::unauthorized())
@@ -168,12 +178,12 @@ impl FromRequestParts<Arc<Http>> for Creation {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Creation, Failure> {
-        let Some(attempt) = Attempt::of(&parts.headers) else {
+        let Some(attempt) = RelayAttempt::of(&parts.headers) else {
             return Ok(Creation::Due(None));
         };
         if attempt.lost.is_some() {
             let log = &http.dispatch.group.log;
-            let found = log.session_receipt(attempt.key, attempt.since);
+            let found = log.record_of_session(attempt.key, attempt.since);
             if found.map_err(|error| Failure::read(&error))?.is_some() {
                 return Ok(Creation::Done);
             }
@@ -209,7 +219,7 @@ fn refuse_join(purpose: Purpose) -> Result<(), Failure> {
     }
 }
 
-async fn authenticate(http: &Http, parts: &Parts) -> Result<(Caller, Purpose), Failure> {
+async fn authenticate(http: &Http, parts: &Parts) -> Result<(RestCaller, Purpose), Failure> {
     let headers = &parts.headers;
     let itself = |user: Arc<User>| (user.clone(), user.id, Purpose::Use);
     // The console accepts only its sessions, and other routes do not accept them.
@@ -233,11 +243,11 @@ async fn authenticate(http: &Http, parts: &Parts) -> Result<(Caller, Purpose), F
         .find_map(|name| headers.get(*name))
         .map(|it| it.as_bytes().escape_ascii().to_string());
     Ok((
-        Caller {
+        RestCaller {
             user,
             id,
             request_id,
-            attempt: Attempt::of(headers),
+            attempt: RelayAttempt::of(headers),
             client: parts.extensions.get().copied().unwrap_or_default(),
         },
         purpose,
@@ -311,12 +321,12 @@ pub(super) fn token_key(catalog: &Catalog, user: &User) -> Option<[u8; token::KE
     Some(token::key_of(&key.0, user.verifier.as_ref()?))
 }
 
-impl Caller {
+impl RestCaller {
     /// Finds a data cluster by the name under which the user sees it. The error
     /// does not reveal whether a data cluster of another user exists.
     pub(super) fn home(&self, http: &Http, name: &str) -> Result<NamedCluster, Failure> {
         let catalog = http.dispatch.catalog();
-        if name == SYSTEM_CLUSTER && rights::is_admin(&self.user) {
+        if name == SYSTEM_CLUSTER && account::is_admin(&self.user) {
             return Ok(NamedCluster::System);
         }
         match catalog.clusters_named(name, &self.user).as_slice() {

@@ -14,15 +14,15 @@ use axum::routing::get;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::Cluster;
 use pyql_planner::pyql;
-use pyql_planner::pyql::{Change, Json, Wanted};
+use pyql_planner::pyql::{Json, RowSelection, WriteKind};
 use pyql_session::Reply;
 use serde_json::json;
 
 use super::body::{Body, with_io};
 use super::encode::RowEncoder;
 use super::error::{Failure, ok};
-use super::request::{Caller, NamedCluster, find_table};
-use super::write::{Running, Write, start};
+use super::request::{NamedCluster, RestCaller, find_table};
+use super::write::{RunningStatement, TableWrite, start};
 use super::{Http, clusters, stream, system, views};
 
 pub(super) fn routes() -> Router<Arc<Http>> {
@@ -42,52 +42,52 @@ type NamesAndWord = Path<(String, String, String)>;
 
 async fn get_table(
     State(http): State<Arc<Http>>,
-    caller: Caller,
+    caller: RestCaller,
     Path((cluster, table)): Names,
 ) -> Result<Response, Failure> {
-    read(&http, &caller, &cluster, &table, Wanted::All).await
+    read(&http, &caller, &cluster, &table, RowSelection::All).await
 }
 
 async fn post_table(
     State(http): State<Arc<Http>>,
-    caller: Caller,
+    caller: RestCaller,
     Path((cluster, table)): Names,
     body: Body,
 ) -> Result<Response, Failure> {
     if table == "create" {
         return clusters::create_table(&http, &caller, &cluster, &body).await;
     }
-    let insert = (Change::Insert, Route::Table);
+    let insert = (WriteKind::Insert, Route::Table);
     write(&http, &caller, &cluster, &table, insert, &body).await
 }
 
 async fn put_table(
     State(http): State<Arc<Http>>,
-    caller: Caller,
+    caller: RestCaller,
     Path((cluster, table)): Names,
     body: Body,
 ) -> Result<Response, Failure> {
-    let insert = (Change::Insert, Route::Table);
+    let insert = (WriteKind::Insert, Route::Table);
     write(&http, &caller, &cluster, &table, insert, &body).await
 }
 
 async fn get_word(
     State(http): State<Arc<Http>>,
-    caller: Caller,
+    caller: RestCaller,
     Path((cluster, table, word)): NamesAndWord,
 ) -> Result<Response, Failure> {
     match word.as_str() {
-        "select" => read(&http, &caller, &cluster, &table, Wanted::All).await,
+        "select" => read(&http, &caller, &cluster, &table, RowSelection::All).await,
         "config" => config(&http, &caller, &cluster, &table),
         "path" => system::paths(&http, &caller, &cluster, &table),
         "endpoints" => system::endpoints(&http, &caller, &cluster, &table),
-        key => read(&http, &caller, &cluster, &table, Wanted::Key(key)).await,
+        key => read(&http, &caller, &cluster, &table, RowSelection::Key(key)).await,
     }
 }
 
 async fn post_word(
     State(http): State<Arc<Http>>,
-    caller: Caller,
+    caller: RestCaller,
     Path((cluster, table, word)): NamesAndWord,
     body: Body,
 ) -> Result<Response, Failure> {
@@ -96,10 +96,17 @@ async fn post_word(
             let wanted = body.json().map_err(|_| {
                 Failure::error(StatusCode::BAD_REQUEST, "error in cluster table select")
             })?;
-            return read(&http, &caller, &cluster, &table, Wanted::Some(&wanted)).await;
+            return read(
+                &http,
+                &caller,
+                &cluster,
+                &table,
+                RowSelection::Some(&wanted),
+            )
+            .await;
         }
         "sync" | "recovery" => return Err(system::automatic(&caller)),
-        word => Change::named(word).unwrap_or(Change::UpdateKey(word)),
+        word => WriteKind::named(word).unwrap_or(WriteKind::UpdateKey(word)),
     };
     let change = (change, Route::Word);
     write(&http, &caller, &cluster, &table, change, &body).await
@@ -107,10 +114,10 @@ async fn post_word(
 
 async fn delete_word(
     State(http): State<Arc<Http>>,
-    caller: Caller,
+    caller: RestCaller,
     Path((cluster, table, word)): NamesAndWord,
 ) -> Result<Response, Failure> {
-    let change = (Change::DeleteKey(&word), Route::Word);
+    let change = (WriteKind::DeleteKey(&word), Route::Word);
     let body = Body(Vec::new());
     write(&http, &caller, &cluster, &table, change, &body).await
 }
@@ -126,10 +133,10 @@ enum Route {
 
 async fn read(
     http: &Arc<Http>,
-    caller: &Caller,
+    caller: &RestCaller,
     name: &str,
     table: &str,
-    wanted: Wanted<'_>,
+    wanted: RowSelection<'_>,
 ) -> Result<Response, Failure> {
     let cluster = match caller.home(http, name)? {
         NamedCluster::System => return Box::pin(views::read(http, table, &wanted)).await,
@@ -151,10 +158,10 @@ async fn read(
 
 async fn write(
     http: &Arc<Http>,
-    caller: &Caller,
+    caller: &RestCaller,
     name: &str,
     table: &str,
-    (change, route): (Change<'_>, Route),
+    (change, route): (WriteKind<'_>, Route),
     body: &Body,
 ) -> Result<Response, Failure> {
     let cluster = match caller.home(http, name)? {
@@ -163,13 +170,13 @@ async fn write(
     };
     let definition = find_table(&cluster, name, table)?;
     let input = match change {
-        Change::DeleteKey(_) => Json::Null,
+        WriteKind::DeleteKey(_) => Json::Null,
         _ => body
             .json()
             .map_err(|error| bad_input(change, route, &cluster, table, &error))?,
     };
     let statement = with_io(|io| change.statement(definition, &input, io));
-    let write = Write {
+    let write = TableWrite {
         http,
         caller,
         name,
@@ -181,9 +188,9 @@ async fn write(
 }
 
 /// Handles `GET …/config`.
-fn config(http: &Http, caller: &Caller, name: &str, table: &str) -> Result<Response, Failure> {
+fn config(http: &Http, caller: &RestCaller, name: &str, table: &str) -> Result<Response, Failure> {
     let description = match caller.home(http, name)? {
-        NamedCluster::System => views::describe(&views::View::named(table)?.table()),
+        NamedCluster::System => views::describe(&views::RestSystemTable::named(table)?.table()),
         NamedCluster::Data(cluster) => {
             let definition = find_table(&cluster, name, table)?;
             pyql::describe(&cluster.schema, definition)
@@ -194,7 +201,7 @@ fn config(http: &Http, caller: &Caller, name: &str, table: &str) -> Result<Respo
 
 /// Returns the route's error for a body that is not valid JSON.
 fn bad_input(
-    change: Change<'_>,
+    change: WriteKind<'_>,
     route: Route,
     cluster: &Cluster,
     table: &str,
@@ -206,13 +213,13 @@ fn bad_input(
             status,
             format!("missing input for {} {table} insert", cluster.id),
         ),
-        (Change::UpdateKey(_), _) => Failure::error(status, "expected json input for request"),
+        (WriteKind::UpdateKey(_), _) => Failure::error(status, "expected json input for request"),
         _ => Failure::error(status, format!("expected json input for request: {why}")),
     }
 }
 
 /// Sends the result of a select, and then ends its session.
-async fn send_rows(running: Running, keys: &[String]) -> Result<Response> {
+async fn send_rows(running: RunningStatement, keys: &[String]) -> Result<Response> {
     let types = running.plan.columns.iter().map(|column| column.ty.clone());
     let encoder = RowEncoder::new(keys.iter().map(String::as_str), types);
     let rows = match running.reply {

@@ -19,10 +19,10 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use pyql_base::tls::ListenerTls;
 use pyql_frontend as frontend;
-use pyql_frontend::Limits;
-use pyql_frontend::waiting::Place;
+use pyql_frontend::AcceptLimits;
+use pyql_frontend::waiting::ConnectionSlot;
 use pyql_peer::keys::expects_key;
-use pyql_session::Client;
+use pyql_session::ClientInfo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -32,13 +32,13 @@ use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::occupied::Occupied;
+use super::occupied::GuardedBody;
 use super::stall::Stalling;
 use super::{audit, error, request_id, unread};
 
 /// The number of connections beyond the maximum number of concurrent requests.
 /// They allow new connections, especially those of monitoring probes; see
-/// [`Occupied`].
+/// [`GuardedBody`].
 const SPARE_CONNECTIONS: usize = 32;
 /// The time limit for receiving the head of a request, and for idle
 /// connections.
@@ -51,7 +51,7 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(10);
 /// The first byte of a TLS handshake. No HTTP request begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// The extension of requests whose connection [`Answer::key_acceptor`] has accepted.
+/// The extension of requests whose connection [`RequestHandler::key_acceptor`] has accepted.
 #[derive(Clone)]
 pub struct OverTls(TlsAcceptor);
 
@@ -62,8 +62,8 @@ impl OverTls {
     }
 }
 
-/// What answers the requests that a server receives.
-pub trait Answer: Send + Sync + 'static {
+/// Answers the requests that an HTTP server receives.
+pub trait RequestHandler: Send + Sync + 'static {
     fn answer(&self, request: hyper::Request<Incoming>) -> impl Future<Output = Response> + Send;
 
     /// Whether monitoring systems use this path. Such requests take almost no
@@ -76,32 +76,32 @@ pub trait Answer: Send + Sync + 'static {
         self.is_probe(path)
     }
 
-    /// Accepts the TLS of a pyql process that knows this one by its key. With `None` the
-    /// connection is closed.
+    /// Returns the acceptor for TLS connections from pyql processes that identify this one by its
+    /// key. With `None` such connections are closed.
     fn key_acceptor(&self) -> Option<TlsAcceptor>;
 }
 
 /// Serves clients until `shutdown`. Running requests may then finish.
-pub async fn serve<A: Answer>(
+pub async fn serve<A: RequestHandler>(
     listener: TcpListener,
     answering: Arc<A>,
     tls: Arc<ListenerTls>,
     connections: usize,
     shutdown: CancellationToken,
 ) {
-    let limits = Limits {
+    let limits = AcceptLimits {
         connections,
         drain: DRAIN_LIMIT,
     };
     let requests = Arc::new(Semaphore::new(
         connections.saturating_sub(SPARE_CONNECTIONS),
     ));
-    frontend::serve(listener, limits, shutdown.clone(), |stream, peer, place| {
+    frontend::serve(listener, limits, shutdown.clone(), |stream, peer, slot| {
         let server = Server {
             answering: answering.clone(),
             tls: tls.clone(),
             requests: requests.clone(),
-            place,
+            slot,
         };
         server.connection(stream, peer, shutdown.clone())
     })
@@ -114,10 +114,10 @@ struct Server<A> {
     tls: Arc<ListenerTls>,
     /// Has one permit for each concurrent request.
     requests: Arc<Semaphore>,
-    place: Arc<Place>,
+    slot: Arc<ConnectionSlot>,
 }
 
-impl<A: Answer> Server<A> {
+impl<A: RequestHandler> Server<A> {
     /// Serves one connection.
     async fn connection(self, stream: TcpStream, peer: SocketAddr, shutdown: CancellationToken) {
         let server = stream.local_addr().ok();
@@ -135,18 +135,18 @@ impl<A: Answer> Server<A> {
         let opened = tokio::select! {
             biased;
             opened = tokio::time::timeout(HEADER_LIMIT, opening) => opened,
-            () = self.place.dropped() => return,
+            () = self.slot.dropped() => return,
             () = shutdown.cancelled() => return,
         };
         let Ok(Some((stream, tls))) = opened else {
             return;
         };
-        let client = Client {
+        let client = ClientInfo {
             address: Some(peer),
             server,
             is_encrypted: matches!(stream, Either::Right(_)),
         };
-        let place = self.place.clone();
+        let slot = self.slot.clone();
         let service = service_fn(move |mut request: hyper::Request<Incoming>| {
             if let Some(tls) = &tls {
                 request.extensions_mut().insert(tls.clone());
@@ -158,7 +158,7 @@ impl<A: Answer> Server<A> {
             .timer(TokioTimer::new())
             .header_read_timeout(HEADER_LIMIT)
             .serve_connection(TokioIo::new(Stalling::new(stream, STALL_LIMIT)), service);
-        until_shutdown(connection, (peer, &place), &shutdown).await;
+        until_shutdown(connection, (peer, &slot), &shutdown).await;
     }
 
     /// Performs the handshake: with the key for a process that expects it, and otherwise with the
@@ -183,11 +183,11 @@ impl<A: Answer> Server<A> {
     fn answer(
         &self,
         request: hyper::Request<Incoming>,
-        client: Client,
+        client: ClientInfo,
     ) -> impl Future<Output = Result<Response, Infallible>> + use<A> {
         let lacks_tls = self.tls.is_required() && !client.is_encrypted;
         let permit = self.requests.clone().try_acquire_owned();
-        let busy = permit.map(|permit| (permit, self.place.busy()));
+        let busy = permit.map(|permit| (permit, self.slot.busy()));
         let answering = self.answering.clone();
         async move {
             if lacks_tls && !answering.is_open(request.uri().path()) {
@@ -201,16 +201,16 @@ impl<A: Answer> Server<A> {
                 });
             };
             let response = answering.answer(request).await;
-            Ok(response.map(|body| Body::new(Occupied::new(body, busy))))
+            Ok(response.map(|body| Body::new(GuardedBody::new(body, busy))))
         }
     }
 }
 
-/// Serves one connection until it ends, its place is given to another one, or
-/// `shutdown`. A running request may then finish.
+/// Serves one connection until it ends, its slot is given to another one, or `shutdown`. A running
+/// request may then finish.
 pub async fn until_shutdown<I, S>(
     connection: http1::Connection<TokioIo<I>, S>,
-    (peer, place): (SocketAddr, &Place),
+    (peer, slot): (SocketAddr, &ConnectionSlot),
     shutdown: &CancellationToken,
 ) where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -219,7 +219,7 @@ pub async fn until_shutdown<I, S>(
     let mut connection = std::pin::pin!(connection.with_upgrades());
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        () = place.dropped() => return,
+        () = slot.dropped() => return,
         () = shutdown.cancelled() => {
             connection.as_mut().graceful_shutdown();
             connection.await

@@ -56,8 +56,8 @@ impl Http {
 
     /// Returns the state of the quorum, which is at most [`QUORUM_AGE`] old.
     pub(crate) async fn recent_quorum(&self) -> Quorum {
-        let kept = self.quorum.lock().clone();
-        match kept {
+        let cached = self.quorum.lock().clone();
+        match cached {
             Some((at, quorum)) if quorum.in_quorum && at.elapsed() < QUORUM_AGE => quorum,
             _ => self.check_quorum().await,
         }

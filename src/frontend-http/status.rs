@@ -18,8 +18,8 @@ use serde_json::json;
 use super::Http;
 use super::encode::RowEncoder;
 use super::error::{Failure, ok};
-use super::request::{Caller, Observer};
-use super::write::{Running, start};
+use super::request::{KnownUser, RestCaller};
+use super::write::{RunningStatement, start};
 
 /// The relations of schema `pyql` that are returned.
 const SHOWN: [(&str, &str); 6] = [
@@ -41,7 +41,7 @@ pub(super) fn routes() -> Router<Arc<Http>> {
 /// Fails on a node that was removed, which no longer hears of the group.
 pub(super) async fn own_status(
     State(http): State<Arc<Http>>,
-    Observer(user): Observer,
+    KnownUser(user): KnownUser,
 ) -> Response {
     if http.dispatch.group.log.removed().is_cancelled() {
         let message = format!("node {} was removed from its group", http.dispatch.node());
@@ -112,7 +112,7 @@ pub(super) async fn own_status(
 /// Returns the rows of each relation as the user sees them in the database `pyql`.
 pub(super) async fn status(
     State(http): State<Arc<Http>>,
-    caller: Caller,
+    caller: RestCaller,
 ) -> Result<Response, Failure> {
     let mut text = String::new();
     for (relation, order) in SHOWN {
@@ -128,7 +128,7 @@ pub(super) async fn status(
     Ok(([(CONTENT_TYPE, "application/json")], text).into_response())
 }
 
-async fn append_rows(running: Running, text: &mut String) -> Result<()> {
+async fn append_rows(running: RunningStatement, text: &mut String) -> Result<()> {
     let columns = &running.plan.columns;
     let names = columns.iter().map(|column| column.name.as_str());
     let encoder = RowEncoder::new(names, columns.iter().map(|column| column.ty.clone()));

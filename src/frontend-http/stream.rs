@@ -34,7 +34,7 @@ pub async fn data(
             let batch = batches.recv().await.transpose()?;
             let ended = batch.is_none();
             append(&encoder, &batch.unwrap_or_default(), &mut first, &mut body);
-            let state = Flow {
+            let state = RowStreamBody {
                 batches,
                 encoder,
                 end: Some(Box::pin(end)),
@@ -42,14 +42,14 @@ pub async fn data(
                 head: Some(body),
                 ended,
             };
-            Body::from_stream(stream::try_unfold(state, Flow::next))
+            Body::from_stream(stream::try_unfold(state, RowStreamBody::next))
         }
     };
     Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
 }
 
 /// The remaining rows of a streamed response.
-struct Flow {
+struct RowStreamBody {
     batches: Receiver<Result<Vec<Row>>>,
     encoder: RowEncoder,
     /// Runs after the last row.
@@ -61,8 +61,8 @@ struct Flow {
     ended: bool,
 }
 
-impl Flow {
-    async fn next(mut self) -> Result<Option<(String, Flow)>> {
+impl RowStreamBody {
+    async fn next(mut self) -> Result<Option<(String, RowStreamBody)>> {
         if let Some(head) = self.head.take() {
             return Ok(Some((head, self)));
         }

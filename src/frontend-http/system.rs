@@ -11,7 +11,7 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use futures::future::join_all;
 use http_body_util::BodyExt;
-use pyql_auth::rights;
+use pyql_auth::account;
 use pyql_catalog::{Catalog, Cluster, ReplicaState, SYSTEM_CLUSTER};
 use pyql_manager::Quorum;
 use pyql_peer as peer;
@@ -22,9 +22,9 @@ use serde_json::{Map, Value as Json, json};
 use super::body::Body;
 use super::error::{Failure, ok};
 use super::quorum::quorum_json;
-use super::request::{Admin, Caller, Local, NamedCluster, cluster_of, find_table};
+use super::request::{Admin, LocalService, NamedCluster, RestCaller, cluster_of, find_table};
 use super::unread::NoBody;
-use super::views::View;
+use super::views::RestSystemTable;
 use super::write::acknowledged;
 use super::{Http, checkup, metrics};
 
@@ -106,7 +106,7 @@ fn node_name(http: &Http) -> String {
     node.map_or_else(String::new, |node| node.name.clone())
 }
 
-async fn local_quorum(State(http): State<Arc<Http>>, _: Local, _: NoBody) -> Response {
+async fn local_quorum(State(http): State<Arc<Http>>, _: LocalService, _: NoBody) -> Response {
     ok(&quorum_json(&http.check_quorum().await))
 }
 
@@ -163,7 +163,7 @@ pub(super) async fn quorum_of(http: &Http, node: NodeId) -> Option<Json> {
 /// Handles `GET …/path`: the URL of the table at each endpoint.
 pub(super) fn paths(
     http: &Http,
-    caller: &Caller,
+    caller: &RestCaller,
     cluster: &str,
     table: &str,
 ) -> Result<Response, Failure> {
@@ -180,7 +180,7 @@ pub(super) fn paths(
 /// Handles `GET …/endpoints`: the state of each endpoint, without its token.
 pub(super) fn endpoints(
     http: &Http,
-    caller: &Caller,
+    caller: &RestCaller,
     cluster: &str,
     table: &str,
 ) -> Result<Response, Failure> {
@@ -210,7 +210,7 @@ pub(super) fn endpoints(
 }
 
 /// An endpoint of a table.
-struct Entry {
+struct TableEndpoint {
     endpoint: String,
     path: String,
     database: String,
@@ -222,16 +222,16 @@ type Sides = (Map<String, Json>, Map<String, Json>, String);
 
 fn both_sides(
     http: &Http,
-    caller: &Caller,
+    caller: &RestCaller,
     cluster: &str,
     table: &str,
-    show: impl Fn(&Entry) -> Json,
+    show: impl Fn(&TableEndpoint) -> Json,
 ) -> Result<Sides, Failure> {
     require_admin(caller)?;
     let catalog = http.dispatch.catalog();
     let (entries, name) = match cluster_of(&catalog, cluster)? {
         NamedCluster::System => {
-            View::named(table)?;
+            RestSystemTable::named(table)?;
             (node_entries(&catalog), SYSTEM_CLUSTER.to_owned())
         }
         NamedCluster::Data(cluster) => {
@@ -252,8 +252,8 @@ fn both_sides(
     Ok((in_sync, out_of_sync, name))
 }
 
-fn node_entries(catalog: &Catalog) -> Vec<Entry> {
-    let nodes = catalog.nodes.values().map(|node| Entry {
+fn node_entries(catalog: &Catalog) -> Vec<TableEndpoint> {
+    let nodes = catalog.nodes.values().map(|node| TableEndpoint {
         endpoint: node.name.clone(),
         path: node.address.clone(),
         database: "cluster".to_owned(),
@@ -263,8 +263,8 @@ fn node_entries(catalog: &Catalog) -> Vec<Entry> {
     nodes.collect()
 }
 
-fn replica_entries(catalog: &Catalog, cluster: &Cluster) -> Vec<Entry> {
-    let replicas = cluster.replicas.values().map(|replica| Entry {
+fn replica_entries(catalog: &Catalog, cluster: &Cluster) -> Vec<TableEndpoint> {
+    let replicas = cluster.replicas.values().map(|replica| TableEndpoint {
         endpoint: replica.endpoint.to_string(),
         path: catalog.address_of(replica).to_owned(),
         database: cluster.name.clone(),
@@ -282,12 +282,12 @@ pub(super) fn state_name(state: ReplicaState) -> &'static str {
         ReplicaState::CatchingUp
         | ReplicaState::InSync
         | ReplicaState::OutOfSync
-        | ReplicaState::Barred => "loaded",
+        | ReplicaState::Quarantined => "loaded",
     }
 }
 
-fn require_admin(caller: &Caller) -> Result<(), Failure> {
-    if rights::is_admin(&caller.user) {
+fn require_admin(caller: &RestCaller) -> Result<(), Failure> {
+    if account::is_admin(&caller.user) {
         Ok(())
     } else {
         Err(Failure::unauthorized())
@@ -295,7 +295,7 @@ fn require_admin(caller: &Caller) -> Result<(), Failure> {
 }
 
 /// Handles `POST …/sync` and `POST …/recovery`.
-pub(super) fn automatic(caller: &Caller) -> Failure {
+pub(super) fn automatic(caller: &RestCaller) -> Failure {
     match require_admin(caller) {
         Ok(()) => Failure::not_built("replicas are repaired without being told"),
         Err(failure) => failure,
@@ -387,10 +387,10 @@ async fn next_job(_: Admin, Path(_): Path<String>, _: NoBody) -> Response {
     ok(&json!({"message": "no jobs to process at this time"}))
 }
 
-async fn internal_jobs(_: Local) -> Response {
+async fn internal_jobs(_: LocalService) -> Response {
     ok(&json!({"jobs": []}))
 }
 
-async fn internal_job(_: Local) -> Response {
+async fn internal_job(_: LocalService) -> Response {
     ok(&json!({"status": 200, "message": "no jobs in queue"}))
 }

@@ -1,4 +1,4 @@
-//! Refuses input that a route would ignore.
+//! Rejects input that a route would otherwise ignore.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use axum::http::{Method, StatusCode};
 
 use super::error::Failure;
 
-/// The maximum length of a body that says nothing, and the time limit for receiving it.
+/// The maximum length of a body without content, and the time limit for receiving it.
 const NOTHING_BYTES_MAX: usize = 64;
 const BODY_LIMIT: Duration = Duration::from_secs(30);
 

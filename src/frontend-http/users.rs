@@ -9,7 +9,7 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use pyql_auth::password::random_verifier;
 use pyql_auth::password::{MAX_PASSWORD_BYTES, MIN_PASSWORD_CHARACTERS};
-use pyql_auth::{rights, token};
+use pyql_auth::{account, token};
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::UserKind;
 use pyql_catalog::joins::{JoinChange, JoinToken};
@@ -21,7 +21,7 @@ use serde_json::json;
 
 use super::body::Body;
 use super::error::{Failure, answer, ok};
-use super::request::{Admin, Caller, Creation, Operator, token_key};
+use super::request::{Admin, AdminWithoutQuorum, Creation, RestCaller, token_key};
 use super::{Http, now};
 
 /// The maximum length of a user name, which is PostgreSQL's limit for names.
@@ -81,7 +81,7 @@ async fn register(
     let email = field("email");
     let password = field("password");
     check_name(name).map_err(&wrong)?;
-    if !rights::is_email(email) {
+    if !account::is_email(email) {
         return Err(wrong("enter a valid email".to_owned()));
     }
     check_length(password).map_err(&wrong)?;
@@ -135,7 +135,10 @@ fn check_length(password: &str) -> Result<(), String> {
     Ok(())
 }
 
-async fn user_token(State(http): State<Arc<Http>>, caller: Caller) -> Result<Response, Failure> {
+async fn user_token(
+    State(http): State<Arc<Http>>,
+    caller: RestCaller,
+) -> Result<Response, Failure> {
     let key = signing_key(&http, &caller)?;
     signed("token", token::user_token(&key, caller.id, now()))
 }
@@ -151,7 +154,7 @@ struct TokenScope {
 /// Lists a new join token in the catalog, and returns its id.
 async fn list_token(
     http: &Http,
-    caller: &Caller,
+    caller: &RestCaller,
     scope: TokenScope,
 ) -> Result<uuid::Uuid, Failure> {
     let seconds = scope.seconds.unwrap_or(token::JOIN_TOKEN_SECONDS);
@@ -188,13 +191,16 @@ async fn list_token(
     Ok(id)
 }
 
-async fn join_token(State(http): State<Arc<Http>>, caller: Caller) -> Result<Response, Failure> {
+async fn join_token(
+    State(http): State<Arc<Http>>,
+    caller: RestCaller,
+) -> Result<Response, Failure> {
     issue_join_token(http, caller, TokenScope::default()).await
 }
 
 async fn limited_join_token(
     State(http): State<Arc<Http>>,
-    caller: Caller,
+    caller: RestCaller,
     body: Body,
 ) -> Result<Response, Failure> {
     let scope = serde_json::from_slice(&body.0);
@@ -206,10 +212,10 @@ async fn limited_join_token(
 /// Returns a join token with the id of the user's service account.
 async fn issue_join_token(
     http: Arc<Http>,
-    caller: Caller,
+    caller: RestCaller,
     scope: TokenScope,
 ) -> Result<Response, Failure> {
-    let service: UserId = rights::service_account(&http.dispatch.catalog(), caller.user.id)
+    let service: UserId = account::service_account(&http.dispatch.catalog(), caller.user.id)
         .ok_or_else(|| {
             Failure::error(StatusCode::BAD_REQUEST, "the user has no service account")
         })?;
@@ -228,7 +234,10 @@ async fn issue_join_token(
 
 /// Returns the token of this process's own service account. It is valid until
 /// the process ends.
-async fn local_token(State(http): State<Arc<Http>>, _: Operator) -> Result<Response, Failure> {
+async fn local_token(
+    State(http): State<Arc<Http>>,
+    _: AdminWithoutQuorum,
+) -> Result<Response, Failure> {
     let id = UserId(uuid::Uuid::nil());
     signed(
         "PYQL_LOCAL_SERVICE_TOKEN",
@@ -236,7 +245,7 @@ async fn local_token(State(http): State<Arc<Http>>, _: Operator) -> Result<Respo
     )
 }
 
-fn signing_key(http: &Http, caller: &Caller) -> Result<[u8; token::KEY_BYTES], Failure> {
+fn signing_key(http: &Http, caller: &RestCaller) -> Result<[u8; token::KEY_BYTES], Failure> {
     let catalog = http.dispatch.catalog();
     let key = token_key(&catalog, &caller.user);
     key.ok_or_else(|| {

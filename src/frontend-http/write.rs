@@ -15,14 +15,14 @@ use serde_json::{Map, Value as Json, json};
 use super::body::Body;
 use super::error::{Failure, ok};
 use super::plans::PlanCache;
-use super::request::Caller;
+use super::request::RestCaller;
 use super::{Http, request_id};
 
 /// The time limit of a statement in milliseconds.
 const STATEMENT_LIMIT_MILLISECONDS: &str = "60000";
 
 /// A running statement with the session of its request.
-pub(super) struct Running {
+pub(super) struct RunningStatement {
     pub(super) session: Session,
     pub(super) plan: Arc<Plan>,
     pub(super) reply: Reply,
@@ -31,10 +31,10 @@ pub(super) struct Running {
 /// Plans and starts a statement on the data cluster with this name.
 pub(super) async fn start(
     http: &Http,
-    caller: &Caller,
+    caller: &RestCaller,
     cluster: &str,
     statement: Translation,
-) -> Result<Running> {
+) -> Result<RunningStatement> {
     let mut startup = vec![
         ("application_name".to_owned(), "rest".to_owned()),
         (
@@ -73,7 +73,7 @@ pub(super) async fn start(
         Ok((plan, reply))
     };
     match running.await {
-        Ok((plan, reply)) => Ok(Running {
+        Ok((plan, reply)) => Ok(RunningStatement {
             session,
             plan,
             reply,
@@ -110,7 +110,7 @@ fn plan(http: &Http, session: &mut Session, statement: &Translation) -> Result<A
 /// Runs a statement that returns no rows.
 pub(super) async fn run(
     http: &Http,
-    caller: &Caller,
+    caller: &RestCaller,
     cluster: &str,
     statement: Translation,
 ) -> Result<()> {
@@ -120,9 +120,9 @@ pub(super) async fn run(
 }
 
 /// A write to a table, with the names from its path.
-pub(super) struct Write<'a> {
+pub(super) struct TableWrite<'a> {
     pub(super) http: &'a Http,
-    pub(super) caller: &'a Caller,
+    pub(super) caller: &'a RestCaller,
     /// The data cluster's name in the path.
     pub(super) name: &'a str,
     pub(super) cluster: &'a Cluster,
@@ -130,7 +130,7 @@ pub(super) struct Write<'a> {
     pub(super) body: &'a Body,
 }
 
-impl Write<'_> {
+impl TableWrite<'_> {
     /// Runs the statement. The response reports success for each in-sync
     /// endpoint, because a write is acknowledged once all of them have applied
     /// it.

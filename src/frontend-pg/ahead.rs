@@ -1,8 +1,8 @@
-//! Sends an answer to the client's node before the transaction is committed.
+//! Sends a provisional answer to the client's node before the transaction is committed.
 //!
 //! The log keeps only small results of writes. For any other request, the leader commits only when
-//! the client's node has the answer. If the leader is lost then, that node asks the next one whether
-//! the transaction was committed, and if so passes the answer on; see [`super::relay`].
+//! the client's node has the answer. If the leader is lost then, that node asks the next one
+//! whether the transaction was committed, and if so passes the answer on; see [`super::relay`].
 
 use pyql_parser::command::TransactionStatement;
 use pyql_planner::Plan;
@@ -11,15 +11,16 @@ use pyql_planner::statement::Statement;
 use super::connection::Connection;
 use super::encode::put_complete;
 use super::error::Stop;
-use super::introduction::{Ahead, News};
+use super::introduction::{ProvisionalAnswer, SessionUpdate};
 
-/// If more responses are collected, they are sent as they are, and not twice.
+/// If more bytes of responses are buffered, they are flushed normally rather than also sent as a
+/// provisional answer.
 const AHEAD_BYTES_MAX: usize = 256 << 10;
 
 const SYNC: &[u8] = b"S\0\0\0\x04";
 
 impl Connection {
-    /// Ensures that the client's node has all that it needs if a statement commits.
+    /// Sends what the client's node needs to complete the answer, in case the statement commits.
     pub(super) async fn before_statement(&mut self, plan: &Plan) -> Result<(), Stop> {
         // The next leader knows only the last transaction of a session, so the answers to earlier
         // ones must have arrived.
@@ -57,10 +58,10 @@ impl Connection {
         self.send_ahead(tag, unread.filter(|_| !and_chain)).await
     }
 
-    /// Sends the answers to the transactions that have ended, and tells that nothing committed so far
-    /// lacks one.
+    /// Sends the responses for the transactions that have ended, and tells the client's node that
+    /// nothing committed so far is unanswered.
     async fn send_settled(&mut self) -> Result<(), Stop> {
-        let nothing_more = Ahead {
+        let nothing_more = ProvisionalAnswer {
             after: self.session.database().applied(),
             responses: Vec::new(),
             end: Vec::new(),
@@ -69,8 +70,9 @@ impl Connection {
         self.wire.flush().await
     }
 
-    /// Sends the collected responses ahead, with those that `rest` appends after the commit.
-    /// If ReadyForQuery follows them, `unread` has the bytes of the request that are not processed yet.
+    /// Sends the buffered responses as a provisional answer, followed by those that `rest` would
+    /// append after the commit. If ReadyForQuery follows them, `unread` has the bytes of the
+    /// request that are not processed yet.
     pub(super) async fn send_ahead(
         &mut self,
         rest: impl FnOnce(&mut Vec<u8>),
@@ -80,7 +82,7 @@ impl Connection {
         if self.wire.out.len() > AHEAD_BYTES_MAX {
             self.wire.flush().await?;
         }
-        let mut ahead = Ahead {
+        let mut ahead = ProvisionalAnswer {
             after: self.session.database().applied(),
             responses: self.wire.out.clone(),
             end: Vec::new(),
@@ -90,11 +92,11 @@ impl Connection {
             let mut progress = self.progress_with(self.statements.changed());
             progress.answered += unread as u64;
             progress.modes = None;
-            let news = News {
+            let news = SessionUpdate {
                 state: Some(self.session.failover().state()),
                 stable: self.session.database().stable(),
                 progress: Some(progress),
-                heard: self.session.failover().heard(),
+                notified_upto: self.session.failover().notified_upto(),
             };
             news.put(&mut ahead.end);
             ahead.end.extend_from_slice(b"Z\0\0\0\x05I");

@@ -1,4 +1,4 @@
-//! Ensures that a session of another node's client has only one connection at a time.
+//! Ensures that a relayed session has only one connection at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,26 +14,26 @@ pub(super) const NODE_SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// The relayed sessions at this node, by the numbers that their nodes gave them.
 #[derive(Default)]
-pub(super) struct Attachments(DashMap<u64, Holder>);
+pub(super) struct Attachments(DashMap<u64, AttachedConnection>);
 
-/// The connection that has a session.
+/// The connection that currently serves a relayed session.
 #[derive(Clone)]
-pub(super) struct Holder {
+pub(super) struct AttachedConnection {
     pub(super) node: Option<NodeId>,
-    /// These end it.
+    /// Cancelling these tokens ends the connection.
     pub(super) stops: [CancellationToken; 2],
     pub(super) canceller: Canceller,
-    /// Cancelled when it has ended.
+    /// Cancelled when the connection has ended.
     pub(super) gone: CancellationToken,
 }
 
-/// Frees the session when it is dropped.
+/// Detaches the connection from its session when it is dropped.
 pub(super) struct Attachment {
     all: Arc<Attachments>,
     pub(super) session: u64,
 }
 
-impl Holder {
+impl AttachedConnection {
     fn stop(&self) {
         self.stops.iter().for_each(CancellationToken::cancel);
         self.canceller.cancel();
@@ -41,7 +41,8 @@ impl Holder {
 }
 
 impl Attachments {
-    /// Ends the busy sessions of silent nodes; idle ones look for themselves. Never returns.
+    /// Ends the busy sessions of unresponsive nodes; idle sessions check for themselves. Never
+    /// returns.
     pub(super) async fn watch_nodes(&self, log: &Log) {
         loop {
             tokio::time::sleep(NODE_SILENCE_MAX / 2).await;
@@ -58,7 +59,8 @@ impl Attachments {
         }
     }
 
-    /// Ends the connection that has a session. Afterwards, what it has committed is in the log.
+    /// Ends the connection that serves a session. Afterwards, everything that it has committed is
+    /// in the log.
     pub(super) async fn detach(&self, session: u64) {
         let Some(holder) = self.0.get(&session).map(|it| it.clone()) else {
             return;
@@ -67,10 +69,14 @@ impl Attachments {
         holder.gone.cancelled().await;
     }
 
-    pub(super) async fn attach(self: &Arc<Self>, session: u64, holder: Holder) -> Attachment {
+    pub(super) async fn attach(
+        self: &Arc<Self>,
+        session: u64,
+        holder: AttachedConnection,
+    ) -> Attachment {
         loop {
-            if let dashmap::Entry::Vacant(place) = self.0.entry(session) {
-                place.insert(holder);
+            if let dashmap::Entry::Vacant(vacant) = self.0.entry(session) {
+                vacant.insert(holder);
                 return Attachment {
                     all: self.clone(),
                     session,

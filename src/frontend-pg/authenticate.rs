@@ -12,8 +12,8 @@ use super::Server;
 use super::error::Stop;
 use super::frame::put;
 use super::introduction::Introduction;
-use super::message::Reader;
-use super::scram::{PLAIN, PLUS, invent, over_tls, secret};
+use super::message::MessageReader;
+use super::scram::{PLAIN, PLUS, mock_verifier, over_tls, secret};
 use super::wire::{Frame, Wire, protocol_fatal};
 
 /// Authenticates the client. If this fails, the error is 28P01 after the same
@@ -37,7 +37,7 @@ pub(super) async fn authenticate(
     wire.flush().await?;
 
     let frame = password_message(wire).await?;
-    let mut reader = Reader::new(&frame.body);
+    let mut reader = MessageReader::new(&frame.body);
     let mechanism = reader.string()?;
     let first = reader.value()?.unwrap_or_default();
     reader.end()?;
@@ -55,7 +55,7 @@ pub(super) async fn authenticate(
     let verifier = user
         .as_ref()
         .and_then(|user| user.verifier.clone())
-        .unwrap_or_else(|| invent(mock_secret.unwrap_or(&server.mock_secret), name));
+        .unwrap_or_else(|| mock_verifier(mock_secret.unwrap_or(&server.mock_secret), name));
     let refused = || {
         Stop::Fatal(Error::new(
             SqlState::INVALID_PASSWORD,

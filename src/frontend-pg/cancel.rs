@@ -14,7 +14,7 @@ use pyql_session::Canceller;
 use pyql_types::id::NodeId;
 use rand::RngCore;
 
-use super::message::Reader;
+use super::message::MessageReader;
 
 /// The length of the secret in protocol 3.0.
 const SHORT_SECRET: usize = 4;
@@ -24,7 +24,7 @@ const LONG_SECRET: usize = 32;
 
 /// How often, and at which interval, a cancel request checks whether an idle
 /// session has begun a statement.
-const LOOKS: u32 = 10;
+const IDLE_CHECKS: u32 = 10;
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 /// The number of requests that are remembered for sessions that have lost their leader.
@@ -50,7 +50,7 @@ impl RecentCancels {
         }
     }
 
-    /// Whether one for a session has come after the first `count`.
+    /// Whether a cancel request for a session has arrived after the first `count` requests.
     pub(super) fn has_after(&self, count: u64, (process, secret): &(i32, Vec<u8>)) -> bool {
         let key = [&process.to_be_bytes()[..], secret].concat();
         self.bodies
@@ -62,11 +62,11 @@ impl RecentCancels {
 
 /// The sessions that can be cancelled, by process id.
 pub(super) struct Cancels {
-    sessions: DashMap<i32, Entry>,
+    sessions: DashMap<i32, CancelEntry>,
     last: AtomicI32,
 }
 
-struct Entry {
+struct CancelEntry {
     secret: Vec<u8>,
     canceller: Canceller,
     /// The client's node, if it answers reads itself.
@@ -74,7 +74,7 @@ struct Entry {
 }
 
 /// The entry of a session, which is removed when this is dropped.
-pub(super) struct Registration {
+pub(super) struct CancelRegistration {
     cancels: Arc<Cancels>,
     pub(super) process: i32,
     pub(super) secret: Vec<u8>,
@@ -92,11 +92,15 @@ impl Default for Cancels {
 }
 
 impl Cancels {
-    pub(super) fn register(self: &Arc<Self>, canceller: Canceller, long: bool) -> Registration {
+    pub(super) fn register(
+        self: &Arc<Self>,
+        canceller: Canceller,
+        long: bool,
+    ) -> CancelRegistration {
         let length = if long { LONG_SECRET } else { SHORT_SECRET };
         let mut secret = vec![0; length];
         rand::rng().fill_bytes(&mut secret);
-        let mut entry = Entry {
+        let mut entry = CancelEntry {
             secret: secret.clone(),
             canceller,
             reader: None,
@@ -104,9 +108,9 @@ impl Cancels {
         loop {
             let process = self.last.fetch_add(1, Ordering::Relaxed) & i32::MAX;
             match self.sessions.entry(process) {
-                dashmap::Entry::Vacant(place) if process != 0 => {
-                    place.insert(entry);
-                    return Registration {
+                dashmap::Entry::Vacant(vacant) if process != 0 => {
+                    vacant.insert(entry);
+                    return CancelRegistration {
                         cancels: self.clone(),
                         process,
                         secret,
@@ -114,28 +118,28 @@ impl Cancels {
                 }
                 // The process id is in use, because the counter has wrapped
                 // around.
-                _ => entry = Entry { ..entry },
+                _ => entry = CancelEntry { ..entry },
             }
         }
     }
 
-    /// Registers a session under the key that its client has got from another node.
-    /// Returns `None` if that is in use.
+    /// Registers a session under the cancel key that another node has given its client. Returns
+    /// `None` if the key is in use.
     pub(super) fn register_as(
         self: &Arc<Self>,
         process: i32,
         secret: &[u8],
         canceller: Canceller,
-    ) -> Option<Registration> {
-        let dashmap::Entry::Vacant(place) = self.sessions.entry(process) else {
+    ) -> Option<CancelRegistration> {
+        let dashmap::Entry::Vacant(vacant) = self.sessions.entry(process) else {
             return None;
         };
-        place.insert(Entry {
+        vacant.insert(CancelEntry {
             secret: secret.to_vec(),
             canceller,
             reader: None,
         });
-        Some(Registration {
+        Some(CancelRegistration {
             cancels: self.clone(),
             process,
             secret: secret.to_vec(),
@@ -159,7 +163,7 @@ impl Cancels {
     /// cancelled.
     pub(super) async fn request(&self, body: &[u8]) -> Option<NodeId> {
         let (canceller, reader) = self.named(body)?;
-        for _ in 0..LOOKS {
+        for _ in 0..IDLE_CHECKS {
             if !canceller.is_idle() {
                 canceller.cancel();
                 return None;
@@ -170,7 +174,7 @@ impl Cancels {
     }
 
     fn named(&self, body: &[u8]) -> Option<(Canceller, Option<NodeId>)> {
-        let mut reader = Reader::new(body);
+        let mut reader = MessageReader::new(body);
         let process = reader.i32().ok()?;
         let entry = self.sessions.get(&process)?;
         let is_known = same_secret(&entry.secret, reader.rest());
@@ -185,7 +189,7 @@ impl Cancels {
     }
 }
 
-impl Drop for Registration {
+impl Drop for CancelRegistration {
     fn drop(&mut self) {
         self.cancels.sessions.remove(&self.process);
     }

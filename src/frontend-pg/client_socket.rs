@@ -1,5 +1,5 @@
-//! Notices that a client has disconnected while its connection's task computes
-//! and reads nothing.
+//! Detects that a client has disconnected while its connection's task is computing and does not
+//! read.
 
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, RawFd};
@@ -24,21 +24,24 @@ const TLS_ALERT_SIZE: u16 = 2 + 1 + 16;
 /// The number of bytes to look at: more than a TLS record with an alert has.
 const PEEK_SIZE: usize = 64;
 
-/// The client's end of a connection, as other threads can look at it.
+/// A handle through which other threads can check whether the client has disconnected.
 #[derive(Clone)]
-pub(super) struct ClientSocket(Arc<State>);
+pub(super) struct ClientSocket(Arc<SocketState>);
 
-struct State {
-    /// `None` after the connection was closed here.
+struct SocketState {
+    /// Checks the socket for the end of the stream; `None` after this side has closed the
+    /// connection.
     is_at_end: Mutex<Option<Box<dyn Fn() -> bool + Send>>>,
     /// Whether the client has sent messages that were not processed yet.
     has_sent_more: AtomicBool,
-    /// Those of the client and of this end. `None` if the client is at another node.
+    /// The addresses of the client and of this server; `None` if the client is connected to
+    /// another node.
     addresses: Option<(SocketAddr, SocketAddr)>,
 }
 
 impl ClientSocket {
-    /// `ClientSocket::close` must be called before the stream is dropped.
+    /// Creates the handle for a stream. `ClientSocket::close` must be called before the stream is
+    /// dropped.
     pub(super) fn of(stream: &TcpStream) -> ClientSocket {
         let socket = stream.as_raw_fd();
         let addresses = stream.peer_addr().ok().zip(stream.local_addr().ok());
@@ -49,7 +52,7 @@ impl ClientSocket {
         addresses: Option<(SocketAddr, SocketAddr)>,
         is_at_end: impl Fn() -> bool + Send + 'static,
     ) -> ClientSocket {
-        ClientSocket(Arc::new(State {
+        ClientSocket(Arc::new(SocketState {
             is_at_end: Mutex::new(Some(Box::new(is_at_end))),
             has_sent_more: AtomicBool::new(false),
             addresses,

@@ -19,7 +19,7 @@ use pgwire::messages::startup::ParameterStatus;
 use pyql_base::error::{Error, SqlState};
 use pyql_dispatch::Dispatch;
 use pyql_expression::monitor::Interrupt;
-use pyql_session::{Canceller, Client, Session, TransactionStatus};
+use pyql_session::{Canceller, ClientInfo, Session, TransactionStatus};
 use pyql_types::encoding::Encoding;
 use pyql_types::id::{Index, NodeId};
 use pyql_types::signal::Turn;
@@ -27,26 +27,26 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::Server;
-use super::attachment::{Attachment, Holder, NODE_SILENCE_MAX};
-use super::cancel::Registration;
+use super::attachment::{AttachedConnection, Attachment, NODE_SILENCE_MAX};
+use super::cancel::CancelRegistration;
 use super::client_socket::ClientSocket;
 use super::error::{Stop, put_encoded_error, put_notice};
 use super::frame::put_lossy;
-use super::introduction::{Introduction, News, Progress};
-use super::named::Named;
-use super::objects::{Portal, Prepared};
+use super::introduction::{Introduction, ResumePoint, SessionUpdate};
+use super::named::NamedMap;
+use super::objects::{Portal, WireStatement};
 use super::wire::{Frame, Wire, protocol_fatal};
 
 /// How often an idle client with an open transaction is checked for lost access
-/// rights.
+/// privileges.
 const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Connection {
     pub(super) wire: Wire,
     pub(super) session: Session,
-    pub(super) registration: Registration,
-    pub(super) statements: Named<Arc<Prepared>>,
-    pub(super) portals: Named<Portal>,
+    pub(super) registration: CancelRegistration,
+    pub(super) statements: NamedMap<Arc<WireStatement>>,
+    pub(super) portals: NamedMap<Portal>,
     /// A reused buffer for encoding values.
     pub(super) scratch: String,
     /// Whether the connection has opened an implicit transaction, which Sync
@@ -59,13 +59,13 @@ pub(super) struct Connection {
     /// Whether the client's session is at another node and only its reads are
     /// answered here.
     pub(super) only_reads: bool,
-    /// Whether the last statement was such a read.
+    /// Whether the last statement was a read that a follower could answer.
     pub(super) is_plain_read: bool,
     /// The node of the client, if the session is relayed.
     reader: Option<NodeId>,
-    /// The last turn of notifications that this node was told.
-    told_heard: Option<Turn>,
-    /// The last stable index that the client's node was told.
+    /// The position in the notifications that was last sent to the client's node.
+    sent_notified_upto: Option<Turn>,
+    /// The stable index that was last sent to the client's node.
     told_stable: Index,
     /// Whether the unnamed statement was bound since it was prepared.
     pub(super) is_unnamed_used: bool,
@@ -74,24 +74,25 @@ pub(super) struct Connection {
     dispatch: Arc<Dispatch>,
     /// Asks the session to leave after its transaction.
     leaving: CancellationToken,
-    /// Completes when that is cancelled. It is stored because polling the same future
-    /// again is cheap.
+    /// Completes when `leaving` is cancelled. It is stored because polling the same future again
+    /// is cheap.
     asked_to_leave: Pin<Box<WaitForCancellationFutureOwned>>,
-    /// After that, each of these also ends an open transaction.
+    /// Once `leaving` is cancelled, each of these tokens also ends an open transaction.
     closing: [CancellationToken; 2],
     pub(super) permit: Option<OwnedSemaphorePermit>,
-    /// The last field, so that the next connection of the session finds all else released.
+    /// The state for resuming the session. It is dropped last, so that the session's next
+    /// connection finds everything else released.
     resumable: Option<Resumable>,
 }
 
-/// What is needed for a session that the client's node can resume elsewhere.
+/// The state of a relayed session that its client's node can resume at another leader.
 struct Resumable {
     attachment: Attachment,
     /// The bytes of the session's requests that an earlier connection has received as well.
     resent: Range<u64>,
-    /// The bytes that this connection has received before them.
+    /// The number of bytes that this connection has received before the `resent` ones.
     before: usize,
-    /// Whether the node was told that it cannot resume the session at present.
+    /// Whether the client's node was told that it currently cannot resume the session.
     is_bound: bool,
 }
 
@@ -101,7 +102,7 @@ impl Connection {
         mut wire: Wire,
         session: Session,
         permit: Option<OwnedSemaphorePermit>,
-        registration: Registration,
+        registration: CancelRegistration,
     ) -> Connection {
         wire.open(dispatch.limits().clone());
         Connection {
@@ -110,7 +111,7 @@ impl Connection {
         }
     }
 
-    /// Makes this the connection of another node's client, whose requests begin with `resent`.
+    /// Makes this the connection of a relayed session, whose requests begin with `resent`.
     pub(super) async fn attach(
         &mut self,
         server: &Server,
@@ -127,7 +128,7 @@ impl Connection {
         let Some(session) = introduction.session else {
             return;
         };
-        let holder = Holder {
+        let holder = AttachedConnection {
             node: introduction.reader,
             stops: [self.leaving.clone(), self.closing[1].clone()],
             canceller: self.session.canceller(),
@@ -148,8 +149,8 @@ impl Connection {
         });
     }
 
-    /// Lists the session for others, which can then interrupt it.
-    pub(super) fn register(&mut self, client: Client) {
+    /// Adds the session to the session registry, so that others can interrupt it.
+    pub(super) fn register(&mut self, client: ClientInfo) {
         let canceller = self.session.canceller();
         let stops = [self.wire.terminated.clone(), self.leaving.clone()];
         let interrupt = move |how| {
@@ -182,7 +183,7 @@ impl Connection {
     pub(super) fn for_reads(
         dispatch: &Arc<Dispatch>,
         session: Session,
-        registration: Registration,
+        registration: CancelRegistration,
     ) -> Connection {
         let wire = Wire::new(Box::new(tokio::io::empty()));
         Connection {
@@ -194,7 +195,7 @@ impl Connection {
     fn over(
         wire: Wire,
         session: Session,
-        registration: Registration,
+        registration: CancelRegistration,
         dispatch: &Arc<Dispatch>,
     ) -> Connection {
         // Every message checks the token. A token of its own saves the lock
@@ -204,8 +205,8 @@ impl Connection {
             registration,
             wire,
             session,
-            statements: Named::default(),
-            portals: Named::default(),
+            statements: NamedMap::default(),
+            portals: NamedMap::default(),
             scratch: String::new(),
             implicit: false,
             skipping: false,
@@ -213,7 +214,7 @@ impl Connection {
             only_reads: false,
             is_plain_read: false,
             reader: None,
-            told_heard: None,
+            sent_notified_upto: None,
             told_stable: Index(0),
             is_unnamed_used: false,
             is_last_of_query: None,
@@ -361,7 +362,8 @@ impl Connection {
         self.wire.flush().await
     }
 
-    /// Releases the locks of a client that has lost its rights or its node.
+    /// Releases the locks of an idle client that has lost its privileges, or whose node is
+    /// unresponsive.
     async fn check_idle(&mut self) -> Result<(), Stop> {
         if self
             .reader
@@ -481,7 +483,8 @@ impl Connection {
         }
     }
 
-    /// Withholds the answer if the client's node can get a better one from the next leader.
+    /// Withholds the response if this node has lost leadership, so that the client's node asks the
+    /// next leader.
     fn abandon_if_deposed(&mut self) {
         if self.is_resumable()
             && (self.dispatch.group.check_term().is_err() || self.closing[1].is_cancelled())
@@ -531,8 +534,8 @@ impl Connection {
         }
     }
 
-    /// Returns the changes for resuming the session since the last call.
-    pub(super) fn progress(&mut self) -> Progress {
+    /// Returns what has changed since the last call in the state for resuming the session.
+    pub(super) fn progress(&mut self) -> ResumePoint {
         let changed = self.statements.take_changed();
         let progress = self.progress_with(changed);
         if let Some(own) = &mut self.resumable {
@@ -546,8 +549,9 @@ impl Connection {
         progress
     }
 
-    /// The progress if the request ends now, and has changed the statements with these names.
-    pub(super) fn progress_with(&self, changed: BTreeSet<String>) -> Progress {
+    /// Returns the resume point for a request that ends now and has changed the prepared
+    /// statements with these names.
+    pub(super) fn progress_with(&self, changed: BTreeSet<String>) -> ResumePoint {
         let changed = changed.into_iter().map(|name| {
             // Drivers prepare the unnamed statement again for each use.
             let kept = self
@@ -557,7 +561,7 @@ impl Connection {
             (name, kept.map(|it| it.described()))
         });
         let answered = |own: &Resumable| own.resent.start + (self.wire.taken() - own.before) as u64;
-        Progress {
+        ResumePoint {
             answered: self.resumable.as_ref().map_or(0, answered),
             modes: self.session.block().modes(),
             is_bound: self.session.failover().is_bound(),
@@ -574,22 +578,22 @@ impl Connection {
         }
     }
 
-    /// Appends what the client's node does not know yet.
-    fn put_news(&mut self, progress: Option<Progress>) {
+    /// Appends a [`SessionUpdate`] with the changes that the client's node does not know yet.
+    fn put_news(&mut self, progress: Option<ResumePoint>) {
         let state = self.session.take_state();
         let stable = self.session.database().stable();
-        let heard = self.session.failover().heard();
-        if std::mem::replace(&mut self.told_heard, heard) != heard
+        let notified_upto = self.session.failover().notified_upto();
+        if std::mem::replace(&mut self.sent_notified_upto, notified_upto) != notified_upto
             || progress.is_some()
             || state.is_some()
             || stable > self.told_stable
         {
             self.told_stable = stable;
-            let news = News {
+            let news = SessionUpdate {
                 state,
                 stable,
                 progress,
-                heard,
+                notified_upto,
             };
             news.put(&mut self.wire.out);
         }

@@ -54,11 +54,11 @@ pub(super) fn put_columns(
 ) -> Result<()> {
     try_message(out, b'T', |out| {
         out.extend_from_slice(&(columns.len() as u16).to_be_bytes());
-        for (place, column) in columns.iter().enumerate() {
+        for (position, column) in columns.iter().enumerate() {
             let start = out.len();
             put_string(out, &column.name);
             encoding.encode_from(out, start)?;
-            put_column(out, column, formats.of(place));
+            put_column(out, column, formats.of(position));
         }
         Ok(())
     })

@@ -68,7 +68,7 @@ impl Formats {
     pub(super) fn from_codes(
         mut codes: impl ExactSizeIterator<Item = i16>,
         count: usize,
-        what: Counted,
+        what: FormatSubject,
     ) -> Result<Formats> {
         match codes.len() {
             0 => Ok(Formats::TEXT),
@@ -81,27 +81,27 @@ impl Formats {
                 .collect::<Result<_>>()
                 .map(Formats::Each),
             given => Err(protocol_violation(match what {
-                Counted::Parameters => {
+                FormatSubject::Parameters => {
                     format!("bind message has {given} parameter formats but {count} parameters")
                 }
-                Counted::Columns => {
+                FormatSubject::Columns => {
                     format!("bind message has {given} result formats but query has {count} columns")
                 }
             })),
         }
     }
 
-    pub(super) fn of(&self, place: usize) -> Format {
+    pub(super) fn of(&self, position: usize) -> Format {
         match self {
             Formats::All(format) => *format,
-            Formats::Each(formats) => formats.get(place).copied().unwrap_or(Format::Text),
+            Formats::Each(formats) => formats.get(position).copied().unwrap_or(Format::Text),
         }
     }
 }
 
 /// What the format codes belong to, for error messages.
 #[derive(Clone, Copy)]
-pub(super) enum Counted {
+pub(super) enum FormatSubject {
     Parameters,
     Columns,
 }
@@ -135,14 +135,14 @@ impl Encoder<'_> {
         let encoding = self.io.settings.encoding;
         out.extend_from_slice(&[b'D', 0, 0, 0, 0]);
         out.extend_from_slice(&(row.len() as u16).to_be_bytes());
-        for (place, (value, column)) in row.iter().zip(self.columns).enumerate() {
+        for (position, (value, column)) in row.iter().zip(self.columns).enumerate() {
             if value.is_null() {
                 out.extend_from_slice(&(-1_i32).to_be_bytes());
                 continue;
             }
             let length_at = out.len();
             out.extend_from_slice(&[0; 4]);
-            let format = self.formats.of(place);
+            let format = self.formats.of(position);
             match format {
                 Format::Text => self.put_text(out, value, &column.ty),
                 Format::Binary => put_binary(out, value, &column.ty),
@@ -283,7 +283,7 @@ mod tests {
     #[test]
     fn format_codes() {
         let formats = |codes: &[i16], count| {
-            Formats::from_codes(codes.iter().copied(), count, Counted::Columns)
+            Formats::from_codes(codes.iter().copied(), count, FormatSubject::Columns)
         };
         assert_eq!(formats(&[], 3).unwrap(), Formats::TEXT);
         assert_eq!(formats(&[1], 3).unwrap().of(2), Format::Binary);

@@ -4,7 +4,7 @@
 use std::io;
 
 use pgwire::messages::response::{ErrorResponse, NoticeResponse};
-use pyql_base::error::{Error, ErrorCause, Report, SqlState};
+use pyql_base::error::{Error, ErrorCause, ErrorFields, SqlState};
 use pyql_session::Notice;
 use pyql_types::encoding::Encoding;
 
@@ -51,7 +51,8 @@ pub(super) fn put_error(out: &mut Vec<u8>, severity: &str, error: &Error) {
     put(out, &error_response(severity, error, None));
 }
 
-/// Appends an ErrorResponse message in the client's encoding. If that lacks a character, the client gets this error instead.
+/// Appends an ErrorResponse message in the client's encoding. If that lacks a character, the
+/// client gets this error instead.
 pub(super) fn put_encoded_error(
     out: &mut Vec<u8>,
     severity: &str,
@@ -77,10 +78,10 @@ pub(super) fn put_notice(out: &mut Vec<u8>, notice: &Notice, encoding: Encoding)
     put_lossy(out, &NoticeResponse::new(fields), 0, encoding);
 }
 
-/// The id of the request takes the place of the server's routine, which drivers offer and psql
-/// shows only with `\errverbose`.
+/// Builds an ErrorResponse. The request id goes into the field for the server's routine, which
+/// drivers expose and psql shows only with `\errverbose`.
 fn error_response(severity: &str, error: &Error, request_id: Option<&str>) -> ErrorResponse {
-    let Report {
+    let ErrorFields {
         schema,
         state,
         message,

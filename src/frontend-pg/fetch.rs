@@ -15,7 +15,7 @@ use pyql_types::Row;
 
 use super::connection::{Connection, cancel_on_disconnect};
 use super::error::Stop;
-use super::objects::{State, duplicate_name};
+use super::objects::{PortalState, duplicate_name};
 use super::row_source::RowSource;
 
 /// The maximum number of rows that a FETCH from a portal returns. The rows are
@@ -94,12 +94,12 @@ impl Connection {
             return Ok(Vec::new());
         };
         let plan = portal.plan.clone();
-        let (mut source, tag) = match std::mem::replace(&mut portal.state, State::Spent) {
-            State::Rows { source, tag } => {
+        let (mut source, tag) = match std::mem::replace(&mut portal.state, PortalState::Spent) {
+            PortalState::Rows { source, tag } => {
                 self.session.check_access()?;
                 (source, tag)
             }
-            State::Bound(parameters) => {
+            PortalState::Bound(parameters) => {
                 let canceller = self.session.canceller();
                 let execute = self.session.execute(&plan, parameters);
                 match cancel_on_disconnect(&mut self.wire, &canceller, execute).await? {
@@ -107,11 +107,11 @@ impl Connection {
                     _ => return Err(Stop::Statement(forward_only())),
                 }
             }
-            State::Finished { tag } => {
-                self.finish(name, State::Finished { tag });
+            PortalState::Finished { tag } => {
+                self.finish(name, PortalState::Finished { tag });
                 return Ok(Vec::new());
             }
-            State::Spent => return Err(Stop::Statement(forward_only())),
+            PortalState::Spent => return Err(Stop::Statement(forward_only())),
         };
         let mut taken = Vec::new();
         let mut ended = false;
@@ -131,9 +131,9 @@ impl Connection {
             }
         }
         let state = if ended {
-            State::Finished { tag }
+            PortalState::Finished { tag }
         } else {
-            State::Rows { source, tag }
+            PortalState::Rows { source, tag }
         };
         self.finish(name, state);
         Ok(taken)

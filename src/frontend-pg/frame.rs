@@ -1,6 +1,6 @@
 //! Writes messages to the client: type, length and body.
 //!
-//! Those that every statement needs are written in place. The others are types of pgwire.
+//! The messages that every statement needs are encoded in place, and the others by pgwire.
 
 use bytes::BytesMut;
 use pgwire::messages::Message;
@@ -62,7 +62,7 @@ pub(super) fn put_lossy(
 ) {
     let start = out.len();
     put(out, message);
-    encoding.encode_roughly_from(out, start + HEADER_BYTES + binary_bytes);
+    encoding.encode_lossy_from(out, start + HEADER_BYTES + binary_bytes);
     set_length(out, start);
 }
 

@@ -8,7 +8,7 @@ use pyql_types::Type;
 use pyql_types::binary;
 use pyql_types::settings::Io;
 
-use crate::message::{Bind, Execute, Parse, Target, lone_string, text_value};
+use crate::message::{Bind, Execute, Parse, StatementOrPortal, lone_string, text_value};
 use crate::wire::Wire;
 
 static LIMITS: LazyLock<Arc<NodeLimits>> =
@@ -32,7 +32,7 @@ pub fn decode_messages(bytes: &[u8]) {
                     }
                 }
             }
-            b'C' | b'D' => drop(Target::decode(&frame.body, "CLOSE")),
+            b'C' | b'D' => drop(StatementOrPortal::decode(&frame.body, "CLOSE")),
             b'E' => drop(Execute::decode(&frame.body)),
             _ => drop(lone_string(&frame.body)),
         }

@@ -11,7 +11,7 @@ use pyql_base::error::{Error, Result};
 use pyql_base::msgpack;
 use pyql_parser::command::TransactionModes;
 use pyql_peer::{Peers, SessionStream};
-use pyql_session::{Client, SessionState};
+use pyql_session::{ClientInfo, SessionState};
 use pyql_types::Type;
 use pyql_types::id::{Index, NodeId};
 use pyql_types::signal::Turn;
@@ -21,44 +21,48 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::frame::put_message;
 
-/// The type of the message in which the leader sends [`News`] of a session to the
-/// client's node, before ReadyForQuery. No client receives it.
+/// The type of the message with a [`SessionUpdate`], which the leader sends to the client's node
+/// before ReadyForQuery. No client receives it.
 pub(super) const NEWS: u8 = b'~';
 
-/// The type of the message with an [`Ahead`]. No client receives it.
+/// The type of the message with a [`ProvisionalAnswer`]. No client receives it.
 pub(super) const AHEAD: u8 = b'^';
 
 /// The time limit for the leader to accept a session.
 const ACCEPT_MAX: Duration = Duration::from_secs(2);
 
-/// What the leader answers to an introduction.
+/// The reply to an [`Introduction`] by which a node confirms that it leads.
 pub(super) const LEADS: u8 = b'L';
 pub(super) const DOES_NOT_LEAD: u8 = b'N';
-/// It has accepted a [`Resumption`]. One that cannot resume the session answers that it leads.
+/// The reply by which the leader accepts a [`Resumption`]. If it cannot resume the session, it
+/// replies [`LEADS`].
 pub(super) const RESUMES: u8 = b'R';
-/// It has found the request of a resumption that only asks for an answer committed, and expects it.
+/// The reply to a resumption that only asks for an answer: the request was committed, and must now
+/// be resent.
 pub(super) const COMMITTED: u8 = b'C';
-/// It has found that such a request has changed nothing.
+/// The reply to a resumption that only asks for an answer: the request has changed nothing.
 pub(super) const NOT_COMMITTED: u8 = b'0';
 
-/// The answers to a resumption that asks whether the transaction of an [`Ahead`] was committed.
+/// The replies to a resumption that asks whether the transaction of a [`ProvisionalAnswer`] was
+/// committed.
 pub(super) const AHEAD_IS_TRUE: u8 = b'Y';
 pub(super) const AHEAD_IS_FALSE: u8 = b'X';
 
 /// The answer that a client is to get if the next transaction of its session is committed.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Ahead {
-    /// The entry of that transaction comes after this one, and those of earlier ones do not.
+pub(super) struct ProvisionalAnswer {
+    /// A log index before the entry of the transaction, and at or after the entries of the
+    /// session's earlier ones.
     pub(super) after: Index,
-    /// The messages that continue those which were sent.
+    /// The responses that follow those already sent.
     #[serde(with = "serde_bytes")]
     pub(super) responses: Vec<u8>,
-    /// [`News`] and ReadyForQuery, if the request ends with them.
+    /// [`SessionUpdate`] and ReadyForQuery, if the request ends with them.
     #[serde(with = "serde_bytes")]
     pub(super) end: Vec<u8>,
 }
 
-impl Ahead {
+impl ProvisionalAnswer {
     pub(super) fn put(&self, out: &mut Vec<u8>) -> Result<()> {
         let body = msgpack::encode(self).map_err(|it| Error::internal(it.to_string()))?;
         put_message(out, AHEAD, |out| out.extend_from_slice(&body));
@@ -66,38 +70,39 @@ impl Ahead {
     }
 }
 
-/// What the client's node must know to answer the next read itself.
+/// The leader's update to the client's node, with what that needs to answer reads and to resume
+/// the session.
 #[derive(Serialize, Deserialize)]
-pub(super) struct News {
+pub(super) struct SessionUpdate {
     /// The state of the session, if it has changed.
     pub(super) state: Option<SessionState>,
-    /// The entry of the log up to which all replicas have applied it. Without this, a read
-    /// after a write would wait for the leader's next message to the replica.
+    /// The stable index. Without it, a read after a write would wait for the leader's next message
+    /// to the replica.
     pub(super) stable: Index,
-    /// `None` between requests.
-    pub(super) progress: Option<Progress>,
-    /// Up to which turn the notifications were sent.
+    /// The resume point after the request; `None` for an update between requests.
+    pub(super) progress: Option<ResumePoint>,
+    /// The position of the last notification that was sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) heard: Option<Turn>,
+    pub(super) notified_upto: Option<Turn>,
 }
 
-impl News {
-    /// Reads the body of the message in either form.
-    pub(super) fn decode(body: &[u8]) -> Option<News> {
+impl SessionUpdate {
+    /// Decodes the body of the message, in its full or its short form.
+    pub(super) fn decode(body: &[u8]) -> Option<SessionUpdate> {
         let Ok((stable, answered, is_bound)) = msgpack::decode(body) else {
             return msgpack::decode(body).ok();
         };
-        let progress = Progress {
+        let progress = ResumePoint {
             answered,
             is_bound,
             modes: None,
             statements: Vec::new(),
         };
-        Some(News {
+        Some(SessionUpdate {
             state: None,
             stable,
             progress: Some(progress),
-            heard: None,
+            notified_upto: None,
         })
     }
 
@@ -105,12 +110,12 @@ impl News {
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         put_message(out, NEWS, |out| {
             let written = match self {
-                News {
+                SessionUpdate {
                     state: None,
                     stable,
-                    heard: None,
+                    notified_upto: None,
                     progress:
-                        Some(Progress {
+                        Some(ResumePoint {
                             answered,
                             is_bound,
                             modes: None,
@@ -125,29 +130,29 @@ impl News {
     }
 }
 
-/// What the client's node must know to resume the session after a request.
+/// The state that the client's node needs to resume the session after a request.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Progress {
+pub(super) struct ResumePoint {
     /// The number of bytes of all requests that are answered.
     pub(super) answered: u64,
-    /// Whether the session has something that cannot be resumed.
+    /// Whether the session has state that another leader cannot restore.
     pub(super) is_bound: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) modes: Option<TransactionModes>,
     /// The prepared statements that have changed; `None` for those that were closed.
-    pub(super) statements: Vec<(String, Option<Described>)>,
+    pub(super) statements: Vec<(String, Option<StatementDescription>)>,
 }
 
 /// A prepared statement as its client knows it.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Described {
+pub(super) struct StatementDescription {
     pub(super) sql: Arc<str>,
     pub(super) types: Vec<Option<Type>>,
-    /// A hash of the names and types of its columns.
+    /// A hash of the names and types of the result columns.
     pub(super) columns: u64,
 }
 
-/// What a leader needs to continue a session. It replaces the startup message.
+/// The state that a leader needs to resume a session. It replaces the startup message.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Resumption {
     pub(super) state: SessionState,
@@ -157,20 +162,22 @@ pub(super) struct Resumption {
     /// Whether the client has cancelled the unanswered request.
     pub(super) is_cancelled: bool,
     pub(super) cancel_key: (i32, Vec<u8>),
-    pub(super) statements: BTreeMap<String, Described>,
-    /// The bytes of the session's requests that were sent but not answered. They follow.
+    pub(super) statements: BTreeMap<String, StatementDescription>,
+    /// The byte range of the session's requests that were sent but not answered. They follow this
+    /// message.
     pub(super) unanswered: std::ops::Range<u64>,
-    /// How far the client's node had applied the log before it sent them.
+    /// The index up to which the client's node had applied the log before it sent the unanswered
+    /// requests.
     pub(super) since: Index,
-    pub(super) heard: Option<Turn>,
-    /// Whether they must not run again. The first one is then answered if it was committed, and the
-    /// session ends.
+    pub(super) notified_upto: Option<Turn>,
+    /// Whether the unanswered requests must not run again. The first one is then answered if it
+    /// was committed, and the session ends.
     pub(super) only_answers: bool,
-    /// Whether it only asks if the session has committed anything after `since`.
+    /// Whether the node only asks if the session has committed anything after `since`.
     pub(super) asks_about_ahead: bool,
 }
 
-/// What the leader must know about a client of another node.
+/// The first message of a relayed connection, which describes the client to the leader.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Introduction {
     /// The certificate (DER) that the client was shown. `None` without TLS.
@@ -180,10 +187,10 @@ pub(super) struct Introduction {
     /// Whether the connection is for a cancel request that concerns a read of the node
     /// that receives it.
     pub(super) cancels_read: bool,
-    /// A random number that names the session at every leader.
+    /// A random number that identifies the session at every leader.
     pub(super) session: Option<u64>,
     pub(super) resumes: bool,
-    pub(super) client: Client,
+    pub(super) client: ClientInfo,
 }
 
 impl Introduction {
@@ -254,21 +261,21 @@ mod tests {
 
     #[test]
     fn short_news_are_read_like_the_others() {
-        let progress = Some(Progress {
+        let progress = Some(ResumePoint {
             answered: 9,
             is_bound: true,
             modes: None,
             statements: Vec::new(),
         });
-        let news = News {
+        let news = SessionUpdate {
             state: None,
             stable: Index(7),
             progress,
-            heard: None,
+            notified_upto: None,
         };
         let mut out = Vec::new();
         news.put(&mut out);
-        let read = News::decode(&out[5..]).unwrap();
+        let read = SessionUpdate::decode(&out[5..]).unwrap();
         let named = [news, read].map(|it| msgpack::encode(&it).unwrap());
         assert!(named[0] == named[1] && out.len() < named[0].len() / 2);
     }

@@ -49,8 +49,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pyql_frontend::Limits;
-use pyql_frontend::waiting::Place;
+use pyql_frontend::AcceptLimits;
+use pyql_frontend::waiting::ConnectionSlot;
 use pyql_peer::multiplex::Stream;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -59,14 +59,14 @@ use error::Stop;
 use introduction::{DOES_NOT_LEAD, Introduction, LEADS};
 use relay::Relay;
 pub use server::{PgLimits, RESERVED_SESSIONS, Server};
-use startup::{Protection, Started};
+use startup::{Protection, StartupResult};
 use wire::Wire;
 
 /// The time for running statements to finish at shutdown. After that they are
 /// cancelled.
 const STATEMENT_GRACE: Duration = Duration::from_secs(3);
 
-/// The same for the open transactions of a node in a group, whose other nodes serve meanwhile.
+/// The time for open transactions to finish at shutdown, on a node whose group continues to serve.
 const TRANSACTION_GRACE: Duration = Duration::from_secs(8);
 
 /// The time after which connections are closed at shutdown, even if a client
@@ -77,7 +77,7 @@ const DRAIN: Duration = Duration::from_secs(10);
 /// and the others get it when their statement is done.
 pub async fn serve(listener: TcpListener, server: Arc<Server>) {
     let shutdown = server.shutdown.clone();
-    let limits = Limits {
+    let limits = AcceptLimits {
         connections: server.limits.starting,
         drain: DRAIN,
     };
@@ -96,8 +96,8 @@ pub async fn serve(listener: TcpListener, server: Arc<Server>) {
         std::future::pending().await
     };
     tokio::select! {
-        () = pyql_frontend::serve(listener, limits, shutdown.clone(), |stream, peer, place| {
-            server.clone().connection(stream, peer, place)
+        () = pyql_frontend::serve(listener, limits, shutdown.clone(), |stream, peer, slot| {
+            server.clone().connection(stream, peer, slot)
         }) => {}
         () = cut_short => {}
         () = server.attachments.watch_nodes(&server.serving.parts().log) => {}
@@ -106,15 +106,20 @@ pub async fn serve(listener: TcpListener, server: Arc<Server>) {
 
 impl Server {
     /// Serves one client.
-    async fn connection(self: Arc<Self>, stream: TcpStream, peer: SocketAddr, place: Arc<Place>) {
+    async fn connection(
+        self: Arc<Self>,
+        stream: TcpStream,
+        peer: SocketAddr,
+        slot: Arc<ConnectionSlot>,
+    ) {
         let client = ClientSocket::of(&stream);
         let wire = Wire::new(Box::new(stream));
-        self.run(wire, Protection::Plain, client, peer, place).await;
+        self.run(wire, Protection::Plain, client, peer, slot).await;
     }
 
     /// Serves a client of another node, which has opened this connection.
     pub async fn relayed(self: Arc<Self>, stream: Stream, peer: SocketAddr) {
-        let place = self.relayed_logins.place(peer.ip()).await;
+        let slot = self.relayed_logins.slot(peer.ip()).await;
         let client = ClientSocket::watching(None, stream.watch_end());
         let delivery = stream.delivery();
         let mut wire = Wire::new(Box::new(stream));
@@ -136,17 +141,17 @@ impl Server {
         };
         match introduced.await {
             Ok(Some((introduction, Some(dispatch)))) if introduction.resumes => {
-                drop(place);
+                drop(slot);
                 Box::pin(resume::serve(&self, &dispatch, wire, client, &introduction)).await;
             }
             Ok(Some((introduction, _))) => {
                 let protection = Protection::Told(introduction);
-                self.run(wire, protection, client, peer, place).await;
+                self.run(wire, protection, client, peer, slot).await;
             }
             Ok(None) => {}
             Err(Stop::Gone(error)) => tracing::debug!(%peer, %error, "a node left"),
             Err(Stop::Fatal(error) | Stop::Statement(error)) => {
-                tracing::warn!(%peer, %error, "a node introduced no client");
+                tracing::warn!(%peer, %error, "a relayed connection did not identify its client");
             }
         }
     }
@@ -157,7 +162,7 @@ impl Server {
         protection: Protection,
         client: ClientSocket,
         peer: SocketAddr,
-        place: Arc<Place>,
+        slot: Arc<ConnectionSlot>,
     ) {
         // The task lasts as long as the session, so it is not to hold this large future.
         let started = Box::pin(startup::start(
@@ -165,25 +170,26 @@ impl Server {
             wire,
             protection,
             client.clone(),
-            &place,
+            &slot,
         ))
         .await;
-        // From here on the connection counts as a session, ends, or has a relay that keeps the place.
-        drop(place);
+        // From here on the connection counts as a session, ends, or has a relay that keeps the
+        // slot.
+        drop(slot);
         match started {
-            Ok(Started::Session(connection)) => {
+            Ok(StartupResult::Session(connection)) => {
                 if let Some(deposed) = connection.run(&self, client.clone()).await
                     && let Some(relay) = Relay::of_deposed(&self, deposed, client)
                 {
                     Box::pin(relay.run()).await;
                 }
             }
-            Ok(Started::Relayed(relay)) => Box::pin(relay.run()).await,
-            Ok(Started::Ended) => {}
+            Ok(StartupResult::Relayed(relay)) => Box::pin(relay.run()).await,
+            Ok(StartupResult::Ended) => {}
             Err(Stop::Gone(error)) => tracing::debug!(%peer, %error, "client left at startup"),
             Err(Stop::Fatal(error) | Stop::Statement(error)) => {
                 self.serving.parts().metrics.sql_error(error.kind().label());
-                tracing::info!(%peer, %error, "client refused");
+                tracing::info!(%peer, %error, "a client was refused");
             }
         }
     }

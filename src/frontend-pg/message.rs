@@ -17,7 +17,7 @@ use super::error::protocol_violation;
 
 /// Reads the body of a message from its start.
 #[derive(Clone)]
-pub(super) struct Reader<'a> {
+pub(super) struct MessageReader<'a> {
     rest: &'a [u8],
 }
 
@@ -43,11 +43,11 @@ pub(super) struct Codes<'a>(&'a [u8]);
 #[derive(Clone)]
 pub(super) struct Parameters<'a> {
     left: usize,
-    reader: Reader<'a>,
+    reader: MessageReader<'a>,
 }
 
 /// The object of a Describe or Close message.
-pub(super) enum Target<'a> {
+pub(super) enum StatementOrPortal<'a> {
     Statement(&'a str),
     Portal(&'a str),
 }
@@ -59,9 +59,9 @@ pub(super) struct Execute<'a> {
     pub(super) limit: Option<usize>,
 }
 
-impl<'a> Reader<'a> {
-    pub(super) fn new(body: &'a [u8]) -> Reader<'a> {
-        Reader { rest: body }
+impl<'a> MessageReader<'a> {
+    pub(super) fn new(body: &'a [u8]) -> MessageReader<'a> {
+        MessageReader { rest: body }
     }
 
     pub(super) fn bytes(&mut self, length: usize) -> Result<&'a [u8]> {
@@ -173,7 +173,7 @@ pub(super) fn text_value(bytes: &[u8], ty: &Type, io: Io<'_>) -> Result<Value> {
 
 /// Decodes a body that consists of one string, as in Query and CopyFail.
 pub(super) fn lone_string(body: &[u8]) -> Result<&str> {
-    let mut reader = Reader::new(body);
+    let mut reader = MessageReader::new(body);
     let text = reader.string()?;
     reader.end()?;
     Ok(text)
@@ -181,7 +181,7 @@ pub(super) fn lone_string(body: &[u8]) -> Result<&str> {
 
 impl<'a> Parse<'a> {
     pub(super) fn decode(body: &'a [u8]) -> Result<Parse<'a>> {
-        let mut reader = Reader::new(body);
+        let mut reader = MessageReader::new(body);
         let name = reader.string()?;
         let sql = reader.string()?;
         let types = (0..reader.count()?)
@@ -194,7 +194,7 @@ impl<'a> Parse<'a> {
 
 impl<'a> Bind<'a> {
     pub(super) fn decode(body: &'a [u8]) -> Result<Bind<'a>> {
-        let mut reader = Reader::new(body);
+        let mut reader = MessageReader::new(body);
         let portal = reader.string()?;
         let statement = reader.string()?;
         let parameter_formats = Codes::decode(&mut reader)?;
@@ -219,7 +219,7 @@ impl<'a> Bind<'a> {
 }
 
 impl<'a> Codes<'a> {
-    fn decode(reader: &mut Reader<'a>) -> Result<Codes<'a>> {
+    fn decode(reader: &mut MessageReader<'a>) -> Result<Codes<'a>> {
         let count = reader.count()?;
         reader.bytes(2 * count).map(Codes)
     }
@@ -245,16 +245,16 @@ impl<'a> Iterator for Parameters<'a> {
 
 impl ExactSizeIterator for Parameters<'_> {}
 
-impl<'a> Target<'a> {
+impl<'a> StatementOrPortal<'a> {
     /// Decodes the body. `message` is DESCRIBE or CLOSE, for error messages.
-    pub(super) fn decode(body: &'a [u8], message: &str) -> Result<Target<'a>> {
-        let mut reader = Reader::new(body);
+    pub(super) fn decode(body: &'a [u8], message: &str) -> Result<StatementOrPortal<'a>> {
+        let mut reader = MessageReader::new(body);
         let kind = reader.byte()?;
         let name = reader.string()?;
         reader.end()?;
         match kind {
-            TARGET_TYPE_BYTE_STATEMENT => Ok(Target::Statement(name)),
-            TARGET_TYPE_BYTE_PORTAL => Ok(Target::Portal(name)),
+            TARGET_TYPE_BYTE_STATEMENT => Ok(StatementOrPortal::Statement(name)),
+            TARGET_TYPE_BYTE_PORTAL => Ok(StatementOrPortal::Portal(name)),
             other => Err(protocol_violation(format!(
                 "invalid {message} message subtype {other}"
             ))),
@@ -264,7 +264,7 @@ impl<'a> Target<'a> {
 
 impl<'a> Execute<'a> {
     pub(super) fn decode(body: &'a [u8]) -> Result<Execute<'a>> {
-        let mut reader = Reader::new(body);
+        let mut reader = MessageReader::new(body);
         let portal = reader.string()?;
         let limit = usize::try_from(reader.i32()?)
             .ok()
@@ -304,7 +304,7 @@ mod tests {
         assert!(Bind::decode(&[bind, b"\0"].concat()).is_err());
         assert!(Bind::decode(b"\0\0\0\0\0\x01\xff\xff\xff\xfe\0\0").is_err());
         assert!(Parse::decode(b"\0\0\xff\xff").is_err());
-        assert!(Target::decode(b"X\0", "CLOSE").is_err());
+        assert!(StatementOrPortal::decode(b"X\0", "CLOSE").is_err());
     }
 
     #[test]

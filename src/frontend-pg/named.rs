@@ -3,14 +3,14 @@
 use std::collections::{BTreeSet, HashMap};
 
 /// A map by name. The unnamed entry has a field of its own for fast access.
-pub(super) struct Named<T> {
+pub(super) struct NamedMap<T> {
     unnamed: Option<T>,
     named: HashMap<String, T>,
-    /// The names that were added or removed, if somebody asks for them.
+    /// The names that were added or removed; `None` until changes are first requested.
     changed: Option<BTreeSet<String>>,
 }
 
-impl<T> Named<T> {
+impl<T> NamedMap<T> {
     pub(super) fn get(&self, name: &str) -> Option<&T> {
         match name {
             "" => self.unnamed.as_ref(),
@@ -63,7 +63,7 @@ impl<T> Named<T> {
         }
     }
 
-    /// Returns [`Named::changed`], and begins anew.
+    /// Returns [`NamedMap::changed`], and resets it.
     pub(super) fn take_changed(&mut self) -> BTreeSet<String> {
         let changed = self.changed();
         self.changed = Some(BTreeSet::new());
@@ -82,9 +82,9 @@ impl<T> Named<T> {
     }
 }
 
-impl<T> Default for Named<T> {
-    fn default() -> Named<T> {
-        Named {
+impl<T> Default for NamedMap<T> {
+    fn default() -> NamedMap<T> {
+        NamedMap {
             unnamed: None,
             named: HashMap::new(),
             changed: None,

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::Kept;
+use pyql_base::limits::Reservation;
 use pyql_planner::Plan;
 use pyql_session::Tag;
 use pyql_types::{Type, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::encode::Formats;
-use super::introduction::Described;
+use super::introduction::StatementDescription;
 use super::row_source::RowSource;
 
 /// The maximum number of prepared statements, and of portals, in a connection.
@@ -19,7 +19,7 @@ use super::row_source::RowSource;
 const MAX_NAMED: usize = 10_000;
 
 /// A prepared statement.
-pub(super) struct Prepared {
+pub(super) struct WireStatement {
     pub(super) sql: Arc<str>,
     pub(super) types: Vec<Option<Type>>,
     pub(super) plan: Arc<Plan>,
@@ -29,13 +29,14 @@ pub(super) struct Prepared {
     /// Whether the plan was made for an uncommitted schema. Another schema may
     /// get the same version, so the plan is not reused.
     pub(super) provisional: bool,
-    /// If it was prepared at an earlier leader and has no plan yet: the hash of its columns.
+    /// The hash of the result columns, if the statement was prepared at an earlier leader and has
+    /// no plan yet.
     pub(super) told_columns: Option<u64>,
-    pub(super) _kept: Kept,
+    pub(super) _reservation: Reservation,
 }
 
-impl Prepared {
-    pub(super) fn described(&self) -> Described {
+impl WireStatement {
+    pub(super) fn described(&self) -> StatementDescription {
         let columns = self.told_columns.unwrap_or_else(|| {
             let text: String = self
                 .plan
@@ -45,7 +46,7 @@ impl Prepared {
                 .collect();
             xxh3_64(text.as_bytes())
         });
-        Described {
+        StatementDescription {
             sql: self.sql.clone(),
             types: self.types.clone(),
             columns,
@@ -70,12 +71,12 @@ pub(super) struct Portal {
     /// FETCH and EXECUTE.
     pub(super) described: Arc<Plan>,
     pub(super) formats: Formats,
-    pub(super) state: State,
+    pub(super) state: PortalState,
     /// The memory of the parameters or rows in `state`.
-    pub(super) kept: Kept,
+    pub(super) reservation: Reservation,
 }
 
-pub(super) enum State {
+pub(super) enum PortalState {
     Bound(Vec<Value>),
     Rows {
         source: RowSource,

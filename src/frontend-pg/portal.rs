@@ -19,11 +19,11 @@ use pyql_types::{Type, Value, binary, row_bytes};
 
 use super::connection::{Connection, cancel_on_disconnect};
 use super::describe::returns_rows;
-use super::encode::{Counted, Format, Formats};
+use super::encode::{Format, FormatSubject, Formats};
 use super::error::{Stop, protocol_violation};
 use super::frame::{put, put_empty};
 use super::message::{Bind, Execute, text_value, with_utf8};
-use super::objects::{Portal, State, duplicate_name, no_portal, refuse_if_full};
+use super::objects::{Portal, PortalState, duplicate_name, no_portal, refuse_if_full};
 use super::prepared::refuse_if_failed;
 use super::row_source::RowSource;
 
@@ -57,15 +57,15 @@ impl Connection {
         let formats = Formats::from_codes(
             message.result_formats.iter(),
             described.columns.len(),
-            Counted::Columns,
+            FormatSubject::Columns,
         )?;
         let portal = Portal {
             sql: prepared.sql.clone(),
-            kept: self.session.control().keep(row_bytes(&parameters))?,
+            reservation: self.session.control().reserve(row_bytes(&parameters))?,
             plan,
             described,
             formats,
-            state: State::Bound(parameters),
+            state: PortalState::Bound(parameters),
         };
         self.portals.insert(message.portal, portal);
         put_empty(&mut self.wire.out, b'2');
@@ -74,8 +74,11 @@ impl Connection {
 
     fn parameters(&mut self, message: &Bind<'_>, types: &[Type]) -> Result<Vec<Value>> {
         let given = message.parameters.len();
-        let formats =
-            Formats::from_codes(message.parameter_formats.iter(), given, Counted::Parameters)?;
+        let formats = Formats::from_codes(
+            message.parameter_formats.iter(),
+            given,
+            FormatSubject::Parameters,
+        )?;
         let wanted = types.len();
         if given != wanted {
             return Err(protocol_violation(format!(
@@ -91,11 +94,11 @@ impl Connection {
                 .clone()
                 .zip(types)
                 .enumerate()
-                .map(|(place, (bytes, ty))| match bytes {
+                .map(|(position, (bytes, ty))| match bytes {
                     None => Ok(Value::Null),
-                    Some(bytes) => parameter(bytes, ty, formats.of(place), io, names.as_deref())
+                    Some(bytes) => parameter(bytes, ty, formats.of(position), io, names.as_deref())
                         .map_err(|error| {
-                            of_parameter(error, message.portal, place, formats.of(place))
+                            of_parameter(error, message.portal, position, formats.of(position))
                         }),
                 })
                 .collect()
@@ -113,13 +116,13 @@ impl Connection {
         let plan = portal.plan.clone();
         let described = portal.described.clone();
         let formats = portal.formats.clone();
-        if matches!(portal.state, State::Bound(_)) {
+        if matches!(portal.state, PortalState::Bound(_)) {
             self.session.activity().log_statement(&portal.sql, None);
         }
         self.session.activity().show_statement(&portal.sql, &plan);
         refuse_if_failed(&self.session, &plan)?;
-        match std::mem::replace(&mut portal.state, State::Spent) {
-            State::Bound(parameters) => {
+        match std::mem::replace(&mut portal.state, PortalState::Spent) {
+            PortalState::Bound(parameters) => {
                 self.is_last_of_query = None;
                 self.join_pipeline().await?;
                 let reply = self.run_plan(&plan, parameters).await?;
@@ -130,19 +133,19 @@ impl Connection {
                 }
                 Ok(())
             }
-            State::Rows { source, tag } => {
+            PortalState::Rows { source, tag } => {
                 self.session.check_access()?;
                 self.session.request().note_other_statement();
                 self.portal_rows(name, &described, &formats, source, tag, limit)
                     .await
             }
-            State::Finished { tag } => {
+            PortalState::Finished { tag } => {
                 self.session.request().note_other_statement();
                 self.put_tag(&tag, 0);
-                self.finish(name, State::Finished { tag });
+                self.finish(name, PortalState::Finished { tag });
                 Ok(())
             }
-            State::Spent => Err(Stop::Statement(Error::new(
+            PortalState::Spent => Err(Stop::Statement(Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 format!("portal \"{name}\" cannot be run"),
             ))),
@@ -235,26 +238,26 @@ impl Connection {
         let sent = self.send_rows(&mut source, plan, formats, limit).await?;
         if sent.stopped {
             if let Some(portal) = self.portals.get_mut(name) {
-                portal.kept.resize(source.ready_bytes())?;
+                portal.reservation.resize(source.ready_bytes())?;
             }
             self.session.activity().end_trace(|| sent.rows);
             put(&mut self.wire.out, &PortalSuspended::new());
-            self.finish(name, State::Rows { source, tag });
+            self.finish(name, PortalState::Rows { source, tag });
         } else {
             self.put_tag(&tag, sent.rows);
-            self.finish(name, State::Finished { tag });
+            self.finish(name, PortalState::Finished { tag });
         }
         Ok(())
     }
 
     /// Sets the state of a portal after a run. If its statement returns no
-    /// rows, it stays [`State::Spent`].
-    pub(super) fn finish(&mut self, name: &str, state: State) {
+    /// rows, it stays [`PortalState::Spent`].
+    pub(super) fn finish(&mut self, name: &str, state: PortalState) {
         if let Some(portal) = self.portals.get_mut(name)
             && returns_rows(&portal.described)
         {
-            if !matches!(state, State::Rows { .. }) {
-                portal.kept.clear();
+            if !matches!(state, PortalState::Rows { .. }) {
+                portal.reservation.clear();
             }
             portal.state = state;
         }
@@ -274,12 +277,12 @@ fn ends_transaction(plan: &Plan) -> bool {
 
 /// Adds the parameter's number to an error about its value, as PostgreSQL does.
 /// The value itself is hidden, because it may be confidential.
-fn of_parameter(error: Error, portal: &str, place: usize, format: Format) -> Error {
+fn of_parameter(error: Error, portal: &str, position: usize, format: Format) -> Error {
     let decoded = format == Format::Text
         && error.state() != SqlState::CHARACTER_NOT_IN_REPERTOIRE
         && error.state() != SqlState::UNTRANSLATABLE_CHARACTER;
     let value = if decoded { " = '...'" } else { "" };
-    let number = place + 1;
+    let number = position + 1;
     let error = if error.is_caused_by(ErrorCause::TrailingBytes) {
         Error::new(
             error.state(),

@@ -16,9 +16,9 @@ use super::describe::{put_parameters, put_result};
 use super::encode::Formats;
 use super::error::Stop;
 use super::frame::{put, put_empty};
-use super::introduction::Described;
-use super::message::{Parse, Target, check_quotes, with_utf8};
-use super::objects::{Prepared, no_portal, refuse_if_full};
+use super::introduction::StatementDescription;
+use super::message::{Parse, StatementOrPortal, check_quotes, with_utf8};
+use super::objects::{WireStatement, no_portal, refuse_if_full};
 
 /// The approximate memory of a plan: a fixed part, and so much for each byte of
 /// the statement's text.
@@ -66,15 +66,15 @@ impl Connection {
         planned.map_err(|error| self.planning_error(error))
     }
 
-    fn prepare(&mut self, sql: &str, types: Vec<Option<Type>>) -> Result<Prepared> {
+    fn prepare(&mut self, sql: &str, types: Vec<Option<Type>>) -> Result<WireStatement> {
         let (plan, literals) = if types.is_empty() {
             self.plan_literals(sql)?
         } else {
             (self.plan(sql, &types)?, Vec::new())
         };
         let bytes = PLAN_BYTES + sql.len() * PLAN_BYTES_PER_BYTE + row_bytes(&literals);
-        Ok(Prepared {
-            _kept: self.session.control().keep(bytes)?,
+        Ok(WireStatement {
+            _reservation: self.session.control().reserve(bytes)?,
             sql: sql.into(),
             types,
             plan,
@@ -130,18 +130,18 @@ impl Connection {
     pub(super) fn restore(
         &mut self,
         name: &str,
-        Described {
+        StatementDescription {
             sql,
             types,
             columns,
-        }: Described,
+        }: StatementDescription,
     ) -> Result<()> {
         let plan = Arc::new(Plan::empty());
         if !name.is_empty() {
             self.session.planner().list_statement(name, &sql, &plan);
         }
-        let prepared = Prepared {
-            _kept: self.session.control().keep(sql.len())?,
+        let prepared = WireStatement {
+            _reservation: self.session.control().reserve(sql.len())?,
             sql,
             types,
             plan,
@@ -154,7 +154,7 @@ impl Connection {
     }
 
     /// Returns a prepared statement. Plans it again if the schema has changed.
-    pub(super) fn current(&mut self, name: &str) -> Result<Arc<Prepared>> {
+    pub(super) fn current(&mut self, name: &str) -> Result<Arc<WireStatement>> {
         let prepared = self.prepared(name)?.clone();
         if self.session.env().is_current(&prepared.plan) && !prepared.provisional {
             return Ok(prepared);
@@ -170,7 +170,7 @@ impl Connection {
         Ok(renewed)
     }
 
-    fn prepared(&self, name: &str) -> Result<&Arc<Prepared>> {
+    fn prepared(&self, name: &str) -> Result<&Arc<WireStatement>> {
         self.statements.get(name).ok_or_else(|| {
             Error::new(
                 SqlState::INVALID_SQL_STATEMENT_NAME,
@@ -185,8 +185,8 @@ impl Connection {
     /// Handles Describe.
     pub(super) fn describe(&mut self, body: &[u8]) -> Result<(), Stop> {
         let encoding = self.encoding();
-        match Target::decode(&with_utf8(body, 1, encoding)?, "DESCRIBE")? {
-            Target::Statement(name) => {
+        match StatementOrPortal::decode(&with_utf8(body, 1, encoding)?, "DESCRIBE")? {
+            StatementOrPortal::Statement(name) => {
                 let prepared = self.current(name)?;
                 put_parameters(&mut self.wire.out, prepared.parameters());
                 let plan = self.described(&prepared.plan)?;
@@ -194,7 +194,7 @@ impl Connection {
                 // as text.
                 put_result(&mut self.wire.out, &plan, &Formats::TEXT, encoding)?;
             }
-            Target::Portal(name) => {
+            StatementOrPortal::Portal(name) => {
                 let out = &mut self.wire.out;
                 match (self.portals.get(name), self.session.cursors().plan_of(name)) {
                     (Some(portal), _) => {
@@ -210,12 +210,12 @@ impl Connection {
 
     /// Handles Close. It is not an error if the object does not exist.
     pub(super) fn close(&mut self, body: &[u8]) -> Result<(), Stop> {
-        match Target::decode(&with_utf8(body, 1, self.encoding())?, "CLOSE")? {
-            Target::Statement(name) => {
+        match StatementOrPortal::decode(&with_utf8(body, 1, self.encoding())?, "CLOSE")? {
+            StatementOrPortal::Statement(name) => {
                 self.statements.remove(name);
                 self.session.planner().unlist_statement(Some(name));
             }
-            Target::Portal(name) => drop(self.portals.remove(name)),
+            StatementOrPortal::Portal(name) => drop(self.portals.remove(name)),
         }
         put(&mut self.wire.out, &CloseComplete::new());
         Ok(())

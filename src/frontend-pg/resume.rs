@@ -6,13 +6,13 @@ use std::time::Duration;
 use pyql_base::error::{Error, SqlState};
 use pyql_base::msgpack;
 use pyql_dispatch::Dispatch;
-use pyql_session::{Recalled, Session, TransactionStatus, has_committed_after};
+use pyql_session::{EarlierAttempt, Session, TransactionStatus, has_committed_after};
 use pyql_types::id::Index;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout_at;
 
 use super::Server;
-use super::cancel::Registration;
+use super::cancel::CancelRegistration;
 use super::client_socket::ClientSocket;
 use super::connection::Connection;
 use super::error::{Stop, put_error};
@@ -26,7 +26,8 @@ use super::wire::Wire;
 /// The maximum size of a [`Resumption`] in bytes.
 const RESUMPTION_BYTES_MAX: usize = 16 << 20;
 
-/// The time limit for it to arrive, and for an earlier connection of the session to end.
+/// The time limit for the [`Resumption`] to arrive, and for an earlier connection of the session
+/// to end.
 const TAKE_OVER_MAX: Duration = Duration::from_secs(10);
 
 /// Serves a resumed session. If the connection is closed without a message, the client's node
@@ -108,8 +109,8 @@ pub(super) async fn serve(
 async fn tell_outcome(connection: &mut Connection, dispatch: &Dispatch, since: Index) -> bool {
     connection.end_after_answer();
     let outcome = match connection.session.recall(since).await {
-        Ok(Recalled::Committed) => COMMITTED,
-        Ok(Recalled::Nothing) => NOT_COMMITTED,
+        Ok(EarlierAttempt::Committed) => COMMITTED,
+        Ok(EarlierAttempt::Nothing) => NOT_COMMITTED,
         // The next leader may know more.
         Err(_) if dispatch.group.check_term().is_err() => return false,
         Err(_) => LEADS,
@@ -118,7 +119,7 @@ async fn tell_outcome(connection: &mut Connection, dispatch: &Dispatch, since: I
     connection.wire.flush().await.is_ok() && outcome == COMMITTED
 }
 
-/// Tells the client's node whether the answer that it has got ahead is true.
+/// Tells the client's node whether the transaction of its provisional answer was committed.
 async fn tell_about_ahead(dispatch: &Dispatch, mut wire: Wire, number: u64, asked: &Resumption) {
     let outcome = has_committed_after(dispatch, (number, &asked.state), asked.since).await;
     wire.out.push(match outcome {
@@ -146,7 +147,7 @@ async fn open(
     dispatch: &Arc<Dispatch>,
     resumption: &Resumption,
     introduction: &Introduction,
-) -> Result<(Session, Option<OwnedSemaphorePermit>, Registration), Error> {
+) -> Result<(Session, Option<OwnedSemaphorePermit>, CancelRegistration), Error> {
     let number = introduction.session.unwrap_or_default();
     let status = match resumption.status {
         b'I' => TransactionStatus::Idle,
@@ -156,7 +157,7 @@ async fn open(
     let session = Session::resume(
         dispatch,
         number,
-        resumption.heard,
+        resumption.notified_upto,
         &resumption.state,
         (status, resumption.modes),
     )

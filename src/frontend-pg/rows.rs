@@ -2,7 +2,7 @@
 //! whole.
 
 use pyql_base::error::Result;
-use pyql_base::limits::apart_if_large;
+use pyql_base::limits::offload_if_large;
 use pyql_planner::Plan;
 use pyql_session::Tag;
 use pyql_types::row_bytes;
@@ -15,7 +15,7 @@ use super::row_source::RowSource;
 use super::wire::FLUSH_SIZE;
 
 /// The result of [`Connection::send_rows`].
-pub(super) struct Sent {
+pub(super) struct SentRows {
     pub(super) rows: u64,
     /// Whether the limit was reached, so that there may be more rows.
     pub(super) stopped: bool,
@@ -29,7 +29,7 @@ impl Connection {
         plan: &Plan,
         formats: &Formats,
         limit: Option<usize>,
-    ) -> Result<Sent, Stop> {
+    ) -> Result<SentRows, Stop> {
         let names = self
             .session
             .env()
@@ -53,7 +53,7 @@ impl Connection {
                 // Results that arrive as a whole are small.
                 let bytes = source.more.as_ref().map_or(0, |_| row_bytes(&row));
                 self.wire.check_room(bytes)?;
-                apart_if_large(&user.name, bytes, || {
+                offload_if_large(&user.name, bytes, || {
                     encoder.put_row(&mut self.wire.out, &row)
                 })??;
                 drop(row);
@@ -62,7 +62,7 @@ impl Connection {
                     self.wire.flush().await?;
                 }
                 if rows == limit {
-                    return Ok(Sent {
+                    return Ok(SentRows {
                         rows,
                         stopped: true,
                     });
@@ -76,7 +76,7 @@ impl Connection {
                 break;
             }
         }
-        Ok(Sent {
+        Ok(SentRows {
             rows,
             stopped: false,
         })

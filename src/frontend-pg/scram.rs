@@ -12,8 +12,7 @@ use pyql_auth::password::{SALT_BYTES, SCRAM_ITERATIONS, keyed_hash};
 use pyql_catalog::ScramVerifier;
 
 pub(super) const PLAIN: &str = "SCRAM-SHA-256";
-/// With channel binding, where the client's proof includes the server's
-/// certificate.
+/// The mechanism with channel binding, where the client's proof includes the server's certificate.
 pub(super) const PLUS: &str = "SCRAM-SHA-256-PLUS";
 
 /// Returns the configuration for TLS connections to a server with this
@@ -43,7 +42,7 @@ pub(super) fn secret(verifier: &ScramVerifier) -> ScramSecret {
 
 /// Returns a verifier that no password matches. It is always the same for a
 /// user name.
-pub(super) fn invent(secret: &[u8], user: &str) -> ScramVerifier {
+pub(super) fn mock_verifier(secret: &[u8], user: &str) -> ScramVerifier {
     ScramVerifier {
         iterations: SCRAM_ITERATIONS,
         salt: keyed_hash(secret, &[user.as_bytes()])[..SALT_BYTES].to_vec(),
@@ -60,14 +59,14 @@ mod tests {
 
     #[test]
     fn unknown_users_keep_their_salt() {
-        assert_eq!(invent(b"s", "a").salt, invent(b"s", "a").salt);
-        assert_ne!(invent(b"s", "a").salt, invent(b"s", "b").salt);
+        assert_eq!(mock_verifier(b"s", "a").salt, mock_verifier(b"s", "a").salt);
+        assert_ne!(mock_verifier(b"s", "a").salt, mock_verifier(b"s", "b").salt);
     }
 
     #[test]
     fn unknown_users_are_answered_like_known_ones() {
         let known = pyql_auth::password::verifier("pencil", &[7; SALT_BYTES]);
-        let answers = [known, invent(b"s", "nobody")].map(|verifier| {
+        let answers = [known, mock_verifier(b"s", "nobody")].map(|verifier| {
             let (first, exchange) = ScramServerAuth::new()
                 .on_client_first_message_with_secret(b"n,,n=,r=abc", secret(&verifier))
                 .unwrap();

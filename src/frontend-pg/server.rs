@@ -6,7 +6,7 @@ use std::time::Duration;
 use pyql_base::tls::ListenerTls;
 use pyql_dispatch::serving::Serving;
 use pyql_frontend::logins::Logins;
-use pyql_frontend::waiting::Connections;
+use pyql_frontend::waiting::ConnectionLimiter;
 use rand::RngCore;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -44,13 +44,13 @@ pub struct Server {
     /// Has one permit for each session.
     pub(super) sessions: Arc<Semaphore>,
     /// The clients of other nodes that have not logged in yet.
-    pub(super) relayed_logins: Arc<Connections>,
+    pub(super) relayed_logins: Arc<ConnectionLimiter>,
     pub(super) limits: PgLimits,
     /// Used to generate the salts of unknown users until the catalog has a key
     /// for this.
     pub(super) mock_secret: [u8; 32],
     pub(super) shutdown: CancellationToken,
-    /// Cancelled when the time is over that this node's clients have to finish.
+    /// Cancelled when the grace period of this node's clients at shutdown has ended.
     pub(super) closing: CancellationToken,
 }
 
@@ -74,7 +74,7 @@ impl Server {
             attachments: Arc::default(),
             closing: CancellationToken::new(),
             sessions: Arc::new(Semaphore::new(limits.sessions)),
-            relayed_logins: Connections::new(limits.starting),
+            relayed_logins: ConnectionLimiter::new(limits.starting),
             limits,
             mock_secret,
         })

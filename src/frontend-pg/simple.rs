@@ -22,16 +22,16 @@ use super::row_source::RowSource;
 use super::rows::put_tag;
 
 /// The message that ends the result of a statement.
-enum End {
+enum ResultEnd {
     Tag(Tag, u64),
     Empty,
 }
 
-impl End {
+impl ResultEnd {
     fn put(&self, out: &mut Vec<u8>) {
         match self {
-            End::Tag(tag, rows) => put_tag(out, tag, *rows),
-            End::Empty => put(out, &EmptyQueryResponse::new()),
+            ResultEnd::Tag(tag, rows) => put_tag(out, tag, *rows),
+            ResultEnd::Empty => put(out, &EmptyQueryResponse::new()),
         }
     }
 }
@@ -74,10 +74,10 @@ impl Connection {
             return Ok(());
         }
         let mut from = 0;
-        for (place, text) in statements.iter().enumerate() {
+        for (position, text) in statements.iter().enumerate() {
             let start = from + sql[from..].find(text.as_str()).unwrap_or(0);
             from = (start + text.len()).min(sql.len());
-            let last = place + 1 == count;
+            let last = position + 1 == count;
             self.is_last_of_query = Some(last);
             if count > 1 {
                 self.begin_implicit();
@@ -98,7 +98,7 @@ impl Connection {
     }
 
     /// Commits the implicit transaction, and then ends the result of the last statement.
-    async fn end_query(&mut self, end: &End) -> Result<(), Stop> {
+    async fn end_query(&mut self, end: &ResultEnd) -> Result<(), Stop> {
         if self.session.block().is_implicit() && self.session.failover().needs_answer_ahead() {
             Box::pin(self.send_ahead(|out| end.put(out), Some(0))).await?;
         }
@@ -107,14 +107,14 @@ impl Connection {
         Ok(())
     }
 
-    fn put_end(&mut self, end: &End) {
+    fn put_end(&mut self, end: &ResultEnd) {
         match end {
-            End::Tag(tag, rows) => self.put_tag(tag, *rows),
-            End::Empty => end.put(&mut self.wire.out),
+            ResultEnd::Tag(tag, rows) => self.put_tag(tag, *rows),
+            ResultEnd::Empty => end.put(&mut self.wire.out),
         }
     }
 
-    async fn statement(&mut self, sql: &str) -> Result<End, Stop> {
+    async fn statement(&mut self, sql: &str) -> Result<ResultEnd, Stop> {
         self.session.activity().log_statement(sql, None);
         let planned = self.plan_literals(sql);
         if planned.is_err() {
@@ -144,25 +144,25 @@ impl Connection {
         plan: &Arc<Plan>,
         formats: &Formats,
         reply: Reply,
-    ) -> Result<End, Stop> {
+    ) -> Result<ResultEnd, Stop> {
         match reply {
             Reply::Rows { rows, tag } => {
                 let encoding = self.encoding();
                 put_columns(&mut self.wire.out, &plan.columns, formats, encoding)?;
                 let mut source = RowSource::from(rows);
                 let sent = self.send_rows(&mut source, plan, formats, None).await?;
-                Ok(End::Tag(tag, sent.rows))
+                Ok(ResultEnd::Tag(tag, sent.rows))
             }
-            Reply::Done { tag } => Ok(End::Tag(tag, 0)),
+            Reply::Done { tag } => Ok(ResultEnd::Tag(tag, 0)),
             Reply::CopyIn(copy) => {
                 let rows = Box::pin(self.copy_in(&copy)).await?;
-                Ok(End::Tag(Tag::Counted("COPY"), rows))
+                Ok(ResultEnd::Tag(Tag::Counted("COPY"), rows))
             }
             Reply::CopyOut { copy, rows } => {
                 let rows = Box::pin(self.copy_out(&copy, rows)).await?;
-                Ok(End::Tag(Tag::Counted("COPY"), rows))
+                Ok(ResultEnd::Tag(Tag::Counted("COPY"), rows))
             }
-            Reply::Empty => Ok(End::Empty),
+            Reply::Empty => Ok(ResultEnd::Empty),
         }
     }
 }

@@ -10,16 +10,16 @@ use pgwire::messages::startup::{
     Authentication, BackendKeyData, GssEncRequest, NegotiateProtocolVersion, SecretKey, SslRequest,
     Startup,
 };
-use pyql_auth::audit::{Entry, Outcome};
-use pyql_auth::rights;
+use pyql_auth::account;
+use pyql_auth::audit::{AuditEntry, AuditOutcome};
 use pyql_base::error::{Error, SqlState};
 use pyql_base::tls::ServerTls;
 use pyql_catalog::User;
 use pyql_dispatch::Dispatch;
-use pyql_dispatch::serving::Role;
-use pyql_frontend::waiting::Place;
+use pyql_dispatch::serving::NodeRole;
+use pyql_frontend::waiting::ConnectionSlot;
 use pyql_peer::SessionStream;
-use pyql_session::{Client, Session};
+use pyql_session::{ClientInfo, Session};
 use pyql_types::id::NodeId;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -29,8 +29,8 @@ use super::connection::Connection;
 use super::error::{Stop, put_error, too_many_clients};
 use super::frame::put;
 use super::introduction::{self, Introduction};
-use super::message::Reader;
-use super::relay::{Relay, Standing};
+use super::message::MessageReader;
+use super::relay::{ClientSlot, Relay};
 use super::wire::{Wire, protocol_fatal};
 use super::{RESERVED_SESSIONS, Server};
 
@@ -51,7 +51,7 @@ const LEADER_RETRY: Duration = Duration::from_millis(30);
 
 /// The content of a startup message.
 #[derive(Debug, Default, PartialEq)]
-struct Parameters {
+struct StartupParameters {
     version: u32,
     user: String,
     database: String,
@@ -61,7 +61,7 @@ struct Parameters {
 }
 
 /// The result of the startup phase.
-pub(super) enum Started {
+pub(super) enum StartupResult {
     Session(Box<Connection>),
     /// The session is at the node that leads.
     Relayed(Box<Relay>),
@@ -72,9 +72,9 @@ pub(super) enum Started {
 /// How the client's connection is protected.
 pub(super) enum Protection {
     Plain,
-    /// With the configuration of its handshake, since the certificate may be reloaded.
+    /// TLS, with the configuration of its handshake, since the certificate may be reloaded.
     Tls(Arc<ServerTls>),
-    /// The client is connected to another node, which has told this one.
+    /// The client is connected to another node, which has described the connection.
     Told(Introduction),
 }
 
@@ -85,18 +85,18 @@ pub(super) async fn start(
     wire: Wire,
     protection: Protection,
     client: ClientSocket,
-    place: &Arc<Place>,
-) -> Result<Started, Stop> {
-    let started = start_in_time(server, wire, protection, client, place);
+    slot: &Arc<ConnectionSlot>,
+) -> Result<StartupResult, Stop> {
+    let started = start_in_time(server, wire, protection, client, slot);
     tokio::select! {
         biased;
         started = tokio::time::timeout(server.limits.authentication, started) => {
             // Like PostgreSQL, this closes the connection without an error
             // message if the client exceeds the time limit.
-            started.unwrap_or(Ok(Started::Ended))
+            started.unwrap_or(Ok(StartupResult::Ended))
         }
-        () = server.serving.parts().stopped.cancelled() => Ok(Started::Ended),
-        () = place.dropped() => Ok(Started::Ended),
+        () = server.serving.parts().stopped.cancelled() => Ok(StartupResult::Ended),
+        () = slot.dropped() => Ok(StartupResult::Ended),
     }
 }
 
@@ -105,14 +105,14 @@ async fn start_in_time(
     mut wire: Wire,
     mut protection: Protection,
     client: ClientSocket,
-    place: &Arc<Place>,
-) -> Result<Started, Stop> {
+    slot: &Arc<ConnectionSlot>,
+) -> Result<StartupResult, Stop> {
     let packet = loop {
         let packet = match wire.startup_packet().await {
             Err(error) => return send_startup_error(wire, error).await,
             Ok(packet) => packet,
         };
-        place.heard();
+        slot.heard();
         match u32::from_be_bytes([packet[0], packet[1], packet[2], packet[3]]) {
             SSL_REQUEST if matches!(protection, Protection::Plain) => {
                 let tls = server.tls.current();
@@ -131,12 +131,12 @@ async fn start_in_time(
             CANCEL_REQUEST => {
                 cancel(server, &protection, &packet).await;
                 wire.close().await?;
-                return Ok(Started::Ended);
+                return Ok(StartupResult::Ended);
             }
             _ => break packet,
         }
     };
-    place.heard();
+    slot.heard();
     let introduction = protection.introduction(server, &client);
     if matches!(protection, Protection::Plain) && server.tls.is_required() {
         let refused = Stop::Fatal(needs_tls());
@@ -144,12 +144,12 @@ async fn start_in_time(
         return send_startup_error(wire, refused).await;
     }
     let dispatch = match find_leader(server, &protection, &introduction, &packet).await {
-        Ok(Leader::Here(dispatch)) => dispatch,
-        Ok(Leader::There(session)) => {
-            let standing = Standing::LoggingIn(place.clone());
+        Ok(SessionLocation::Here(dispatch)) => dispatch,
+        Ok(SessionLocation::There(session)) => {
+            let standing = ClientSlot::LoggingIn(slot.clone());
             let relay =
                 Relay::new(server, wire, client, standing).with_leader(&introduction, *session);
-            return Ok(Started::Relayed(Box::new(relay)));
+            return Ok(StartupResult::Relayed(Box::new(relay)));
         }
         Err(error) => return send_startup_error(wire, Stop::Fatal(error)).await,
     };
@@ -168,7 +168,7 @@ async fn start_in_time(
             }
             connection.register(introduction.client);
             connection.greet().await?;
-            Ok(Started::Session(connection))
+            Ok(StartupResult::Session(connection))
         }
         Err(error) => {
             audit_login(&packet, &introduction, &error);
@@ -183,18 +183,18 @@ fn needs_tls() -> Error {
         .hint("Connect with sslmode=require or verify-full.")
 }
 
-/// Logs why a client was not let in. One that has left has made no attempt: psql does so to ask
-/// for the password.
+/// Logs why a login has failed. A client that disconnects has made no attempt: psql does so to
+/// prompt for the password.
 fn audit_login(packet: &[u8], introduction: &Introduction, stop: &Stop) {
     let (Stop::Fatal(error) | Stop::Statement(error)) = stop else {
         return;
     };
-    let Ok(parameters) = Parameters::decode(packet) else {
+    let Ok(parameters) = StartupParameters::decode(packet) else {
         return;
     };
-    let mut entry = Entry::login(Some(&parameters.user), introduction.client.address);
+    let mut entry = AuditEntry::login(Some(&parameters.user), introduction.client.address);
     entry.database = Some(parameters.database);
-    entry.end(Outcome::Refused, Some(error.state().as_str()));
+    entry.end(AuditOutcome::Refused, Some(error.state().as_str()));
 }
 
 /// Cancels a statement. It runs here, at the leader, or as a read at the client's node.
@@ -208,7 +208,7 @@ async fn cancel(server: &Server, protection: &Protection, packet: &[u8]) {
     let role = server.serving.role();
     let peers = &server.serving.parts().peers;
     match (role, peers) {
-        (Role::Follows(leader), Some(peers)) => {
+        (NodeRole::Follows(leader), Some(peers)) => {
             tokio::join!(here, introduction::cancel(peers, leader, false, packet));
         }
         (_, peers) => {
@@ -221,7 +221,7 @@ async fn cancel(server: &Server, protection: &Protection, packet: &[u8]) {
 }
 
 /// Where the client's session will be.
-enum Leader {
+enum SessionLocation {
     Here(Arc<Dispatch>),
     There(Box<(NodeId, SessionStream)>),
 }
@@ -233,13 +233,13 @@ async fn find_leader(
     protection: &Protection,
     introduction: &Introduction,
     packet: &[u8],
-) -> Result<Leader, Error> {
+) -> Result<SessionLocation, Error> {
     let mut tries = 0;
     loop {
         let leader = match server.serving.known_role().await? {
             // A deposed leader would check the password against outdated users.
-            Role::Leads(dispatch) => match dispatch.group.confirm_lead().await {
-                Ok(()) => return Ok(Leader::Here(dispatch)),
+            NodeRole::Leads(dispatch) => match dispatch.group.confirm_lead().await {
+                Ok(()) => return Ok(SessionLocation::Here(dispatch)),
                 Err(error) if tries == LEADER_TRIES || dispatch.group.check_term().is_ok() => {
                     return Err(error);
                 }
@@ -249,8 +249,8 @@ async fn find_leader(
                     continue;
                 }
             },
-            Role::Follows(leader) => leader,
-            Role::Unknown | Role::Failed(_) | Role::CutOff(_) => continue,
+            NodeRole::Follows(leader) => leader,
+            NodeRole::Unknown | NodeRole::Failed(_) | NodeRole::CutOff(_) => continue,
         };
         if matches!(protection, Protection::Told(_)) {
             return Err(Error::unavailable("this node no longer leads"));
@@ -266,7 +266,7 @@ async fn find_leader(
             () = server.serving.replaced(leader) => Err(std::io::Error::other("it was replaced")),
         };
         match opened {
-            Ok(session) => return Ok(Leader::There(Box::new((leader, session)))),
+            Ok(session) => return Ok(SessionLocation::There(Box::new((leader, session)))),
             Err(error) if tries == LEADER_TRIES => {
                 let message = format!("the leader, node {leader}, cannot be reached: {error}");
                 return Err(Error::unavailable(message));
@@ -278,7 +278,7 @@ async fn find_leader(
 }
 
 impl Protection {
-    /// What the node with the session must know of the client's connection.
+    /// Describes the client's connection for the node that runs its session.
     fn introduction(&self, server: &Server, client: &ClientSocket) -> Introduction {
         let certificate = match self {
             Protection::Told(introduction) => return introduction.clone(),
@@ -289,7 +289,7 @@ impl Protection {
             certificate,
             reader: Some(server.serving.parts().log.node()),
             session: Some(rand::random()),
-            client: Client {
+            client: ClientInfo {
                 address: client.addresses().map(|it| it.0),
                 server: client.addresses().map(|it| it.1),
                 is_encrypted: matches!(self, Protection::Tls(_)),
@@ -300,7 +300,7 @@ impl Protection {
 }
 
 /// Sends the reason of the failure to the client.
-async fn send_startup_error(mut wire: Wire, stop: Stop) -> Result<Started, Stop> {
+async fn send_startup_error(mut wire: Wire, stop: Stop) -> Result<StartupResult, Stop> {
     if let Stop::Fatal(error) | Stop::Statement(error) = &stop {
         put_error(&mut wire.out, "FATAL", error);
         wire.close().await?;
@@ -333,7 +333,7 @@ async fn establish(
     packet: &[u8],
     introduction: &Introduction,
 ) -> Result<(Session, OwnedSemaphorePermit, bool), Stop> {
-    let parameters = Parameters::decode(packet)?;
+    let parameters = StartupParameters::decode(packet)?;
     let long_keys = parameters.negotiate(wire);
     if server.sessions.available_permits() == 0 {
         return Err(Stop::Fatal(too_many_clients()));
@@ -356,12 +356,12 @@ async fn establish(
     Ok((session, permit, long_keys))
 }
 
-/// Reserves a session. The last ones are for administrators, so that they can
-/// still connect when all others are in use.
+/// Reserves a session. The last few are for administrators, so that they can still connect when
+/// all others are in use.
 pub(super) fn session_permit(server: &Server, user: &User) -> Result<OwnedSemaphorePermit, Error> {
     let permit = server.sessions.clone().try_acquire_owned();
     let permit = permit.map_err(|_| too_many_clients())?;
-    if server.sessions.available_permits() < RESERVED_SESSIONS && !rights::is_admin(user) {
+    if server.sessions.available_permits() < RESERVED_SESSIONS && !account::is_admin(user) {
         return Err(Error::new(
             SqlState::TOO_MANY_CONNECTIONS,
             "remaining connection slots are reserved for non-replication superuser connections",
@@ -383,12 +383,12 @@ impl Connection {
     }
 }
 
-impl Parameters {
-    fn decode(packet: &[u8]) -> Result<Parameters, Stop> {
-        let mut reader = Reader::new(packet);
-        let mut parameters = Parameters {
+impl StartupParameters {
+    fn decode(packet: &[u8]) -> Result<StartupParameters, Stop> {
+        let mut reader = MessageReader::new(packet);
+        let mut parameters = StartupParameters {
             version: reader.i32()? as u32,
-            ..Parameters::default()
+            ..StartupParameters::default()
         };
         let major = parameters.version >> 16;
         let minor = parameters.version & 0xffff;
@@ -515,8 +515,8 @@ fn words(text: &str) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn decode(body: &[u8]) -> Result<Parameters, String> {
-        Parameters::decode(&[&VERSION_3_0.to_be_bytes(), body].concat()).map_err(|stop| {
+    fn decode(body: &[u8]) -> Result<StartupParameters, String> {
+        StartupParameters::decode(&[&VERSION_3_0.to_be_bytes(), body].concat()).map_err(|stop| {
             let (Stop::Fatal(error) | Stop::Statement(error)) = stop else {
                 panic!("nobody left");
             };

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use pyql_base::error::{Error, SqlState};
 use pyql_base::limits::NodeLimits;
-use pyql_peer::multiplex::Delivery;
+use pyql_peer::multiplex::ReadAcknowledgement;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
@@ -71,7 +71,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 pub(super) type Stream = Box<dyn Socket>;
 
 pub(super) struct Wire {
-    /// Closed before the stream, which is dropped after it.
+    /// Marks the [`ClientSocket`] as closed. It must be dropped before the stream.
     client: Option<ClosedOnDrop>,
     stream: Stream,
     input: BytesMut,
@@ -86,8 +86,9 @@ pub(super) struct Wire {
     is_abandoned: bool,
     /// Cancelled when another session terminates this one. Writes then no longer wait.
     pub(super) terminated: CancellationToken,
-    /// `None` unless the stream leads to a node that takes answers ahead.
-    pub(super) delivery: Option<Delivery>,
+    /// Confirms delivery of provisional answers; `None` unless the stream leads to a node that
+    /// accepts them.
+    pub(super) delivery: Option<ReadAcknowledgement>,
 }
 
 /// Shorter message bodies are copied, which is cheaper than sharing the buffer.
@@ -164,8 +165,7 @@ impl Wire {
         self.client.get_or_insert_with(|| ClosedOnDrop(client));
     }
 
-    /// Fails if a value of so many bytes cannot be encoded, because the process
-    /// has too little memory.
+    /// Fails if the process has too little memory to encode a value of this size.
     pub(super) fn check_room(&self, bytes: usize) -> Result<(), Error> {
         match &self.open {
             Some(limits) if bytes > LARGE_MESSAGE => limits.check_available(bytes),
@@ -204,7 +204,7 @@ impl Wire {
         self.sent
     }
 
-    /// Drops so many of the received bytes.
+    /// Discards this number of received bytes.
     pub(super) fn skip(&mut self, bytes: usize) {
         self.input.advance(bytes);
     }
@@ -255,7 +255,7 @@ impl Wire {
         self.packet(MAX_STARTUP_PACKET).await
     }
 
-    /// The same for a packet of up to so many bytes.
+    /// Waits for the next packet that has a length but no type, of at most `length_max` bytes.
     pub(super) async fn packet(&mut self, length_max: usize) -> Result<Bytes, Stop> {
         loop {
             if let Some(length) = self.input.first_chunk::<4>() {
@@ -300,8 +300,7 @@ impl Wire {
         }
     }
 
-    /// Whether the client has sent nothing to do after the running statement:
-    /// only Sync or Flush, if anything.
+    /// Whether the client has sent nothing after the running statement, except for Sync or Flush.
     pub(super) fn expects_nothing(&self) -> bool {
         let is_sync = |frame: &[u8]| matches!(frame, [b'S' | b'H', 0, 0, 0, 4]);
         self.input.chunks(5).all(is_sync)
@@ -351,7 +350,7 @@ impl Wire {
         Ok(())
     }
 
-    /// Waits until the client's node has read what was written.
+    /// Waits until the client's node has read everything that was written.
     pub(super) async fn deliver(&mut self) -> Result<(), Stop> {
         match &self.delivery {
             Some(delivery) if !delivery.is_complete() => {
@@ -413,7 +412,7 @@ pub(super) fn make_room(input: &mut BytesMut) {
     }
 }
 
-/// Makes room for much more after a read of so many bytes, unless they were few.
+/// Grows the buffer after a read of this size, unless the read was small.
 pub(super) fn grow_after(input: &mut BytesMut, read: usize) {
     if read >= MIN_READ_SIZE {
         input.reserve(READ_SIZE);
@@ -427,7 +426,7 @@ pub(super) fn shrink(input: &mut BytesMut) {
     }
 }
 
-/// Gives up work that has to wait if the session is terminated.
+/// Runs `work`, but abandons it if it has to wait and the session is terminated.
 async fn unless_terminated(
     terminated: &CancellationToken,
     work: impl Future<Output = io::Result<()>>,

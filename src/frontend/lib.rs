@@ -1,8 +1,7 @@
-//! What the front ends share: the slowing of failed [`logins`], and the accept loop.
+//! What the front ends share: the throttling of failed [`logins`], and the accept loop.
 //!
-//! The accept loop is in this file. It limits the number
-//! of connections (`waiting`), pauses after an accept error, stops when its
-//! token is cancelled, and then gives clients time to finish.
+//! The accept loop is in this file. It limits the number of connections (`waiting`), pauses after
+//! an accept error, stops when its token is cancelled, and then gives clients time to finish.
 //!
 //! This crate knows no protocol.
 
@@ -18,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use waiting::{Connections, Place};
+use waiting::{ConnectionLimiter, ConnectionSlot};
 
 /// The first pause after a failed accept. It doubles up to
 /// [`MAX_ACCEPT_PAUSE`].
@@ -30,7 +29,7 @@ const MAX_ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
 /// The limits of a front end.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct AcceptLimits {
     /// The maximum number of connections that can be closed for new ones: those
     /// of HTTP clients and those that have not logged in. If it is reached, a
     /// new connection replaces an idle one.
@@ -46,21 +45,20 @@ const KEEPALIVE: socket2::TcpKeepalive = socket2::TcpKeepalive::new()
     .with_interval(Duration::from_secs(10))
     .with_retries(3);
 
-/// Accepts clients until `shutdown`, and then waits for them, at most for
-/// `limits.drain`.
+/// Accepts clients until `shutdown`, and then waits for them, at most for `limits.drain`.
 ///
-/// `handle` serves one client. It must also watch the shutdown token, and end
-/// when its place is given to another connection.
+/// `handle` serves one client. It must also watch the shutdown token, and end when its slot is
+/// given to another connection.
 pub async fn serve<Handle, Served>(
     listener: TcpListener,
-    limits: Limits,
+    limits: AcceptLimits,
     shutdown: CancellationToken,
     handle: Handle,
 ) where
-    Handle: Fn(TcpStream, SocketAddr, Arc<Place>) -> Served,
+    Handle: Fn(TcpStream, SocketAddr, Arc<ConnectionSlot>) -> Served,
     Served: Future<Output = ()> + Send + 'static,
 {
-    let connections = Connections::new(limits.connections);
+    let connections = ConnectionLimiter::new(limits.connections);
     let mut clients = JoinSet::new();
     let mut pause = MIN_ACCEPT_PAUSE;
     loop {
@@ -80,15 +78,15 @@ pub async fn serve<Handle, Served>(
                 // would only delay them.
                 let _ = stream.set_nodelay(true);
                 let _ = socket2::SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE);
-                let place = tokio::select! {
+                let slot = tokio::select! {
                     biased;
                     () = shutdown.cancelled() => break,
-                    place = connections.place(peer.ip()) => place,
+                    slot = connections.slot(peer.ip()) => slot,
                 };
-                clients.spawn(handle(stream, peer, place));
+                clients.spawn(handle(stream, peer, slot));
             }
             Err(error) => {
-                tracing::warn!(%error, pause_ms = pause.as_millis() as u64, "accept failed");
+                tracing::warn!(%error, pause_ms = pause.as_millis() as u64, "a connection could not be accepted");
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(MAX_ACCEPT_PAUSE);
             }
@@ -105,7 +103,10 @@ async fn drain(mut clients: JoinSet<()>, wait_limits: Duration) {
         }
     };
     if tokio::time::timeout(wait_limits, all_gone).await.is_err() {
-        tracing::warn!(clients = clients.len(), "clients cut off at shutdown");
+        tracing::warn!(
+            clients = clients.len(),
+            "clients were disconnected at shutdown"
+        );
         clients.shutdown().await;
     }
 }
@@ -129,7 +130,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let shutdown = CancellationToken::new();
-        let limits = Limits {
+        let limits = AcceptLimits {
             connections: 1,
             drain: Duration::from_secs(5),
         };
@@ -137,8 +138,8 @@ mod tests {
             listener,
             limits,
             shutdown.clone(),
-            |mut stream, _, place| async move {
-                let _busy = place.busy();
+            |mut stream, _, slot| async move {
+                let _busy = slot.busy();
                 let mut byte = [0];
                 while stream.read_exact(&mut byte).await.is_ok() {
                     stream.write_all(&byte).await.unwrap();
@@ -150,7 +151,7 @@ mod tests {
             let mut first = TcpStream::connect(address).await.unwrap();
             first.write_all(&byte).await.unwrap();
             first.read_exact(&mut byte).await.unwrap();
-            // There is only one place, so the second client is served after the
+            // There is only one slot, so the second client is served after the
             // first has left.
             let mut second = TcpStream::connect(address).await.unwrap();
             second.write_all(&byte).await.unwrap();

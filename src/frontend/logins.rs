@@ -1,12 +1,12 @@
-//! Slows down the guessing of passwords, for all front ends of a process.
+//! Throttles password guessing, for all front ends of a process.
 //!
-//! Each failure adds a pause to a queue for its address and user name. No attempt of that pair is
-//! answered before the queue has run out, not even a right one, so neither parallel attempts nor
-//! hanging up early tell more. A second queue for the address slows attempts on many names; users
-//! who have logged in from there before skip it.
+//! Each failure adds a delay to a queue for its address and user name. No attempt of that pair is
+//! answered before the queue has drained, not even a correct one, so parallel attempts and early
+//! disconnects gain nothing. A second queue for the address throttles attempts on many names;
+//! users who have logged in from there before skip it.
 //!
-//! Other addresses are not affected, a queue has a maximum length, and whether a user exists plays
-//! no part.
+//! Other addresses are not affected, a queue has a maximum length, and it makes no difference
+//! whether a user exists.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ use super::waiting::network;
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// What a failure adds to the queue of its address.
+/// The delay that a failure adds to the queue of its address.
 const ADDRESS_PAUSE: Duration = Duration::from_millis(100);
 
 /// The maximum length of a queue. It is below the time limits of usual clients.
@@ -32,7 +32,8 @@ const WAIT_MAX: Duration = Duration::from_secs(8);
 /// After this time without a failure, pauses begin at [`PAUSE_MIN`] again.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 
-/// The maximum number of attempts that wait. Each keeps a connection from other clients.
+/// The maximum number of delayed attempts. Each occupies a connection that other clients could
+/// use.
 const WAITING_MAX: usize = 256;
 
 /// The number of queues that are remembered, and that of successful pairs of address and name.
@@ -40,18 +41,18 @@ const REMEMBERED_MAX: usize = 16_384;
 
 pub struct Logins {
     hasher: RandomState,
-    history: Mutex<History>,
+    history: Mutex<LoginHistory>,
     waiting: Semaphore,
 }
 
-/// The keys are hashes of an address, or of an address and a name.
-struct History {
-    queues: Cache<u64, Queue>,
+/// The recent failures and successes, by the hash of an address or of an address and a name.
+struct LoginHistory {
+    queues: Cache<u64, DelayQueue>,
     succeeded: Cache<u64, ()>,
 }
 
 #[derive(Clone, Copy)]
-struct Queue {
+struct DelayQueue {
     ends: Instant,
     last_pause: Duration,
 }
@@ -60,7 +61,7 @@ impl Default for Logins {
     fn default() -> Logins {
         Logins {
             hasher: RandomState::new(),
-            history: Mutex::new(History {
+            history: Mutex::new(LoginHistory {
                 queues: Cache::new(REMEMBERED_MAX),
                 succeeded: Cache::new(REMEMBERED_MAX),
             }),
@@ -71,7 +72,7 @@ impl Default for Logins {
 
 impl Logins {
     /// Records an attempt, and waits until its client may learn the result. A token has no `name`.
-    /// Fails with 53300 if it would have to wait beside too many others.
+    /// Fails with 53300 if too many attempts are already waiting.
     pub async fn delay(
         &self,
         client: Option<SocketAddr>,
@@ -122,18 +123,18 @@ impl Logins {
     }
 }
 
-impl History {
-    fn queue(&self, key: u64, now: Instant) -> Queue {
+impl LoginHistory {
+    fn queue(&self, key: u64, now: Instant) -> DelayQueue {
         let known = self.queues.get(&key).copied();
         let recent = known.filter(|queue| now < queue.ends + FORGET_AFTER);
-        recent.unwrap_or(Queue {
+        recent.unwrap_or(DelayQueue {
             ends: now,
             last_pause: Duration::ZERO,
         })
     }
 }
 
-impl Queue {
+impl DelayQueue {
     fn left(&self, now: Instant) -> Duration {
         self.ends.saturating_duration_since(now)
     }

@@ -19,21 +19,21 @@ use tokio_util::sync::CancellationToken;
 /// a slow network connection.
 const SILENCE_MIN: Duration = Duration::from_secs(1);
 
-/// The limited connections of a listener.
-pub struct Connections {
+/// Limits the connections of a listener that are waiting for their client.
+pub struct ConnectionLimiter {
     max: usize,
-    state: Mutex<State>,
+    state: Mutex<SlotTable>,
     /// Notified when a connection ends or becomes idle.
     changed: Notify,
 }
 
 #[derive(Default)]
-struct State {
+struct SlotTable {
     last: u64,
-    open: HashMap<u64, Open>,
+    open: HashMap<u64, SlotState>,
 }
 
-struct Open {
+struct SlotState {
     address: IpAddr,
     /// The time since when the server waits for the client, or `None` while a
     /// request is being processed.
@@ -41,32 +41,32 @@ struct Open {
     dropped: CancellationToken,
 }
 
-/// The place of a connection, which becomes free when this is dropped.
-pub struct Place {
-    connections: Arc<Connections>,
+/// A connection's slot in the limiter, which becomes free when this is dropped.
+pub struct ConnectionSlot {
+    connections: Arc<ConnectionLimiter>,
     number: u64,
     dropped: CancellationToken,
 }
 
 /// Prevents the connection from being closed until this is dropped.
-pub struct Busy(Arc<Place>);
+pub struct BusyGuard(Arc<ConnectionSlot>);
 
-impl Connections {
-    pub fn new(max: usize) -> Arc<Connections> {
-        Arc::new(Connections {
+impl ConnectionLimiter {
+    pub fn new(max: usize) -> Arc<ConnectionLimiter> {
+        Arc::new(ConnectionLimiter {
             max,
             state: Mutex::default(),
             changed: Notify::new(),
         })
     }
 
-    /// Returns a place for a new connection. If the limit is reached, waits
-    /// until some client has been idle for [`SILENCE_MIN`].
-    pub async fn place(self: &Arc<Connections>, address: IpAddr) -> Arc<Place> {
+    /// Returns a slot for a new connection. If the limit is reached, waits until some client has
+    /// been idle for [`SILENCE_MIN`].
+    pub async fn slot(self: &Arc<ConnectionLimiter>, address: IpAddr) -> Arc<ConnectionSlot> {
         loop {
             let changed = self.changed.notified();
-            if let Some(place) = self.try_place(address) {
-                return Arc::new(place);
+            if let Some(slot) = self.try_slot(address) {
+                return Arc::new(slot);
             }
             // Connections also reach the minimum idle time without a
             // notification.
@@ -74,7 +74,7 @@ impl Connections {
         }
     }
 
-    fn try_place(self: &Arc<Connections>, address: IpAddr) -> Option<Place> {
+    fn try_slot(self: &Arc<ConnectionLimiter>, address: IpAddr) -> Option<ConnectionSlot> {
         let mut state = self.state.lock();
         if state.open.len() >= self.max {
             let dropped = state.silent_longest()?;
@@ -86,13 +86,13 @@ impl Connections {
         state.last += 1;
         let number = state.last;
         let dropped = CancellationToken::new();
-        let open = Open {
+        let open = SlotState {
             address: network(address),
             silent_since: Some(Instant::now()),
             dropped: dropped.clone(),
         };
         state.open.insert(number, open);
-        Some(Place {
+        Some(ConnectionSlot {
             connections: self.clone(),
             number,
             dropped,
@@ -100,7 +100,7 @@ impl Connections {
     }
 }
 
-impl State {
+impl SlotTable {
     /// Returns the connection that is closed for a new one.
     fn silent_longest(&self) -> Option<u64> {
         let mut of_address: HashMap<IpAddr, usize> = HashMap::new();
@@ -124,8 +124,8 @@ pub(super) fn network(address: IpAddr) -> IpAddr {
     }
 }
 
-impl Place {
-    /// Completes when the place is given to another connection.
+impl ConnectionSlot {
+    /// Completes when the slot is given to another connection.
     pub async fn dropped(&self) {
         self.dropped.cancelled().await;
     }
@@ -137,9 +137,9 @@ impl Place {
 
     /// Marks the connection as busy, so that it is not closed until the
     /// response was sent.
-    pub fn busy(self: &Arc<Place>) -> Busy {
+    pub fn busy(self: &Arc<ConnectionSlot>) -> BusyGuard {
         self.set_silent_since(None);
-        Busy(self.clone())
+        BusyGuard(self.clone())
     }
 
     fn set_silent_since(&self, since: Option<Instant>) {
@@ -150,13 +150,13 @@ impl Place {
     }
 }
 
-impl Drop for Busy {
+impl Drop for BusyGuard {
     fn drop(&mut self) {
         self.0.heard();
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         self.connections.state.lock().open.remove(&self.number);
         self.connections.changed.notify_one();
@@ -168,42 +168,42 @@ mod tests {
     use super::*;
 
     /// Sets the idle time of a connection to this many seconds.
-    fn age(place: &Place, seconds: u64) {
-        place.set_silent_since(Instant::now().checked_sub(Duration::from_secs(seconds)));
+    fn age(slot: &ConnectionSlot, seconds: u64) {
+        slot.set_silent_since(Instant::now().checked_sub(Duration::from_secs(seconds)));
     }
 
     #[test]
     fn the_most_crowded_address_loses_its_most_silent_connection() {
-        let connections = Connections::new(4);
-        let place = |address: &str| connections.try_place(address.parse().unwrap());
-        let far = place("10.0.0.1").unwrap();
-        let many: Vec<Place> = (1..=3)
-            .map(|number| place(&format!("2001:db8::{number}")).unwrap())
+        let connections = ConnectionLimiter::new(4);
+        let slot = |address: &str| connections.try_slot(address.parse().unwrap());
+        let far = slot("10.0.0.1").unwrap();
+        let many: Vec<ConnectionSlot> = (1..=3)
+            .map(|number| slot(&format!("2001:db8::{number}")).unwrap())
             .collect();
-        assert!(place("10.0.0.2").is_none(), "nobody has been silent yet");
+        assert!(slot("10.0.0.2").is_none(), "nobody has been silent yet");
         age(&far, 100);
         many.iter()
             .zip([20, 30, 10])
-            .for_each(|(place, seconds)| age(place, seconds));
-        let new = place("10.0.0.2").unwrap();
-        let dropped = many.iter().map(|place| place.dropped.is_cancelled());
+            .for_each(|(slot, seconds)| age(slot, seconds));
+        let new = slot("10.0.0.2").unwrap();
+        let dropped = many.iter().map(|slot| slot.dropped.is_cancelled());
         assert_eq!(dropped.collect::<Vec<_>>(), [false, true, false]);
         assert!(!far.dropped.is_cancelled());
         drop((far, new));
-        assert!(place("10.0.0.3").is_some() && place("10.0.0.3").is_some());
+        assert!(slot("10.0.0.3").is_some() && slot("10.0.0.3").is_some());
     }
 
     #[test]
-    fn who_waits_for_us_keeps_its_place() {
-        let connections = Connections::new(1);
-        let place = || connections.try_place("10.0.0.1".parse().unwrap());
-        let first = Arc::new(place().unwrap());
+    fn who_waits_for_us_keeps_its_slot() {
+        let connections = ConnectionLimiter::new(1);
+        let slot = || connections.try_slot("10.0.0.1".parse().unwrap());
+        let first = Arc::new(slot().unwrap());
         let busy = first.busy();
-        assert!(place().is_none());
+        assert!(slot().is_none());
         drop(busy);
-        assert!(place().is_none(), "it has only just been answered");
+        assert!(slot().is_none(), "it has only just been answered");
         age(&first, 2);
-        assert!(place().is_some());
+        assert!(slot().is_some());
         assert!(first.dropped.is_cancelled());
     }
 }

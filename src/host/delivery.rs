@@ -22,15 +22,15 @@ pub fn delivery(log: &Log, cluster: ClusterId, entry: LogEntry) -> Option<Delive
 pub fn content(log: &Log, cluster: ClusterId, entry: &LogEntry) -> Option<DeliveryContent> {
     match entry.command.as_deref()? {
         Command::Batch(batch) if batch.cluster == cluster => {
-            Some(match log.pieces(batch.pieces.as_ref()) {
+            Some(match log.chunks(batch.chunks.as_ref()) {
                 None => DeliveryContent::Batch(batch.clone()),
-                Some(pieces) => DeliveryContent::Pieced(batch.clone(), pieces),
+                Some(chunks) => DeliveryContent::Chunked(batch.clone(), chunks),
             })
         }
         Command::Schema(schema) if schema.cluster == cluster => {
-            Some(match log.pieces(schema.pieces.as_ref()) {
+            Some(match log.chunks(schema.chunks.as_ref()) {
                 None => DeliveryContent::Schema(schema.clone()),
-                Some(pieces) => DeliveryContent::PiecedSchema(schema.clone(), pieces),
+                Some(chunks) => DeliveryContent::ChunkedSchema(schema.clone(), chunks),
             })
         }
         _ => None,

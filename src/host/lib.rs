@@ -20,12 +20,14 @@ use futures::future::join_all;
 use pyql_base::error::{Error, SqlState};
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::{Instant, Runtime, TaskSet};
-use pyql_catalog::{Cluster, Place, Replica, ReplicaState};
-use pyql_endpoint::answer::Called;
+use pyql_catalog::{Cluster, Replica, ReplicaLocation, ReplicaState};
+use pyql_endpoint::answer::CallHandler;
 use pyql_endpoint::embedded::{Embedded, EmbeddedConfig, found};
 pub use pyql_endpoint::message::PATH;
-use pyql_endpoint::message::{Answer, Call, Order, Outcome, Request};
-use pyql_endpoint::running::Running;
+use pyql_endpoint::message::{
+    CallResult, DeliveryHeader, EndpointAnswer, EndpointCall, EndpointRequest,
+};
+use pyql_endpoint::running::RunningCopies;
 use pyql_endpoint::{Apply, Delivery, Endpoint, Fault, message};
 use pyql_log::Log;
 use pyql_types::id::{ClusterId, Index, ReplicaId};
@@ -44,11 +46,11 @@ const CLOSE_MAX: Duration = Duration::from_secs(5);
 /// The time after its start for which a node is not ready while its replicas catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(300);
 
-/// So many replicas are opened however little memory there is.
+/// The number of replicas that may be opened regardless of the memory limit.
 const REPLICAS_MIN: usize = 48;
 
-/// No more replicas are opened than the memory has this many bytes for. It is half of what the
-/// default limit on data clusters plans for each.
+/// The memory that is budgeted for each open replica. It is half of what the default limit on data
+/// clusters assumes.
 const REPLICA_BYTES: usize = 2 << 20;
 
 /// The replicas in the process of this node.
@@ -56,13 +58,13 @@ pub struct Host {
     runtime: Runtime,
     log: Arc<Log>,
     directory: PathBuf,
-    running: Running,
+    running: RunningCopies,
     started: Instant,
     has_caught_up: AtomicBool,
     replicas: DashMap<ReplicaId, Arc<Embedded>>,
     /// The number of replicas that have been opened.
     opened: AtomicU64,
-    /// Unless it is set, any number of replicas are opened.
+    /// The memory limits. Until they are set, any number of replicas may be opened.
     limits: OnceLock<Arc<NodeLimits>>,
     has_warned_of_memory: AtomicBool,
     /// Held while a replica is opened, so that each file is opened only once.
@@ -70,7 +72,7 @@ pub struct Host {
 }
 
 impl Host {
-    /// `directory` has the files of the replicas.
+    /// Starts the host. `directory` contains the files of the replicas.
     pub fn start(
         runtime: &Runtime,
         log: Arc<Log>,
@@ -81,7 +83,7 @@ impl Host {
             runtime: runtime.clone(),
             log,
             directory,
-            running: Running::default(),
+            running: RunningCopies::default(),
             started: runtime.now(),
             has_caught_up: AtomicBool::new(false),
             replicas: DashMap::new(),
@@ -110,7 +112,7 @@ impl Host {
         host
     }
 
-    /// Sets the memory within which replicas are opened.
+    /// Sets the memory limit that bounds the number of open replicas.
     pub fn limit_memory(&self, limits: &Arc<NodeLimits>) {
         self.limits.get_or_init(|| limits.clone());
     }
@@ -186,7 +188,7 @@ impl Host {
             ReplicaState::InSync => self
                 .replica(replica.id)
                 .is_some_and(|it| it.incarnation() == replica.incarnation),
-            state => state == ReplicaState::Barred,
+            state => state == ReplicaState::Quarantined,
         };
         let mut wanted = catalog
             .clusters
@@ -196,7 +198,7 @@ impl Host {
             cluster
                 .replicas
                 .values()
-                .any(|it| it.place == Place::Embedded(own.id) && is_done(it))
+                .any(|it| it.location == ReplicaLocation::Embedded(own.id) && is_done(it))
         });
         let has_caught_up = has_all || self.runtime.now().since(self.started) >= CATCH_UP_MAX;
         self.has_caught_up
@@ -204,8 +206,9 @@ impl Host {
         has_caught_up
     }
 
-    /// Deletes the files of replicas that are no longer in the catalog. `left` are those whose files
-    /// were there at the start and have not been opened: they may have been dropped meanwhile.
+    /// Deletes the files of replicas that are no longer in the catalog. `left` lists the replicas
+    /// whose files were there at the start and have not been opened: they may have been dropped
+    /// meanwhile.
     async fn remove_dropped(&self, left: &mut Vec<(ClusterId, ReplicaId)>) {
         let catalog = self.log.state().catalog.clone();
         let existing = catalog.clusters.values().flat_map(|it| it.replicas.keys());
@@ -238,18 +241,18 @@ impl Host {
 
     /// Answers a call of the leader. `None` if the bytes are not a valid call.
     pub async fn receive(&self, bytes: &[u8]) -> Option<Vec<u8>> {
-        let call: Call = message::decode(bytes)
+        let call: EndpointCall = message::decode(bytes)
             .inspect_err(|error| tracing::warn!(%error, "a call of the leader"))
             .ok()?;
-        let outcome: Outcome = self.serve(call).await;
+        let outcome: CallResult = self.serve(call).await;
         message::encode(&outcome).ok()
     }
 
-    async fn serve(&self, call: Call) -> Outcome {
-        if let Request::Progress(call) = call.request {
+    async fn serve(&self, call: EndpointCall) -> CallResult {
+        if let EndpointRequest::Progress(call) = call.request {
             return Ok(self.running.progress(call));
         }
-        let told = self.running.begin(call.id);
+        let copy_progress = self.running.begin(call.id);
         let replica = self.called(call.cluster, call.replica).await?;
         if let Some(term) = call.term {
             // The log remembers later terms across restarts.
@@ -260,18 +263,18 @@ impl Host {
             replica.admit(term)?;
         }
         match call.request {
-            Request::Apply(order) => {
+            EndpointRequest::Apply(order) => {
                 let apply = self.delivered(call.cluster, order).await?;
-                replica.apply(apply).await.map(Answer::Applied)
+                replica.apply(apply).await.map(EndpointAnswer::Applied)
             }
-            request @ (Request::Fetch(_) | Request::FetchMore(_) | Request::CloseFetch(_)) => {
-                replica.reads().answer(request).await
-            }
+            request @ (EndpointRequest::Fetch(_)
+            | EndpointRequest::FetchMore(_)
+            | EndpointRequest::CloseFetch(_)) => replica.reads().answer(request).await,
             request => {
-                let called = Called {
+                let called = CallHandler {
                     runtime: &self.runtime,
                     replica: &*replica,
-                    told,
+                    copy_progress,
                     term: call.term,
                     beside: replica.path(),
                 };
@@ -292,22 +295,26 @@ impl Host {
         let _ = self.runtime.timeout(REACH_MAX, created).await;
         let definition = known();
         let replica = definition.as_ref().and_then(|it| it.replicas.get(&id));
-        let here = Place::Embedded(self.log.node());
-        match (&definition, replica.filter(|it| it.place == here)) {
+        let here = ReplicaLocation::Embedded(self.log.node());
+        match (&definition, replica.filter(|it| it.location == here)) {
             (Some(definition), Some(replica)) => self.open(definition, replica).await,
             _ => Err(Fault::Failed(format!("replica {id} is not on this node"))),
         }
     }
 
-    /// Adds the content of the entries to an order of the leader.
-    async fn delivered(&self, cluster: ClusterId, mut order: Order) -> Result<Apply, Fault> {
+    /// Builds a delivery by reading the entries that the leader names from this node's log.
+    async fn delivered(
+        &self,
+        cluster: ClusterId,
+        mut order: DeliveryHeader,
+    ) -> Result<Apply, Fault> {
         let mut applied = self.log.applied();
         let needed = order.upto;
         #[cfg(any(test, feature = "testing"))]
         let needed = order
             .entries
             .last()
-            .filter(|_| pyql_base::runtime::Rule::Voids.is_off())
+            .filter(|_| pyql_base::runtime::Rule::Skips.is_off())
             .map_or(needed, |it| it.index);
         let reached = applied.wait_for(|applied| *applied >= needed);
         if self.runtime.timeout(REACH_MAX, reached).await.is_err() {
@@ -326,7 +333,7 @@ impl Host {
                     continue;
                 };
                 #[cfg(any(test, feature = "testing"))]
-                if pyql_base::runtime::Rule::Voids.is_off() {
+                if pyql_base::runtime::Rule::Skips.is_off() {
                     entries.extend(delivery(&self.log, cluster, entry));
                     continue;
                 }

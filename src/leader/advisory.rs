@@ -1,5 +1,5 @@
-//! The advisory locks of a data cluster. They are claims, so they share the queues and the
-//! detection of deadlocks with row locks. This file counts how often each was taken.
+//! The advisory locks of a data cluster. They share the wait queues and deadlock detection with
+//! row locks. This file counts how often each was taken.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,37 +12,37 @@ use pyql_types::Value;
 use pyql_types::id::{ObjectId, TableId};
 use pyql_types::signal::HeldLock;
 
-use super::claim::{ClaimKey, Claims, Contended, Held, Mode, Owner};
+use super::lock::{Contended, HeldLocks, LockKey, LockManager, Mode, Owner};
 
 /// The maximum number of different locks of a session. PostgreSQL has by default room
 /// for about as many in all sessions together.
 const LOCKS_MAX: usize = 10_000;
 
 pub struct AdvisoryLocks {
-    claims: Arc<Claims>,
-    holders: Mutex<BTreeMap<Owner, Holder>>,
-    /// The owners of the locks of sessions that have not come from the earlier leader yet.
+    locks: Arc<LockManager>,
+    holders: Mutex<BTreeMap<Owner, AdvisoryHolder>>,
+    /// The lock owners of the previous leader's sessions that have not reconnected yet.
     absent: Mutex<BTreeMap<u64, Owner>>,
 }
 
 #[derive(Default)]
-struct Holder {
+struct AdvisoryHolder {
     process: i32,
     counts: BTreeMap<AdvisoryLock, u64>,
     awaited: Option<AdvisoryLock>,
 }
 
 impl AdvisoryLocks {
-    pub fn new(claims: Arc<Claims>) -> AdvisoryLocks {
+    pub fn new(locks: Arc<LockManager>) -> AdvisoryLocks {
         AdvisoryLocks {
-            claims,
+            locks,
             holders: Mutex::default(),
             absent: Mutex::default(),
         }
     }
 
-    /// Takes a lock once more and returns how often the owner has it: 0 if it would have
-    /// to wait. A lock of a transaction ends at once, however often it was taken.
+    /// Acquires a lock, possibly again, and returns the owner's hold count, or 0 if it would have
+    /// to wait. A transaction-level lock is released at once regardless of its count.
     pub fn try_lock(&self, owner: Owner, process: i32, lock: AdvisoryLock) -> Result<u64> {
         let mut holders = self.holders.lock();
         let holder = holders.entry(owner).or_default();
@@ -51,7 +51,7 @@ impl AdvisoryLocks {
             let message = format!("a session has at most {LOCKS_MAX} advisory locks");
             return Err(Error::new(SqlState::OUT_OF_MEMORY, message));
         }
-        if !self.claims.try_claim(owner, key(lock), mode(lock)) {
+        if !self.locks.try_acquire(owner, key(lock), mode(lock)) {
             return Ok(0);
         }
         let count = holder.counts.entry(lock).or_default();
@@ -68,10 +68,10 @@ impl AdvisoryLocks {
         lock: AdvisoryLock,
     ) -> Result<()> {
         self.holders.lock().entry(owner).or_default().awaited = Some(lock);
-        let claim =
-            self.claims
-                .claim_beside((owner, transaction), key(lock), mode(lock), Contended::Wait);
-        claim.await.map(drop)
+        let acquired =
+            self.locks
+                .acquire_beside((owner, transaction), key(lock), mode(lock), Contended::Wait);
+        acquired.await.map(drop)
     }
 
     /// Ends a wait. The lock may have been granted at the last moment.
@@ -82,7 +82,7 @@ impl AdvisoryLocks {
             .get_mut(&owner)
             .and_then(|it| it.awaited.take())
         {
-            self.claims.release_one(owner, key(lock), mode(lock));
+            self.locks.release_one(owner, key(lock), mode(lock));
         }
     }
 
@@ -118,7 +118,7 @@ impl AdvisoryLocks {
         }
     }
 
-    /// The locks of a session that outlast its transaction, but no more than `count_max`.
+    /// Returns at most `count_max` of a session's session-level locks.
     pub fn held(&self, owner: Owner, count_max: usize) -> Vec<HeldLock> {
         let holders = self.holders.lock();
         let all = holders.get(&owner).into_iter().flat_map(|it| &it.counts);
@@ -134,15 +134,15 @@ impl AdvisoryLocks {
         .collect()
     }
 
-    /// Takes the locks of a session of an earlier leader, as far as they are free.
+    /// Reacquires the locks of a previous leader's session, as far as they are free.
     pub fn restore(&self, session: u64, process: i32, held: &[HeldLock]) {
-        let owner = self.claims.new_owner();
+        let owner = self.locks.new_owner();
         let counts = counts(held)
-            .filter(|(lock, _)| self.claims.try_claim(owner, key(*lock), mode(*lock)))
+            .filter(|(lock, _)| self.locks.try_acquire(owner, key(*lock), mode(*lock)))
             .collect();
         self.holders.lock().insert(
             owner,
-            Holder {
+            AdvisoryHolder {
                 process,
                 counts,
                 awaited: None,
@@ -151,12 +151,13 @@ impl AdvisoryLocks {
         self.absent.lock().insert(session, owner);
     }
 
-    /// Returns the owner of what was restored for a session, once.
+    /// Removes and returns the owner of the locks that were restored for a session.
     pub fn take_absent(&self, session: u64) -> Option<Owner> {
         self.absent.lock().remove(&session)
     }
 
-    /// Keeps only the locks of which the client was told. Returns `false` if one of them is missing.
+    /// Releases all locks except those reported to the client. Returns `false` if one of these is
+    /// missing.
     pub fn return_to(&self, owner: Owner, told: &[HeldLock]) -> bool {
         let (mut holders, told) = (
             self.holders.lock(),
@@ -177,14 +178,15 @@ impl AdvisoryLocks {
         has_all
     }
 
-    /// Releases everything of a session that ends.
+    /// Releases all locks of a session that ends.
     pub fn leave(&self, owner: Owner) {
         if self.holders.lock().remove(&owner).is_some() {
-            self.claims.release(&Held::Of(owner), None);
+            self.locks.release(&HeldLocks::Of(owner), None);
         }
     }
 
-    /// The locks for `pg_locks`, which does not show when they end.
+    /// The rows for `pg_locks`, which does not distinguish session-level from transaction-level
+    /// locks.
     pub fn views(&self) -> BTreeSet<LockView> {
         let mut views = BTreeSet::new();
         for holder in self.holders.lock().values() {
@@ -206,7 +208,7 @@ impl AdvisoryLocks {
         views
     }
 
-    fn remove(&self, owner: Owner, holder: &mut Holder, locks: Vec<AdvisoryLock>) {
+    fn remove(&self, owner: Owner, holder: &mut AdvisoryHolder, locks: Vec<AdvisoryLock>) {
         let mut released = Vec::new();
         for lock in locks {
             let twin = AdvisoryLock {
@@ -217,13 +219,13 @@ impl AdvisoryLocks {
                 released.push((key(lock), mode(lock)));
             }
         }
-        self.claims.release_some(owner, &released);
+        self.locks.release_some(owner, &released);
     }
 }
 
-/// A key of the table 0, which does not exist.
-fn key(lock: AdvisoryLock) -> ClaimKey {
-    ClaimKey::of(
+/// The lock key of an advisory lock. It belongs to table 0, which does not exist.
+fn key(lock: AdvisoryLock) -> LockKey {
+    LockKey::of(
         TableId(0),
         ObjectId(lock.is_pair.into()),
         &[Value::Int(lock.key)],

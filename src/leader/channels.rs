@@ -1,8 +1,8 @@
 //! Passes the notifications of committed transactions to the sessions that listen.
 //!
-//! A transaction takes its place in a queue before it commits, so one that has seen its
-//! rows comes after it. A listener never misses a notification without being told: if it
-//! might, its session ends.
+//! A transaction is queued before it commits, so any transaction that has seen its rows is queued
+//! after it. A listener never misses a notification without being told: if it might, its session
+//! ends.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -12,21 +12,22 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::signal::Notification;
 use tokio::sync::Notify;
 
-use super::claim::Owner;
+use super::lock::Owner;
 
 /// The maximum size of the notifications that wait for one listener, and of those that
 /// wait for a commit.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 
-/// The channels of a data cluster.
+/// The LISTEN/NOTIFY channels of a data cluster.
 #[derive(Default)]
-pub struct Channels(Mutex<State>);
+pub struct Channels(Mutex<ChannelState>);
 
 #[derive(Default)]
-struct State {
+struct ChannelState {
     listeners: HashMap<String, HashMap<Owner, Arc<Inbox>>>,
-    /// By their tickets, with the outcome of their transaction once it has ended.
-    queue: BTreeMap<u64, (Vec<Arc<Notification>>, Option<Outcome>)>,
+    /// The queued notifications by ticket, with the outcome of their transaction once it has
+    /// ended.
+    queue: BTreeMap<u64, (Vec<Arc<Notification>>, Option<CommitOutcome>)>,
     queued_bytes: usize,
     tickets: u64,
     /// The last ticket whose notifications are in the inboxes.
@@ -34,17 +35,17 @@ struct State {
 }
 
 #[derive(Clone, Copy)]
-enum Outcome {
+enum CommitOutcome {
     Committed,
     Failed,
     Unknown,
 }
 
-/// The place of a committing transaction in the queue.
-pub struct Ticket<'a> {
+/// The position of a committing transaction in the notification queue.
+pub struct QueueTicket<'a> {
     channels: &'a Channels,
     pub number: u64,
-    outcome: Outcome,
+    outcome: CommitOutcome,
 }
 
 /// The notifications that a session has not sent to its client yet.
@@ -58,7 +59,7 @@ pub struct Inbox {
 struct Unread {
     notifications: Vec<Arc<Notification>>,
     bytes: usize,
-    /// Why some are missing.
+    /// The error to report if notifications were lost.
     lost: Option<Error>,
 }
 
@@ -72,8 +73,8 @@ impl Channels {
             .insert(session, inbox.clone());
     }
 
-    /// Lets a session of an earlier leader listen. `missed` returns the notifications that it has
-    /// not got, up to a ticket.
+    /// Resumes listening for a session of a previous leader. `missed` returns the notifications
+    /// that it has not received, up to a ticket.
     pub fn listen_again(
         &self,
         channels: &[String],
@@ -86,7 +87,7 @@ impl Channels {
             .iter()
             .filter(|it| channels.contains(&it.channel))
         {
-            inbox.put(notification, Outcome::Committed);
+            inbox.put(notification, CommitOutcome::Committed);
         }
         for channel in channels {
             state
@@ -98,8 +99,8 @@ impl Channels {
         Some(inbox)
     }
 
-    /// Empties an inbox, and tells up to which ticket it was filled. Fails if notifications were
-    /// lost. The session must then end.
+    /// Empties an inbox and returns its notifications and the last delivered ticket. Fails if
+    /// notifications were lost; the session must then end.
     pub fn take(&self, inbox: &Inbox) -> Result<(Vec<Arc<Notification>>, u64)> {
         let state = self.0.lock();
         Ok((inbox.take()?, state.delivered))
@@ -116,7 +117,7 @@ impl Channels {
     }
 
     /// Queues the notifications of a transaction that is about to commit.
-    pub fn enqueue(&self, notifications: Vec<Arc<Notification>>) -> Result<Ticket<'_>> {
+    pub fn enqueue(&self, notifications: Vec<Arc<Notification>>) -> Result<QueueTicket<'_>> {
         let bytes = Notification::bytes_of(&notifications);
         let mut state = self.0.lock();
         if state.queued_bytes + bytes > QUEUE_BYTES_MAX {
@@ -126,26 +127,26 @@ impl Channels {
         state.tickets += 1;
         let number = state.tickets;
         state.queue.insert(number, (notifications, None));
-        Ok(Ticket {
+        Ok(QueueTicket {
             channels: self,
             number,
-            outcome: Outcome::Unknown,
+            outcome: CommitOutcome::Unknown,
         })
     }
 }
 
-impl Ticket<'_> {
+impl QueueTicket<'_> {
     /// Delivers or drops the notifications, according to the result of the commit.
     pub fn finish(mut self, committed: &Result<()>) {
         self.outcome = match committed.as_ref().map_err(Error::state) {
-            Ok(()) => Outcome::Committed,
-            Err(SqlState::OUTCOME_UNKNOWN) => Outcome::Unknown,
-            Err(_) => Outcome::Failed,
+            Ok(()) => CommitOutcome::Committed,
+            Err(SqlState::OUTCOME_UNKNOWN) => CommitOutcome::Unknown,
+            Err(_) => CommitOutcome::Failed,
         };
     }
 }
 
-impl Drop for Ticket<'_> {
+impl Drop for QueueTicket<'_> {
     fn drop(&mut self) {
         let state = &mut *self.channels.0.lock();
         state.queue.entry(self.number).or_default().1 = Some(self.outcome);
@@ -165,7 +166,7 @@ impl Drop for Ticket<'_> {
 }
 
 impl Inbox {
-    /// Completes when there may be something to take.
+    /// Completes when the inbox may have notifications.
     pub async fn arrived(&self) {
         self.arrived.notified().await;
     }
@@ -175,19 +176,19 @@ impl Inbox {
         unread.lost.map_or(Ok(unread.notifications), Err)
     }
 
-    fn put(&self, notification: &Arc<Notification>, outcome: Outcome) {
+    fn put(&self, notification: &Arc<Notification>, outcome: CommitOutcome) {
         let mut unread = self.unread.lock();
         match outcome {
-            Outcome::Failed => return,
-            Outcome::Unknown => {
+            CommitOutcome::Failed => return,
+            CommitOutcome::Unknown => {
                 let message = "terminating connection because a notification may be lost";
                 unread.lost = Some(Error::new(SqlState::ADMIN_SHUTDOWN, message));
             }
-            Outcome::Committed if unread.bytes > QUEUE_BYTES_MAX => {
+            CommitOutcome::Committed if unread.bytes > QUEUE_BYTES_MAX => {
                 unread.notifications = Vec::new();
                 unread.lost.get_or_insert_with(queue_full);
             }
-            Outcome::Committed => {
+            CommitOutcome::Committed => {
                 unread.bytes += notification.bytes();
                 unread.notifications.push(notification.clone());
             }

@@ -8,19 +8,19 @@ use uuid::Uuid;
 const HINT: &str = "SELECT id, endpoint, state FROM pyql.replicas shows the replicas. After RESET \
                     pyql.replica, any of them answers.";
 
-/// A replica, by one of the names that `pyql.replicas` shows.
+/// The replica that a session reads from, identified as in `pyql.replicas`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Chosen {
+pub enum ChosenReplica {
     Id(ReplicaId),
     Endpoint(Uuid),
 }
 
-impl Chosen {
+impl ChosenReplica {
     /// Reads the `id` or the `endpoint` of a replica. `None` if the text is neither.
-    pub fn named(text: &str) -> Option<Chosen> {
+    pub fn named(text: &str) -> Option<ChosenReplica> {
         match text.parse() {
-            Ok(id) => Some(Chosen::Id(ReplicaId(id))),
-            Err(_) => text.parse().ok().map(Chosen::Endpoint),
+            Ok(id) => Some(ChosenReplica::Id(ReplicaId(id))),
+            Err(_) => text.parse().ok().map(ChosenReplica::Endpoint),
         }
     }
 
@@ -28,8 +28,8 @@ impl Chosen {
     /// and with 55000 if it is not in sync.
     pub fn of(self, definition: &Cluster) -> Result<&Replica> {
         let is_it = |replica: &&Replica| match self {
-            Chosen::Id(id) => replica.id == id,
-            Chosen::Endpoint(endpoint) => replica.endpoint == endpoint,
+            ChosenReplica::Id(id) => replica.id == id,
+            ChosenReplica::Endpoint(endpoint) => replica.endpoint == endpoint,
         };
         let replica = definition.replicas.values().find(is_it);
         let replica = replica.ok_or_else(|| {
@@ -50,11 +50,11 @@ impl Chosen {
     }
 }
 
-impl std::fmt::Display for Chosen {
+impl std::fmt::Display for ChosenReplica {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Chosen::Id(id) => id.fmt(f),
-            Chosen::Endpoint(endpoint) => endpoint.fmt(f),
+            ChosenReplica::Id(id) => id.fmt(f),
+            ChosenReplica::Endpoint(endpoint) => endpoint.fmt(f),
         }
     }
 }

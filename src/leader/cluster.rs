@@ -1,5 +1,5 @@
-//! The state that the leader keeps for a data cluster: replicas, sequencer, claims, sequence
-//! counters, prepared transactions and the account of its storage.
+//! The state that the leader keeps for a data cluster: replicas, sequencer, locks, sequence
+//! sequence values, prepared transactions and the account of its storage.
 
 use std::collections::{HashMap, VecDeque};
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use pyql_base::error::Result;
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::{Runtime, TaskSet};
 use pyql_catalog::schema::{Schema, Table};
-use pyql_catalog::{Cluster, EngineKind, Place, SYSTEM_CLUSTER};
+use pyql_catalog::{Cluster, EngineKind, ReplicaLocation, SYSTEM_CLUSTER};
 use pyql_expression::context::Context;
 use pyql_expression::monitor::Stored;
 use pyql_log::Log;
@@ -23,10 +23,10 @@ use pyql_types::id::{Boot, ClusterId, NodeId, SchemaVersion, TableId, Transactio
 
 use super::advisory::AdvisoryLocks;
 use super::channels::Channels;
-use super::claim::Claims;
+use super::lock::LockManager;
 use super::prepared::PreparedOwners;
 use super::refused::{Refused, dropped};
-use super::sequence::Counters;
+use super::sequence::SequenceAllocator;
 use super::sequencer::Sequencer;
 use super::statistics::Statistics;
 use super::storage::Measurement;
@@ -36,10 +36,10 @@ use crate::replica::Replicas;
 /// keeps in memory.
 pub const TRANSACTION_BYTES: usize = 8 << 20;
 
-/// The directory for the rows of large transactions, the size from which on it
-/// is used, and the memory limits of statements.
+/// The directory to which large transactions spill their rows, the size at which they do, and the
+/// memory limits of statements.
 #[derive(Clone, Debug)]
-pub struct Space {
+pub struct ScratchSpace {
     pub directory: PathBuf,
     pub transaction_bytes: usize,
     pub limits: Arc<NodeLimits>,
@@ -52,16 +52,16 @@ pub struct DataCluster {
     pub log: Arc<Log>,
     pub replicas: Arc<Replicas>,
     pub sequencer: Sequencer,
-    pub claims: Arc<Claims>,
+    pub locks: Arc<LockManager>,
     pub advisory: AdvisoryLocks,
     pub channels: Channels,
     pub prepared: PreparedOwners,
     pub statistics: Statistics,
     /// The next value of `txid_current()`.
     transaction_number: AtomicU64,
-    pub counters: Arc<Counters>,
+    pub allocator: Arc<SequenceAllocator>,
     pub ids: Arc<TransactionIds>,
-    pub space: Arc<Space>,
+    pub space: Arc<ScratchSpace>,
     /// The other nodes; `None` if this one works alone.
     pub peers: Option<Arc<Peers>>,
     /// Owns tasks that wait for an outcome after the client has gone.
@@ -79,9 +79,8 @@ pub struct DataCluster {
     has_entry_limit: Arc<AtomicBool>,
 }
 
-/// Schema versions from here on belong to uncommitted schemas of open
-/// transactions. Each is used only once, so that a plan or cache entry for a
-/// schema that was rolled back is never used for a later one.
+/// The first schema version for uncommitted schemas of open transactions. Each is used only once,
+/// so that a plan or cache entry for a schema that was rolled back is never used for a later one.
 const DRAFTS: u64 = 1 << 63;
 
 /// The values of `txid_current()` that are reserved for each index of the log.
@@ -123,17 +122,17 @@ impl DataCluster {
         replicas: Arc<Replicas>,
         definition: &Arc<Cluster>,
         ids: Arc<TransactionIds>,
-        space: Arc<Space>,
+        space: Arc<ScratchSpace>,
         peers: Option<Arc<Peers>>,
         tasks: TaskSet,
     ) -> Arc<DataCluster> {
         let runtime = replicas.runtime.clone();
         let log = replicas.log.clone();
-        let counters = Arc::new(Counters::new(&definition.counters));
+        let allocator = Arc::new(SequenceAllocator::new(&definition.sequence_values));
         let id = definition.id;
         let sequencer =
-            Sequencer::start(log.clone(), replicas.clone(), counters.clone(), id, &tasks);
-        let claims = Arc::<Claims>::default();
+            Sequencer::start(log.clone(), replicas.clone(), allocator.clone(), id, &tasks);
+        let locks = Arc::<LockManager>::default();
         let cluster = DataCluster {
             id,
             statistics: Statistics::new(runtime.unix_micros() + UNIX_EPOCH),
@@ -141,12 +140,12 @@ impl DataCluster {
             log,
             replicas,
             sequencer,
-            advisory: AdvisoryLocks::new(claims.clone()),
-            claims,
+            advisory: AdvisoryLocks::new(locks.clone()),
+            locks,
             channels: Channels::default(),
             prepared: PreparedOwners::default(),
             transaction_number: AtomicU64::new(0),
-            counters,
+            allocator,
             ids,
             space,
             peers,
@@ -162,14 +161,15 @@ impl DataCluster {
         Arc::new(cluster)
     }
 
-    /// Notes in which databases the data cluster has replicas.
+    /// Records which engines the data cluster's replicas use.
     pub fn note_engines(&self, definition: &Cluster) {
         let mut replicas = definition.replicas.values();
         let has_limit = replicas.any(|replica| replica.engine != EngineKind::Sqlite);
         self.has_entry_limit.store(has_limit, Ordering::Relaxed);
     }
 
-    /// Measures the file if the data cluster has changed. If that fails, the estimates go on counting.
+    /// Measures the replica's file if the data cluster has changed. If that fails, the estimates
+    /// remain in use.
     pub async fn measure_storage(self: &Arc<Self>, definition: &Cluster) {
         let storage = &self.sequencer.storage;
         let mut measured = storage.measured();
@@ -190,9 +190,9 @@ impl DataCluster {
                 let all = [Stored::Database(own.id.oid()), Stored::FreePages];
                 all.map(|stored| own.statistics.size(&own.replicas, stored))
             };
-            let here = Place::Embedded(self.log.node());
+            let here = ReplicaLocation::Embedded(self.log.node());
             let mut replicas = definition.replicas.values();
-            let is_stored_here = replicas.any(|replica| replica.place == here);
+            let is_stored_here = replicas.any(|replica| replica.location == here);
             match self.runtime.blocking(sizes).await {
                 [Ok(Some(file)), Ok(Some(free))] => {
                     measured.at = at;
@@ -236,14 +236,14 @@ impl DataCluster {
         Ok(definition)
     }
 
-    /// Fails if the triggers or rights of a table are no longer those of a plan. A write that has
+    /// Fails if the triggers or privileges of a table are no longer those of a plan. A write that has
     /// waited for the transaction that changed them must obey the new ones.
     pub fn check_planned(&self, planned: &Schema, table: TableId) -> Result<(), Refused> {
         let now = &self.definition()?.schema;
         let holds = now.version == planned.version
             || table.is_temporary()
             || now.has_same_triggers(planned, table)
-                && now.rights_of(table.0) == planned.rights_of(table.0);
+                && now.privileges_of(table.0) == planned.privileges_of(table.0);
         holds.then_some(()).ok_or(Refused::Replan)
     }
 

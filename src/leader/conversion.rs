@@ -11,7 +11,7 @@ use pyql_base::error::{Error, Result};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{PrimaryKey, Schema, Table};
 use pyql_planner::constraints::Rules;
-use pyql_sqlite::apply::Conversion;
+use pyql_sqlite::apply::TypeConversion;
 use pyql_types::id::TableId;
 use pyql_types::{Row, Value, compare};
 
@@ -21,7 +21,7 @@ pub struct TableConversion {
     pub from: Arc<Table>,
     pub to: Arc<Table>,
     /// The source of each new column.
-    sources: Vec<Source>,
+    sources: Vec<ColumnSource>,
 }
 
 /// The effects of a schema change on the rows that a transaction has written.
@@ -35,11 +35,11 @@ pub struct SchemaChangeEffects {
     pub rules: BTreeMap<TableId, Arc<Rules>>,
 }
 
-enum Source {
-    Place(usize),
+enum ColumnSource {
+    Column(usize),
     Constant(Value),
-    Converted(Box<Conversion>),
-    /// A hidden key: numbers the rows in the order of the old key.
+    Converted(Box<TypeConversion>),
+    /// A hidden key that numbers the rows in the order of the old key.
     Number,
 }
 
@@ -66,8 +66,8 @@ impl TableConversion {
             return Err(Error::internal("a changed table is not there"));
         };
         let source = |column: &pyql_catalog::schema::Column| {
-            let place = from.position(column.id);
-            Ok(match (change, place) {
+            let position = from.position(column.id);
+            Ok(match (change, position) {
                 (
                     SchemaChange::SetType {
                         column: set, using, ..
@@ -75,11 +75,15 @@ impl TableConversion {
                     Some(_),
                 ) if *set == column.id => {
                     let ty = &column.ty;
-                    Source::Converted(Box::new(Conversion::parse(using, from, before, ty)?))
+                    ColumnSource::Converted(Box::new(TypeConversion::parse(
+                        using, from, before, ty,
+                    )?))
                 }
-                (_, Some(place)) => Source::Place(place),
-                (SchemaChange::AddColumn { fill, .. }, None) => Source::Constant(fill.clone()),
-                (SchemaChange::DropPrimaryKey { .. }, None) => Source::Number,
+                (_, Some(position)) => ColumnSource::Column(position),
+                (SchemaChange::AddColumn { fill, .. }, None) => {
+                    ColumnSource::Constant(fill.clone())
+                }
+                (SchemaChange::DropPrimaryKey { .. }, None) => ColumnSource::Number,
                 _ => return Err(Error::internal("a column comes from nowhere")),
             })
         };
@@ -95,23 +99,23 @@ impl TableConversion {
     /// old key can then not be identified by its new one.
     pub fn moves_keys(&self) -> bool {
         let key = self.to.key_positions();
-        let stays = |place: &usize| matches!(self.sources[*place], Source::Place(_));
+        let stays = |position: &usize| matches!(self.sources[*position], ColumnSource::Column(_));
         hidden(&self.from) != hidden(&self.to) || !key.iter().all(stays)
     }
 
     /// Whether the rows have to be numbered in the order of their keys.
     pub fn counts(&self) -> bool {
         let mut sources = self.sources.iter();
-        sources.any(|source| matches!(source, Source::Number))
+        sources.any(|source| matches!(source, ColumnSource::Number))
     }
 
     /// Converts a row. `number` is its position in the order of the old keys.
     pub fn row(&self, row: &Row, number: i64) -> Result<Row> {
-        let value = |source: &Source| match source {
-            Source::Place(place) => Ok(row[*place].clone()),
-            Source::Constant(value) => Ok(value.clone()),
-            Source::Converted(conversion) => conversion.of(row),
-            Source::Number => Ok(Value::Int(number)),
+        let value = |source: &ColumnSource| match source {
+            ColumnSource::Column(position) => Ok(row[*position].clone()),
+            ColumnSource::Constant(value) => Ok(value.clone()),
+            ColumnSource::Converted(conversion) => conversion.of(row),
+            ColumnSource::Number => Ok(Value::Int(number)),
         };
         self.sources.iter().map(value).collect()
     }
@@ -127,7 +131,7 @@ pub fn sort_by_key(table: &Table, rows: &mut [Row]) {
     rows.sort_by(|a, b| {
         let mut parts = key
             .iter()
-            .map(|place| compare::compare(&a[*place], &b[*place]));
+            .map(|position| compare::compare(&a[*position], &b[*position]));
         parts
             .find(|part| *part != Ordering::Equal)
             .unwrap_or(Ordering::Equal)

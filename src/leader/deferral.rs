@@ -12,7 +12,7 @@ use pyql_types::{Value, encode};
 
 /// A key to be checked later.
 #[derive(Clone)]
-pub enum Deferred {
+pub enum DeferredCheck {
     Foreign(ForeignCheck),
     Unique(UniqueCheck),
 }
@@ -23,12 +23,12 @@ pub enum Deferred {
 pub struct ForeignCheck {
     pub reference: Arc<Reference>,
     pub values: Vec<Value>,
-    pub end: End,
+    pub end: ForeignKeySide,
 }
 
 /// The side of a foreign key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum End {
+pub enum ForeignKeySide {
     /// The referencing row.
     Child,
     /// The referenced row.
@@ -48,21 +48,21 @@ impl UniqueCheck {
     }
 }
 
-impl Deferred {
+impl DeferredCheck {
     /// Returns the id of the constraint.
     pub fn key(&self) -> ObjectId {
         match self {
-            Deferred::Foreign(check) => check.reference.key.id,
-            Deferred::Unique(check) => check.rules.unique(&check.key).object,
+            DeferredCheck::Foreign(check) => check.reference.key.id,
+            DeferredCheck::Unique(check) => check.rules.unique(&check.key).object,
         }
     }
 
     /// Returns what identifies this check: two checks with the same result are
     /// duplicates.
-    pub fn name(&self) -> (ObjectId, End, Vec<u8>) {
+    pub fn name(&self) -> (ObjectId, ForeignKeySide, Vec<u8>) {
         let (values, end) = match self {
-            Deferred::Foreign(check) => (&check.values, check.end),
-            Deferred::Unique(check) => (&check.key.values, End::Parent),
+            DeferredCheck::Foreign(check) => (&check.values, check.end),
+            DeferredCheck::Unique(check) => (&check.key.values, ForeignKeySide::Parent),
         };
         (self.key(), end, encode::encode_key(values))
     }
@@ -70,23 +70,22 @@ impl Deferred {
 
 /// The keys to be checked at the end of a statement, without duplicates.
 #[derive(Default)]
-pub struct Pending {
-    checks: Vec<Deferred>,
-    known: HashSet<(ObjectId, End, Vec<u8>)>,
+pub struct PendingChecks {
+    checks: Vec<DeferredCheck>,
+    known: HashSet<(ObjectId, ForeignKeySide, Vec<u8>)>,
     /// The number of checks that remained after the last time when the
     /// satisfied ones were removed.
     open: usize,
 }
 
-impl Pending {
-    pub fn push(&mut self, check: Deferred) {
+impl PendingChecks {
+    pub fn push(&mut self, check: DeferredCheck) {
         if self.known.insert(check.name()) {
             self.checks.push(check);
         }
     }
 
-    /// Whether it is time to check the keys and remove those that are
-    /// satisfied.
+    /// Whether enough checks have accumulated to run them and remove those that are satisfied.
     pub fn is_due(&self, least: usize) -> bool {
         self.checks.len() > least + 2 * self.open
     }
@@ -96,7 +95,7 @@ impl Pending {
         self.open = self.checks.len();
     }
 
-    pub fn take(&mut self) -> Vec<Deferred> {
+    pub fn take(&mut self) -> Vec<DeferredCheck> {
         self.known.clear();
         std::mem::take(&mut self.checks)
     }
@@ -106,11 +105,12 @@ impl Pending {
 #[derive(Clone, Debug, Default)]
 pub struct Deferral {
     all: Option<bool>,
-    /// Constraints that were named after the last SET CONSTRAINTS ALL.
+    /// The modes of the constraints that were named after the last SET CONSTRAINTS ALL.
     named: BTreeMap<ObjectId, bool>,
     /// How many checks had been deferred when all constraints were last made immediate.
     checked: usize,
-    /// The same for constraints that were named.
+    /// For each named constraint, how many checks had been deferred when it was last made
+    /// immediate.
     checked_by_name: BTreeMap<ObjectId, usize>,
 }
 

@@ -1,16 +1,16 @@
-//! The state of the node that leads, which ends with its term: claims, open
+//! The state of the node that leads, which ends with its term: locks, open
 //! transactions, the order of writes, and their delivery to the replicas.
 //!
 //! A file only imports files that are further down in this list:
 //! - [`logged_locks`] carries advisory locks from one leader to the next;
-//! - [`transaction`] is an open transaction, [`written`] the rows that it has
+//! - [`transaction`] is an open transaction, [`write_set`] the rows that it has
 //!   written, and [`submit`] passes them to the sequencer;
 //! - [`cluster`] is the state of one data cluster;
 //! - [`advisory`] has the advisory locks of its sessions, [`channels`] their notifications;
 //! - [`sequencer`] puts its writes into the log;
 //! - [`successor`] asks the next leader about those whose outcome is unknown;
-//! - [`replica`] delivers them, counts votes and repairs replicas;
-//! - [`order`], [`pieces`], [`deferral`], [`conversion`], [`claim`], [`sequence`],
+//! - [`replica`] delivers them, compares results and repairs replicas;
+//! - [`order`], [`chunks`], [`deferral`], [`conversion`], [`lock`], [`sequence`],
 //!   [`chosen`] and [`refused`] use none of the above.
 //!
 //! Nothing here runs a client's statement.
@@ -18,14 +18,14 @@
 mod advisory;
 pub mod channels;
 pub mod chosen;
-pub mod claim;
+pub mod chunks;
 pub mod cluster;
 pub mod conversion;
 pub mod deferral;
-mod gathering;
+mod group_commit;
+pub mod lock;
 pub mod logged_locks;
 pub mod order;
-pub mod pieces;
 mod prepared;
 pub mod recurring;
 pub mod refused;
@@ -39,4 +39,4 @@ pub mod successor;
 pub mod temporary;
 pub mod transaction;
 pub mod two_phase;
-pub mod written;
+pub mod write_set;

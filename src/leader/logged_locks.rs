@@ -10,17 +10,17 @@ use std::time::Duration;
 
 use pyql_base::error::Result;
 use pyql_parser::command::Isolation;
-use pyql_types::receipt::Receipt;
+use pyql_types::idempotency::IdempotencyRecord;
 use pyql_types::signal::{HeldLock, Signal};
 
-use super::claim::Owner;
 use super::cluster::DataCluster;
+use super::lock::Owner;
 use super::transaction::OpenTransaction;
 
-/// The time for which a new leader keeps the locks of a session that does not come.
+/// The time for which a new leader keeps the locks of a session that has not reconnected.
 const ABSENT_MAX: Duration = Duration::from_secs(3);
 
-/// The pause between attempts to log the end of a session. They last until the term ends.
+/// The pause between attempts to log the end of a session. Attempts continue until the term ends.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Logs which locks a session has.
@@ -36,9 +36,9 @@ pub async fn log(
         process,
         held,
     });
-    transaction.receipt = Some(Arc::new(Receipt {
+    transaction.idempotency_record = Some(Arc::new(IdempotencyRecord {
         signal,
-        ..Receipt::default()
+        ..IdempotencyRecord::default()
     }));
     transaction.commit(cluster.tasks.token()).await.map(drop)
 }
@@ -54,7 +54,7 @@ pub fn release(cluster: &Arc<DataCluster>, session: u64, owner: Owner) {
     });
 }
 
-/// Takes the locks that the log has, before a new leader serves any session.
+/// Reacquires the logged advisory locks before a new leader serves any session.
 pub fn restore(cluster: &Arc<DataCluster>) {
     let mut all = Vec::from_iter(cluster.log.with_signals(cluster.id, |it| it.locks.clone()));
     // If two have the same lock, the earlier one was releasing it.

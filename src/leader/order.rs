@@ -3,21 +3,21 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use pyql_catalog::Counter;
+use pyql_catalog::SequenceValue;
 use pyql_catalog::schema::Schema;
-use pyql_log::command::{PieceList, SchemaEntry};
+use pyql_log::command::{ChunkList, SchemaEntry};
 use pyql_types::id::{Index, ObjectId, TableId, TransactionId, UserId};
-use pyql_types::receipt::Receipt;
-use pyql_types::two_phase::Step;
+use pyql_types::idempotency::IdempotencyRecord;
+use pyql_types::two_phase::TwoPhaseStep;
 use pyql_types::write::Write;
 
 /// A request to the sequencer to log a transaction.
-pub struct Order {
+pub struct CommitRequest {
     pub id: TransactionId,
-    pub content: Content,
-    /// The estimated bytes that it adds to a replica.
+    pub content: CommitContent,
+    /// The estimated number of bytes that the transaction adds to a replica.
     pub growth: u64,
-    /// The user whose access rights are checked; `None` for the system itself.
+    /// The user whose privileges are checked; `None` for the system itself.
     pub user: Option<UserId>,
     /// The schema that the transaction was planned against.
     pub schema: Arc<Schema>,
@@ -25,39 +25,42 @@ pub struct Order {
     pub read: Option<ReadSet>,
     /// The new positions of sequences that the transaction has created or
     /// restarted.
-    pub counters: Vec<(ObjectId, Counter)>,
-    pub receipt: Option<Arc<Receipt>>,
+    pub sequence_values: Vec<(ObjectId, SequenceValue)>,
+    pub idempotency_record: Option<Arc<IdempotencyRecord>>,
 }
 
-impl Order {
+impl CommitRequest {
     /// Whether it is a COMMIT PREPARED or ROLLBACK PREPARED.
     pub fn finishes_prepared(&self) -> bool {
-        let phase = self.receipt.as_ref().and_then(|it| it.phase.as_ref());
-        phase.is_some_and(|phase| matches!(phase.step, Step::Finish(_)))
+        let phase = self
+            .idempotency_record
+            .as_ref()
+            .and_then(|it| it.phase.as_ref());
+        phase.is_some_and(|phase| matches!(phase.step, TwoPhaseStep::Finish(_)))
     }
 }
 
 /// The changes of a transaction.
-pub enum Content {
+pub enum CommitContent {
     Writes(Vec<Write>),
-    /// The end of a large transaction whose pieces are already in the log.
-    Pieced(Completed),
-    /// Schema changes and the rows written between them. `tables_in_pieces` are
-    /// the tables whose rows are in pieces.
+    /// The end of a large transaction whose chunks are already in the log.
+    Chunked(ChunkedCommit),
+    /// Schema changes and the rows written between them. `tables_in_chunks` are
+    /// the tables whose rows are in chunks.
     Schema {
         entry: Box<SchemaEntry>,
-        tables_in_pieces: BTreeSet<TableId>,
+        tables_in_chunks: BTreeSet<TableId>,
     },
 }
 
-impl Content {
-    /// Returns the id that the transaction's pieces have in common, if it has
+impl CommitContent {
+    /// Returns the id that the transaction's chunks have in common, if it has
     /// any.
-    pub fn pieces(&self) -> Option<TransactionId> {
+    pub fn chunks(&self) -> Option<TransactionId> {
         match self {
-            Content::Writes(_) => None,
-            Content::Pieced(completed) => Some(completed.pieced.of),
-            Content::Schema { entry, .. } => entry.pieces.as_ref().map(|pieced| pieced.of),
+            CommitContent::Writes(_) => None,
+            CommitContent::Chunked(completed) => Some(completed.chunked.of),
+            CommitContent::Schema { entry, .. } => entry.chunks.as_ref().map(|chunked| chunked.of),
         }
     }
 }
@@ -71,11 +74,11 @@ pub struct ReadSet {
 }
 
 /// The content of the last entry of a large transaction.
-pub struct Completed {
-    pub pieced: PieceList,
+pub struct ChunkedCommit {
+    pub chunked: ChunkList,
     pub last: Vec<Write>,
     pub tables: BTreeSet<TableId>,
     /// For each group of rows between schema changes: the number of schema
-    /// changes and the number of pieces before it.
+    /// changes and the number of chunks before it.
     pub steps: Vec<(usize, usize)>,
 }

@@ -1,16 +1,17 @@
-//! The owners of the claims of prepared transactions. See [`super::two_phase`].
+//! The owners of the locks of prepared transactions. See [`super::two_phase`].
 
 use std::collections::HashMap;
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 
-use super::claim::Owner;
+use super::lock::Owner;
 
 /// `max_prepared_transactions`, for each data cluster.
 const PREPARED_MAX: usize = 100;
 
-/// By name, each with whether a session is preparing or finishing it.
+/// The lock owners of prepared transactions by name, each with whether a session is preparing or
+/// finishing it.
 #[derive(Default)]
 pub struct PreparedOwners(Mutex<HashMap<String, (Owner, bool)>>);
 
@@ -30,7 +31,7 @@ impl PreparedOwners {
         Ok(())
     }
 
-    /// Makes a transaction busy. If it has no claims here, `restore` takes them.
+    /// Makes a transaction busy. If it has no locks here, `restore` takes them.
     pub(super) fn enter(&self, name: &str, restore: impl FnOnce() -> Owner) -> Result<Owner> {
         let mut all = self.0.lock();
         let (owner, is_busy) = all

@@ -8,19 +8,19 @@ use pyql_system::work::JobView;
 
 /// A job that has at most one run at a time.
 #[derive(Default)]
-pub struct Recurring(Mutex<State>);
+pub struct RecurringJob(Mutex<JobState>);
 
 #[derive(Default)]
-struct State {
+struct JobState {
     job: JobView,
-    /// When the current run was first seen, and how much was left then.
+    /// When the current run was first seen, and how much work was left then.
     began: Option<(Instant, u64)>,
-    /// The time of the last run.
+    /// The duration of the last run.
     took: Option<Duration>,
 }
 
-impl Recurring {
-    /// Records that the job runs, and how far it is.
+impl RecurringJob {
+    /// Records the progress of the current run.
     pub fn advance(&self, done: u64, total: u64, now: Instant) {
         let mut state = self.0.lock();
         (state.job.done, state.job.total) = (Some(done), Some(total));
@@ -49,8 +49,9 @@ impl Recurring {
     }
 }
 
-impl State {
-    /// Follows the pace of the run, or before its first step the time of the last one.
+impl JobState {
+    /// Estimates the remaining time from the rate of this run or, before its first step, from the
+    /// duration of the last one.
     fn seconds_left(&self, now: Instant) -> Option<f64> {
         let (began, at_first) = self.began?;
         let left = self.job.total?.saturating_sub(self.job.done?);
@@ -68,7 +69,7 @@ mod tests {
 
     #[test]
     fn the_time_left_follows_the_pace_or_the_last_run() {
-        let job = Recurring::default();
+        let job = RecurringJob::default();
         let start = Instant::current();
         let at = |seconds| start + Duration::from_secs(seconds);
         let left = |seconds| job.view("", "", at(seconds)).seconds_left;

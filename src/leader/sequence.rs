@@ -1,8 +1,7 @@
-//! Sequences: the leader assigns their values and the log stores their
-//! positions.
+//! Sequences: the leader allocates their values and the log stores them.
 //!
-//! The leader takes the next value from a counter in memory. The data cluster's
-//! next log entry then contains all counters that have changed. If a statement
+//! The leader allocates the next value in memory. The data cluster's
+//! next log entry then contains all sequence values that have changed. If a statement
 //! uses values without writing anything, an entry is logged for it before the
 //! client gets its result, so that no value that a client has seen is used
 //! again.
@@ -13,36 +12,36 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::Counter;
+use pyql_catalog::SequenceValue;
 use pyql_catalog::schema::{Schema, Sequence};
-use pyql_expression::draws::Sequences;
+use pyql_expression::sequences::Sequences;
 use pyql_types::id::ObjectId;
 
-/// The leader's sequence counters of a data cluster.
+/// Allocates the values of a data cluster's sequences on the leader.
 #[derive(Default)]
-pub struct Counters {
-    state: Mutex<State>,
+pub struct SequenceAllocator {
+    state: Mutex<AllocatorState>,
 }
 
 #[derive(Default)]
-struct State {
-    values: BTreeMap<ObjectId, Counter>,
+struct AllocatorState {
+    values: BTreeMap<ObjectId, SequenceValue>,
     dirty: BTreeSet<ObjectId>,
 }
 
-impl Counters {
-    pub fn new(values: &pyql_catalog::Counters) -> Counters {
-        Counters {
-            state: Mutex::new(State {
+impl SequenceAllocator {
+    pub fn new(values: &pyql_catalog::SequenceValues) -> SequenceAllocator {
+        SequenceAllocator {
+            state: Mutex::new(AllocatorState {
                 values: values.iter().map(|(id, it)| (*id, *it)).collect(),
                 dirty: BTreeSet::new(),
             }),
         }
     }
 
-    /// Returns the counters that changed since the last call, to be added to a
+    /// Returns the sequence values that changed since the last call, to be added to a
     /// log entry.
-    pub fn take_moved(&self) -> Vec<(ObjectId, Counter)> {
+    pub fn take_moved(&self) -> Vec<(ObjectId, SequenceValue)> {
         let mut state = self.state.lock();
         if state.dirty.is_empty() {
             return Vec::new();
@@ -54,9 +53,9 @@ impl Counters {
             .collect()
     }
 
-    /// Marks counters as changed again, because the entry that contained them
+    /// Marks sequence values as changed again, because the entry that contained them
     /// was not logged.
-    pub fn put_back(&self, moved: &[(ObjectId, Counter)]) {
+    pub fn put_back(&self, moved: &[(ObjectId, SequenceValue)]) {
         self.state
             .lock()
             .dirty
@@ -65,20 +64,21 @@ impl Counters {
 
     fn next(&self, sequence: &Sequence) -> Result<i64> {
         let mut state = self.state.lock();
-        let counter = state.values.entry(sequence.id);
-        let counter = counter.or_insert_with(|| Counter::before_first(sequence));
-        let value = draw(sequence, counter)?;
+        let sequence_value = state.values.entry(sequence.id);
+        let sequence_value =
+            sequence_value.or_insert_with(|| SequenceValue::before_first(sequence));
+        let value = allocate(sequence, sequence_value)?;
         state.dirty.insert(sequence.id);
         Ok(value)
     }
 
-    /// Sets a counter. If `called` is true, `value` counts as used; otherwise
+    /// Sets a sequence value. If `called` is true, `value` counts as used; otherwise
     /// it is the next one.
     pub fn set(&self, sequence: ObjectId, value: i64, called: bool) {
         let mut state = self.state.lock();
         state.values.insert(
             sequence,
-            Counter {
+            SequenceValue {
                 last_value: value,
                 is_called: called,
             },
@@ -88,10 +88,12 @@ impl Counters {
 
     /// Stores the positions of sequences that a committed transaction has
     /// created or restarted.
-    pub fn adopt(&self, counters: &[(ObjectId, Counter)]) {
+    pub fn adopt(&self, sequence_values: &[(ObjectId, SequenceValue)]) {
         let mut state = self.state.lock();
-        state.values.extend(counters.iter().copied());
-        state.dirty.extend(counters.iter().map(|(id, _)| *id));
+        state.values.extend(sequence_values.iter().copied());
+        state
+            .dirty
+            .extend(sequence_values.iter().map(|(id, _)| *id));
     }
 
     /// Forgets the sequences that a schema does not have.
@@ -103,13 +105,13 @@ impl Counters {
         state.dirty.retain(|id| schema.sequences.contains_key(id));
     }
 
-    pub fn get(&self, sequence: ObjectId) -> Option<Counter> {
+    pub fn get(&self, sequence: ObjectId) -> Option<SequenceValue> {
         self.state.lock().values.get(&sequence).copied()
     }
 }
 
 /// The sequences that an open transaction has created or restarted. Other
-/// transactions do not use these counters, and ROLLBACK discards them.
+/// transactions do not use these sequence values, and ROLLBACK discards them.
 ///
 /// Each restart adds a layer, which ROLLBACK TO SAVEPOINT removes. Values that
 /// were taken from the layers below stay used, as for nextval in PostgreSQL.
@@ -118,14 +120,14 @@ impl Counters {
 /// sequence, whereas PostgreSQL makes them wait.
 #[derive(Debug, Default)]
 pub struct OwnSequences {
-    layers: Mutex<Vec<(ObjectId, Counter)>>,
+    layers: Mutex<Vec<(ObjectId, SequenceValue)>>,
 }
 
 impl OwnSequences {
-    /// Gives the transaction its own counter for a sequence, starting at
-    /// `counter`.
-    pub fn own(&self, sequence: ObjectId, counter: Counter) {
-        self.layers.lock().push((sequence, counter));
+    /// Gives the transaction its own sequence value for a sequence, starting at
+    /// `sequence_value`.
+    pub fn own(&self, sequence: ObjectId, sequence_value: SequenceValue) {
+        self.layers.lock().push((sequence, sequence_value));
     }
 
     pub fn owns(&self, sequence: ObjectId) -> bool {
@@ -145,8 +147,8 @@ impl OwnSequences {
         self.layers.lock().truncate(mark);
     }
 
-    /// Removes and returns the counters of temporary sequences, the newest last.
-    pub fn take_temporary(&self) -> Vec<(ObjectId, Counter)> {
+    /// Removes and returns the sequence values of temporary sequences, the newest last.
+    pub fn take_temporary(&self) -> Vec<(ObjectId, SequenceValue)> {
         self.layers
             .lock()
             .extract_if(.., |(id, _)| id.is_temporary())
@@ -154,35 +156,35 @@ impl OwnSequences {
     }
 
     /// Returns the positions that the sequences have after a commit.
-    pub fn moved(&self) -> Vec<(ObjectId, Counter)> {
+    pub fn moved(&self) -> Vec<(ObjectId, SequenceValue)> {
         let layers = self.layers.lock();
-        let last: BTreeMap<ObjectId, Counter> = layers.iter().copied().collect();
+        let last: BTreeMap<ObjectId, SequenceValue> = layers.iter().copied().collect();
         last.into_iter().collect()
     }
 
     fn next(&self, sequence: &Sequence) -> Option<Result<i64>> {
         let mut layers = self.layers.lock();
         let mut own = layers.iter_mut().rev();
-        let (_, counter) = own.find(|(id, _)| *id == sequence.id)?;
-        Some(draw(sequence, counter))
+        let (_, sequence_value) = own.find(|(id, _)| *id == sequence.id)?;
+        Some(allocate(sequence, sequence_value))
     }
 
-    /// Sets the transaction's own counter. Returns `false` if it has none for
+    /// Sets the transaction's own sequence value. Returns `false` if it has none for
     /// the sequence.
-    fn set(&self, sequence: ObjectId, counter: Counter) -> bool {
+    fn set(&self, sequence: ObjectId, sequence_value: SequenceValue) -> bool {
         let mut layers = self.layers.lock();
         let mut own = layers.iter_mut().rev();
         let own = own.find(|(id, _)| *id == sequence);
-        own.map(|layer| layer.1 = counter).is_some()
+        own.map(|layer| layer.1 = sequence_value).is_some()
     }
 }
 
-fn draw(sequence: &Sequence, counter: &mut Counter) -> Result<i64> {
-    if counter.is_called {
-        counter.last_value = advance(sequence, counter.last_value)?;
+fn allocate(sequence: &Sequence, sequence_value: &mut SequenceValue) -> Result<i64> {
+    if sequence_value.is_called {
+        sequence_value.last_value = advance(sequence, sequence_value.last_value)?;
     }
-    counter.is_called = true;
-    Ok(counter.last_value)
+    sequence_value.is_called = true;
+    Ok(sequence_value.last_value)
 }
 
 fn advance(sequence: &Sequence, last: i64) -> Result<i64> {
@@ -206,13 +208,13 @@ fn advance(sequence: &Sequence, last: i64) -> Result<i64> {
     }
 }
 
-/// The values that a session has taken from sequences, for currval and lastval.
+/// The values that a session has taken from sequences, for `currval` and `lastval`.
 #[derive(Debug, Default)]
-pub struct Drawn {
+pub struct LastValues {
     last: Mutex<(BTreeMap<ObjectId, i64>, Option<ObjectId>)>,
 }
 
-impl Drawn {
+impl LastValues {
     /// Forgets temporary sequences, whose ids are used again after DISCARD TEMP.
     pub fn forget_temporary(&self) {
         self.last.lock().0.retain(|id, _| !id.is_temporary());
@@ -227,16 +229,16 @@ impl Drawn {
 /// The sequences that a statement of a session can use.
 #[derive(Clone)]
 pub struct SessionSequences {
-    pub counters: Arc<Counters>,
-    /// The counters of temporary sequences.
-    pub temporary: Arc<Counters>,
-    /// The counters of the open transaction, which take precedence.
+    pub allocator: Arc<SequenceAllocator>,
+    /// The sequence values of temporary sequences.
+    pub temporary: Arc<SequenceAllocator>,
+    /// The sequence values of the open transaction, which take precedence.
     pub own: Option<Arc<OwnSequences>>,
-    pub drawn: Arc<Drawn>,
+    pub last_values: Arc<LastValues>,
     pub schema: Arc<Schema>,
-    /// Set when the statement changes a counter.
+    /// Set when the statement changes a sequence value.
     pub moved: Arc<AtomicBool>,
-    /// Whether the transaction may only move temporary sequences.
+    /// Whether the transaction may advance only temporary sequences.
     pub read_only: bool,
 }
 
@@ -250,7 +252,7 @@ impl SessionSequences {
         })
     }
 
-    /// Returns a sequence that `function` is about to move.
+    /// Returns a sequence that `function` is about to change.
     fn writable(&self, id: ObjectId, function: &str) -> Result<&Arc<Sequence>> {
         if self.read_only && !id.is_temporary() {
             let message = format!("cannot execute {function}() in a read-only transaction");
@@ -260,16 +262,16 @@ impl SessionSequences {
     }
 
     fn remember(&self, sequence: ObjectId, value: i64) {
-        self.drawn.last.lock().0.insert(sequence, value);
+        self.last_values.last.lock().0.insert(sequence, value);
         self.moved
             .fetch_or(!sequence.is_temporary(), Ordering::Relaxed);
     }
 
-    fn counters_of(&self, sequence: ObjectId) -> &Counters {
+    fn allocator_of(&self, sequence: ObjectId) -> &SequenceAllocator {
         if sequence.is_temporary() {
             &self.temporary
         } else {
-            &self.counters
+            &self.allocator
         }
     }
 }
@@ -285,27 +287,33 @@ impl Sequences for SessionSequences {
     fn next(&self, id: ObjectId) -> Result<i64> {
         let sequence = self.writable(id, "nextval")?;
         let own = self.own.as_ref().and_then(|own| own.next(sequence));
-        let value = own.unwrap_or_else(|| self.counters_of(id).next(sequence))?;
+        let value = own.unwrap_or_else(|| self.allocator_of(id).next(sequence))?;
         self.remember(id, value);
         // The client does not know the sequence of a hidden key.
         if !sequence.hidden {
-            self.drawn.last.lock().1 = Some(id);
+            self.last_values.last.lock().1 = Some(id);
         }
         Ok(value)
     }
 
     fn current(&self, id: ObjectId) -> Result<i64> {
         let name = &self.sequence(id)?.name;
-        self.drawn.last.lock().0.get(&id).copied().ok_or_else(|| {
-            Error::new(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                format!("currval of sequence \"{name}\" is not yet defined in this session"),
-            )
-        })
+        self.last_values
+            .last
+            .lock()
+            .0
+            .get(&id)
+            .copied()
+            .ok_or_else(|| {
+                Error::new(
+                    SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                    format!("currval of sequence \"{name}\" is not yet defined in this session"),
+                )
+            })
     }
 
     fn last_used(&self) -> Result<ObjectId> {
-        let last = self.drawn.last.lock().1;
+        let last = self.last_values.last.lock().1;
         let last = last.filter(|id| self.schema.sequences.contains_key(id));
         last.ok_or_else(|| {
             Error::new(
@@ -326,12 +334,16 @@ impl Sequences for SessionSequences {
             );
             return Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message));
         }
-        let counter = Counter {
+        let sequence_value = SequenceValue {
             last_value: value,
             is_called: called,
         };
-        if !self.own.as_ref().is_some_and(|own| own.set(id, counter)) {
-            self.counters_of(id).set(id, value, called);
+        if !self
+            .own
+            .as_ref()
+            .is_some_and(|own| own.set(id, sequence_value))
+        {
+            self.allocator_of(id).set(id, value, called);
         }
         if called {
             self.remember(id, value);
@@ -365,36 +377,36 @@ mod tests {
 
     #[test]
     fn counts_to_its_end() {
-        let counters = Counters::default();
+        let allocator = SequenceAllocator::default();
         let s = sequence(1, 3, 2, false);
-        assert_eq!(counters.next(&s).unwrap(), 1);
-        assert_eq!(counters.next(&s).unwrap(), 3);
-        assert_eq!(counters.next(&s).unwrap_err().state(), SqlState(*b"2200H"));
+        assert_eq!(allocator.next(&s).unwrap(), 1);
+        assert_eq!(allocator.next(&s).unwrap(), 3);
+        assert_eq!(allocator.next(&s).unwrap_err().state(), SqlState(*b"2200H"));
         let down = sequence(1, 2, -1, true);
-        let counters = Counters::default();
-        let drawn: Vec<_> = (0..3).map(|_| counters.next(&down).unwrap()).collect();
-        assert_eq!(drawn, [2, 1, 2]);
+        let allocator = SequenceAllocator::default();
+        let allocated: Vec<_> = (0..3).map(|_| allocator.next(&down).unwrap()).collect();
+        assert_eq!(allocated, [2, 1, 2]);
     }
 
     #[test]
-    fn moved_counters_are_carried_once() {
-        let counters = Counters::default();
-        counters.next(&sequence(1, 9, 1, false)).unwrap();
-        let moved = counters.take_moved();
+    fn changed_values_are_logged_once() {
+        let allocator = SequenceAllocator::default();
+        allocator.next(&sequence(1, 9, 1, false)).unwrap();
+        let moved = allocator.take_moved();
         assert_eq!(
             moved,
             vec![(
                 ObjectId(1),
-                Counter {
+                SequenceValue {
                     last_value: 1,
                     is_called: true
                 }
             )]
         );
-        assert!(counters.take_moved().is_empty());
-        counters.put_back(&moved);
-        assert_eq!(counters.take_moved(), moved);
-        counters.set(ObjectId(1), 7, false);
-        assert_eq!(counters.next(&sequence(1, 9, 1, false)).unwrap(), 7);
+        assert!(allocator.take_moved().is_empty());
+        allocator.put_back(&moved);
+        assert_eq!(allocator.take_moved(), moved);
+        allocator.set(ObjectId(1), 7, false);
+        assert_eq!(allocator.next(&sequence(1, 9, 1, false)).unwrap(), 7);
     }
 }

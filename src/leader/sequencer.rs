@@ -1,7 +1,7 @@
 //! The sequencer of a data cluster, which determines the order of all writes.
 //!
 //! It collects waiting transactions into one log entry, proposes it, and
-//! prepares the next while replicas apply it. It adds changed sequence counters
+//! prepares the next while replicas apply it. It adds changed sequence values
 //! to the entry. It also makes the checks that depend on the order: of the
 //! schema version and of the tables that a serializable transaction has read.
 
@@ -13,18 +13,18 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::{Instant, TaskSet};
 use pyql_catalog::change::SchemaChange;
 use pyql_log::Log;
-use pyql_log::command::{Batch, Command, PieceList, SchemaEntry};
+use pyql_log::command::{Batch, ChunkList, Command, SchemaEntry};
 use pyql_types::id::{ClusterId, Index, TableId, TransactionId};
-use pyql_types::receipt::Receipt;
+use pyql_types::idempotency::IdempotencyRecord;
 use pyql_types::write::{Transaction, Write};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::gathering::Gathering;
-use super::order::{Content, Order};
-use super::pieces::{self, ENTRY_BYTES_MAX, abandon, log_piece};
+use super::chunks::{self, ENTRY_BYTES_MAX, abandon, log_chunk};
+use super::group_commit::GroupCommitDelay;
+use super::order::{CommitContent, CommitRequest};
 use super::refused::{Refused, cancelled, dropped, no_access};
-use super::sequence::Counters;
+use super::sequence::SequenceAllocator;
 use super::storage::Storage;
 use crate::replica::{Decided, Replicas};
 
@@ -41,7 +41,7 @@ const UNAPPLIED_MAX: u64 = 1;
 
 /// A transaction that waits for the sequencer.
 struct Submission {
-    order: Order,
+    order: CommitRequest,
     /// Receives the reason if the transaction is not logged.
     refused: oneshot::Sender<Refused>,
     submitted: Instant,
@@ -62,18 +62,18 @@ impl Sequencer {
     pub fn start(
         log: Arc<Log>,
         replicas: Arc<Replicas>,
-        counters: Arc<Counters>,
+        allocator: Arc<SequenceAllocator>,
         cluster: ClusterId,
         tasks: &TaskSet,
     ) -> Sequencer {
         let (sender, receiver) = mpsc::channel(QUEUE_MAX);
         let stop = tasks.token().clone();
         let storage = Arc::<Storage>::default();
-        let worker = Worker {
+        let worker = SequencerTask {
             storage: storage.clone(),
             log,
             replicas: replicas.clone(),
-            counters,
+            allocator,
             cluster,
             last_entry: Index(0),
             dropped: Vec::new(),
@@ -88,7 +88,7 @@ impl Sequencer {
     }
 
     fn not_logged(&self) -> Error {
-        let reason = self.replicas.log.check_tenure().err();
+        let reason = self.replicas.log.check_leading().err();
         reason.unwrap_or_else(|| {
             self.replicas
                 .unavailable("the data cluster takes no writes now")
@@ -100,11 +100,11 @@ impl Sequencer {
     /// transaction.
     pub async fn submit(
         &self,
-        order: Order,
+        order: CommitRequest,
         cancel: &CancellationToken,
     ) -> Result<Decided, Refused> {
         let id = order.id;
-        self.replicas.rest.note_use();
+        self.replicas.idle.note_use();
         let submitted = self.replicas.runtime.now();
         let mut decided = self.replicas.expect(id, submitted);
         let (refused, mut refusal) = oneshot::channel();
@@ -161,11 +161,11 @@ fn too_old() -> Error {
     outcome_unknown().detail("The log no longer remembers transactions of that age.")
 }
 
-struct Worker {
+struct SequencerTask {
     storage: Arc<Storage>,
     log: Arc<Log>,
     replicas: Arc<Replicas>,
-    counters: Arc<Counters>,
+    allocator: Arc<SequenceAllocator>,
     cluster: ClusterId,
     last_entry: Index,
     /// The transactions of the last entry that had no effect.
@@ -174,10 +174,10 @@ struct Worker {
     table_changes: HashMap<TableId, Index>,
 }
 
-impl Worker {
+impl SequencerTask {
     async fn run(mut self, mut queue: mpsc::Receiver<Submission>, stop: CancellationToken) {
         let mut waiting = Vec::new();
-        let mut gathering = Gathering::default();
+        let mut delay = GroupCommitDelay::default();
         let runtime = self.replicas.runtime.clone();
         loop {
             tokio::select! {
@@ -186,10 +186,10 @@ impl Worker {
                 count = queue.recv_many(&mut waiting, BATCH_TRANSACTIONS_MAX) => if count == 0 { return },
             }
             self.wait_for_replicas(&stop).await;
-            (gathering.gather(&runtime, &mut queue, &mut waiting, BATCH_TRANSACTIONS_MAX)).await;
+            (delay.collect(&runtime, &mut queue, &mut waiting, BATCH_TRANSACTIONS_MAX)).await;
             let count = waiting.len();
             self.order(std::mem::take(&mut waiting)).await;
-            gathering.logged(count + queue.len(), runtime.now());
+            delay.logged(count + queue.len(), runtime.now());
         }
     }
 
@@ -221,20 +221,22 @@ impl Worker {
             let Some((order, refused)) = self.take(submission, &entry).await else {
                 continue;
             };
-            self.counters.adopt(&order.counters);
+            self.allocator.adopt(&order.sequence_values);
             let id = order.id;
-            let receipt = order.receipt;
+            let idempotency_record = order.idempotency_record;
             match order.content {
-                Content::Schema {
+                CommitContent::Schema {
                     entry: mut schema,
-                    tables_in_pieces,
+                    tables_in_chunks,
                 } => {
-                    schema.receipts.extend(receipt.map(|it| (0, it)));
+                    schema
+                        .idempotency_records
+                        .extend(idempotency_record.map(|it| (0, it)));
                     self.propose_batch(std::mem::take(&mut entry)).await;
                     bytes = 0;
-                    self.propose_schema(schema, tables_in_pieces, refused).await;
+                    self.propose_schema(schema, tables_in_chunks, refused).await;
                 }
-                Content::Pieced(completed) => {
+                CommitContent::Chunked(completed) => {
                     // Transactions that were accepted earlier are logged first.
                     self.propose_batch(std::mem::take(&mut entry)).await;
                     bytes = 0;
@@ -245,14 +247,16 @@ impl Worker {
                     let admitted = Admitted {
                         transaction,
                         refused,
-                        receipt,
+                        idempotency_record,
                     };
-                    self.propose_pieced(admitted, completed.pieced, completed.tables)
+                    self.propose_chunked(admitted, completed.chunked, completed.tables)
                         .await;
                 }
-                Content::Writes(writes) => {
-                    let size =
-                        pieces::size_of(&writes) + receipt.as_deref().map_or(0, Receipt::bytes);
+                CommitContent::Writes(writes) => {
+                    let size = chunks::size_of(&writes)
+                        + idempotency_record
+                            .as_deref()
+                            .map_or(0, IdempotencyRecord::bytes);
                     if bytes + size > ENTRY_BYTES_MAX && !entry.is_empty() {
                         self.propose_batch(std::mem::take(&mut entry)).await;
                         bytes = 0;
@@ -261,10 +265,10 @@ impl Worker {
                     let admitted = Admitted {
                         transaction,
                         refused,
-                        receipt,
+                        idempotency_record,
                     };
                     if size > ENTRY_BYTES_MAX {
-                        self.propose_in_pieces(admitted).await;
+                        self.propose_in_chunks(admitted).await;
                     } else {
                         bytes += size;
                         entry.push(admitted);
@@ -280,14 +284,14 @@ impl Worker {
         &self,
         submission: Submission,
         before: &[Admitted],
-    ) -> Option<(Order, oneshot::Sender<Refused>)> {
+    ) -> Option<(CommitRequest, oneshot::Sender<Refused>)> {
         let given_up = submission.taken.swap(true, Ordering::AcqRel);
         let Submission { order, refused, .. } = submission;
         let Err(refusal) = self.admit(&order, before, given_up) else {
             return Some((order, refused));
         };
         let _ = refused.send(refusal);
-        if let Some(of) = order.content.pieces() {
+        if let Some(of) = order.content.chunks() {
             abandon(&self.log, of).await;
         }
         None
@@ -295,7 +299,12 @@ impl Worker {
 
     /// Checks whether a transaction can be logged at this position, and whether
     /// its client has `given_up`.
-    fn admit(&self, order: &Order, before: &[Admitted], given_up: bool) -> Result<(), Refused> {
+    fn admit(
+        &self,
+        order: &CommitRequest,
+        before: &[Admitted],
+        given_up: bool,
+    ) -> Result<(), Refused> {
         if given_up {
             return Err(cancelled().into());
         }
@@ -318,9 +327,9 @@ impl Worker {
                     && order.schema.has_same_triggers(&definition.schema, *table)
             };
             let same = match &order.content {
-                Content::Schema { .. } => false,
-                Content::Pieced(completed) => completed.tables.iter().all(is_same),
-                Content::Writes(writes) => writes.iter().flat_map(Write::tables).all(is_same),
+                CommitContent::Schema { .. } => false,
+                CommitContent::Chunked(completed) => completed.tables.iter().all(is_same),
+                CommitContent::Writes(writes) => writes.iter().flat_map(Write::tables).all(is_same),
             };
             if !same {
                 return Err(Refused::Replan);
@@ -359,10 +368,10 @@ impl Worker {
         if entry.is_empty() {
             return;
         }
-        let receipts = entry
+        let idempotency_records = entry
             .iter_mut()
             .enumerate()
-            .filter_map(|(place, it)| Some((place, it.receipt.take()?)))
+            .filter_map(|(position, it)| Some((position, it.idempotency_record.take()?)))
             .collect();
         let (transactions, refused): (Vec<_>, Vec<_>) = entry
             .into_iter()
@@ -370,11 +379,11 @@ impl Worker {
             .unzip();
         self.replicas.metrics.logged(transactions.len());
         let batch = Batch {
-            receipts,
+            idempotency_records,
             ..self.batch(transactions)
         };
         let tables: Vec<TableId> = tables_written(&batch);
-        let counters = batch.counters.clone();
+        let sequence_values = batch.sequence_values.clone();
         let ids: Vec<_> = batch.transactions.iter().map(|it| it.id).collect();
         match self.propose(Command::Batch(Arc::new(batch))).await {
             Ok(index) => {
@@ -387,7 +396,7 @@ impl Worker {
                 }
             }
             Err(error) => {
-                self.counters.put_back(&counters);
+                self.allocator.put_back(&sequence_values);
                 for refused in refused {
                     let _ = refused.send(error.clone().into());
                 }
@@ -403,24 +412,24 @@ impl Worker {
                 .map(|cluster| cluster.schema.version)
                 .unwrap_or_default(),
             transactions,
-            counters: self.counters.take_moved(),
+            sequence_values: self.allocator.take_moved(),
             settled: self.replicas.settled(),
-            receipts: Vec::new(),
-            pieces: None,
+            idempotency_records: Vec::new(),
+            chunks: None,
         }
     }
 
-    /// Logs a large transaction as pieces, followed by a last entry that names
+    /// Logs a large transaction as chunks, followed by a last entry that names
     /// them.
-    async fn propose_in_pieces(&mut self, admitted: Admitted) {
+    async fn propose_in_chunks(&mut self, admitted: Admitted) {
         let Transaction { id, writes } = admitted.transaction;
-        let mut pieces = Vec::new();
+        let mut chunks = Vec::new();
         let tables: BTreeSet<TableId> = writes.iter().flat_map(Write::tables).copied().collect();
-        let mut rest = pieces::split(writes);
+        let mut rest = chunks::split(writes);
         let last = rest.pop().unwrap_or_default();
         for writes in rest {
-            match log_piece(&self.log, self.cluster, id, &writes).await {
-                Ok(piece) => pieces.push(piece),
+            match log_chunk(&self.log, self.cluster, id, &writes).await {
+                Ok(chunk) => chunks.push(chunk),
                 Err(error) => {
                     let _ = admitted.refused.send(error.into());
                     abandon(&self.log, id).await;
@@ -431,26 +440,28 @@ impl Worker {
         let admitted = Admitted {
             transaction: Transaction { id, writes: last },
             refused: admitted.refused,
-            receipt: admitted.receipt,
+            idempotency_record: admitted.idempotency_record,
         };
-        let pieced = PieceList { of: id, pieces };
-        self.propose_pieced(admitted, pieced, tables).await;
+        let chunked = ChunkList { of: id, chunks };
+        self.propose_chunked(admitted, chunked, tables).await;
     }
 
     /// Logs the last entry of a large transaction.
-    async fn propose_pieced(
+    async fn propose_chunked(
         &mut self,
         admitted: Admitted,
-        pieced: PieceList,
+        chunked: ChunkList,
         tables: BTreeSet<TableId>,
     ) {
         let id = admitted.transaction.id;
-        let of = pieced.of;
+        let of = chunked.of;
         self.replicas.metrics.logged(1);
         let mut batch = self.batch(vec![admitted.transaction]);
-        batch.pieces = Some(pieced);
-        batch.receipts.extend(admitted.receipt.map(|it| (0, it)));
-        let counters = batch.counters.clone();
+        batch.chunks = Some(chunked);
+        batch
+            .idempotency_records
+            .extend(admitted.idempotency_record.map(|it| (0, it)));
+        let sequence_values = batch.sequence_values.clone();
         match self.propose(Command::Batch(Arc::new(batch))).await {
             Ok(_) if self.dropped.contains(&id) => drop(admitted.refused.send(too_old().into())),
             Ok(index) => {
@@ -459,7 +470,7 @@ impl Worker {
                 return;
             }
             Err(error) => {
-                self.counters.put_back(&counters);
+                self.allocator.put_back(&sequence_values);
                 let _ = admitted.refused.send(error.into());
             }
         }
@@ -469,15 +480,15 @@ impl Worker {
     async fn propose_schema(
         &mut self,
         mut schema: Box<SchemaEntry>,
-        tables_in_pieces: BTreeSet<TableId>,
+        tables_in_chunks: BTreeSet<TableId>,
         refused: oneshot::Sender<Refused>,
     ) {
-        schema.counters = self.counters.take_moved();
+        schema.sequence_values = self.allocator.take_moved();
         schema.settled = self.replicas.settled();
-        let counters = schema.counters.clone();
+        let sequence_values = schema.sequence_values.clone();
         let id = schema.id;
-        let of = schema.pieces.as_ref().map(|pieced| pieced.of);
-        let mut tables = tables_in_pieces;
+        let of = schema.chunks.as_ref().map(|chunked| chunked.of);
+        let mut tables = tables_in_chunks;
         tables.extend(schema.all_writes().flat_map(Write::tables));
         let changes = schema.all_changes();
         tables.extend(changes.iter().filter_map(SchemaChange::table_of_rows));
@@ -492,7 +503,7 @@ impl Worker {
                 return;
             }
             Err(error) => {
-                self.counters.put_back(&counters);
+                self.allocator.put_back(&sequence_values);
                 let _ = refused.send(error.into());
             }
         }
@@ -531,7 +542,7 @@ impl Worker {
 }
 
 struct Admitted {
-    receipt: Option<Arc<Receipt>>,
+    idempotency_record: Option<Arc<IdempotencyRecord>>,
     transaction: Transaction,
     refused: oneshot::Sender<Refused>,
 }

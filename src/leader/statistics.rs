@@ -10,22 +10,22 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use pyql_base::error::Result;
 use pyql_base::runtime::Instant;
-use pyql_executor::sizes::Size;
+use pyql_executor::sizes::SizeEstimate;
 use pyql_expression::monitor::Stored;
 use pyql_system::statistics::{DatabaseCounts, RowCounts};
 use pyql_types::id::TableId;
 use pyql_types::write::Write;
 
-use super::claim::Owner;
+use super::lock::Owner;
 use super::replica::Replicas;
 
 pub use statements::Statements;
 
-/// Sessions count in so many places, so that they seldom share one.
+/// The number of shards of the counters, which keeps contention between sessions low.
 const SHARDS: usize = 16;
 
-/// A size that took longer to measure is used again for [`SIZE_REUSE`] times as long, so that
-/// monitoring takes only a small part of the node's time.
+/// A size whose measurement takes longer than this is cached for [`SIZE_REUSE`] times that
+/// duration, so that monitoring takes little of the node's time.
 const QUICK_MEASURE: Duration = Duration::from_millis(20);
 const SIZE_REUSE: u32 = 100;
 
@@ -33,9 +33,9 @@ pub struct Statistics {
     shards: [Shard; SHARDS],
     tables: Mutex<HashMap<TableId, RowCounts>>,
     pub statements: Statements,
-    /// Slow measurements, with the time until which they are used.
-    sizes: Mutex<HashMap<Stored, (Size, Instant)>>,
-    /// In microseconds since 2000-01-01 UTC.
+    /// The cached results of slow measurements, each with its expiry time.
+    sizes: Mutex<HashMap<Stored, (SizeEstimate, Instant)>>,
+    /// When the counters were last reset, in microseconds since 2000-01-01 UTC.
     reset_at: AtomicI64,
 }
 
@@ -44,7 +44,7 @@ pub struct Statistics {
 struct Shard([AtomicU64; 4]);
 
 #[derive(Clone, Copy)]
-pub enum Event {
+pub enum StatisticsEvent {
     Commit,
     Rollback,
     Deadlock,
@@ -62,17 +62,17 @@ impl Statistics {
         }
     }
 
-    pub fn count(&self, session: Owner, event: Event) {
+    pub fn count(&self, session: Owner, event: StatisticsEvent) {
         self.add(session, event, 1);
     }
 
-    pub fn add(&self, session: Owner, event: Event, count: u64) {
+    pub fn add(&self, session: Owner, event: StatisticsEvent, count: u64) {
         self.shards[session.0 as usize % SHARDS].0[event as usize]
             .fetch_add(count, Ordering::Relaxed);
     }
 
     /// Returns a count and sets it to zero.
-    pub fn take(&self, event: Event) -> u64 {
+    pub fn take(&self, event: StatisticsEvent) -> u64 {
         let all = self.shards.iter().map(|it| &it.0[event as usize]);
         all.map(|it| it.swap(0, Ordering::Relaxed)).sum()
     }
@@ -103,17 +103,17 @@ impl Statistics {
 
     /// Returns the counters, and forgets those of tables that do not exist.
     pub fn counts(&self, exists: impl Fn(TableId) -> bool) -> DatabaseCounts {
-        let sum = |event: Event| {
+        let sum = |event: StatisticsEvent| {
             let all = self.shards.iter().map(|it| &it.0[event as usize]);
             all.map(|it| it.load(Ordering::Relaxed)).sum()
         };
         let mut tables = self.tables.lock();
         tables.retain(|id, _| exists(*id));
         DatabaseCounts {
-            commits: sum(Event::Commit),
-            rollbacks: sum(Event::Rollback),
-            deadlocks: sum(Event::Deadlock),
-            sessions: sum(Event::Session),
+            commits: sum(StatisticsEvent::Commit),
+            rollbacks: sum(StatisticsEvent::Rollback),
+            deadlocks: sum(StatisticsEvent::Deadlock),
+            sessions: sum(StatisticsEvent::Session),
             tables: tables.clone(),
             reset_at: self.reset_at.load(Ordering::Relaxed),
         }
@@ -126,8 +126,9 @@ impl Statistics {
         self.reset_at.store(now, Ordering::Relaxed);
     }
 
-    /// Measures on the calling thread, on a replica in this process. `None` if none is in sync.
-    pub fn size(&self, replicas: &Replicas, stored: Stored) -> Result<Option<Size>> {
+    /// Measures a size on a local replica, on the calling thread. `None` if no local replica is in
+    /// sync.
+    pub fn size(&self, replicas: &Replicas, stored: Stored) -> Result<Option<SizeEstimate>> {
         let began = replicas.runtime.now();
         let mut sizes = self.sizes.lock();
         sizes.retain(|_, (_, until)| *until > began);

@@ -14,17 +14,17 @@ use pyql_planner::constraints::Rules;
 use pyql_types::Row;
 use pyql_types::id::Index;
 
-/// What the data clusters of one owner leave of its limit. They share it.
-pub struct Allowance {
+/// The remaining storage quota of an owner, which its data clusters share.
+pub struct StorageAllowance {
     limit: u64,
     left: AtomicU64,
 }
 
-impl Allowance {
-    /// Both are in bytes.
-    pub fn new(limit: u64, used: u64) -> Arc<Allowance> {
+impl StorageAllowance {
+    /// Creates the allowance from the owner's limit and current usage, in bytes.
+    pub fn new(limit: u64, used: u64) -> Arc<StorageAllowance> {
         let left = AtomicU64::new(limit.saturating_sub(used));
-        Arc::new(Allowance { limit, left })
+        Arc::new(StorageAllowance { limit, left })
     }
 
     fn exceeded(&self) -> Error {
@@ -62,15 +62,16 @@ impl Measurement {
 /// The storage of one data cluster.
 #[derive(Default)]
 pub struct Storage {
-    state: Mutex<State>,
-    /// Whether there is an allowance. Every written row asks, so it needs no lock.
+    state: Mutex<StorageState>,
+    /// Whether there is a storage limit. It is read for every written row, so it is outside the
+    /// mutex.
     is_limited: AtomicBool,
 }
 
 #[derive(Default)]
-struct State {
-    /// `None` if the owner has no limit.
-    allowance: Option<Arc<Allowance>>,
+struct StorageState {
+    /// The owner's remaining quota; `None` if the owner has no limit.
+    allowance: Option<Arc<StorageAllowance>>,
     measured: Measurement,
     /// The estimated bytes of the transactions that the measurement may not include.
     unmeasured: u64,
@@ -78,8 +79,9 @@ struct State {
     awaited: Option<(Index, u64)>,
 }
 
-impl State {
-    /// Files never shrink, so deleted rows make room only in their own data cluster.
+impl StorageState {
+    /// The reusable bytes in the file. Files never shrink, so deleted rows free space only for
+    /// their own data cluster.
     fn free_bytes(&self) -> u64 {
         self.measured
             .free_bytes
@@ -121,11 +123,11 @@ impl Storage {
         }
     }
 
-    pub fn allowance(&self) -> Option<Arc<Allowance>> {
+    pub fn allowance(&self) -> Option<Arc<StorageAllowance>> {
         self.state.lock().allowance.clone()
     }
 
-    pub fn allow(&self, allowance: Option<Arc<Allowance>>) {
+    pub fn allow(&self, allowance: Option<Arc<StorageAllowance>>) {
         let mut state = self.state.lock();
         self.is_limited
             .store(allowance.is_some(), Ordering::Relaxed);
@@ -152,7 +154,7 @@ impl Storage {
         Some(left.saturating_add(state.free_bytes()))
     }
 
-    /// Fails with 53400 if there is no room for so many bytes.
+    /// Fails with 53400 if this many bytes would exceed the storage limit.
     pub fn check(&self, bytes: u64) -> Result<()> {
         let is_short = self.room().is_some_and(|room| room < bytes);
         match &self.state.lock().allowance {
@@ -161,7 +163,8 @@ impl Storage {
         }
     }
 
-    /// Counts a transaction that adds about so many bytes. Fails with 53400 if less is left.
+    /// Accounts for a transaction that adds about this many bytes. Fails with 53400 if they would
+    /// exceed the storage limit.
     pub(super) fn take(&self, bytes: u64) -> Result<()> {
         let mut state = self.state.lock();
         let Some(allowance) = &state.allowance else {
@@ -209,7 +212,7 @@ mod tests {
             ..measured(1, 5000, 1000)
         });
         assert_eq!(storage.used(), 7000);
-        storage.allow(Some(Allowance::new(7500, storage.used())));
+        storage.allow(Some(StorageAllowance::new(7500, storage.used())));
         assert!(!insert(&storage));
     }
 
@@ -221,14 +224,14 @@ mod tests {
                 retained_bytes,
                 ..measured(1, 5000, 0)
             });
-            storage.allow(Some(Allowance::new(6000, storage.used())));
+            storage.allow(Some(StorageAllowance::new(6000, storage.used())));
             assert_eq!(storage.take(0).is_ok(), is_admitted);
         }
     }
 
     #[test]
     fn only_writes_and_replicas_that_came_into_sync_outdate_a_measurement() {
-        let place = pyql_catalog::Place::Embedded(NodeId(1));
+        let location = pyql_catalog::ReplicaLocation::Embedded(NodeId(1));
         for (last_write, state, since, is_outdated) in [
             (5, ReplicaState::InSync, 5, false),
             (6, ReplicaState::InSync, 5, true),
@@ -238,12 +241,12 @@ mod tests {
             let replica = Replica {
                 id: ReplicaId(1),
                 endpoint: uuid::Uuid::nil(),
-                engine: place.engine(),
-                place: place.clone(),
+                engine: location.engine(),
+                location: location.clone(),
                 state,
                 incarnation: None,
                 since: Index(since),
-                lost_votes_at: Vec::new(),
+                diverged_at: Vec::new(),
                 reason: None,
             };
             let seen = measured(5, 0, 0).is_outdated(Index(last_write), [&replica].into_iter());
@@ -255,7 +258,7 @@ mod tests {
     fn data_clusters_share_the_limit_but_not_their_free_pages() {
         let both = [Storage::default(), Storage::default()];
         both[0].record(measured(1, 5000, 1000));
-        let allowance = Allowance::new(6000, 5000);
+        let allowance = StorageAllowance::new(6000, 5000);
         for storage in &both {
             storage.allow(Some(allowance.clone()));
         }
@@ -266,7 +269,7 @@ mod tests {
     #[test]
     fn an_estimate_counts_until_a_measurement_includes_its_transaction() {
         let storage = Storage::default();
-        storage.allow(Some(Allowance::new(1 << 20, 0)));
+        storage.allow(Some(StorageAllowance::new(1 << 20, 0)));
         assert!(insert(&storage));
         let estimate = storage.used();
         storage.await_measurement(Index(5));

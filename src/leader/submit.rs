@@ -8,19 +8,19 @@ use pyql_types::id::Index;
 use pyql_types::write::{Failure, Outcome};
 use tokio_util::sync::CancellationToken;
 
-use super::claim::Held;
 use super::cluster::DataCluster;
-use super::order::{Content, Order};
+use super::lock::HeldLocks;
+use super::order::{CommitContent, CommitRequest};
 use super::refused::Refused;
 use super::replica::Decided;
 use super::successor;
 
-/// Submits writes and releases their claims, `held`, once the outcome is known.
-/// The claims are also released if the caller stops waiting.
+/// Submits writes and releases their locks, `held`, once the outcome is known.
+/// The locks are also released if the caller stops waiting.
 pub async fn submit(
     cluster: &Arc<DataCluster>,
-    held: Held,
-    order: Order,
+    held: HeldLocks,
+    order: CommitRequest,
     cancel: &CancellationToken,
 ) -> Result<(Index, Outcome), Refused> {
     count_rows(cluster, &order.content);
@@ -32,22 +32,22 @@ pub async fn submit(
         let mut decided = own.sequencer.submit(order, &cancel).await;
         if let (Err(Refused::Error(error)), Some(peers)) = (&decided, &own.peers)
             && error.state() == SqlState::OUTCOME_UNKNOWN
-            && own.log.check_tenure().is_err()
+            && own.log.check_leading().is_err()
             && let Some(told) =
                 Box::pin(successor::ask(&own.replicas, peers, (own.id, id), since)).await
         {
             decided = told.map_err(Refused::from);
         }
-        // A transaction that failed has changed no key. If it was voided, the replicas have not
+        // A transaction that failed has changed no key. If it was skipped, the replicas have not
         // even reached its entry, so that statements would be evaluated again in vain.
         let applied = decided
             .as_ref()
             .ok()
             .filter(|(_, outcome)| outcome.result.is_ok());
-        own.claims.release(&held, applied.map(|(index, _)| *index));
+        own.locks.release(&held, applied.map(|(index, _)| *index));
         decided
     };
-    let mut waiting = Waiting {
+    let mut waiting = PendingSubmission {
         cluster,
         pending: None,
     };
@@ -60,13 +60,14 @@ pub async fn submit(
     }
 }
 
-/// The pieces of a large transaction were counted when they were logged.
-fn count_rows(cluster: &DataCluster, content: &Content) {
+/// Counts the written rows for the statistics, except those in chunks, which were counted when
+/// they were logged.
+fn count_rows(cluster: &DataCluster, content: &CommitContent) {
     let count = |writes: &Vec<_>| cluster.statistics.count_rows(writes);
     match content {
-        Content::Writes(writes) => count(writes),
-        Content::Pieced(completed) => count(&completed.last),
-        Content::Schema { entry, .. } => {
+        CommitContent::Writes(writes) => count(writes),
+        CommitContent::Chunked(completed) => count(&completed.last),
+        CommitContent::Schema { entry, .. } => {
             count(&entry.writes);
             entry.then.iter().for_each(|it| count(&it.writes));
         }
@@ -75,12 +76,12 @@ fn count_rows(cluster: &DataCluster, content: &Content) {
 
 /// A submission in progress. If it is dropped, a task of the data cluster
 /// completes it.
-struct Waiting<'a> {
+struct PendingSubmission<'a> {
     cluster: &'a Arc<DataCluster>,
     pending: Option<BoxFuture<'static, Result<Decided, Refused>>>,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for PendingSubmission<'_> {
     fn drop(&mut self) {
         if let Some(pending) = self.pending.take() {
             self.cluster.tasks.spawn("submission", pending.map(drop));

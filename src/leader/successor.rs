@@ -1,7 +1,7 @@
-//! Asks the next leader what has become of a transaction that this node has proposed.
+//! Asks the next leader for the outcome of a transaction that this node has proposed.
 //!
-//! Once another opening is applied, the transaction is in the log before it or never takes effect.
-//! In the first case only the replicas know its outcome.
+//! Once another fencing entry is applied, the transaction is in the log before it or never takes
+//! effect. In the first case only the replicas know its outcome.
 
 use std::time::Duration;
 
@@ -13,23 +13,23 @@ use pyql_peer::{OUTCOME, Peers};
 use pyql_types::id::{ClusterId, Index, TransactionId};
 use serde::{Deserialize, Serialize};
 
-use super::replica::{Decided, Replicas, Stored};
+use super::replica::{Decided, Replicas, StoredOutcome};
 
 /// The time limit for an election and the answer of its winner.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// The time that a node has to hear from the others again, as it does after a pause.
+/// The time that an isolated node has to reach the others again, for example after a pause.
 const CUT_OFF_MAX: Duration = Duration::from_secs(1);
 
-/// The pause before the question is repeated.
+/// The pause before the request is repeated.
 const RETRY: Duration = Duration::from_millis(25);
 
 /// The approximate number of bytes of the log that are searched at a time.
 const SEARCH_BYTES: usize = 1 << 20;
 
-/// A transaction and the entry that has it.
+/// A former leader's request for the outcome of a transaction in a log entry.
 #[derive(Serialize, Deserialize)]
-pub struct Question {
+pub struct OutcomeRequest {
     pub cluster: ClusterId,
     pub index: Index,
     pub transaction: TransactionId,
@@ -46,23 +46,23 @@ pub(super) async fn ask(
     let log = &replicas.log;
     let runtime = &replicas.runtime;
     let asked = async {
-        let end = next_opening(log).await?;
+        let end = next_fencing_index(log).await?;
         let Some(index) = find(log, transaction, since, end).await.ok()? else {
             return Some(Err(leader_has_changed()));
         };
-        let question = msgpack::encode(&Question {
+        let request = msgpack::encode(&OutcomeRequest {
             cluster,
             index,
             transaction,
         })
         .ok()?;
         loop {
-            let leader = log.state().opening?.node;
-            let answer = peers.call(leader, OUTCOME, question.clone()).await.ok();
+            let leader = log.state().fencing_entry?.node;
+            let answer = peers.call(leader, OUTCOME, request.clone()).await.ok();
             match answer.and_then(|it| msgpack::decode(&it).ok()) {
-                Some(Stored::Outcome(outcome)) => return Some(Ok((index, outcome))),
-                Some(Stored::Skipped) => return Some(Err(leader_has_changed())),
-                Some(Stored::Forgotten) => return None,
+                Some(StoredOutcome::Outcome(outcome)) => return Some(Ok((index, outcome))),
+                Some(StoredOutcome::Skipped) => return Some(Err(leader_has_changed())),
+                Some(StoredOutcome::Forgotten) => return None,
                 None => runtime.sleep(RETRY).await,
             }
         }
@@ -79,19 +79,19 @@ pub(super) async fn ask(
     }
 }
 
-/// Waits for an opening after that of this term, and returns its index.
-async fn next_opening(log: &Log) -> Option<Index> {
-    let own = log.opening()?;
+/// Waits for a fencing entry after that of this term, and returns its index.
+async fn next_fencing_index(log: &Log) -> Option<Index> {
+    let own = log.fencing_index()?;
     let mut applied = log.applied();
     loop {
-        if let Some(next) = log.state().opening.filter(|it| it.index > own) {
+        if let Some(next) = log.state().fencing_entry.filter(|it| it.index > own) {
             return Some(next.index);
         }
         applied.changed().await.ok()?;
     }
 }
 
-/// Returns the entry between two others that has a transaction. Fails if some were deleted.
+/// Finds the entry in a range that contains a transaction. Fails if part of the range was deleted.
 async fn find(log: &Log, id: TransactionId, mut after: Index, end: Index) -> Result<Option<Index>> {
     while after < end {
         let entries = log.entries(Index(after.0 + 1), SEARCH_BYTES).await?;

@@ -1,8 +1,8 @@
 //! The participant's side of a two-phase commit (Gray, Notes on Data Base Operating Systems, 1978).
 //!
-//! PREPARE TRANSACTION logs the rows and claims of a transaction without applying them. Each leader
-//! holds these claims, so that nothing can make the commit fail. The commit logs the rows again, in the
-//! transaction that ends the prepared one. Replicas know nothing of all this.
+//! PREPARE TRANSACTION logs the rows and locks of a transaction without applying them. Each leader
+//! holds these locks, so that nothing can make the commit fail. The commit logs the rows again, in
+//! the transaction that ends the prepared one. Replicas know nothing of all this.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -12,31 +12,31 @@ use pyql_catalog::User;
 use pyql_catalog::budget::Limit;
 use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::id::{Index, UserId};
-use pyql_types::receipt::Receipt;
-use pyql_types::two_phase::{Phase, PreparedTransaction, Step};
+use pyql_types::idempotency::IdempotencyRecord;
+use pyql_types::two_phase::{PreparedTransaction, TwoPhaseRecord, TwoPhaseStep};
 use pyql_types::write::Write;
 use tokio::sync::oneshot;
 
-use super::claim::{ClaimKey, Held, Mode, Owner};
+use super::chunks;
 use super::cluster::DataCluster;
-use super::order::{Content, Order};
-use super::pieces;
+use super::lock::{HeldLocks, LockKey, Mode, Owner};
+use super::order::{CommitContent, CommitRequest};
 use super::prepared::name_in_use;
 use super::refused::Refused;
 use super::submit::submit;
 use super::transaction::OpenTransaction;
 
 /// The maximum size of a prepared transaction, which every node keeps in memory.
-const BYTES_MAX: usize = pieces::ENTRY_BYTES_MAX;
+const BYTES_MAX: usize = chunks::ENTRY_BYTES_MAX;
 
-const CLAIM_BYTES: usize = size_of::<(u128, u16)>();
+const LOCK_BYTES: usize = size_of::<(u128, u16)>();
 
 /// The session that prepares or finishes a transaction.
 pub struct Participant {
     pub cluster: Arc<DataCluster>,
     pub user: Arc<User>,
-    /// What the log is to remember of its request.
-    pub receipt: Receipt,
+    /// The idempotency record to be logged for the session's request.
+    pub idempotency_record: IdempotencyRecord,
 }
 
 /// Prepares a transaction whose deferred constraints are checked. It is rolled back if this fails.
@@ -49,8 +49,8 @@ pub async fn prepare(
     let writes = transaction
         .take_writes_to_prepare()?
         .ok_or_else(too_large)?;
-    let claims = lasting_claims(&cluster, transaction.owner)?;
-    let bytes = pieces::size_of(&writes) + claims.len() * CLAIM_BYTES;
+    let locks = lasting_locks(&cluster, transaction.owner)?;
+    let bytes = chunks::size_of(&writes) + locks.len() * LOCK_BYTES;
     if bytes > BYTES_MAX {
         return Err(too_large());
     }
@@ -65,7 +65,7 @@ pub async fn prepare(
         user: participant.user.id,
         prepared_at: cluster.runtime.unix_micros() + UNIX_EPOCH,
         writes,
-        claims: claims
+        locks: locks
             .iter()
             .map(|(key, mode)| (key.0, *mode as u16))
             .collect(),
@@ -73,34 +73,30 @@ pub async fn prepare(
         growth: transaction.growth,
     });
     cluster.prepared.add(name, transaction.owner)?;
-    let owner = transaction.keep_claims();
+    let owner = transaction.keep_locks();
     take_step(
         participant,
         (name, owner),
-        Step::Prepare(prepared),
+        TwoPhaseStep::Prepare(prepared),
         Vec::new(),
     )
     .await
 }
 
-/// Returns the claims that a prepared transaction keeps, and releases those of LOCK IN ACCESS SHARE
+/// Returns the locks that a prepared transaction keeps, and releases those of LOCK IN ACCESS SHARE
 /// MODE. The commit does not need them, and a user who may only read could block DDL for ever.
-fn lasting_claims(cluster: &DataCluster, owner: Owner) -> Result<Vec<(ClaimKey, Mode)>> {
+fn lasting_locks(cluster: &DataCluster, owner: Owner) -> Result<Vec<(LockKey, Mode)>> {
     let schema = cluster.definition()?.schema.clone();
-    let tables: HashSet<_> = schema
-        .tables
-        .keys()
-        .map(|id| ClaimKey::table(*id))
-        .collect();
-    let claims = cluster.claims.detach(owner).into_iter();
+    let tables: HashSet<_> = schema.tables.keys().map(|id| LockKey::table(*id)).collect();
+    let locks = cluster.locks.detach(owner).into_iter();
     let (released, kept): (Vec<_>, Vec<_>) =
-        claims.partition(|(key, mode)| *mode == Mode::KeyShare && tables.contains(key));
-    cluster.claims.release_some(owner, &released);
+        locks.partition(|(key, mode)| *mode == Mode::KeyShare && tables.contains(key));
+    cluster.locks.release_some(owner, &released);
     Ok(kept)
 }
 
-/// Every node keeps prepared transactions in memory, so together they may be only as large as
-/// definitions may.
+/// Fails if the prepared transactions together would exceed the size limit of definitions. Every
+/// node keeps them in memory.
 fn check_budget(cluster: &DataCluster, bytes: usize) -> Result<()> {
     let catalog = cluster.log.state().catalog.clone();
     let owner = cluster.definition()?.owner;
@@ -129,9 +125,7 @@ pub async fn finish(participant: Participant, name: &str, commits: bool) -> Resu
         return Err(unknown(name));
     };
     check_right(&participant, prepared.user)?;
-    let owner = cluster
-        .prepared
-        .enter(name, || claim(&cluster, &prepared))?;
+    let owner = cluster.prepared.enter(name, || lock(&cluster, &prepared))?;
     // Another session may have finished it meanwhile.
     if logged(&cluster, name).is_none_or(|it| it.number != prepared.number) {
         settle(&cluster, (name, owner), None);
@@ -145,18 +139,18 @@ pub async fn finish(participant: Participant, name: &str, commits: bool) -> Resu
     take_step(
         participant,
         (name, owner),
-        Step::Finish(name.to_owned()),
+        TwoPhaseStep::Finish(name.to_owned()),
         writes,
     )
     .await
 }
 
-/// Takes the claims of the prepared transactions, before a new leader serves any session.
+/// Takes the locks of the prepared transactions, before a new leader serves any session.
 pub fn restore(cluster: &DataCluster) {
     for prepared in cluster.log.with_signals(cluster.id, |it| it.prepared.all()) {
         if cluster
             .prepared
-            .enter(&prepared.name, || claim(cluster, &prepared))
+            .enter(&prepared.name, || lock(cluster, &prepared))
             .is_ok()
         {
             cluster.prepared.leave(&prepared.name, true);
@@ -164,11 +158,12 @@ pub fn restore(cluster: &DataCluster) {
     }
 }
 
-/// Logs a step. It goes on if its caller stops waiting, since the claims depend on its outcome.
+/// Logs a step of a two-phase commit. It continues if the caller stops waiting, since the locks
+/// depend on its outcome.
 async fn take_step(
     participant: Participant,
     (name, owner): (&str, Owner),
-    step: Step,
+    step: TwoPhaseStep,
     writes: Vec<Write>,
 ) -> Result<()> {
     let name = name.to_owned();
@@ -185,28 +180,28 @@ async fn take_step(
     told.await.unwrap_or_else(|_| Err(stopped()))
 }
 
-async fn log(participant: Participant, step: Step, writes: Vec<Write>) -> Result<Index> {
+async fn log(participant: Participant, step: TwoPhaseStep, writes: Vec<Write>) -> Result<Index> {
     let cluster = &participant.cluster;
     let stable = participant.cluster.replicas.stable();
-    let order = Order {
+    let order = CommitRequest {
         id: cluster.ids.next(),
-        content: Content::Writes(writes),
+        content: CommitContent::Writes(writes),
         // It was counted when it was prepared, and the promise to commit outlasts the limit.
         growth: 0,
-        // The rights were checked when it was prepared, and the promise to commit outlasts them.
-        user: matches!(step, Step::Prepare(_)).then_some(participant.user.id),
-        // The claims keep the tables of the rows as they were.
+        // The privileges were checked when it was prepared, and the promise to commit outlasts them.
+        user: matches!(step, TwoPhaseStep::Prepare(_)).then_some(participant.user.id),
+        // The locks keep the tables of the rows as they were.
         schema: cluster.definition()?.schema.clone(),
         read: None,
-        counters: Vec::new(),
-        receipt: Some(Arc::new(Receipt {
-            phase: Some(Phase { step, stable }),
-            ..participant.receipt
+        sequence_values: Vec::new(),
+        idempotency_record: Some(Arc::new(IdempotencyRecord {
+            phase: Some(TwoPhaseRecord { step, stable }),
+            ..participant.idempotency_record
         })),
     };
     let decided = submit(
         cluster,
-        Held::Point(Vec::new()),
+        HeldLocks::Point(Vec::new()),
         order,
         cluster.tasks.token(),
     )
@@ -220,23 +215,23 @@ async fn log(participant: Participant, step: Step, writes: Vec<Write>) -> Result
     }
 }
 
-/// Releases the claims of a transaction unless the log has it as prepared. `written` is the entry
+/// Releases the locks of a transaction unless the log has it as prepared. `written` is the entry
 /// that has its rows.
 fn settle(cluster: &DataCluster, (name, owner): (&str, Owner), written: Option<Index>) {
     let is_prepared = logged(cluster, name).is_some();
     if !is_prepared {
-        cluster.claims.release(&Held::Of(owner), written);
+        cluster.locks.release(&HeldLocks::Of(owner), written);
     }
     cluster.prepared.leave(name, is_prepared);
 }
 
-fn claim(cluster: &DataCluster, prepared: &PreparedTransaction) -> Owner {
-    let owner = cluster.claims.new_owner();
-    for (key, bit) in &prepared.claims {
+fn lock(cluster: &DataCluster, prepared: &PreparedTransaction) -> Owner {
+    let owner = cluster.locks.new_owner();
+    for (key, bit) in &prepared.locks {
         for mode in Mode::ALL.into_iter().filter(|it| *it as u16 == *bit) {
-            // Only after a voided commit can another have the key. Replicas then notice if the row
+            // Only after a skipped commit can another have the key. Replicas then notice if the row
             // has changed.
-            cluster.claims.try_claim(owner, ClaimKey(*key), mode);
+            cluster.locks.try_acquire(owner, LockKey(*key), mode);
         }
     }
     owner

@@ -25,23 +25,24 @@ const DEFAULTS_BYTES_MAX: usize = 16 << 10;
 /// The maximum number of joined databases in a data cluster.
 const JOINED_MAX: usize = 32;
 
-/// What a schema change may add to a schema beyond its own size, for each of its steps.
+/// The maximum number of bytes that each step of a schema change adds to a schema beyond its own
+/// size.
 const STEP_BYTES: u64 = 64;
 
-/// The sizes of the schemas, as far as the leader has needed them.
+/// The leader's cache of the encoded size of each schema.
 #[derive(Default)]
-pub(super) struct Budget(HashMap<ClusterId, Size>);
+pub(super) struct SchemaSizes(HashMap<ClusterId, SchemaSize>);
 
 #[derive(Clone, Copy)]
-struct Size {
+struct SchemaSize {
     version: SchemaVersion,
     bytes: u64,
-    /// Otherwise `bytes` is an upper bound. Measuring takes time in proportion to the schema, so
-    /// it is done only when the bound reaches a limit.
+    /// Whether `bytes` is exact rather than an upper bound. Measuring takes time in proportion to
+    /// the schema, so it is done only when the bound reaches a limit.
     is_exact: bool,
 }
 
-impl Budget {
+impl SchemaSizes {
     /// Whether a command can make the catalog larger.
     pub(super) fn concerns(command: &Command) -> bool {
         matches!(
@@ -57,7 +58,8 @@ impl Budget {
         )
     }
 
-    /// Fails with 53400 or 54000 if such a command, of `bytes` bytes, would exceed a limit.
+    /// Fails with 53400 or 54000 if a command of `bytes` bytes would make the catalog exceed a
+    /// limit.
     pub(super) fn check(
         &mut self,
         catalog: &Arc<Catalog>,
@@ -91,13 +93,14 @@ impl Budget {
             Command::AddReplica {
                 cluster,
                 endpoint,
-                place,
-            } if place.is_remote() => {
+                location,
+            } if location.is_remote() => {
                 let replicas = catalog
                     .cluster(*cluster)
                     .into_iter()
                     .flat_map(|it| it.replicas.values());
-                let others = replicas.filter(|it| it.place.is_remote() && it.endpoint != *endpoint);
+                let others =
+                    replicas.filter(|it| it.location.is_remote() && it.endpoint != *endpoint);
                 if others.count() >= JOINED_MAX {
                     return too_large(format!(
                         "at most {JOINED_MAX} databases can join a data cluster"
@@ -123,7 +126,7 @@ impl Budget {
         };
         let changes = entry.all_changes();
         let growth = encoded_size(&changes) + STEP_BYTES * changes.len() as u64;
-        let mut after = Size {
+        let mut after = SchemaSize {
             version: SchemaVersion(entry.before.0 + 1),
             bytes: self.size(cluster, false) + growth,
             is_exact: false,
@@ -151,17 +154,17 @@ impl Budget {
         Ok(())
     }
 
-    /// The size of a schema, or unless `exactly` an upper bound of it.
+    /// The encoded size of a schema. Unless `exactly` is set, it may be an upper bound.
     fn size(&mut self, cluster: &Cluster, exactly: bool) -> u64 {
         let version = cluster.schema.version;
-        let is_usable = |size: &&Size| size.version == version && (size.is_exact || !exactly);
+        let is_usable = |size: &&SchemaSize| size.version == version && (size.is_exact || !exactly);
         if let Some(known) = self.0.get(&cluster.id).filter(is_usable) {
             return known.bytes;
         }
         let bytes = encoded_size(&*cluster.schema);
         self.0.insert(
             cluster.id,
-            Size {
+            SchemaSize {
                 version,
                 bytes,
                 is_exact: true,

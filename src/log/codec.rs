@@ -93,7 +93,7 @@ mod tests {
     fn only_intact_data_of_this_version_are_decoded() {
         let value = Settled {
             index: Index(7),
-            chain: u128::MAX - 5,
+            checksum: u128::MAX - 5,
         };
         let bytes = encode(&value).expect("it has an encoding");
         assert_eq!(decode::<Settled>(&bytes), Ok(value));

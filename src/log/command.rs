@@ -6,44 +6,45 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::budget::Limit;
 use pyql_catalog::change::{SchemaChange, SchemaStep};
-use pyql_catalog::defaults::{DefaultChange, Sessions};
+use pyql_catalog::defaults::{DefaultChange, DefaultScope};
 use pyql_catalog::group::{Format, Version};
 use pyql_catalog::joins::JoinChange;
 use pyql_catalog::role::{Attributes, RoleChange, RoleOptions};
 use pyql_catalog::{
-    Counter, PeerAddress, Place, ReplicaState, ScramVerifier, Settled, TokenKey, UserKind,
+    PeerAddress, ReplicaLocation, ReplicaState, ScramVerifier, SequenceValue, Settled, TokenKey,
+    UserKind,
 };
+use pyql_types::chunk::ChunkRef;
 use pyql_types::id::{
     Boot, ClusterId, Incarnation, Index, NodeId, ObjectId, ReplicaId, SchemaVersion, TransactionId,
     UserId,
 };
-use pyql_types::piece::Piece;
-use pyql_types::receipt::{Receipt, Relayed};
+use pyql_types::idempotency::{IdempotencyRecord, Relayed};
 use pyql_types::write::{Transaction, Write};
 use serde::{Deserialize, Serialize};
 
-/// The name of a data cluster whose creation stands for a feature of [`Format::SIMULATED`] in debug
-/// builds.
+/// In debug builds, creating a data cluster with this name simulates a feature of
+/// [`Format::SIMULATED`].
 const SIMULATED_FEATURE: &str = "next_format";
 
 /// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// The start of a sequencer, which accepts no writes before it has applied
-    /// this entry.
-    Opened {
+    /// The fencing entry with which a leader starts. The leader accepts no writes before it has
+    /// applied this entry.
+    Fence {
         node: NodeId,
         boot: Boot,
     },
-    /// A command that has no effect once a later sequencer has started than the
-    /// one that proposed it, which started with the entry `opening`.
-    Under {
-        opening: Index,
+    /// A command that has no effect unless the entry at `fencing_index` is still the latest
+    /// fencing entry.
+    Fenced {
+        fencing_index: Index,
         command: Arc<Command>,
-        /// The request of another node's client for which it changes the catalog.
+        /// The relayed client request for which the command changes the catalog.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         request: Option<Relayed>,
-        /// When it was proposed, in microseconds since 1970.
+        /// When the command was proposed, in microseconds since 1970.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         time: Option<i64>,
     },
@@ -51,14 +52,14 @@ pub enum Command {
     Batch(Arc<Batch>),
     /// Some writes of a large transaction. They have no effect until a later
     /// entry names them.
-    Piece(Arc<PieceEntry>),
-    /// The pieces of this transaction are discarded: no later entry will name
+    Chunk(Arc<ChunkEntry>),
+    /// The chunks of this transaction are discarded: no later entry will name
     /// them.
     Abandon(TransactionId),
     /// A schema change, which has an entry of its own.
     Schema(Arc<SchemaEntry>),
     /// Every replica skips a transaction of an earlier entry.
-    Void {
+    Skip {
         cluster: ClusterId,
         index: Index,
         transaction: TransactionId,
@@ -69,9 +70,9 @@ pub enum Command {
         replica: ReplicaId,
         state: ReplicaState,
         incarnation: Option<Incarnation>,
-        /// When it lost a vote, in microseconds since 1970; `None` if it did
-        /// not.
-        lost_vote_at: Option<i64>,
+        /// When the replica's results diverged from the majority's, in microseconds since 1970;
+        /// `None` if they did not.
+        diverged_at: Option<i64>,
         reason: Option<String>,
     },
     /// Registers a node, or what has changed about it.
@@ -110,7 +111,7 @@ pub enum Command {
     AlterUser {
         id: UserId,
         verifier: Option<ScramVerifier>,
-        /// Takes the password away: nobody can log in as this user any more.
+        /// Removes the password, so that nobody can log in as this user.
         without_password: bool,
         kind: Option<UserKind>,
         #[serde(default, skip_serializing_if = "Attributes::is_empty")]
@@ -118,7 +119,7 @@ pub enum Command {
     },
     Roles(RoleChange),
     Joins(JoinChange),
-    Defaults(Sessions, DefaultChange),
+    Defaults(DefaultScope, DefaultChange),
     DropUser {
         id: UserId,
     },
@@ -128,18 +129,18 @@ pub enum Command {
         owner: UserId,
         created: String,
         created_by: String,
-        /// The endpoint's uuid and the place of each replica.
-        replicas: Vec<(uuid::Uuid, Place)>,
+        /// The endpoint's uuid and the location of each replica.
+        replicas: Vec<(uuid::Uuid, ReplicaLocation)>,
     },
     DropCluster {
         id: ClusterId,
     },
-    /// Adds a replica to a data cluster, which must be filled. If the endpoint has
-    /// one already, changes its place.
+    /// Adds an empty replica to a data cluster. If the endpoint already has one, updates its
+    /// location.
     AddReplica {
         cluster: ClusterId,
         endpoint: uuid::Uuid,
-        place: Place,
+        location: ReplicaLocation,
     },
     /// Removes a replica that is not the last in sync. Its tables stay.
     RemoveReplica {
@@ -163,7 +164,7 @@ pub enum Command {
         id: ClusterId,
         name: String,
     },
-    /// Lets the plain name of a data cluster mean it for these users.
+    /// Makes the unqualified name of a data cluster resolve to it for these users.
     BindName {
         cluster: ClusterId,
         users: Vec<UserId>,
@@ -179,9 +180,9 @@ pub enum Command {
         clusters: Vec<ClusterId>,
         owner: UserId,
     },
-    /// Neither in-sync replicas nor replicas under repair need this entry or
-    /// earlier ones: every node may delete them.
-    Floor(Index),
+    /// Raises the truncation index. No replica needs this entry or earlier ones, so every node may
+    /// delete them.
+    TruncateLog(Index),
 }
 
 impl Command {
@@ -198,13 +199,12 @@ impl Command {
         }
     }
 
-    /// Whether the command stores data of clients. The others keep the cluster
-    /// running.
-    pub fn brings_data(&self) -> bool {
+    /// Whether the command stores client data, as opposed to keeping the group running.
+    pub fn adds_data(&self) -> bool {
         matches!(
             self,
             Command::Batch(_)
-                | Command::Piece(_)
+                | Command::Chunk(_)
                 | Command::Schema(_)
                 | Command::CreateUser { .. }
                 | Command::AlterUser { .. }
@@ -223,34 +223,34 @@ pub struct Batch {
     pub schema: SchemaVersion,
     pub transactions: Vec<Transaction>,
     /// The positions of the sequences after this entry.
-    pub counters: Vec<(ObjectId, Counter)>,
+    pub sequence_values: Vec<(ObjectId, SequenceValue)>,
     pub settled: Option<Settled>,
-    /// The receipts of the transactions that have one, by their place in the entry.
+    /// The idempotency records, each with the position of its transaction in the entry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub receipts: Vec<(usize, Arc<Receipt>)>,
-    /// The pieces that apply before the writes of its only transaction.
-    pub pieces: Option<PieceList>,
+    pub idempotency_records: Vec<(usize, Arc<IdempotencyRecord>)>,
+    /// The chunks that apply before the writes of its only transaction.
+    pub chunks: Option<ChunkList>,
 }
 
-/// A piece of a transaction that is too large for one entry.
+/// A chunk of a transaction that is too large for one entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct PieceEntry {
+pub struct ChunkEntry {
     pub cluster: ClusterId,
-    /// The id that the pieces and the last entry have in common. It is not the
+    /// The id that the chunks and the last entry have in common. It is not the
     /// id of the transaction, which the log might no longer remember when the
     /// last entry comes.
     pub of: TransactionId,
-    /// The writes as encoded by `types::piece`.
+    /// The writes as encoded by `types::chunk`.
     #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
 }
 
-/// The pieces that a last entry completes, in the order in which they apply.
-/// Pieces that it does not name have no effect.
+/// The chunks that the last entry of a large transaction completes, in the order in which they
+/// apply. Unlisted chunks have no effect.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct PieceList {
+pub struct ChunkList {
     pub of: TransactionId,
-    pub pieces: Vec<Piece>,
+    pub chunks: Vec<ChunkRef>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -267,13 +267,13 @@ pub struct SchemaEntry {
     /// Later schema changes and writes of the transaction, in order. The whole
     /// entry creates one schema version.
     pub then: Vec<SchemaStep>,
-    /// The pieces that apply before `writes`, followed by those of `then`.
-    pub pieces: Option<PieceList>,
-    pub counters: Vec<(ObjectId, Counter)>,
+    /// The chunks that apply before `writes`, followed by those of `then`.
+    pub chunks: Option<ChunkList>,
+    pub sequence_values: Vec<(ObjectId, SequenceValue)>,
     pub settled: Option<Settled>,
-    /// The receipts of the transactions that have one, by their place in the entry.
+    /// The idempotency records, each with the position of its transaction in the entry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub receipts: Vec<(usize, Arc<Receipt>)>,
+    pub idempotency_records: Vec<(usize, Arc<IdempotencyRecord>)>,
 }
 
 impl SchemaEntry {
@@ -283,7 +283,7 @@ impl SchemaEntry {
         self.changes.iter().chain(then).cloned().collect()
     }
 
-    /// All writes that are in the entry itself, not in pieces.
+    /// All writes that are in the entry itself, not in chunks.
     pub fn all_writes(&self) -> impl Iterator<Item = &Write> {
         let then = self.then.iter().flat_map(|step| &step.writes);
         self.writes.iter().chain(then)
@@ -311,7 +311,7 @@ impl Answer {
         }
     }
 
-    /// The refusal as an error.
+    /// Fails with the reason for the refusal, if the command was refused.
     pub fn check(&self) -> Result<()> {
         match &self.refused {
             None => Ok(()),

@@ -1,4 +1,4 @@
-//! When other nodes last answered this one.
+//! Tracks when other nodes last answered this one.
 
 use std::collections::HashMap;
 
@@ -18,7 +18,7 @@ struct Contact {
 }
 
 impl Contacts {
-    /// Notes that a call was answered. Returns whether the one before was not.
+    /// Records that a call was answered. Returns whether the previous call had failed.
     pub(super) fn answered(&self, node: u64) -> bool {
         let mut contacts = self.0.lock();
         let contact = contacts.entry(node).or_default();
@@ -40,7 +40,7 @@ impl Contacts {
             .collect()
     }
 
-    /// Notes that a call was not answered. Returns whether the one before was.
+    /// Records that a call failed. Returns whether the previous call had been answered.
     pub(super) fn failed(&self, node: u64) -> bool {
         let mut contacts = self.0.lock();
         let contact = contacts.entry(node).or_default();

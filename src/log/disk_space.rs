@@ -3,7 +3,7 @@
 //! A node cannot continue when it cannot write its log. Therefore, while less
 //! than [`FREE_MIN`] is free, writes of clients are refused with 53100 without
 //! any effect, and reads continue. Commands that keep the cluster running (the
-//! state of a replica, a new floor) are still accepted. In case other programs
+//! state of a replica, a new truncation index) are still accepted. In case other programs
 //! use the remaining space, a file of [`RESERVE`] bytes is kept beside the log.
 //! It is released in parts: for the log, and for replicas on the same disk that
 //! have to apply what is already in the log.
@@ -21,10 +21,10 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, SqlState};
 use pyql_base::runtime::Disk;
 
-/// Writes of clients are refused while less than this is free.
+/// Client writes are refused while the disk has fewer free bytes than this.
 pub(super) const FREE_MIN: u64 = 16 << 20;
 
-/// Writes are also refused while a file of the log can grow by less than this.
+/// Client writes are refused while a file of the log can grow by fewer bytes than this.
 const GROWTH_MIN: u64 = 4 << 20;
 
 /// The size of the file that reserves space for the log.
@@ -33,7 +33,7 @@ pub(super) const RESERVE: u64 = 16 << 20;
 /// The part of the reserve that is released at a time.
 const RELEASE: u64 = 1 << 20;
 
-/// The reserve is restored when this much is free.
+/// The reserve file is restored when the disk has this many free bytes.
 const RESTORE_FREE: u64 = RESERVE + 2 * FREE_MIN;
 
 /// The interval between checks of the free space.
@@ -47,7 +47,7 @@ const COST_FACTOR: u64 = 8;
 const FILE: &str = "held";
 
 /// Tracks the free space and the reserve.
-pub(super) struct Room {
+pub(super) struct DiskSpace {
     disk: Disk,
     directory: PathBuf,
     /// The database file of the log and its WAL.
@@ -63,12 +63,12 @@ pub(super) struct Room {
     limited: AtomicBool,
 }
 
-impl Room {
+impl DiskSpace {
     /// Checks the space for a directory that no other process uses, and for the
     /// log's files in it.
-    pub(super) fn new(disk: Disk, directory: PathBuf, files: [PathBuf; 2]) -> Room {
+    pub(super) fn new(disk: Disk, directory: PathBuf, files: [PathBuf; 2]) -> DiskSpace {
         let reserved = disk.length(&directory.join(FILE)).unwrap_or(0);
-        let room = Room {
+        let room = DiskSpace {
             disk,
             directory,
             files,
@@ -185,9 +185,9 @@ mod tests {
     #[test]
     fn the_reserve_is_released_in_parts_and_entries_use_up_the_free_space() {
         let directory = tempfile::tempdir().expect("temporary directories can be made");
-        let place = directory.path().to_owned();
-        let files = [place.join("a"), place.join("b")];
-        let room = Room::new(Runtime::real().disk(), place, files);
+        let parent = directory.path().to_owned();
+        let files = [parent.join("a"), parent.join("b")];
+        let room = DiskSpace::new(Runtime::real().disk(), parent, files);
         let size = || {
             let reserved = std::fs::metadata(directory.path().join(FILE));
             reserved.map_or(0, |reserved| reserved.len())

@@ -23,30 +23,31 @@ use tokio::sync::watch;
 use super::leadership::{ELECTION, Leadership};
 use super::raft::Group;
 
-/// The time for which a node trusts that a leader is there after its last
-/// message. It is the time for which openraft refuses votes.
+/// The time after a leader's last message for which a node assumes that it is alive. openraft
+/// refuses votes for the same time.
 const HEARD_MAX: Duration = ELECTION.1;
 
-/// A node that hears nothing waits longer by a random time up to this, so that
-/// rarely two candidates meet. It is also the minimum pause between two elections.
+/// The maximum random delay added to the election timeout, which makes split votes rare. It is
+/// also the minimum pause between two elections.
 const SPREAD: Duration = Duration::from_millis(150);
 
-/// A candidate that has met a longer log starts no election for this time, in which the node with
-/// that log makes two attempts. That node ignores its term, so it would otherwise keep the highest
-/// one, vote for itself, and let nobody win.
+/// The time for which a candidate starts no election after a node with a longer log has refused
+/// its vote. It allows that node two attempts. Otherwise the candidate would keep the highest
+/// term, vote for itself, and let nobody win.
 const YIELD_FOR: Duration = Duration::from_millis(800);
 
-/// The time limit for the others to say whether there is a leader.
+/// The time limit for the other voters to answer a pre-vote.
 const ANSWER_MAX: Duration = Duration::from_millis(200);
 
 /// A leader that answers but sends no message for this time is replaced. Its log
 /// may have to wait for its disk.
 const STUCK_MAX: Duration = Duration::from_secs(5);
 
-/// After this time without a call, the leader ends the sessions of this node's clients.
+/// The time without a call from the leader after which the leader ends the sessions of this node's
+/// clients.
 const UNREACHED_MAX: Duration = Duration::from_secs(2);
 
-/// What a node says about the leader.
+/// A node's answer to the question whether there is a live leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) enum Pulse {
     Leads,
@@ -54,8 +55,9 @@ pub(super) enum Pulse {
     HearsNone,
 }
 
-/// What this node has heard from leaders and candidates.
-pub(super) struct Hearing {
+/// The recent messages from leaders and candidates, which determine when this node starts an
+/// election.
+pub(super) struct ElectionState {
     runtime: Runtime,
     leadership: watch::Receiver<Leadership>,
     last: Mutex<Instant>,
@@ -68,15 +70,19 @@ pub(super) struct Hearing {
     /// The last time at which a leader may have had the support of this node, or of one that
     /// has voted for it since.
     supported: Mutex<Instant>,
-    /// When the leader last called. It asks for the pulse even while a disk is slow.
+    /// When the leader last called this node. It polls for the [`Pulse`] even while a disk is
+    /// slow.
     asked: Mutex<Option<Instant>>,
     /// When a node with a longer log last refused its vote.
     outrun: Mutex<Option<Instant>>,
 }
 
-impl Hearing {
-    pub(super) fn new(runtime: &Runtime, leadership: watch::Receiver<Leadership>) -> Arc<Hearing> {
-        Arc::new(Hearing {
+impl ElectionState {
+    pub(super) fn new(
+        runtime: &Runtime,
+        leadership: watch::Receiver<Leadership>,
+    ) -> Arc<ElectionState> {
+        Arc::new(ElectionState {
             runtime: runtime.clone(),
             leadership,
             last: Mutex::new(runtime.now()),
@@ -90,8 +96,7 @@ impl Hearing {
         })
     }
 
-    /// Notes a message of a leader, unless it was replaced, or a vote that this node
-    /// has given.
+    /// Records a message from a current leader, or a vote that this node has granted.
     pub(super) fn heard(&self, term: u64) {
         if term >= self.leadership.borrow().term.0 {
             *self.last.lock() = self.runtime.now();
@@ -151,7 +156,7 @@ impl Hearing {
         !self.resigned.load(Ordering::Relaxed) && !self.is_cut_off.load(Ordering::Relaxed)
     }
 
-    /// Notes that a leader may have had support so long ago, by the clock of any node.
+    /// Records that a leader may have had a node's support as recently as `ago`.
     pub(super) fn note_support(&self, ago: Duration) {
         let mut supported = self.supported.lock();
         *supported = (*supported).max(self.runtime.now() - ago.mul_f64(0.9));
@@ -171,7 +176,7 @@ impl Hearing {
         }
     }
 
-    /// Answers another node, without waiting for the log.
+    /// Returns this node's view of the leader, without waiting for the log.
     pub(super) fn pulse(&self) -> Pulse {
         match self.leadership.borrow().leads {
             true if !self.wants_to_lead() => Pulse::HearsNone,
@@ -182,14 +187,14 @@ impl Hearing {
     }
 }
 
-/// What the other voters say; `None` for one that does not answer.
+/// The pre-vote answers of the other voters; `None` for a voter that does not answer.
 pub(super) type Answers = Vec<BoxFuture<'static, Option<Pulse>>>;
 
 /// Starts the task that starts elections. `ask` asks the other voters. It returns
 /// `None` if this node is no voter.
 pub(super) fn watch(
     raft: Raft<Group>,
-    hearing: Arc<Hearing>,
+    hearing: Arc<ElectionState>,
     ask: impl Fn() -> Option<Answers> + Send + Sync + 'static,
     tasks: &TaskSet,
 ) {
@@ -230,7 +235,7 @@ pub(super) fn watch(
     });
 }
 
-async fn should_elect(hearing: &Hearing, answers: Answers) -> bool {
+async fn should_elect(hearing: &ElectionState, answers: Answers) -> bool {
     let asked = answers.into_iter().map(|answer| async {
         let answer = hearing.runtime.timeout(ANSWER_MAX, answer).await;
         answer.ok().flatten()

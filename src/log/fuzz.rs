@@ -2,7 +2,7 @@
 
 use pyql_types::id::{Index, Term};
 
-use crate::apply::Machine;
+use crate::apply::CommandMachine;
 use crate::codec;
 use crate::command::Command;
 use crate::raft::Entry;
@@ -13,7 +13,7 @@ pub fn apply_commands(bytes: &[u8]) {
     let Ok(commands) = codec::decode_inner::<Vec<Command>>(bytes) else {
         return;
     };
-    let mut machine = Machine::default();
+    let mut machine = CommandMachine::default();
     let known = |command: &&Command| command.format() <= pyql_catalog::group::Format::own();
     for (index, command) in (1..).zip(commands.iter().filter(known)) {
         machine.apply(Index(index), Term(1), None, Some(command));

@@ -12,16 +12,16 @@ use super::election::Pulse;
 /// The number of rounds without an answer after which a node is missing.
 const MISSING_ROUNDS: u32 = 7;
 
-/// The number of rounds for which others must hear a leader that this node misses. For a
-/// moment they also do during an election.
+/// The number of rounds for which other nodes must hear a leader that this node cannot reach
+/// before it counts as cut off. This also happens briefly during an election.
 const BYPASSED_ROUNDS: u32 = 2;
 
 /// Whether this node is cut off.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Isolation {
-    /// How often it was cut off since its start.
+    /// How often this node was cut off since its start.
     pub count: u64,
-    /// Why it cannot serve clients; `None` if it is not cut off.
+    /// Why this node cannot serve clients; `None` if it is not cut off.
     pub(super) reason: Option<String>,
 }
 
@@ -36,7 +36,7 @@ impl Isolation {
 }
 
 #[derive(Default)]
-pub(super) struct Presence {
+pub(super) struct Liveness {
     pub(super) others: Mutex<Others>,
     pub(super) isolation: watch::Sender<Isolation>,
     pub(super) removed: CancellationToken,

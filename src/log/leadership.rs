@@ -1,4 +1,4 @@
-//! Which node leads, as this node knows it.
+//! Tracks which node leads, as far as this node knows.
 
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -57,12 +57,12 @@ pub(super) fn watch_leadership(
     });
 }
 
-/// The conditions under which a sequencer has started.
-pub(super) struct Tenure {
-    pub(super) opening: Index,
+/// The part of a Raft term during which this node leads under one fencing entry.
+pub(super) struct FencedTerm {
+    pub(super) fencing_index: Index,
     pub(super) term: Term,
-    /// How often the node had been cut off. Each time leaves proposals of unknown outcome,
-    /// which a new opening must settle.
+    /// How often the node had been cut off when the fenced term began. Each isolation leaves
+    /// proposals of unknown outcome, which a new fencing entry must settle.
     pub(super) isolations: u64,
     pub(super) has_failed: AtomicBool,
     pub(super) earlier_proofs_end: Option<Instant>,

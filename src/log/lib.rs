@@ -2,11 +2,11 @@
 //!
 //! [`Log::propose`] adds a [`Command`] to the log and returns when this node
 //! has applied it. [`Log::state`] is the replicated state on this node.
-//! Deliverers watch [`Log::applied`] and read entries with [`Log::entries`].
+//! Replication senders watch [`Log::applied`] and read entries with [`Log::entries`].
 //! Each proposal is one entry; the sequencer combines transactions into
 //! batches. Several proposals may be in progress at the same time.
 //!
-//! Entries remain readable until [`Log::compact`] raises the floor. The floor
+//! Entries remain readable until [`Log::compact`] raises the truncation index. The truncation index
 //! itself is set by a log entry, so that all nodes delete the same entries.
 //!
 //! The state machine uses no endpoint, clock or random numbers, and never plans or runs a
@@ -18,18 +18,19 @@ pub mod fuzz;
 
 mod apply;
 mod budget;
+mod chunks;
 mod codec;
 mod contact;
 mod disk_space;
 mod election;
+mod fenced_term;
 mod isolation;
 mod leadership;
+mod liveness;
 mod membership;
 mod network;
 mod open;
 mod openraft_machine;
-mod pieces;
-mod presence;
 mod raft;
 mod recovery;
 mod rollback;
@@ -38,7 +39,6 @@ mod snapshot;
 mod start;
 mod state_machine;
 mod store;
-mod tenure;
 mod witness;
 
 use std::collections::BTreeMap;
@@ -53,26 +53,26 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::{Instant, Runtime, TaskSet};
 use pyql_catalog::budget::Limit;
 use pyql_catalog::group::Format;
+use pyql_types::chunk::ChunkReader;
 use pyql_types::id::{Boot, ClusterId, Index, NodeId, Term, TransactionId, UserId};
-use pyql_types::piece::Pieces;
-use pyql_types::receipt::Relayed;
+use pyql_types::idempotency::Relayed;
 use tokio::sync::watch;
 
-use self::budget::Budget;
-use self::command::{Answer, Command, PieceList};
+use self::budget::SchemaSizes;
+use self::chunks::LogChunks;
+use self::command::{Answer, ChunkList, Command};
 use self::contact::Contacts;
 use self::disk_space::CHECK_INTERVAL;
-use self::election::Hearing;
-use self::isolation::Presence;
-use self::leadership::Tenure;
+use self::election::ElectionState;
+use self::isolation::Liveness;
+use self::leadership::FencedTerm;
 use self::network::Network;
-use self::pieces::LogPieces;
 use self::raft::{Group, Proposal};
 use self::state_machine::StateMachine;
 use self::store::Identity;
 use self::witness::Witness;
 
-pub use apply::{LoggedReceipt, Opening, Signals, State, preview};
+pub use apply::{FencingEntry, LoggedRecord, ReplicatedState, Signals, preview};
 pub use budget::encoded_size;
 pub use isolation::Isolation;
 pub use leadership::Leadership;
@@ -90,8 +90,8 @@ const FIRST_LEAD_LIMIT: Duration = Duration::from_secs(10);
 /// The time limit for the log's tasks to end at shutdown.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(5);
 
-/// The replicated log on this node. Clones share everything but the sequencer
-/// on whose behalf they propose.
+/// The replicated log on this node. Clones share everything except the fencing entry under which
+/// they propose.
 #[derive(Clone)]
 pub struct Log {
     runtime: Runtime,
@@ -101,21 +101,21 @@ pub struct Log {
     machine: StateMachine,
     found_end: Index,
     leadership: watch::Receiver<Leadership>,
-    hearing: Arc<Hearing>,
+    hearing: Arc<ElectionState>,
     contacts: Arc<Contacts>,
     witness: Arc<Witness>,
-    presence: Arc<Presence>,
+    liveness: Arc<Liveness>,
     /// Held from the check of a command until it is applied, so that the next check counts it.
-    budget: Arc<tokio::sync::Mutex<Budget>>,
-    /// The term of the sequencer that proposes through this object.
-    tenure: Option<Arc<Tenure>>,
+    budget: Arc<tokio::sync::Mutex<SchemaSizes>>,
+    /// The fenced term under which this handle proposes.
+    fenced_term: Option<Arc<FencedTerm>>,
     tasks: TaskSet,
 }
 
 /// Another node, as the leader sees it.
 #[derive(Clone, Copy, Debug)]
 pub struct Follower {
-    /// The number of log entries that it lacks, if it has told.
+    /// The number of log entries that the follower lacks, if it has reported its position.
     pub behind: Option<u64>,
     pub answered: Option<Instant>,
 }
@@ -128,18 +128,18 @@ pub struct Proposed {
     pub answer: Answer,
 }
 
-/// A committed entry, for deliverers.
+/// A committed entry, for replication senders.
 #[derive(Clone, Debug)]
 pub struct LogEntry {
     pub index: Index,
     pub term: Term,
-    /// `None` for entries of Raft itself.
+    /// The command; `None` for entries of Raft itself.
     pub command: Option<Arc<Command>>,
-    /// When a sequencer proposed it, by its clock, in microseconds since 1970. `None` if no
-    /// sequencer has proposed it.
+    /// When the leader proposed the entry, by its clock, in microseconds since 1970. `None` if the
+    /// proposal was not fenced.
     pub time: Option<i64>,
-    /// The transactions of the entry that have no effect: repetitions, refused
-    /// ones and, as far as known when the entry was read, voided ones.
+    /// The transactions of the entry that have no effect: duplicates, refused ones, and those
+    /// named by a [`Command::Skip`] that was applied before the entry was read.
     pub skip: Vec<TransactionId>,
     /// Whether the entry is a schema change that was reverted.
     pub reverted: bool,
@@ -175,18 +175,19 @@ impl Log {
         self.propose_for(command, None).await
     }
 
-    /// Like [`Log::propose`], with a receipt for the request unless the command is refused.
+    /// Like [`Log::propose`], with an idempotency record for the request unless the command is
+    /// refused.
     pub async fn propose_for(
         &self,
         command: Command,
         request: Option<Relayed>,
     ) -> Result<Proposed> {
-        self.check_tenure()?;
+        self.check_leading()?;
         if command.format() > Format::OLDEST {
             self.state().catalog.require_format(command.format())?;
         }
         let time = Some(self.runtime.unix_micros());
-        let proposal = Proposal::new(command, self.opening(), request, time);
+        let proposal = Proposal::new(command, self.fencing_index(), request, time);
         let proposal = proposal.map_err(|error| Error::internal(error.to_string()))?;
         if proposal.size() > MAX_COMMAND_BYTES {
             return Err(Error::new(
@@ -195,12 +196,12 @@ impl Log {
             ));
         }
         let mut budget = None;
-        if Budget::concerns(&proposal.command) {
+        if SchemaSizes::concerns(&proposal.command) {
             let budget = budget.insert(self.budget.lock().await);
-            self.check_tenure()?;
+            self.check_leading()?;
             budget.check(&self.state().catalog, &proposal.command, proposal.size())?;
         }
-        if proposal.command.brings_data() {
+        if proposal.command.adds_data() {
             self.check_other_disks()?;
             self.machine.store().room().take(proposal.size())?;
         }
@@ -210,7 +211,7 @@ impl Log {
             written = self.raft.client_write(proposal) => written,
             reason = self.cut_off() => return Err(outcome_unknown(reason.message())),
         };
-        match written.inspect_err(|_| self.end_tenure()) {
+        match written.inspect_err(|_| self.end_fenced_term()) {
             Ok(done) => Ok(Proposed {
                 index: Index(done.log_id.index),
                 term: Term(done.log_id.leader_id.term),
@@ -224,37 +225,37 @@ impl Log {
     }
 
     /// The replicated state of this node.
-    pub fn state(&self) -> Arc<State> {
+    pub fn state(&self) -> Arc<ReplicatedState> {
         self.machine.state()
     }
 
     /// Passes the replicated state of this node to `read`. Unlike
     /// [`Log::state`], this changes no counter that all threads share.
-    pub fn with_state<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+    pub fn with_state<T>(&self, read: impl FnOnce(&ReplicatedState) -> T) -> T {
         self.machine.with_state(read)
     }
 
-    /// The receipt of the transaction with a client's request id, if it is remembered.
-    pub fn client_receipt(&self, cluster: ClusterId, request: u128) -> Option<LoggedReceipt> {
+    /// The idempotency record of the transaction with a client's request id, if it is remembered.
+    pub fn record_of_client(&self, cluster: ClusterId, request: u128) -> Option<LoggedRecord> {
         #[cfg(any(test, feature = "testing"))]
-        if pyql_base::runtime::Rule::Receipt.is_off() {
+        if pyql_base::runtime::Rule::Idempotency.is_off() {
             return None;
         }
         self.machine
-            .with_receipts(|it| it.of_client(cluster, request))
+            .with_idempotency_table(|it| it.of_client(cluster, request))
     }
 
     /// Passes the advisory locks and recent notifications of a data cluster to `read`.
     pub fn with_signals<T>(&self, cluster: ClusterId, read: impl FnOnce(&Signals) -> T) -> T {
         self.machine
-            .with_receipts(|it| it.with_signals(cluster, read))
+            .with_idempotency_table(|it| it.with_signals(cluster, read))
     }
 
-    /// The last receipt of a relayed session. Fails with 08007 if there may have been one
-    /// after the entry `since` that is not remembered.
-    pub fn session_receipt(&self, session: u64, since: Index) -> Result<Option<LoggedReceipt>> {
+    /// The last idempotency record of a relayed session. Fails with 08007 if there may have been
+    /// one after the entry `since` that is not remembered.
+    pub fn record_of_session(&self, session: u64, since: Index) -> Result<Option<LoggedRecord>> {
         self.machine
-            .with_receipts(|it| it.of_session(session, since))
+            .with_idempotency_table(|it| it.of_session(session, since))
             .ok_or_else(|| outcome_unknown("the log does not remember the request"))
     }
 
@@ -264,8 +265,8 @@ impl Log {
         self.machine.applied()
     }
 
-    /// The last entry that was there when the log was opened, or when this node was
-    /// elected. Replicas cannot have applied later ones by then.
+    /// The index of the last entry when the log was opened or this node was elected. No replica
+    /// can have applied a later entry by then.
     pub fn found_end(&self) -> Index {
         self.found_end
     }
@@ -275,8 +276,8 @@ impl Log {
         Index(self.machine.store().first())
     }
 
-    /// The last index after which the entries take at most this many bytes. It is 0 unless the last
-    /// `entries` take more, since only these are looked at.
+    /// Returns the lowest index after which the entries take at most `bytes` bytes. Only the last
+    /// `entries` entries are examined; if they fit, the result is 0.
     pub async fn bytes_after(&self, bytes: u64, entries: u64) -> Result<Index> {
         let found = self.machine.store().bytes_after(bytes, entries).await;
         found.map(Index).map_err(fatal)
@@ -303,7 +304,7 @@ impl Log {
         let read = store.entries(from.0, applied.0, limit).await;
         let entries = match read {
             Ok(entries) => entries,
-            // The floor may have passed `from` in the meantime.
+            // The truncation index may have passed `from` in the meantime.
             Err(_) if from.0 < store.first() => return Err(compacted(from)),
             Err(error) => return Err(fatal(error)),
         };
@@ -343,10 +344,10 @@ impl Log {
         recent.into_iter().map(expected).collect()
     }
 
-    /// The pieces that apply before the writes of an entry.
-    pub fn pieces(&self, pieced: Option<&PieceList>) -> Option<Arc<dyn Pieces>> {
-        let pieced = pieced?;
-        Some(LogPieces::of(self.machine.store(), pieced))
+    /// The chunks that apply before the writes of an entry.
+    pub fn chunks(&self, chunked: Option<&ChunkList>) -> Option<Arc<dyn ChunkReader>> {
+        let chunked = chunked?;
+        Some(LogChunks::of(self.machine.store(), chunked))
     }
 
     /// The leader, as far as this node knows.
@@ -399,14 +400,17 @@ impl Log {
         network::receive(&self.raft, own, &self.hearing, &self.witness, body).await
     }
 
-    /// Lets all nodes delete the entries up to `floor`, or fewer if open
-    /// transactions have pieces there. Returns when this node has deleted them.
-    pub async fn compact(&self, floor: Index) -> Result<()> {
-        if floor <= self.state().floor {
+    /// Lets all nodes delete the entries up to `truncation_index`, or fewer if open
+    /// transactions have chunks there. Returns when this node has deleted them.
+    pub async fn compact(&self, truncation_index: Index) -> Result<()> {
+        if truncation_index <= self.state().truncation_index {
             return Ok(());
         }
-        self.propose(Command::Floor(floor)).await?.answer.check()?;
-        self.forget(self.state().floor).await
+        self.propose(Command::TruncateLog(truncation_index))
+            .await?
+            .answer
+            .check()?;
+        self.forget(self.state().truncation_index).await
     }
 
     /// Waits until the log cannot continue and returns the reason. The node
@@ -475,12 +479,12 @@ impl Log {
         election::watch(self.raft.clone(), self.hearing.clone(), others, &self.tasks);
     }
 
-    /// Deletes entries on this node when the replicated floor has passed them.
-    fn watch_floor(self: &Arc<Log>) {
+    /// Deletes entries on this node when the replicated truncation index has passed them.
+    fn watch_truncation_index(self: &Arc<Log>) {
         let log = Arc::downgrade(self);
         let token = self.tasks.token().clone();
         let mut deletable = self.machine.deletable();
-        self.tasks.spawn("log-floor", async move {
+        self.tasks.spawn("log-truncation", async move {
             loop {
                 let changed = async { deletable.changed().await.is_ok() };
                 let goes_on = tokio::select! {
@@ -491,14 +495,14 @@ impl Log {
                 let Some(log) = log.upgrade().filter(|_| goes_on) else {
                     return;
                 };
-                let floor = log.state().floor;
-                if log.first_index() > floor {
+                let truncation_index = log.state().truncation_index;
+                if log.first_index() > truncation_index {
                     continue;
                 }
                 tokio::select! {
                     biased;
                     () = token.cancelled() => return,
-                    forgotten = log.forget(floor) => {
+                    forgotten = log.forget(truncation_index) => {
                         if let Err(error) = forgotten {
                             tracing::warn!(%error, "the log could not be compacted");
                         }
@@ -526,7 +530,7 @@ impl Log {
     }
 
     /// Checks the free disk space at intervals.
-    fn watch_room(&self) {
+    fn watch_disk_space(&self) {
         let runtime = self.runtime.clone();
         let room = self.machine.store().room().clone();
         let token = self.tasks.token().clone();
@@ -543,10 +547,12 @@ impl Log {
         });
     }
 
-    async fn forget(&self, floor: Index) -> Result<()> {
+    async fn forget(&self, truncation_index: Index) -> Result<()> {
         let mut metrics = self.raft.metrics();
         let covered = |metrics: &openraft::RaftMetrics<u64, BasicNode>| {
-            metrics.snapshot.is_some_and(|id| id.index >= floor.0)
+            metrics
+                .snapshot
+                .is_some_and(|id| id.index >= truncation_index.0)
         };
         let snapshot_is_there = covered(&metrics.borrow());
         if !snapshot_is_there {
@@ -554,10 +560,13 @@ impl Log {
             let built = metrics.wait_for(covered).await;
             built.map_err(|_| Error::unavailable("the log is shut down"))?;
         }
-        let purge = self.raft.trigger().purge_log(floor.0).await;
+        let purge = self.raft.trigger().purge_log(truncation_index.0).await;
         purge.map_err(fatal)?;
         let store = self.machine.store();
-        store.forget_before(floor.0 + 1).await.map_err(fatal)
+        store
+            .forget_before(truncation_index.0 + 1)
+            .await
+            .map_err(fatal)
     }
 }
 

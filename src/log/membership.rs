@@ -9,8 +9,8 @@ use pyql_types::id::NodeId;
 
 use super::Log;
 
-/// A new node becomes a voter when it has received the entries that were added
-/// since the last look in less than this time.
+/// A learner is promoted once it needs less than this time to receive the entries that were added
+/// since the previous check.
 const CAUGHT_UP_MAX: Duration = Duration::from_secs(1);
 
 impl Log {
@@ -84,7 +84,7 @@ impl Log {
     }
 
     async fn change(&self, change: ChangeMembers<u64, BasicNode>) -> Result<()> {
-        self.check_tenure()?;
+        self.check_leading()?;
         let changed = self.raft.change_membership(change, true).await;
         changed
             .map(|_| ())

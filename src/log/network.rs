@@ -29,16 +29,16 @@ use tokio::sync::oneshot;
 
 use super::codec;
 use super::contact::Contacts;
-use super::election::{Hearing, Pulse};
+use super::election::{ElectionState, Pulse};
 use super::raft::{Group, SnapshotMeta, Vote};
 use super::store::Identity;
-use super::witness::{Report, Witness};
+use super::witness::{ProgressReport, Witness};
 
 /// The time limit for a short call to be answered. It is longer than the time for
 /// which openraft waits.
 const CALL_MAX: Duration = Duration::from_secs(3);
 
-/// Long calls have more time: that of a connection with 1 Mbit/s.
+/// The transfer rate (1 Mbit/s) from which the additional time limit for large calls is computed.
 const BYTES_PER_MILLISECOND_MIN: u64 = 125;
 
 /// Sends the bytes of a call to a node and returns those of its answer. The
@@ -72,14 +72,14 @@ struct Envelope {
     /// The target's boot; `None` until the sender knows it.
     boot: Option<Boot>,
     request: Request,
-    report: Option<Report>,
+    report: Option<ProgressReport>,
 }
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Request {
     Append(AppendEntriesRequest<Group>),
     Vote(VoteRequest<u64>),
-    Snapshot(Piece),
+    Snapshot(SnapshotChunk),
     /// Asks whether there is a leader.
     Pulse,
 }
@@ -87,7 +87,7 @@ pub(super) enum Request {
 /// A part of a snapshot. openraft's own type would encode every byte as a
 /// number.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Piece {
+pub(super) struct SnapshotChunk {
     pub(super) vote: Vote,
     pub(super) meta: SnapshotMeta,
     pub(super) offset: u64,
@@ -101,12 +101,12 @@ struct Reply {
     /// The boot of the answering node.
     boot: Boot,
     response: Response,
-    /// With a vote: the time since the node last supported a leader.
+    /// Sent with a vote: the time since the node last supported a leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     since_support: Option<Duration>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_full_disk: bool,
-    report: Option<Report>,
+    report: Option<ProgressReport>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -124,7 +124,7 @@ pub(super) enum Response {
 pub(super) async fn receive(
     raft: &Raft<Group>,
     (identity, boot): (Identity, Boot),
-    hearing: &Hearing,
+    hearing: &ElectionState,
     witness: &Witness,
     body: &[u8],
 ) -> Option<Vec<u8>> {
@@ -163,7 +163,7 @@ pub(super) async fn receive(
     .ok()
 }
 
-async fn answer(raft: &Raft<Group>, hearing: &Hearing, request: Request) -> Response {
+async fn answer(raft: &Raft<Group>, hearing: &ElectionState, request: Request) -> Response {
     match request {
         Request::Append(request) => {
             hearing.heard(request.vote.leader_id.term);
@@ -179,20 +179,20 @@ async fn answer(raft: &Raft<Group>, hearing: &Hearing, request: Request) -> Resp
             Response::Vote(answer)
         }
         Request::Pulse => Response::Pulse(hearing.pulse()),
-        Request::Snapshot(piece) => {
+        Request::Snapshot(chunk) => {
             let request = InstallSnapshotRequest {
-                vote: piece.vote,
-                meta: piece.meta,
-                offset: piece.offset,
-                data: piece.data,
-                done: piece.done,
+                vote: chunk.vote,
+                meta: chunk.meta,
+                offset: chunk.offset,
+                data: chunk.data,
+                done: chunk.done,
             };
             Response::Snapshot(raft.install_snapshot(request).await)
         }
     }
 }
 
-/// What connections to other nodes share.
+/// The state that all connections to other nodes share.
 #[derive(Clone)]
 pub(super) struct Network {
     pub(super) identity: Identity,
@@ -200,7 +200,7 @@ pub(super) struct Network {
     /// The last known boots of other nodes.
     pub(super) boots: Arc<Mutex<HashMap<u64, Boot>>>,
     pub(super) contacts: Arc<Contacts>,
-    pub(super) hearing: Arc<Hearing>,
+    pub(super) hearing: Arc<ElectionState>,
     pub(super) witness: Arc<Witness>,
     pub(super) tasks: TaskSet,
 }
@@ -240,8 +240,8 @@ impl<E: std::error::Error> From<NoAnswer> for Failure<E> {
     }
 }
 
-/// The pending answer to a request. The call goes on if it is dropped.
-pub(super) type Pending = oneshot::Receiver<Result<Response, NoAnswer>>;
+/// The pending answer to a request. Dropping it does not cancel the call.
+pub(super) type PendingResponse = oneshot::Receiver<Result<Response, NoAnswer>>;
 
 impl Connection {
     /// Asks the node whether there is a leader. `None` if it does not answer.
@@ -259,7 +259,7 @@ impl Connection {
     /// Sends a request. If its sender stops waiting, it is still sent, and a
     /// connection that is being opened can be used by the next request. Otherwise a
     /// node that needs longer than the sender's time limit would never be reached.
-    pub(super) fn send(&self, request: Request) -> Result<Pending, NoAnswer> {
+    pub(super) fn send(&self, request: Request) -> Result<PendingResponse, NoAnswer> {
         let network = &self.network;
         let envelope = Envelope {
             group: network.identity.group,
@@ -290,7 +290,7 @@ impl Connection {
         Ok(receiver)
     }
 
-    pub(super) fn hearing(&self) -> &Hearing {
+    pub(super) fn hearing(&self) -> &ElectionState {
         &self.network.hearing
     }
 

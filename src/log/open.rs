@@ -9,7 +9,7 @@ use pyql_base::runtime::{Runtime, TaskSet};
 use pyql_types::id::{Boot, Index};
 use tokio::sync::watch;
 
-use super::election::Hearing;
+use super::election::ElectionState;
 use super::leadership::{Leadership, watch_leadership};
 use super::network::Network;
 use super::start::{LogConfig, identify, raft_config};
@@ -33,7 +33,7 @@ impl Log {
         let (leaders, leadership) = watch::channel(Leadership::default());
         let network = Network {
             identity,
-            hearing: Hearing::new(&runtime, leadership.clone()),
+            hearing: ElectionState::new(&runtime, leadership.clone()),
             transport: config.transport.clone(),
             boots: Arc::default(),
             witness: witness.clone(),
@@ -65,15 +65,15 @@ impl Log {
             found_end,
             leadership,
             contacts,
-            presence: Arc::default(),
+            liveness: Arc::default(),
             budget: Arc::default(),
-            tenure: None,
+            fenced_term: None,
             tasks,
         });
-        log.watch_floor();
-        log.watch_room();
+        log.watch_truncation_index();
+        log.watch_disk_space();
         log.keep_witness();
-        log.watch_presence(network.clone());
+        log.watch_liveness(network.clone());
         log.watch_elections(network);
         if config.single_voter_init {
             log.lead_alone(&config).await?;
@@ -106,10 +106,10 @@ async fn open_store(config: &LogConfig, runtime: &Runtime) -> Result<(Store, Ide
 /// operator must decide before anything is written. `end` is the index after
 /// the last entry; `None` means that there is no log.
 fn lost_entries(directory: &Path, at_least: Index, end: Option<u64>) -> Error {
-    let place = directory.display();
+    let location = directory.display();
     let what = match end {
-        None => format!("there is no log in {place}"),
-        Some(end) => format!("the log in {place} ends before entry {end}"),
+        None => format!("there is no log in {location}"),
+        Some(end) => format!("the log in {location} ends before entry {end}"),
     };
     let message = format!(
         "{what}, but replicas beside it have applied entry {at_least}: entries that were \
@@ -122,9 +122,9 @@ fn lost_entries(directory: &Path, at_least: Index, end: Option<u64>) -> Error {
 /// The error if the log cannot be opened, with what an operator can do if it is
 /// damaged.
 fn unreadable(directory: &Path, error: &str) -> Error {
-    let place = directory.display();
+    let location = directory.display();
     fatal(format!(
-        "{error}. If a file in {place} is damaged, restore the directory from a backup; without one, \
+        "{error}. If a file in {location} is damaged, restore the directory from a backup; without one, \
          move it and the files of the replicas away to start with an empty database"
     ))
 }

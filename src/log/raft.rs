@@ -12,7 +12,7 @@ use std::time::Duration;
 use openraft::{AsyncRuntime, BasicNode, EntryPayload, OptionalSend};
 use pyql_base::runtime::{Elapsed, Instant, Runtime, Sleep, Timeout};
 use pyql_types::id::Index;
-use pyql_types::receipt::Relayed;
+use pyql_types::idempotency::Relayed;
 use serde::{Deserialize, Serialize};
 
 use super::codec::{self, CodecError};
@@ -41,13 +41,14 @@ pub(super) type StorageError = openraft::StorageError<u64>;
 /// disk and other nodes receive the same bytes.
 #[derive(Clone, Debug)]
 pub(super) struct Proposal {
-    /// The command itself, never [`Command::Under`].
+    /// The command itself, never [`Command::Fenced`].
     pub(super) command: Arc<Command>,
-    /// The entry with which the sequencer of the proposer started.
-    pub(super) opening: Option<Index>,
-    /// The request for which it changes the catalog. Only a command with an opening has one.
+    /// The index of the proposer's fencing entry.
+    pub(super) fencing_index: Option<Index>,
+    /// The relayed client request for which the command changes the catalog. Only fenced commands
+    /// have one.
     pub(super) request: Option<Relayed>,
-    /// When it was proposed. Only a command with an opening has a time.
+    /// When the command was proposed. Only fenced commands have a time.
     pub(super) time: Option<i64>,
     encoded: Arc<[u8]>,
     /// Set as soon as an entry may exist. After a failure the proposal may then
@@ -58,15 +59,15 @@ pub(super) struct Proposal {
 impl Proposal {
     pub(super) fn new(
         command: Command,
-        opening: Option<Index>,
+        fencing_index: Option<Index>,
         request: Option<Relayed>,
         time: Option<i64>,
     ) -> Result<Proposal, CodecError> {
         let command = Arc::new(command);
-        let encoded = match opening {
+        let encoded = match fencing_index {
             None => codec::encode_inner(&command)?,
-            Some(opening) => codec::encode_inner(&Command::Under {
-                opening,
+            Some(fencing_index) => codec::encode_inner(&Command::Fenced {
+                fencing_index,
                 command: command.clone(),
                 request,
                 time,
@@ -74,9 +75,9 @@ impl Proposal {
         };
         Ok(Proposal {
             command,
-            opening,
-            request: opening.and(request),
-            time: opening.and(time),
+            fencing_index,
+            request: fencing_index.and(request),
+            time: fencing_index.and(time),
             encoded: encoded.into(),
             appended: Appended::default(),
         })
@@ -98,18 +99,18 @@ impl<'de> Deserialize<'de> for Proposal {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Proposal, D::Error> {
         let encoded = serde_bytes::ByteBuf::deserialize(deserializer)?.into_vec();
         let decoded = codec::decode_inner(&encoded).map_err(serde::de::Error::custom)?;
-        let (opening, request, time, command) = match decoded {
-            Command::Under {
-                opening,
+        let (fencing_index, request, time, command) = match decoded {
+            Command::Fenced {
+                fencing_index,
                 command,
                 request,
                 time,
-            } => (Some(opening), request, time, command),
+            } => (Some(fencing_index), request, time, command),
             command => (None, None, None, Arc::new(command)),
         };
         Ok(Proposal {
             command,
-            opening,
+            fencing_index,
             request,
             time,
             encoded: encoded.into(),
@@ -285,7 +286,7 @@ pub(super) fn command(entry: &Entry) -> Option<&Arc<Command>> {
     }
 }
 
-/// When an entry was proposed, if it tells.
+/// When an entry was proposed, if it records the time.
 pub(super) fn time(entry: &Entry) -> Option<i64> {
     match &entry.payload {
         EntryPayload::Normal(proposal) => proposal.time,

@@ -10,30 +10,30 @@ use pyql_base::error::Result;
 use pyql_base::runtime::Runtime;
 use pyql_types::id::{ClusterId, Index, NodeId};
 
-use super::apply::State;
+use super::apply::ReplicatedState;
 use super::command::Command;
 use super::fatal;
 use super::raft::{Entry, LogId, Proposal, Vote};
 use super::state_machine::StateMachine;
 use super::store::{Identity, Store};
-use super::witness::Record;
+use super::witness::WitnessRecord;
 
-/// The terms that a recovery skips. Joined databases refuse lower terms than they have seen, and so
-/// the lost nodes, if these return.
+/// The number of terms that a recovery skips. Joined databases refuse terms below the highest that
+/// they have seen, which fences the lost nodes if they return.
 const SKIPPED_TERMS: u64 = 1 << 20;
 
 /// The size of the entries that are read at once.
 const READ_BYTES: usize = 8 << 20;
 
-/// The log of a node that does not run.
+/// The log of a stopped node.
 pub struct StoppedLog {
     node: u64,
     machine: StateMachine,
 }
 
 impl StoppedLog {
-    /// Applies all entries in memory. Those that are not known to be committed may have been
-    /// acknowledged, so they count.
+    /// Opens the log and applies all entries in memory, including those not known to be committed,
+    /// since they may have been acknowledged.
     pub async fn open(runtime: &Runtime, directory: &Path) -> Result<StoppedLog> {
         let stored = |it: Option<Identity>| it.ok_or_else(|| "the log is empty".to_owned());
         let (store, identity) = Store::open(runtime, directory, stored)
@@ -55,7 +55,7 @@ impl StoppedLog {
         })
     }
 
-    pub fn state(&self) -> Arc<State> {
+    pub fn state(&self) -> Arc<ReplicatedState> {
         self.machine.state()
     }
 
@@ -97,7 +97,11 @@ impl StoppedLog {
             entry(2, EntryPayload::Membership(alone)),
         ];
         // A node that was rolled back has nobody left who could readmit it.
-        let forgotten = self.machine.store().save_witness(&Record::default()).await;
+        let forgotten = self
+            .machine
+            .store()
+            .save_witness(&WitnessRecord::default())
+            .await;
         forgotten.map_err(fatal)?;
         self.machine
             .store()

@@ -20,7 +20,7 @@ impl Log {
         self.witness.is_rolled_back()
     }
 
-    /// The other members that say so of themselves.
+    /// The other members that report being rolled back.
     pub fn rolled_back(&self) -> Vec<NodeId> {
         let waiting = self.witness.rolled_back();
         let mut members = self.members();
@@ -46,7 +46,7 @@ impl Log {
     /// without an election; if it was rolled back, it would give new entries the ids of old ones.
     pub async fn confirm_election(&self) -> Result<()> {
         while self.voters().len() > 1 && self.ask_majority().await.is_err() {
-            self.check_tenure()?;
+            self.check_leading()?;
             if !self.is_leader() {
                 return Err(Error::unavailable("this node no longer leads"));
             }
@@ -55,7 +55,7 @@ impl Log {
         Ok(())
     }
 
-    /// Starts the task that stores what this node has heard of the others.
+    /// Starts the task that stores the progress which other nodes have reported.
     pub(super) fn keep_witness(&self) {
         let log = self.clone();
         let mut saved = self.witness.record();

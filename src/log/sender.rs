@@ -17,7 +17,9 @@ use openraft::raft::{
 };
 use pyql_base::runtime::Runtime;
 
-use super::network::{Connection, Failure, Network, Pending, Piece, Request, Response};
+use super::network::{
+    Connection, Failure, Network, PendingResponse, Request, Response, SnapshotChunk,
+};
 use super::raft::{Group, LogId};
 
 /// The pause before the next call to a node that could not be reached. It is
@@ -28,13 +30,13 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Sender {
     connection: Connection,
     /// Entries whose answer has not arrived.
-    sent: Option<Sent>,
+    sent: Option<InFlightEntries>,
 }
 
-struct Sent {
+struct InFlightEntries {
     before: Option<LogId>,
     last: Option<LogId>,
-    answer: Pending,
+    answer: PendingResponse,
 }
 
 impl RaftNetworkFactory<Group> for Network {
@@ -99,7 +101,7 @@ impl RaftNetwork<Group> for Sender {
         let is_new = earlier.is_none();
         let sent = self.sent.insert(match earlier {
             Some(sent) => sent,
-            None => Sent {
+            None => InFlightEntries {
                 before,
                 last: Some(end),
                 answer: self.connection.send(Request::Append(request))?,
@@ -155,14 +157,14 @@ impl RaftNetwork<Group> for Sender {
         request: InstallSnapshotRequest<Group>,
         _option: RPCOption,
     ) -> Result<InstallSnapshotResponse<u64>, Failure<InstallSnapshotError>> {
-        let piece = Piece {
+        let chunk = SnapshotChunk {
             vote: request.vote,
             meta: request.meta,
             offset: request.offset,
             data: request.data,
             done: request.done,
         };
-        match self.connection.call(Request::Snapshot(piece)).await? {
+        match self.connection.call(Request::Snapshot(chunk)).await? {
             Response::Snapshot(result) => result.map_err(|error| self.connection.remote(error)),
             _ => Err(self.mismatch()),
         }

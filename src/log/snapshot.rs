@@ -2,8 +2,8 @@
 //! and sent to nodes that need entries which the log no longer contains.
 //!
 //! On disk a snapshot consists of the state only, since the log keeps the
-//! entries that deliverers may need. A snapshot for another node also contains
-//! these entries, including pieces of transactions and voided ones: if that
+//! entries that replication senders may need. A snapshot for another node also contains
+//! these entries, including chunks of transactions and skipped ones: if that
 //! node becomes the leader, it must bring replicas up to date that are still
 //! behind.
 //!
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::codec;
 use super::raft::{Entry, Group, SnapshotMeta, StorageError};
-use super::state_machine::{Contents, StateMachine};
+use super::state_machine::{MachineContents, StateMachine};
 
 /// The size of the entries that are read from the store at once.
 const READ_BYTES: usize = 8 << 20;
@@ -26,7 +26,7 @@ const READ_BYTES: usize = 8 << 20;
 struct SentSnapshot {
     #[serde(with = "serde_bytes")]
     state: Vec<u8>,
-    /// The first entry that deliverers may need.
+    /// The first entry that replication senders may need.
     first: u64,
     /// The entries from `first` to the last one in the snapshot.
     entries: Vec<Entry>,
@@ -54,7 +54,7 @@ impl Builder {
         let state = encoded.map_err(|error| error.to_string())?;
         self.0.store().save_snapshot(&meta, state.clone()).await?;
         // openraft uses only the metadata of this result. If it were installed,
-        // it would have no entries, and deliverers would start after the
+        // it would have no entries, and replication senders would start after the
         // snapshot.
         let first = meta.last_log_id.map_or(0, |id| id.index + 1);
         encode_snapshot(meta, state, first, Vec::new())
@@ -107,7 +107,7 @@ pub(super) async fn install(
     let decode = move || {
         let unreadable = |error| format!("the snapshot cannot be read: {error}");
         let sent: SentSnapshot = codec::decode(&data).map_err(unreadable)?;
-        Contents::decode(&described, &sent.state).map(|contents| (sent, contents))
+        MachineContents::decode(&described, &sent.state).map(|contents| (sent, contents))
     };
     let (sent, contents) = machine.runtime().blocking(decode).await?;
     machine

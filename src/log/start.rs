@@ -16,10 +16,10 @@ use super::store::Identity;
 const HEARTBEAT: Duration = Duration::from_millis(100);
 
 /// The time limit for sending one part of a snapshot.
-const SNAPSHOT_PIECE_LIMIT: Duration = Duration::from_secs(5);
+const SNAPSHOT_CHUNK_LIMIT: Duration = Duration::from_secs(5);
 
 /// The size of one part of a snapshot in bytes.
-const SNAPSHOT_PIECE_BYTES: u64 = 1 << 20;
+const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
 
 /// The configuration of a node's log.
 #[derive(Clone)]
@@ -86,9 +86,9 @@ pub(super) fn raft_config(identity: Identity) -> Result<Config> {
         election_timeout_min: millis(ELECTION.0),
         election_timeout_max: millis(ELECTION.1),
         enable_elect: false,
-        install_snapshot_timeout: millis(SNAPSHOT_PIECE_LIMIT),
-        snapshot_max_chunk_size: SNAPSHOT_PIECE_BYTES,
-        // Snapshots and purges depend on our own floor instead.
+        install_snapshot_timeout: millis(SNAPSHOT_CHUNK_LIMIT),
+        snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
+        // Snapshots and purges depend on our own truncation index instead.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         // A follower receives entries, not a snapshot, as long as the log

@@ -14,7 +14,7 @@ use pyql_base::runtime::Runtime;
 use pyql_types::id::{Index, Term, TransactionId};
 use tokio::sync::watch;
 
-use super::apply::{Machine, Receipts, State};
+use super::apply::{CommandMachine, IdempotencyTable, ReplicatedState};
 use super::codec;
 use super::command::Answer;
 use super::raft::{Entry, LogId, Membership, SnapshotMeta, command};
@@ -27,10 +27,10 @@ pub(super) struct StateMachine(Arc<Inner>);
 struct Inner {
     runtime: Runtime,
     store: Store,
-    contents: Mutex<Contents>,
-    published: ArcSwap<State>,
+    contents: Mutex<MachineContents>,
+    published: ArcSwap<ReplicatedState>,
     applied: watch::Sender<Index>,
-    /// Changes with each entry while entries below the floor are kept.
+    /// Signals each applied entry while entries below the truncation index remain to be deleted.
     deletable: watch::Sender<()>,
     /// Set when openraft has started. Before that it needs only the metadata of
     /// the snapshot.
@@ -40,8 +40,8 @@ struct Inner {
 /// The state machine with the position and membership that openraft needs,
 /// after one entry.
 #[derive(Clone, Default)]
-pub(super) struct Contents {
-    pub(super) machine: Machine,
+pub(super) struct MachineContents {
+    pub(super) machine: CommandMachine,
     pub(super) applied: Option<LogId>,
     pub(super) membership: Membership,
 }
@@ -50,8 +50,8 @@ impl StateMachine {
     /// Loads the stored snapshot.
     pub(super) async fn load(runtime: &Runtime, store: &Store) -> Result<StateMachine, String> {
         let contents = match store.snapshot().await? {
-            Some((meta, state)) => Contents::decode(&meta, &state)?,
-            None => Contents::default(),
+            Some((meta, state)) => MachineContents::decode(&meta, &state)?,
+            None => MachineContents::default(),
         };
         let state = contents.machine.state();
         let applied = watch::Sender::new(state.applied);
@@ -82,11 +82,11 @@ impl StateMachine {
         &self.0.store
     }
 
-    pub(super) fn state(&self) -> Arc<State> {
+    pub(super) fn state(&self) -> Arc<ReplicatedState> {
         self.0.published.load_full()
     }
 
-    pub(super) fn with_state<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+    pub(super) fn with_state<T>(&self, read: impl FnOnce(&ReplicatedState) -> T) -> T {
         read(&self.0.published.load())
     }
 
@@ -98,12 +98,12 @@ impl StateMachine {
         self.0.deletable.subscribe()
     }
 
-    pub(super) fn with_receipts<T>(&self, read: impl FnOnce(&Receipts) -> T) -> T {
-        read(&self.0.contents.lock().machine.receipts)
+    pub(super) fn with_idempotency_table<T>(&self, read: impl FnOnce(&IdempotencyTable) -> T) -> T {
+        read(&self.0.contents.lock().machine.idempotency_records)
     }
 
     /// Returns a copy of the current contents.
-    pub(super) fn contents(&self) -> Contents {
+    pub(super) fn contents(&self) -> MachineContents {
         self.0.contents.lock().clone()
     }
 
@@ -116,14 +116,14 @@ impl StateMachine {
             let command = command(entry).map(Arc::as_ref);
             (
                 contents.machine.skipped(index, command),
-                contents.machine.is_voided_change(index, command),
+                contents.machine.is_skipped_change(index, command),
             )
         };
         entries.iter().map(skipped).collect()
     }
 
     /// Replaces everything by the state of another node.
-    pub(super) fn replace(&self, contents: Contents) {
+    pub(super) fn replace(&self, contents: MachineContents) {
         *self.0.contents.lock() = contents;
         self.publish();
     }
@@ -167,20 +167,20 @@ impl StateMachine {
     fn publish(&self) {
         let state = self.0.contents.lock().machine.state();
         let applied = state.applied;
-        let floor = state.floor;
+        let truncation_index = state.truncation_index;
         self.0.published.store(Arc::new(state));
         self.0.applied.send_replace(applied);
-        if floor > Index(0) && self.0.store.first() <= floor.0 {
+        if truncation_index > Index(0) && self.0.store.first() <= truncation_index.0 {
             self.0.deletable.send_replace(());
         }
     }
 }
 
-impl Contents {
-    pub(super) fn decode(meta: &SnapshotMeta, state: &[u8]) -> Result<Contents, String> {
+impl MachineContents {
+    pub(super) fn decode(meta: &SnapshotMeta, state: &[u8]) -> Result<MachineContents, String> {
         let machine = codec::decode(state)
             .map_err(|error| format!("the snapshot cannot be read: {error}"))?;
-        Ok(Contents {
+        Ok(MachineContents {
             machine,
             applied: meta.last_log_id,
             membership: meta.last_membership.clone(),
@@ -194,14 +194,16 @@ impl Contents {
         }
         let index = Index(entry.log_id.index);
         let term = Term(entry.log_id.leader_id.term);
-        let (opening, request) = match &entry.payload {
-            EntryPayload::Normal(proposal) => (proposal.opening, proposal.request),
+        let (fencing_index, request) = match &entry.payload {
+            EntryPayload::Normal(proposal) => (proposal.fencing_index, proposal.request),
             EntryPayload::Blank | EntryPayload::Membership(_) => (None, None),
         };
         let command = command(entry).map(Arc::as_ref);
-        let answer = self.machine.apply(index, term, opening, command);
+        let answer = self.machine.apply(index, term, fencing_index, command);
         if let Some(request) = request.filter(|_| answer.refused.is_none()) {
-            self.machine.receipts.note_catalog_change(index, request);
+            self.machine
+                .idempotency_records
+                .note_catalog_change(index, request);
         }
         answer
     }

@@ -25,14 +25,14 @@ async fn make_cluster(log: &Log) -> Result<()> {
         options: Default::default(),
     };
     log.propose(user).await?.answer.check()?;
-    let place = pyql_catalog::Place::Embedded(NodeId(1));
+    let location = pyql_catalog::ReplicaLocation::Embedded(NodeId(1));
     let cluster = Command::CreateCluster {
         id: CLUSTER,
         name: "company".to_owned(),
         owner,
         created: "2026-01-01".to_owned(),
         created_by: "one".to_owned(),
-        replicas: vec![(uuid::Uuid::from_u128(3), place)],
+        replicas: vec![(uuid::Uuid::from_u128(3), location)],
     };
     log.propose(cluster).await?.answer.check()
 }
@@ -50,10 +50,10 @@ fn batch(number: u64) -> command::Batch {
             },
             writes: vec![Write::EndOfStatement],
         }],
-        counters: Vec::new(),
+        sequence_values: Vec::new(),
         settled: None,
-        receipts: Vec::new(),
-        pieces: None,
+        idempotency_records: Vec::new(),
+        chunks: None,
     }
 }
 

@@ -1,10 +1,10 @@
-//! Notices a node that was started from an older copy of its directory.
+//! Detects a node that was started from an older copy of its directory.
 //!
-//! Such a node has forgotten votes and entries that it has acknowledged, so Raft's promises do not
-//! hold for it. With every call and answer, nodes tell each other how far their logs are on disk,
-//! and each stores the last that it has heard. A node that has started with less than another one
-//! remembers is *rolled back*. It takes no part in Raft until a leader has removed it from the
-//! voters with a majority of the others, and readmits it as a learner.
+//! Such a node has forgotten votes and entries that it has acknowledged, so Raft's guarantees do
+//! not hold for it. With every call and answer, nodes tell each other how far their logs are on
+//! disk, and each stores the last that it has heard. A node that has started with less than
+//! another one remembers is *rolled back*. It takes no part in Raft until a leader has removed it
+//! from the voters with a majority of the others, and readmits it as a learner.
 //!
 //! Not handled: a majority that consists of rolled-back nodes and of nodes that never heard of
 //! their later states.
@@ -16,46 +16,46 @@ use parking_lot::Mutex;
 use pyql_types::id::Boot;
 use serde::{Deserialize, Serialize};
 
-use super::store::{Progress, Store};
+use super::store::{LogProgress, Store};
 
 /// The progress that a node has reported during one of its starts.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-struct Seen {
+struct SeenProgress {
     boot: Boot,
-    progress: Progress,
+    progress: LogProgress,
 }
 
-impl Seen {
-    /// Whether a node that has started with this progress has lost something.
-    fn contradicts(&self, boot: Boot, started: Progress) -> bool {
+impl SeenProgress {
+    /// Whether a node that started with this progress has lost state that it had reported.
+    fn contradicts(&self, boot: Boot, started: LogProgress) -> bool {
         self.boot != boot && self.progress > started
     }
 }
 
-/// What a node tells with each call and answer.
+/// The progress information that a node sends with each call and answer.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Report {
+pub(super) struct ProgressReport {
     boot: Boot,
-    started: Progress,
-    progress: Progress,
+    started: LogProgress,
+    progress: LogProgress,
     is_rolled_back: bool,
     is_readmitted: bool,
-    /// What the sender remembers of the receiver.
-    receiver: Option<Seen>,
-    /// The start of the receiver that the sender has removed from the voters.
+    /// The receiver's progress as the sender last saw it.
+    receiver: Option<SeenProgress>,
+    /// The boot of the receiver that the sender has removed from the voters and now readmits.
     readmits: Option<Boot>,
 }
 
 /// The part of the state that is stored with the log.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Record {
-    others: BTreeMap<u64, Seen>,
+pub(super) struct WitnessRecord {
+    others: BTreeMap<u64, SeenProgress>,
     is_rolled_back: bool,
 }
 
 #[derive(Default)]
-struct State {
-    record: Record,
+struct WitnessState {
+    record: WitnessRecord,
     /// Whether a leader has readmitted this node since its start.
     is_readmitted: bool,
     /// The other nodes that say that they are rolled back.
@@ -67,29 +67,30 @@ struct State {
 pub(super) struct Witness {
     store: Store,
     boot: Boot,
-    started: Progress,
-    state: Mutex<State>,
+    started: LogProgress,
+    state: Mutex<WitnessState>,
 }
 
 impl Witness {
-    /// Must be called before anything is written to the log.
+    /// Loads the stored progress of other nodes. Must be called before anything is written to the
+    /// log.
     pub(super) async fn load(store: &Store, boot: Boot) -> Result<Arc<Witness>, String> {
         let record = store.witness().await?.unwrap_or_default();
         Ok(Arc::new(Witness {
             started: store.progress(),
             store: store.clone(),
             boot,
-            state: Mutex::new(State {
+            state: Mutex::new(WitnessState {
                 record,
-                ..State::default()
+                ..WitnessState::default()
             }),
         }))
     }
 
-    pub(super) fn report_for(&self, node: u64) -> Report {
+    pub(super) fn report_for(&self, node: u64) -> ProgressReport {
         let progress = self.store.progress();
         let state = self.state.lock();
-        Report {
+        ProgressReport {
             boot: self.boot,
             started: self.started,
             progress,
@@ -100,9 +101,9 @@ impl Witness {
         }
     }
 
-    /// Takes note of a node's report, which only members of the group get. Returns whether the two
-    /// nodes may work together: neither is rolled back.
-    pub(super) fn hear(&self, node: u64, report: Option<Report>) -> bool {
+    /// Processes the report of a member of the group. Returns whether the two nodes may work
+    /// together: neither is rolled back.
+    pub(super) fn hear(&self, node: u64, report: Option<ProgressReport>) -> bool {
         let mut state = self.state.lock();
         let is_trusted = report.is_none_or(|report| {
             self.judge_self(&mut state, node, &report);
@@ -111,7 +112,7 @@ impl Witness {
         is_trusted && !state.record.is_rolled_back
     }
 
-    fn judge_self(&self, state: &mut State, node: u64, report: &Report) {
+    fn judge_self(&self, state: &mut WitnessState, node: u64, report: &ProgressReport) {
         if state.is_readmitted {
             return;
         }
@@ -147,14 +148,14 @@ impl Witness {
         state.readmitted.insert(node, boot);
     }
 
-    pub(super) fn record(&self) -> Record {
+    pub(super) fn record(&self) -> WitnessRecord {
         self.state.lock().record.clone()
     }
 }
 
-impl State {
+impl WitnessState {
     /// Returns whether the sender of a report can be trusted, and then remembers its progress.
-    fn judge_other(&mut self, node: u64, report: &Report) -> bool {
+    fn judge_other(&mut self, node: u64, report: &ProgressReport) -> bool {
         if report.is_rolled_back {
             let is_due = self.readmitted.get(&node) != Some(&report.boot);
             if is_due && self.rolled_back.insert(node, report.boot).is_none() {
@@ -165,7 +166,7 @@ impl State {
             }
             return false;
         }
-        let mut seen = Seen {
+        let mut seen = SeenProgress {
             boot: report.boot,
             progress: report.progress,
         };

@@ -1,19 +1,20 @@
-//! Changes users, data clusters and access rights in the catalog.
+//! Changes users, data clusters and privileges in the catalog.
 //!
-//! If a change is for a client of another node, the log keeps a receipt of its `request`.
+//! If a change is for a client of another node, the log keeps an idempotency record of its
+//! `request`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::role::RoleOptions;
-use pyql_catalog::{Place, ScramVerifier, UserKind};
+use pyql_catalog::{ReplicaLocation, ScramVerifier, UserKind};
 
 use pyql_log::command::Command;
 use pyql_types::datetime::format::write_date;
 use pyql_types::datetime::{MICROSECONDS_PER_DAY, UNIX_EPOCH_DAYS};
 use pyql_types::id::{ClusterId, UserId};
-use pyql_types::receipt::Relayed;
+use pyql_types::idempotency::Relayed;
 use pyql_types::settings::Settings;
 
 use super::clusters::OpenClusters;
@@ -22,7 +23,7 @@ use super::group::GroupHandle;
 /// The maximum time until a new data cluster is usable.
 const CLUSTER_READY_MAX: Duration = Duration::from_secs(10);
 
-/// Changes users, data clusters and access rights.
+/// Changes users, data clusters and privileges.
 pub struct CatalogAdmin {
     group: Arc<GroupHandle>,
     clusters: Arc<OpenClusters>,
@@ -110,9 +111,9 @@ impl CatalogAdmin {
         let node = catalog.nodes.get(&self.group.node);
         // Replicas on other nodes are added later, so that a node that does not
         // answer delays nothing.
-        let place = Place::Embedded(self.group.node);
+        let location = ReplicaLocation::Embedded(self.group.node);
         let count = node.map_or(1, |node| node.replicas.max(1));
-        let replicas = (0..count).map(|_| (self.group.runtime.random_uuid(), place.clone()));
+        let replicas = (0..count).map(|_| (self.group.runtime.random_uuid(), location.clone()));
         let days = self
             .group
             .runtime
@@ -192,7 +193,7 @@ impl CatalogAdmin {
     }
 }
 
-/// Words that stand for other roles in GRANT and similar statements.
+/// Role names that have a special meaning in GRANT and similar statements.
 const RESERVED_USERS: [&str; 5] = [
     "public",
     "none",

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use pyql_base::error::Result;
 use pyql_catalog::budget::Limit;
-use pyql_leader::storage::Allowance;
+use pyql_leader::storage::StorageAllowance;
 use pyql_log::command::Command;
 use pyql_log::encoded_size;
 use pyql_types::id::UserId;
@@ -88,7 +88,7 @@ impl Budgets {
             }
             let storages = clusters.iter().map(|(_, it)| &it.sequencer.storage);
             let used = storages.clone().map(|storage| storage.used()).sum();
-            let allowance = limit.map(|limit| Allowance::new(limit, used));
+            let allowance = limit.map(|limit| StorageAllowance::new(limit, used));
             for storage in storages {
                 storage.allow(allowance.clone());
             }

@@ -9,24 +9,24 @@ use std::time::Duration;
 use dashmap::DashMap;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::budget::Limit;
-use pyql_catalog::{Cluster, Place, Replica, SYSTEM_NAMES, User};
+use pyql_catalog::{Cluster, Replica, ReplicaLocation, SYSTEM_NAMES, User};
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::refused::{ambiguous, no_access};
 use pyql_leader::replica::Replicas;
 use pyql_leader::replica::lease::LEASE_MAX;
-use pyql_leader::storage::Allowance;
+use pyql_leader::storage::StorageAllowance;
 use pyql_leader::{logged_locks, two_phase};
 use pyql_log::command::Command;
 use pyql_types::id::ClusterId;
-use pyql_types::receipt::Relayed;
+use pyql_types::idempotency::Relayed;
 
 use super::endpoints::open_endpoint;
 use super::group::GroupHandle;
 
-/// The interval at which a change of rights is checked for being known to all nodes.
+/// The interval between checks whether all nodes have applied a change of privileges.
 const KNOWN_LOOK: Duration = Duration::from_millis(10);
 
-/// The data clusters that this node serves in one role.
+/// The data clusters that this node has opened, as leader or as follower.
 pub struct OpenClusters {
     pub(super) group: Arc<GroupHandle>,
     pub(super) by_id: DashMap<ClusterId, Arc<DataCluster>>,
@@ -59,10 +59,10 @@ impl OpenClusters {
         all
     }
 
-    /// Returns the data cluster that a name means for a user. Fails with 3D000
-    /// if there is none or several, and with 42501 if an admin sees it but has
-    /// no access. `pyql` is the system cluster, and so are `postgres` and
-    /// `template1`, to which PostgreSQL's own programs connect by default.
+    /// Returns the data cluster to which a name resolves for a user. Fails with 3D000 if there is
+    /// none or several, and with 42501 if an admin sees it but has no access. `pyql` is the system
+    /// cluster, and so are `postgres` and `template1`, to which PostgreSQL's own programs connect
+    /// by default.
     pub fn named(&self, name: &str, user: &User) -> Result<Arc<DataCluster>> {
         let catalog = self.group.catalog();
         match catalog.clusters_named(name, user).as_slice() {
@@ -92,10 +92,10 @@ impl OpenClusters {
     pub fn followed(&self, id: ClusterId) -> Option<Arc<DataCluster>> {
         let catalog = self.group.catalog();
         let definition = catalog.cluster(id)?;
-        let here = Place::Embedded(self.group.node);
+        let here = ReplicaLocation::Embedded(self.group.node);
         let host = &self.group.parts.host;
         let mut own = { definition.replicas.values() }
-            .filter(|replica| replica.place == here)
+            .filter(|replica| replica.location == here)
             .filter_map(|replica| host.replica(replica.id).map(|it| (replica.id, it)))
             .peekable();
         own.peek()?;
@@ -166,28 +166,29 @@ impl OpenClusters {
         Ok(())
     }
 
-    /// The room of a data cluster until it is measured: what the others of its owner have left.
-    fn first_allowance(&self, definition: &Cluster) -> Option<Arc<Allowance>> {
+    /// The storage allowance of a data cluster until it is measured: what the owner's other data
+    /// clusters leave.
+    fn first_allowance(&self, definition: &Cluster) -> Option<Arc<StorageAllowance>> {
         let catalog = self.group.catalog();
         let owner = definition.owner;
         let limit = self.group.log.limit(Limit::StorageBytesPerUser, owner)?;
         let mut others = catalog.counted(Limit::StorageBytesPerUser, owner);
         let shared =
             others.find_map(|other| self.get(other.id).ok()?.sequencer.storage.allowance());
-        Some(shared.unwrap_or_else(|| Allowance::new(limit, 0)))
+        Some(shared.unwrap_or_else(|| StorageAllowance::new(limit, 0)))
     }
 
     /// Opens the endpoints of replicas that have none yet, all or none of them.
     async fn add_replicas(&self, definition: &Cluster, replicas: &Arc<Replicas>) -> Result<()> {
         let mut opened = Vec::new();
         for replica in definition.replicas.values() {
-            match (replicas.member(replica.id), &replica.place) {
+            match (replicas.member(replica.id), &replica.location) {
                 (None, _) => opened.push((
                     replica.id,
                     open_endpoint(&self.group, definition, replica).await?,
                 )),
-                (Some(known), Place::Remote(program)) => known.endpoint.moved_to(program),
-                (Some(_), Place::Embedded(_)) => {}
+                (Some(known), ReplicaLocation::Remote(agent)) => known.endpoint.moved_to(agent),
+                (Some(_), ReplicaLocation::Embedded(_)) => {}
             }
         }
         for (id, endpoint) in opened {
@@ -248,7 +249,7 @@ impl OpenClusters {
         self.by_id.is_empty() || stalled.any(|stalled| !stalled)
     }
 
-    /// Changes the rights of users. Returns when all nodes know the change, or may no
+    /// Changes the privileges of users. Returns when all nodes know the change, or may no
     /// longer answer reads.
     pub async fn agree_everywhere(&self, command: Command, request: Option<Relayed>) -> Result<()> {
         self.group.agree_for(command, request).await?;
@@ -256,7 +257,7 @@ impl OpenClusters {
         Ok(())
     }
 
-    /// Waits until all nodes know the catalog of this one, or may no longer answer reads.
+    /// Waits until every node has applied this node's catalog or can no longer answer reads.
     pub async fn spread_catalog(&self) {
         let applied = self.group.log.with_state(|state| state.applied);
         let known = async {

@@ -5,37 +5,37 @@ use std::time::Duration;
 
 use pyql_base::error::Result;
 use pyql_catalog::ReplicaState;
-use pyql_leader::recurring::Recurring;
-use pyql_leader::replica::floor::{AWAY_BYTES_MAX, AWAY_ENTRIES_MAX, Reach};
-use pyql_log::State;
+use pyql_leader::recurring::RecurringJob;
+use pyql_leader::replica::truncation::{AWAY_BYTES_MAX, AWAY_ENTRIES_MAX, LogExtent};
+use pyql_log::ReplicatedState;
 use pyql_types::id::Index;
 
 use super::clusters::OpenClusters;
 use super::group::GroupHandle;
-use super::keeping::{Keeping, LogHold};
+use super::retention::{LogHold, Retention};
 
 /// The interval between checks of the log's length.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The log is compacted once this many entries or bytes can be removed.
-const WORTHWHILE: Worthwhile = Worthwhile {
+const WORTHWHILE: CompactionThreshold = CompactionThreshold {
     entries: 4096,
     bytes: 64 << 20,
 };
 
-/// The number of entries or bytes from which on the log is compacted.
+/// The number of removable entries or bytes at which the log is compacted.
 #[derive(Clone, Copy, Debug)]
-struct Worthwhile {
+struct CompactionThreshold {
     entries: u64,
     bytes: u64,
 }
 
-/// What the lengths of the last entries say about the log.
+/// The result of scanning the sizes of the last log entries.
 #[derive(Clone, Copy)]
 struct LogScan {
-    reach: Reach,
-    /// The index that idle replicas must pass. Few large entries fill the disk before they lag by
-    /// many.
+    reach: LogExtent,
+    /// The index that idle replicas must pass. A few large entries can fill the disk before a
+    /// replica lags by many entries.
     old: Index,
 }
 
@@ -43,8 +43,8 @@ struct LogScan {
 pub struct Compactor {
     group: Arc<GroupHandle>,
     clusters: Arc<OpenClusters>,
-    keeping: Keeping,
-    pub(super) progress: Recurring,
+    retention: Retention,
+    pub(super) progress: RecurringJob,
 }
 
 impl Compactor {
@@ -52,14 +52,14 @@ impl Compactor {
         Compactor {
             group: clusters.group.clone(),
             clusters: clusters.clone(),
-            keeping: Keeping::new(clusters.group.parts.kept_log),
-            progress: Recurring::default(),
+            retention: Retention::new(clusters.group.parts.log_retention),
+            progress: RecurringJob::default(),
         }
     }
 
     /// Keeps the log entries after an index, as far as they are still there.
     pub fn hold_log(&self, after: Index) -> LogHold {
-        self.keeping.hold(after)
+        self.retention.hold(after)
     }
 
     /// Compacts the log at intervals. Never returns.
@@ -76,26 +76,30 @@ impl Compactor {
     /// Compacts the log if enough entries or bytes can be removed.
     async fn compact(&self, last_scan: &mut Option<LogScan>) -> Result<()> {
         let GroupHandle { log, runtime, .. } = &*self.group;
-        let Some(floor) = self.floor(last_scan).await? else {
+        let Some(truncation_index) = self.truncation_index(last_scan).await? else {
             return Ok(());
         };
-        let floor = self.keeping.lower(floor, log, runtime).await?;
-        let entries = (floor.0 + 1).saturating_sub(log.first_index().0);
+        let truncation_index = self.retention.lower(truncation_index, log, runtime).await?;
+        let entries = (truncation_index.0 + 1).saturating_sub(log.first_index().0);
         let long = entries >= WORTHWHILE.entries;
-        if long || entries > 0 && log.size_up_to(floor).await? >= WORTHWHILE.bytes {
+        if long || entries > 0 && log.size_up_to(truncation_index).await? >= WORTHWHILE.bytes {
             self.progress.advance(0, entries, runtime.now());
-            let compacted = log.compact(floor).await;
+            let compacted = log.compact(truncation_index).await;
             let ended = compacted.as_ref().map(|_| runtime.unix_micros());
             self.progress
                 .end(ended.map_err(ToString::to_string), runtime.now());
             compacted?;
-            tracing::debug!(%floor, "the log is compacted");
+            tracing::debug!(%truncation_index, "the log is compacted");
         }
         Ok(())
     }
 
     /// Reads the lengths of the last entries, unless none was applied since the last scan.
-    async fn scan(&self, state: &State, last_scan: &mut Option<LogScan>) -> Result<LogScan> {
+    async fn scan(
+        &self,
+        state: &ReplicatedState,
+        last_scan: &mut Option<LogScan>,
+    ) -> Result<LogScan> {
         let end = state.applied;
         if let Some(last) = last_scan.filter(|scan| scan.reach.end == end) {
             return Ok(last);
@@ -104,7 +108,7 @@ impl Compactor {
         let mut clusters = state.catalog.clusters.values();
         let is_bounded = clusters.any(|cluster| {
             let mut replicas = cluster.replicas.values();
-            replicas.any(|it| it.state != ReplicaState::InSync || it.place.is_remote())
+            replicas.any(|it| it.state != ReplicaState::InSync || it.location.is_remote())
         });
         let bytes_after = if is_bounded {
             log.bytes_after(AWAY_BYTES_MAX, AWAY_ENTRIES_MAX).await?
@@ -112,7 +116,7 @@ impl Compactor {
             Index(0)
         };
         let scan = LogScan {
-            reach: Reach { end, bytes_after },
+            reach: LogExtent { end, bytes_after },
             old: log
                 .bytes_after(WORTHWHILE.bytes, WORTHWHILE.entries)
                 .await?,
@@ -123,10 +127,10 @@ impl Compactor {
 
     /// Returns the last index that no data cluster needs any more, or `None`
     /// while this is unknown for one of them.
-    async fn floor(&self, last_scan: &mut Option<LogScan>) -> Result<Option<Index>> {
+    async fn truncation_index(&self, last_scan: &mut Option<LogScan>) -> Result<Option<Index>> {
         let state = self.group.log.state();
         let LogScan { reach, old } = self.scan(&state, last_scan).await?;
-        let mut floor = reach.end;
+        let mut truncation_index = reach.end;
         for id in state.catalog.clusters.keys() {
             if Some(*id) == state.catalog.system_cluster {
                 continue;
@@ -134,13 +138,13 @@ impl Compactor {
             let needs = self.clusters.by_id.get(id);
             let needs = needs.and_then(|cluster| {
                 cluster.replicas.advance_past(old);
-                cluster.replicas.floor(reach)
+                cluster.replicas.truncation_index(reach)
             });
             let Some(needs) = needs else {
                 return Ok(None);
             };
-            floor = floor.min(needs);
+            truncation_index = truncation_index.min(needs);
         }
-        Ok(Some(floor))
+        Ok(Some(truncation_index))
     }
 }

@@ -4,21 +4,21 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::budget::Limit;
-use pyql_catalog::{Cluster, EngineKind, Place, Program, Replica};
+use pyql_catalog::{Agent, Cluster, EngineKind, Replica, ReplicaLocation};
 use pyql_endpoint::fenced::Fenced;
-use pyql_endpoint::line::{Detour, Line, ProgramLine};
-use pyql_endpoint::message::Description;
+use pyql_endpoint::message::DatabaseDescription;
 use pyql_endpoint::remote::{Expectation, ExpectedCopy, Remote};
+use pyql_endpoint::transport::{AgentRoute, AgentTransport, Transport};
 use pyql_endpoint::{Endpoint, Fault};
 use pyql_types::id::{ClusterId, ReplicaId};
 
 use super::group::GroupHandle;
 
-/// The number of the replica that a description is asked for. It does not exist.
+/// The placeholder replica id for asking an agent to describe its database.
 pub(super) const NO_REPLICA: ReplicaId = ReplicaId(0);
 
-/// A program's copy may be so many times its owner's limit on storage, which a data cluster can
-/// exceed a little, and at least so many bytes.
+/// The size limit of a copy from an agent as a multiple of the owner's storage limit, which a data
+/// cluster can slightly exceed, and the minimum of that size limit.
 const COPY_FACTOR: u64 = 2;
 const COPY_BYTES_MIN: u64 = 16 << 20;
 
@@ -28,8 +28,8 @@ pub(super) async fn open_endpoint(
     cluster: &Cluster,
     replica: &Replica,
 ) -> Result<Arc<dyn Endpoint>> {
-    match (&replica.place, &group.parts.peers) {
-        (Place::Embedded(node), _) if *node == group.node => {
+    match (&replica.location, &group.parts.peers) {
+        (ReplicaLocation::Embedded(node), _) if *node == group.node => {
             group.parts.host.check_memory(replica.id)?;
             let opened = group.parts.host.open(cluster, replica).await;
             let failed =
@@ -39,25 +39,30 @@ pub(super) async fn open_endpoint(
                 term: group.log.own_term(),
             }))
         }
-        (Place::Embedded(node), Some(peers)) => {
+        (ReplicaLocation::Embedded(node), Some(peers)) => {
             let peers = peers.clone();
             let node = *node;
-            let line = Line::Node { peers, node };
+            let transport = Transport::Node { peers, node };
             let id = (cluster.id, replica.id);
-            Ok(Arc::new(remote(group, line, replica.place.engine(), id)))
+            Ok(Arc::new(remote(
+                group,
+                transport,
+                replica.location.engine(),
+                id,
+            )))
         }
-        (Place::Embedded(node), None) => {
+        (ReplicaLocation::Embedded(node), None) => {
             let message = format!(
                 "replica {} is on node {node}, which this node cannot reach",
                 replica.id
             );
             Err(Error::unavailable(message))
         }
-        (Place::Remote(program), _) => {
+        (ReplicaLocation::Remote(agent), _) => {
             let id = (cluster.id, replica.id);
-            Ok(Arc::new(to_program(
+            Ok(Arc::new(to_agent(
                 group,
-                program.clone(),
+                agent.clone(),
                 Some(replica.endpoint),
                 id,
             )?))
@@ -65,31 +70,32 @@ pub(super) async fn open_endpoint(
     }
 }
 
-/// Asks a program what its database is and has.
-pub async fn ask_program(
+/// Asks an agent to describe its database.
+pub async fn ask_agent(
     group: &GroupHandle,
     cluster: ClusterId,
-    program: Program,
-) -> Result<Description, Fault> {
-    let remote = to_program(group, program, None, (cluster, NO_REPLICA));
+    agent: Agent,
+) -> Result<DatabaseDescription, Fault> {
+    let remote = to_agent(group, agent, None, (cluster, NO_REPLICA));
     remote
         .map_err(|error| Fault::Failed(error.to_string()))?
         .describe()
         .await
 }
 
-/// The endpoint of a replica that a program serves.
-pub(super) fn to_program(
+/// The endpoint of a replica that an agent serves.
+pub(super) fn to_agent(
     group: &GroupHandle,
-    program: Program,
+    agent: Agent,
     database: Option<uuid::Uuid>,
     id: (ClusterId, ReplicaId),
 ) -> Result<Remote> {
-    let engine = program.engine;
+    let engine = agent.engine;
     let log = group.log.clone();
-    let has_joined = Box::new(move |program: &Program| {
+    let has_joined = Box::new(move |agent: &Agent| {
         // Until a join is complete, the catalog may have an earlier token.
-        let has_it = |it: &Replica| matches!(&it.place, Place::Remote(known) if known == program);
+        let has_it =
+            |it: &Replica| matches!(&it.location, ReplicaLocation::Remote(known) if known == agent);
         log.with_state(|state| {
             let cluster = state.catalog.cluster(id.0);
             cluster.is_some_and(|it| it.replicas.values().any(has_it))
@@ -100,22 +106,22 @@ pub(super) fn to_program(
     let admits = Arc::new(move |address| {
         log.with_state(|state| state.catalog.joins.admits_address(address))
     });
-    let line = ProgramLine::new(
-        program,
+    let transport = AgentTransport::new(
+        agent,
         database,
         &group.parts.space.limits,
         secret,
         has_joined,
         admits,
     );
-    let line = line.map_err(|fault| Error::internal(fault.to_string()))?;
-    let line = Line::Program(line, Detour::new(group.parts.peers.clone(), id));
-    Ok(remote(group, line, engine, id).expecting(expectation(group, id.0)))
+    let transport = transport.map_err(|fault| Error::internal(fault.to_string()))?;
+    let transport = Transport::Agent(transport, AgentRoute::new(group.parts.peers.clone(), id));
+    Ok(remote(group, transport, engine, id).expecting(expectation(group, id.0)))
 }
 
 fn remote(
     group: &GroupHandle,
-    line: Line,
+    transport: Transport,
     engine: EngineKind,
     id: (ClusterId, ReplicaId),
 ) -> Remote {
@@ -123,10 +129,10 @@ fn remote(
     let space = (space.directory.clone(), &space.limits);
     // A database that is no replica yet may know the terms of another group.
     let term = (id.1 != NO_REPLICA).then(|| group.log.own_term());
-    Remote::new(line, engine, &group.runtime, id, term, space)
+    Remote::new(transport, engine, &group.runtime, id, term, space)
 }
 
-/// Tells an endpoint which copies of a data cluster to take from its program.
+/// Tells an endpoint which copies of a data cluster to take from its agent.
 fn expectation(group: &GroupHandle, cluster: ClusterId) -> Expectation {
     let log = group.log.clone();
     Box::new(move || {

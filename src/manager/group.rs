@@ -8,17 +8,17 @@ use pyql_base::metrics::Metrics;
 use pyql_base::runtime::{Runtime, TaskSet};
 use pyql_catalog::Catalog;
 use pyql_host::Host;
-use pyql_leader::cluster::{Space, TransactionIds};
-use pyql_leader::replica::lease::Leadership;
+use pyql_leader::cluster::{ScratchSpace, TransactionIds};
+use pyql_leader::replica::lease::LeadershipProof;
 use pyql_log::Log;
 use pyql_log::command::Command;
 use pyql_peer::Peers;
 use pyql_system::work::QuorumView;
 use pyql_types::id::{Index, NodeId};
-use pyql_types::receipt::Relayed;
+use pyql_types::idempotency::Relayed;
 use tokio_util::sync::CancellationToken;
 
-use super::keeping::KeptLog;
+use super::retention::LogRetention;
 
 /// The maximum time for ending tasks at the end of a term.
 const END_MAX: Duration = Duration::from_secs(5);
@@ -26,7 +26,7 @@ const END_MAX: Duration = Duration::from_secs(5);
 /// The maximum time for ending tasks if the node no longer leads, so that they can achieve nothing.
 const DEPOSED_END_MAX: Duration = Duration::from_millis(100);
 
-/// What a node has in every term, whoever leads.
+/// The components of a node that outlive terms.
 pub struct NodeParts {
     pub runtime: Runtime,
     pub log: Arc<Log>,
@@ -34,15 +34,15 @@ pub struct NodeParts {
     pub host: Arc<Host>,
     /// The other nodes; `None` if this one works alone.
     pub peers: Option<Arc<Peers>>,
-    pub space: Arc<Space>,
-    pub kept_log: KeptLog,
+    pub space: Arc<ScratchSpace>,
+    pub log_retention: LogRetention,
     pub metrics: Arc<Metrics>,
-    /// The log recognises transactions by their ids, so these are never used
-    /// again in another term.
+    /// The source of transaction ids. The log detects duplicates by id, so ids are not reused in
+    /// another term.
     pub ids: Arc<TransactionIds>,
     /// Cancelled when the node begins to stop: it takes no more clients.
     pub shutdown: CancellationToken,
-    /// Cancelled when it also ends its work for other nodes.
+    /// Cancelled when the node also stops its work for other nodes.
     pub stopped: CancellationToken,
 }
 
@@ -51,11 +51,11 @@ pub struct NodeParts {
 pub struct GroupHandle {
     pub node: NodeId,
     pub runtime: Runtime,
-    /// On the leader, its proposals are refused once a later term has opened.
+    /// The log. On the leader, proposals through it are refused after a later fencing entry.
     pub log: Arc<Log>,
     pub parts: Arc<NodeParts>,
-    /// `None` on a follower.
-    pub(super) leadership: Option<Arc<Leadership>>,
+    /// The proof of leadership; `None` on a follower.
+    pub(super) leadership: Option<Arc<LeadershipProof>>,
     pub(super) tasks: TaskSet,
     /// Cancelled when the term or the node ends. Sessions then end as well.
     ended: CancellationToken,
@@ -66,17 +66,17 @@ pub struct GroupHandle {
 }
 
 impl GroupHandle {
-    /// Opens the term of a node that was elected, and starts to prove its leadership.
+    /// Logs the fencing entry of a node that was elected, and starts to prove its leadership.
     pub async fn lead(parts: &Arc<NodeParts>) -> Result<Arc<GroupHandle>> {
         let node = parts.log.node();
         let boot = parts.log.boot();
         parts.log.confirm_election().await?;
-        let opened = parts.log.propose(Command::Opened { node, boot }).await?;
+        let opened = parts.log.propose(Command::Fence { node, boot }).await?;
         let log = Arc::new(parts.log.under(opened.index));
         if log.own_term() > opened.term {
             return Err(Error::unavailable("this node no longer leads"));
         }
-        let leadership = Leadership::new(parts.runtime.clone(), opened.index);
+        let leadership = LeadershipProof::new(parts.runtime.clone(), opened.index);
         let group = GroupHandle::new(parts, log.clone(), Some(leadership.clone()));
         group.spawn(
             "prove leadership",
@@ -93,7 +93,7 @@ impl GroupHandle {
     fn new(
         parts: &Arc<NodeParts>,
         log: Arc<Log>,
-        leadership: Option<Arc<Leadership>>,
+        leadership: Option<Arc<LeadershipProof>>,
     ) -> Arc<GroupHandle> {
         let ended = parts.stopped.child_token();
         let leaving = ended.child_token();
@@ -121,16 +121,21 @@ impl GroupHandle {
         self.agree_for(command, None).await
     }
 
-    /// Like [`GroupHandle::agree`]. The log keeps a receipt of a `request` from another node.
+    /// Like [`GroupHandle::agree`]. The log keeps an idempotency record of a `request` from
+    /// another node.
     pub async fn agree_for(&self, command: Command, request: Option<Relayed>) -> Result<()> {
         self.log.propose_for(command, request).await?.answer.check()
     }
 
-    /// Logs a receipt for a request that is about to change the catalog in several steps.
+    /// Logs an idempotency record for a request that is about to change the catalog in several
+    /// steps.
     pub async fn note_request(&self, request: Option<Relayed>) -> Result<()> {
         match request {
-            // The floor is never lowered, so this changes nothing.
-            Some(_) => self.agree_for(Command::Floor(Index(0)), request).await,
+            // The truncation index is never lowered, so this changes nothing.
+            Some(_) => {
+                self.agree_for(Command::TruncateLog(Index(0)), request)
+                    .await
+            }
             None => Ok(()),
         }
     }
@@ -152,12 +157,12 @@ impl GroupHandle {
 
     /// Fails with 57P03 if this term is known to be over.
     pub fn check_term(&self) -> Result<()> {
-        self.log.check_tenure()
+        self.log.check_leading()
     }
 
-    /// The index of the entry with which this term has begun.
-    pub fn opening(&self) -> Option<Index> {
-        self.log.opening()
+    /// The index of the fencing entry with which this term began.
+    pub fn fencing_index(&self) -> Option<Index> {
+        self.log.fencing_index()
     }
 
     /// For how long another node has not answered, if it is missing.

@@ -1,24 +1,24 @@
-//! Gives up the lead if this node cannot answer reads and another one can.
+//! Hands over leadership if this node cannot answer reads and another one can.
 //!
-//! Queries run on the leader's own replicas. While one of them is repaired, or
-//! cannot be opened, a node with all replicas in sync leads better. It also leads
-//! better than a node that is to keep no replicas. A node whose disk is full gives up the lead at
-//! once, if the others can write without it.
+//! Queries run on the leader's own replicas. While one of them is being repaired or cannot be
+//! opened, a node with all replicas in sync is preferred. Such a node is also preferred to one
+//! that keeps no replicas. A node whose disk is full hands over at once if the others can write
+//! without it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use pyql_catalog::{Catalog, Cluster, Place};
+use pyql_catalog::{Catalog, Cluster, ReplicaLocation};
 use pyql_types::id::NodeId;
 
 use super::nodes::NodeManager;
 use super::placement::keeps_replicas;
 
-/// The interval at which the replicas are looked at.
+/// The interval at which the replicas are checked.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// The time that a replica has to return before another node takes over. Clients
-/// notice that, so short repairs are waited for.
+/// The time that a replica has to return before another node takes over. Clients notice a
+/// handover, so short repairs are awaited.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Compares this node with the others at intervals, and asks the sessions to leave if another
@@ -29,7 +29,7 @@ pub(super) async fn run(nodes: Arc<NodeManager>) {
     loop {
         group.runtime.sleep(LOOK_EVERY).await;
         let now = group.runtime.now();
-        if group.log.is_kept_from_writing() && !group.leaving.is_cancelled() {
+        if group.log.is_unable_to_write() && !group.leaving.is_cancelled() {
             tracing::warn!(node = %group.node, "other nodes have free disk space");
             group.leaving.cancel();
         } else if !is_worse_than_another(&nodes) {
@@ -52,16 +52,16 @@ fn is_worse_than_another(nodes: &NodeManager) -> bool {
     better.any(|node| nodes.missing_nodes().iter().all(|(it, _)| it != node))
 }
 
-/// Whether a node has a replica of each data cluster that is in sync. Every node
-/// serves those equally well that live on joined databases alone.
+/// Whether a node has an in-sync replica of each data cluster. Data clusters that use only joined
+/// databases are ignored, since every node serves them equally well.
 fn serves_all(catalog: &Catalog, node: NodeId) -> bool {
-    let here = Place::Embedded(node);
+    let here = ReplicaLocation::Embedded(node);
     let fetches = !keeps_replicas(catalog, node);
     let serves = |cluster: &Arc<Cluster>| {
         cluster.no_embedded
             || cluster
                 .in_sync()
-                .any(|it| it.place == here || (fetches && it.place.is_remote()))
+                .any(|it| it.location == here || (fetches && it.location.is_remote()))
     };
     let system = catalog.system_cluster;
     let mut clusters = catalog.clusters.values();

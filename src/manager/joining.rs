@@ -6,63 +6,62 @@ use std::time::Duration;
 use dashmap::{DashMap, Entry};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::joins::JoinChange;
-use pyql_catalog::{Cluster, Counters, EngineKind, Place, Program, Replica};
-use pyql_endpoint::line::{CONNECT_MAX, is_address};
-use pyql_endpoint::message::Description;
+use pyql_catalog::{Agent, Cluster, EngineKind, Replica, ReplicaLocation, SequenceValues};
+use pyql_endpoint::message::DatabaseDescription;
+use pyql_endpoint::transport::{CONNECT_MAX, is_address};
 use pyql_endpoint::{Endpoint, Fault};
 use pyql_log::command::Command;
 use pyql_types::id::{ClusterId, UserId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::clusters::OpenClusters;
-use super::endpoints::{NO_REPLICA, ask_program, to_program};
+use super::endpoints::{NO_REPLICA, ask_agent, to_agent};
 use super::group::GroupHandle;
-use super::seed::{Seed, cannot_join};
+use super::import::{Import, cannot_join};
 
-/// A program that asks to serve a replica, or for which a user asks.
+/// An agent that asks to serve a replica, or for which a user asks.
 pub struct Applicant {
-    /// The host and port of its HTTP interface.
+    /// The host and port of the agent's HTTP interface.
     pub address: String,
-    /// The token that it accepts.
+    /// The token that the agent accepts.
     pub token: String,
-    /// The uuid of its database. `None` stands for whatever it serves.
+    /// The uuid of the agent's database; `None` accepts any database.
     pub database: Option<uuid::Uuid>,
-    /// Whether tables in its database may be moved out of the way.
+    /// Whether conflicting tables in the database may be moved aside.
     pub replace: bool,
-    /// Whether an admin asks, who may learn why nothing answers at the address.
+    /// Whether the request comes from an admin, who may learn why nothing answers at the address.
     pub by_admin: bool,
 }
 
 impl Applicant {
-    fn program(&self) -> Program {
+    fn agent(&self) -> Agent {
         let address = self.address.trim_start_matches("http://");
-        Program {
+        Agent {
             address: address.trim_end_matches('/').to_owned(),
-            // The program tells which it is.
+            // The agent tells which it is.
             engine: EngineKind::Postgres,
             token: self.token.clone(),
         }
     }
 }
 
-/// The time limit for a program that served the database before to answer. It has
-/// usually ended.
+/// The time limit for the previous agent of a database to answer. It has usually stopped.
 const SECOND_MAX: Duration = Duration::from_secs(2);
 
 /// The maximum number of joins of one user that run at the same time. Each holds answers in memory.
 const JOINS_PER_USER_MAX: usize = 16;
 
-/// Users other than admins learn only after this time that nothing answers at an address, so that
-/// it does not tell closed ports from filtered ones. It is the time limit for connecting.
+/// The delay before a user who is not an admin learns that nothing answers at an address, so that
+/// closed ports cannot be told from filtered ones. It equals the time limit for connecting.
 const UNREACHABLE_AFTER: Duration = CONNECT_MAX.saturating_add(Duration::from_millis(200));
 
 /// Examines the databases that ask to join, and adds them as replicas.
 pub struct JoinManager {
     group: Arc<GroupHandle>,
     clusters: Arc<OpenClusters>,
-    /// The databases that are bringing tables, by their uuids.
-    pub(super) seeds: DashMap<uuid::Uuid, Weak<Seed>>,
-    /// The turns that each user's running joins hold.
+    /// The running imports, by the uuid of their source database.
+    pub(super) imports: DashMap<uuid::Uuid, Weak<Import>>,
+    /// The semaphore that limits each user's concurrent joins.
     join_turns: DashMap<UserId, Arc<Semaphore>>,
 }
 
@@ -71,12 +70,12 @@ impl JoinManager {
         JoinManager {
             group: clusters.group.clone(),
             clusters: clusters.clone(),
-            seeds: DashMap::new(),
+            imports: DashMap::new(),
             join_turns: DashMap::new(),
         }
     }
 
-    /// Counts a join until the result is dropped. Fails with 57P03, after which programs ask
+    /// Counts a join until the result is dropped. Fails with 57P03, after which agents ask
     /// again, if the user has too many.
     pub fn begin_join(&self, user: UserId) -> Result<OwnedSemaphorePermit> {
         self.join_turns
@@ -90,45 +89,46 @@ impl JoinManager {
         })
     }
 
-    /// Adds the database of a program to a data cluster, as a replica that is then
-    /// filled in the background. `found` is what [`JoinManager::examine`] has returned. A
-    /// program that has a replica tells its new address. Fails with 42P07 if the
+    /// Adds the database of an agent to a data cluster, as a replica that is then
+    /// filled in the background. `found` is what [`JoinManager::examine`] has returned. An
+    /// agent that has a replica tells its new address. Fails with 42P07 if the
     /// database has tables with the names of the data cluster's, unless they may be
     /// replaced.
-    pub async fn add_program(
+    pub async fn add_agent(
         &self,
         cluster: &Cluster,
         applicant: &Applicant,
-        found: &Description,
+        found: &DatabaseDescription,
     ) -> Result<()> {
-        let mut program = applicant.program();
-        program.engine = found.engine;
+        let mut agent = applicant.agent();
+        agent.engine = found.engine;
         if known_replica(cluster, found.database).is_none() && !applicant.replace {
             refuse_clash(cluster, found)?;
         }
-        self.tell_where_to_write(cluster, &program).await?;
+        self.tell_where_to_write(cluster, &agent).await?;
         self.group
             .agree(Command::AddReplica {
                 cluster: cluster.id,
                 endpoint: found.database,
-                place: Place::Remote(program),
+                location: ReplicaLocation::Remote(agent),
             })
             .await?;
         self.clusters.refresh().await
     }
 
-    /// Gives a program the text with which its database refuses the writes of other programs.
-    async fn tell_where_to_write(&self, cluster: &Cluster, program: &Program) -> Result<()> {
+    /// Sends an agent the error message with which its database refuses the writes of other
+    /// programs.
+    async fn tell_where_to_write(&self, cluster: &Cluster, agent: &Agent) -> Result<()> {
         let catalog = self.group.catalog();
         let address = catalog
             .nodes
             .get(&self.group.node)
             .map_or("", |node| &node.address);
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let place = format!("database {} of pyql at {host}", cluster.name);
-        let remote = to_program(&self.group, program.clone(), None, (cluster.id, NO_REPLICA))?;
+        let location = format!("database {} of pyql at {host}", cluster.name);
+        let remote = to_agent(&self.group, agent.clone(), None, (cluster.id, NO_REPLICA))?;
         // The text only improves an error message, so the join does not depend on it.
-        if let Err(fault) = remote.set_write_to(place).await {
+        if let Err(fault) = remote.set_write_to(location).await {
             tracing::warn!(%fault, "a database was not told where other programs must write");
         }
         Ok(())
@@ -139,16 +139,20 @@ impl JoinManager {
         self.group.agree(Command::Joins(change)).await
     }
 
-    /// Asks what the database of a program is and has. Fails if it cannot join the
-    /// data cluster, whatever its tables are.
-    pub async fn examine(&self, cluster: &Cluster, applicant: &Applicant) -> Result<Description> {
-        let program = applicant.program();
-        if !is_address(&program.address) {
+    /// Asks an agent to describe its database. Fails if the database cannot join the data cluster
+    /// for a reason other than its tables.
+    pub async fn examine(
+        &self,
+        cluster: &Cluster,
+        applicant: &Applicant,
+    ) -> Result<DatabaseDescription> {
+        let agent = applicant.agent();
+        if !is_address(&agent.address) {
             let message = "the address of the endpoint is not like host:8081";
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
         let began = self.group.runtime.now();
-        let described = ask_program(&self.group, cluster.id, program.clone()).await;
+        let described = ask_agent(&self.group, cluster.id, agent.clone()).await;
         if described.as_ref().is_err_and(Fault::is_unreachable) && !applicant.by_admin {
             let passed = self.group.runtime.now().since(began);
             self.group
@@ -156,7 +160,7 @@ impl JoinManager {
                 .sleep(UNREACHABLE_AFTER.saturating_sub(passed))
                 .await;
         }
-        let found = described.map_err(|fault| undescribed(&program, &fault, applicant.by_admin))?;
+        let found = described.map_err(|fault| undescribed(&agent, &fault, applicant.by_admin))?;
         if found.is_unguarded && known_replica(cluster, found.database).is_none() {
             let message = "the database's user may not create triggers, so writes of other programs would be \
                            accepted and then erased: grant TRIGGER, or start pyql rest with --allow-unguarded";
@@ -168,7 +172,7 @@ impl JoinManager {
         if let Some(expected) = applicant.database.filter(|it| *it != found.database) {
             let message = format!(
                 "{} serves database {}, not {expected}",
-                program.address, found.database
+                agent.address, found.database
             );
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
@@ -181,26 +185,26 @@ impl JoinManager {
             );
             return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
         }
-        let place = known_replica(cluster, found.database).map(|replica| &replica.place);
-        if let Some(Place::Remote(earlier)) = place {
+        let location = known_replica(cluster, found.database).map(|replica| &replica.location);
+        if let Some(ReplicaLocation::Remote(earlier)) = location {
             self.refuse_second(cluster.id, earlier, &found).await?;
         }
         Ok(found)
     }
 
-    /// Refuses a program if another one serves its database. The nodes could call only
+    /// Refuses an agent if another one serves its database. The nodes could call only
     /// one of them, and only one can write to the database.
     async fn refuse_second(
         &self,
         cluster: ClusterId,
-        earlier: &Program,
-        found: &Description,
+        earlier: &Agent,
+        found: &DatabaseDescription,
     ) -> Result<()> {
-        let described = ask_program(&self.group, cluster, earlier.clone());
+        let described = ask_agent(&self.group, cluster, earlier.clone());
         match self.group.runtime.timeout(SECOND_MAX, described).await {
             Ok(Ok(other)) if other.database == found.database && other.process != found.process => {
                 let message = format!(
-                    "the program at {} serves this database already: stop it first",
+                    "the agent at {} serves this database already: stop it first",
                     earlier.address
                 );
                 let error = Error::new(SqlState::OBJECT_IN_USE, message);
@@ -216,67 +220,69 @@ impl JoinManager {
         }
     }
 
-    /// Leaves the tables that a database has of an unknown data cluster to its owner.
-    /// Fails with 42P07 unless they may be replaced.
+    /// Releases a database's tables of an unknown data cluster to the owner of the database. Fails
+    /// with 42P07 unless they may be replaced.
     pub async fn release_from(&self, other: ClusterId, applicant: &Applicant) -> Result<()> {
         if !applicant.replace {
             return Err(rows_of_another());
         }
-        let remote = to_program(
+        let remote = to_agent(
             &self.group,
-            applicant.program(),
+            applicant.agent(),
             applicant.database,
             (other, NO_REPLICA),
         )?;
-        remote.release(Counters::default()).await;
+        remote.release(SequenceValues::default()).await;
         match remote.describe().await {
             Ok(found) if found.cluster.is_none() => Ok(()),
             _ => Err(Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "the tables of another data cluster were not released; see the program's log",
+                "the tables of another data cluster were not released; see the agent's log",
             )),
         }
     }
 
-    /// Connects to a database that brings tables. Fails with 57P03 while an earlier result
+    /// Connects to a database to import its tables. Fails with 57P03 while an earlier result
     /// for the same database is in use.
-    pub fn seed(
+    pub fn import(
         &self,
         cluster: &Cluster,
         applicant: &Applicant,
-        found: &Description,
-    ) -> Result<Arc<Seed>> {
-        let program = Program {
+        found: &DatabaseDescription,
+    ) -> Result<Arc<Import>> {
+        let agent = Agent {
             engine: found.engine,
-            ..applicant.program()
+            ..applicant.agent()
         };
-        let remote = to_program(
+        let remote = to_agent(
             &self.group,
-            program.clone(),
+            agent.clone(),
             Some(found.database),
             (cluster.id, NO_REPLICA),
         )?;
-        let seed = Arc::new(Seed::new(
+        let import = Arc::new(Import::new(
             remote,
-            program,
+            agent,
             (cluster.id, found.database),
             &self.group.runtime,
         ));
-        self.seeds.retain(|_, seed| seed.strong_count() > 0);
-        match self.seeds.entry(found.database) {
-            Entry::Occupied(_) => Err(Error::unavailable("the database is bringing its tables")),
+        self.imports.retain(|_, import| import.strong_count() > 0);
+        match self.imports.entry(found.database) {
+            Entry::Occupied(_) => Err(Error::unavailable(
+                "the database's tables are being imported",
+            )),
             Entry::Vacant(free) => {
-                free.insert(Arc::downgrade(&seed));
-                Ok(seed)
+                free.insert(Arc::downgrade(&import));
+                Ok(import)
             }
         }
     }
 
-    /// Whether a result of [`JoinManager::seed`] is in use for a database.
-    pub fn is_bringing(&self, database: uuid::Uuid) -> bool {
-        self.seeds
+    /// Whether a result of [`JoinManager::import`] is in use for a database.
+    pub fn has_running_import(&self, database: uuid::Uuid) -> bool {
+        self.imports
             .get(&database)
-            .is_some_and(|seed| seed.strong_count() > 0)
+            .is_some_and(|import| import.strong_count() > 0)
     }
 
     /// Sets whether nodes keep replicas of a data cluster. Existing ones are removed
@@ -291,14 +297,14 @@ impl JoinManager {
             .await
     }
 
-    /// Removes the replica in the database of a program from its data cluster.
+    /// Removes the replica in the database of an agent from its data cluster.
     pub async fn remove_endpoint(&self, cluster: &Cluster, endpoint: uuid::Uuid) -> Result<()> {
         let replica = known_replica(cluster, endpoint).ok_or_else(|| {
             let name = &cluster.name;
             let message = format!("endpoint {endpoint} was not found in cluster {name}");
             Error::new(SqlState::UNDEFINED_OBJECT, message)
         })?;
-        if let Place::Embedded(node) = replica.place {
+        if let ReplicaLocation::Embedded(node) = replica.location {
             let message = format!("node {node} keeps this replica itself");
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
@@ -310,25 +316,25 @@ impl JoinManager {
     }
 }
 
-/// The error for a program that has not described its database. Only admins learn why nothing
+/// The error for an agent that has not described its database. Only admins learn why nothing
 /// answers, since others could explore the nodes' network that way.
-fn undescribed(program: &Program, fault: &Fault, by_admin: bool) -> Error {
+fn undescribed(agent: &Agent, fault: &Fault, by_admin: bool) -> Error {
     match fault {
         Fault::PairedElsewhere(_) => {
             let message = format!(
                 "endpoint {} cannot join: it is paired with another group of nodes",
-                program.address
+                agent.address
             );
             Error::new(SqlState::PAIRED_ELSEWHERE, message).hint(
-                "Remove it there, or stop the program and remove the file pairing_key from its data directory.",
+                "Remove it there, or stop the agent and remove the file pairing_key from its data directory.",
             )
         }
         Fault::Unreachable(reason) if !by_admin => {
-            tracing::warn!(address = program.address, reason, "an endpoint cannot join");
+            tracing::warn!(address = agent.address, reason, "an endpoint cannot join");
             let reason = "no pyql rest with this token is at a permitted address; the leader's log has details";
-            cannot_join(program, &Fault::Unreachable(reason.to_owned()))
+            cannot_join(agent, &Fault::Unreachable(reason.to_owned()))
         }
-        _ => cannot_join(program, fault),
+        _ => cannot_join(agent, fault),
     }
 }
 
@@ -348,7 +354,7 @@ pub fn has_table(cluster: &Cluster, name: &str, engine: EngineKind) -> bool {
 }
 
 /// Refuses a database with tables that would have to be moved out of the way.
-pub fn refuse_clash(cluster: &Cluster, found: &Description) -> Result<()> {
+pub fn refuse_clash(cluster: &Cluster, found: &DatabaseDescription) -> Result<()> {
     let names = found.tables.iter().map(String::as_str);
     let clashes: Vec<&str> = names
         .filter(|name| has_table(cluster, name, found.engine))
@@ -367,7 +373,7 @@ pub fn refuse_clash(cluster: &Cluster, found: &Description) -> Result<()> {
     Err(Error::new(SqlState::DUPLICATE_TABLE, message))
 }
 
-/// The error for a database that is a replica of a data cluster of other nodes.
+/// The error for a database that is a replica in another group of nodes.
 pub fn rows_of_another() -> Error {
     Error::new(
         SqlState::DUPLICATE_TABLE,

@@ -1,30 +1,30 @@
 //! Manages the group: its nodes, its users, and the replicas of its data clusters.
 //!
 //! Every node has a [`GroupHandle`], through which it sees the log, and its [`OpenClusters`]. Only
-//! the leader has a [`Manager`], whose parts decide and change the catalog. What belongs to a single
-//! data cluster is in [`pyql_leader`].
+//! the leader has a [`Manager`], whose parts decide and change the catalog. What belongs to a
+//! single data cluster is in [`pyql_leader`].
 //!
-//! It knows no plan, no session and no client.
+//! This crate knows nothing of plans, sessions or clients.
 
 pub mod admin;
 mod budget;
 mod clusters;
 mod compact;
-pub mod detour;
 mod endpoints;
 mod group;
 mod handover;
+mod idle;
+pub mod import;
+pub mod indirect_route;
 mod jobs;
 pub mod joining;
-pub mod keeping;
 pub mod members;
 mod nodes;
 mod placement;
 mod quorum;
 mod replica_views;
-mod resting;
 pub mod restoring;
-pub mod seed;
+pub mod retention;
 mod voters;
 
 use std::sync::Arc;
@@ -35,7 +35,7 @@ use admin::CatalogAdmin;
 pub use budget::Budgets;
 pub use clusters::OpenClusters;
 pub use compact::Compactor;
-pub use endpoints::ask_program;
+pub use endpoints::ask_agent;
 pub use group::{GroupHandle, NodeParts};
 use joining::JoinManager;
 pub use nodes::NodeManager;
@@ -68,11 +68,14 @@ impl Manager {
             budgets: Arc::new(Budgets::new(clusters)),
             compactor: Arc::new(Compactor::new(clusters)),
         };
-        group.spawn("choose routes", detour::choose_routes(clusters.clone()));
+        group.spawn(
+            "choose routes",
+            indirect_route::choose_routes(clusters.clone()),
+        );
         group.spawn("compact", manager.compactor.clone().run());
         group.spawn("change replicas", placement::run(clusters.clone()));
         group.spawn("change voters", manager.nodes.clone().run());
-        group.spawn("rest", resting::run(clusters.clone()));
+        group.spawn("find idle data clusters", idle::run(clusters.clone()));
         group.spawn("measure storage", manager.budgets.clone().run());
         group.spawn("hand over", handover::run(manager.nodes.clone()));
         restoring::drop_unfinished(group, &manager.admin);

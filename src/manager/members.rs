@@ -9,19 +9,19 @@ use serde::{Deserialize, Serialize};
 
 use super::nodes::NodeManager;
 
-/// What a node tells about itself when it joins, and when that changes.
+/// The description of itself that a node sends when it joins, and whenever it changes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeRecord {
-    /// Its name in the REST API: a uuid as text.
+    /// The node's name in the REST API: a uuid as text.
     pub name: String,
-    /// The host and port at which REST clients reach it.
+    /// The host and port at which REST clients reach the node.
     pub address: String,
-    /// `None` if it works alone.
+    /// How other nodes reach the node; `None` if it works alone.
     pub peer: Option<PeerAddress>,
-    /// The number of replicas of each data cluster that it keeps in its process.
+    /// The number of embedded replicas that the node keeps of each data cluster.
     pub replicas: u32,
-    /// The memory in bytes that its process may use. The default lets the record of version 0.1 be
-    /// read, so that its refusal can name the reason.
+    /// The memory limit of the node's process, in bytes. The default lets a record of version 0.1
+    /// be decoded, so that its refusal can name the reason.
     #[serde(default)]
     pub memory: u64,
     pub version: Version,
@@ -34,14 +34,14 @@ pub struct Admission {
     pub group: uuid::Uuid,
     /// The nodes of the group.
     pub nodes: Vec<KnownNode>,
-    /// The format that all of them know. Versions 0.1 and 0.2 tell none.
+    /// The newest format that all nodes support. Versions 0.1 and 0.2 send none.
     #[serde(default)]
     pub format: Format,
 }
 
 impl NodeRecord {
-    /// Whether the catalog has the same. A node keeps the name that the log knows
-    /// it by.
+    /// Whether the catalog's entry for the node matches this record. The name is ignored, since a
+    /// node keeps the one in the log.
     pub fn is_current(&self, node: &Node) -> bool {
         self.address == node.address
             && self.peer == node.peer

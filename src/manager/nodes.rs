@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dashmap::DashMap;
-use pyql_leader::recurring::Recurring;
+use pyql_leader::recurring::RecurringJob;
 use pyql_log::Follower;
 use pyql_system::NodeView;
 use pyql_types::id::NodeId;
@@ -13,11 +13,12 @@ use pyql_types::id::NodeId;
 use super::clusters::OpenClusters;
 use super::group::GroupHandle;
 
-/// Further nodes are learners: more voters would only make commits slower.
+/// The maximum number of voters. Further nodes are learners, since more voters would only slow
+/// down commits.
 pub(super) const VOTERS_MAX: usize = 5;
 
-/// A node that answers nothing for this time is missing. A healthy one answers
-/// several times in a second, unless its disk is slow.
+/// The silence after which a node counts as missing. A healthy node answers several times per
+/// second, unless its disk is slow.
 const SILENT_MAX: Duration = Duration::from_secs(2);
 
 /// Admits nodes, decides which of them vote, and removes them.
@@ -26,8 +27,8 @@ pub struct NodeManager {
     pub(super) clusters: Arc<OpenClusters>,
     /// Held while a node is admitted or dismissed, so that each decision knows the one before.
     pub(super) admitting: tokio::sync::Mutex<()>,
-    /// How much of the log the nodes have that are joining.
-    pub(super) additions: DashMap<NodeId, Recurring>,
+    /// The progress of the joining nodes in receiving the log.
+    pub(super) additions: DashMap<NodeId, RecurringJob>,
 }
 
 impl NodeManager {
@@ -93,7 +94,8 @@ impl NodeManager {
         self.silence(follower).is_none_or(|time| time > SILENT_MAX)
     }
 
-    /// `None` if the node has not answered since this one was started.
+    /// The time since a follower's last answer; `None` if it has not answered since this node
+    /// started.
     fn silence(&self, follower: &Follower) -> Option<Duration> {
         Some(self.group.runtime.now().since(follower.answered?))
     }

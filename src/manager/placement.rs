@@ -5,40 +5,41 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyql_base::error::Result;
-use pyql_catalog::{Catalog, Cluster, Node, Place, Replica};
+use pyql_catalog::{Catalog, Cluster, Node, Replica, ReplicaLocation};
 use pyql_log::command::Command;
 use pyql_types::id::{ClusterId, NodeId, ReplicaId};
 
 use super::clusters::OpenClusters;
 
-/// The interval at which the catalog is compared with what there is.
+/// The interval at which the replicas are reconciled with the catalog.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Adds and removes replicas as the catalog changes. Never returns.
 pub(super) async fn run(clusters: Arc<OpenClusters>) {
-    let tended = Mutex::default();
-    let work = || tend(&clusters, &tended);
+    let reconciled = Mutex::default();
+    let work = || reconcile(&clusters, &reconciled);
     clusters
         .group
         .keep_trying("change replicas", LOOK_EVERY, work)
         .await;
 }
 
-/// `tended` is the last catalog for which all replicas were added, removed and opened.
-async fn tend(clusters: &OpenClusters, tended: &Mutex<Weak<Catalog>>) -> Result<()> {
+/// Adds, removes and opens replicas to match the catalog. `reconciled` is the last catalog for
+/// which this succeeded.
+async fn reconcile(clusters: &OpenClusters, reconciled: &Mutex<Weak<Catalog>>) -> Result<()> {
     let group = &clusters.group;
     let catalog = group.catalog();
-    if tended.lock().as_ptr() == Arc::as_ptr(&catalog) {
+    if reconciled.lock().as_ptr() == Arc::as_ptr(&catalog) {
         return Ok(());
     }
     for (cluster, node) in missing(&catalog) {
         let endpoint = group.runtime.random_uuid();
-        let place = Place::Embedded(node.id);
+        let location = ReplicaLocation::Embedded(node.id);
         group
             .agree(Command::AddReplica {
                 cluster,
                 endpoint,
-                place,
+                location,
             })
             .await?;
     }
@@ -48,19 +49,18 @@ async fn tend(clusters: &OpenClusters, tended: &Mutex<Weak<Catalog>>) -> Result<
             .await?;
     }
     clusters.refresh().await?;
-    *tended.lock() = Arc::downgrade(&catalog);
+    *reconciled.lock() = Arc::downgrade(&catalog);
     Ok(())
 }
 
-/// The data clusters and nodes between which a replica is missing, once for each
-/// missing replica.
+/// The data cluster and node of each replica that has to be added.
 fn missing(catalog: &Catalog) -> Vec<(ClusterId, &Node)> {
     let lacks = |cluster: &Cluster, node: &Node| {
         if cluster.no_embedded || node.is_leaving {
             return 0;
         }
-        let here = Place::Embedded(node.id);
-        let placed = cluster.replicas.values().filter(|it| it.place == here);
+        let here = ReplicaLocation::Embedded(node.id);
+        let placed = cluster.replicas.values().filter(|it| it.location == here);
         (node.replicas as usize).saturating_sub(placed.count())
     };
     let clusters = catalog.clusters.values();
@@ -71,17 +71,20 @@ fn missing(catalog: &Catalog) -> Vec<(ClusterId, &Node)> {
     missing.collect()
 }
 
-/// The embedded replicas that their data cluster or their node does not want, once a wanted
-/// one is in sync on which the leader can read.
+/// The embedded replicas that their data cluster or node no longer wants. They are listed only
+/// once the leader can read from another in-sync replica.
 fn surplus(catalog: &Catalog, leader: NodeId) -> Vec<(ClusterId, ReplicaId)> {
     let mut surplus = Vec::new();
     for cluster in catalog.clusters.values() {
-        let is_wanted = |replica: &Replica| match replica.place {
-            Place::Embedded(node) => !cluster.no_embedded && keeps_replicas(catalog, node),
-            Place::Remote(_) => true,
+        let is_wanted = |replica: &Replica| match replica.location {
+            ReplicaLocation::Embedded(node) => {
+                !cluster.no_embedded && keeps_replicas(catalog, node)
+            }
+            ReplicaLocation::Remote(_) => true,
         };
-        let is_readable =
-            |it: &Replica| it.place.is_remote() || it.place == Place::Embedded(leader);
+        let is_readable = |it: &Replica| {
+            it.location.is_remote() || it.location == ReplicaLocation::Embedded(leader)
+        };
         if cluster.in_sync().any(|it| is_wanted(it) && is_readable(it)) {
             let unwanted = cluster.replicas.values().filter(|it| !is_wanted(it));
             surplus.extend(unwanted.map(|replica| (cluster.id, replica.id)));

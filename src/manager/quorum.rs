@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pyql_catalog::Place;
+use pyql_catalog::ReplicaLocation;
 use pyql_types::id::NodeId;
 
 use super::clusters::OpenClusters;
@@ -18,7 +18,7 @@ const PROOF_RETRY: Duration = Duration::from_millis(50);
 pub struct Quorum {
     pub node: String,
     pub voters: Vec<String>,
-    /// The voters that do not answer, each with the Unix time since when.
+    /// The voters that do not answer, each with the Unix time since which it is silent.
     pub missing: Vec<(String, f64)>,
     pub in_quorum: bool,
     pub ready: bool,
@@ -31,7 +31,7 @@ impl Quorum {
     /// quorum. Takes at most a second.
     pub async fn check(clusters: &OpenClusters) -> Quorum {
         let group = &clusters.group;
-        let in_quorum = match group.log.opening() {
+        let in_quorum = match group.log.fencing_index() {
             Some(_) => has_majority(group).await,
             None => group.log.follows_leader(),
         };
@@ -54,7 +54,7 @@ impl Quorum {
             // Before the first administrator exists, nobody can log in.
             ready: in_quorum
                 && is_started
-                && !catalog.is_leaving(&Place::Embedded(group.node))
+                && !catalog.is_leaving(&ReplicaLocation::Embedded(group.node))
                 && !group.parts.shutdown.is_cancelled()
                 && clusters.serves_data()
                 && !catalog.users.is_empty(),
@@ -63,11 +63,11 @@ impl Quorum {
     }
 }
 
-/// A proof can also fail because disks are slow, so it is tried until the node is known to
-/// be cut off.
+/// Whether a majority confirms this leader. Slow disks can fail a proof, so it is retried until
+/// the node is known to be cut off.
 async fn has_majority(group: &GroupHandle) -> bool {
     let proving = async {
-        while group.log.check_tenure().is_ok() {
+        while group.log.check_leading().is_ok() {
             if group.log.prove_leadership().await.is_ok() {
                 return true;
             }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use pyql_catalog::schema::Arrival;
+use pyql_catalog::schema::ImportState;
 use pyql_catalog::{Cluster, Replica, ReplicaState};
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::replica::lease::LEASE;
@@ -20,23 +20,23 @@ impl Manager {
         let Ok(definition) = cluster.definition() else {
             return Vec::new();
         };
-        let seeds = self.joins.seeds.iter().filter_map(|it| it.upgrade());
-        let seeds = seeds.filter(|it| it.cluster == cluster.id);
-        let mut arriving: Vec<ReplicaView> = seeds.map(|it| it.view(&definition.name)).collect();
-        for (endpoint, arrival) in &definition.schema.arrivals {
-            let is_done = matches!(arrival, Arrival::Named(_))
+        let imports = self.joins.imports.iter().filter_map(|it| it.upgrade());
+        let imports = imports.filter(|it| it.cluster == cluster.id);
+        let mut importing: Vec<ReplicaView> = imports.map(|it| it.view(&definition.name)).collect();
+        for (endpoint, import) in &definition.schema.imports {
+            let is_done = matches!(import, ImportState::Named(_))
                 && definition
                     .replicas
                     .values()
                     .any(|it| it.endpoint == *endpoint);
-            if !is_done && arriving.iter().all(|it| it.endpoint != *endpoint) {
-                arriving.push(super::seed::interrupted(&definition.name, *endpoint));
+            if !is_done && importing.iter().all(|it| it.endpoint != *endpoint) {
+                importing.push(super::import::interrupted(&definition.name, *endpoint));
             }
         }
         let replicas = definition.replicas.values();
         replicas
             .map(|replica| self.replica_view(cluster, &definition, replica))
-            .chain(arriving)
+            .chain(importing)
             .collect()
     }
 

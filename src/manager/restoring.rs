@@ -9,7 +9,7 @@ use super::group::GroupHandle;
 /// The beginning of the name that a new data cluster has until its restore is complete.
 const RESTORING: &str = "_pyql_restoring_";
 
-/// That name, with a random number.
+/// The temporary name of a data cluster that is being restored.
 pub fn restoring_name(random: u64) -> String {
     format!("{RESTORING}{random:016x}")
 }

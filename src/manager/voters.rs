@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::select_ok;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::Place;
+use pyql_catalog::ReplicaLocation;
 use pyql_log::command::Command;
 use pyql_types::id::NodeId;
 
@@ -18,19 +18,19 @@ use super::nodes::{NodeManager, VOTERS_MAX};
 /// The interval at which the members of the log are compared with the catalog.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// The time for which one look waits for a learner to catch up.
+/// The time for which one round of reconciliation waits for a learner to catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 
-/// The time for which a client waits for the end of a removal, and the interval of its looks.
+/// The time for which a client waits for a removal to finish, and the polling interval.
 const REMOVAL_MAX: Duration = Duration::from_secs(10);
 const REMOVAL_LOOK: Duration = Duration::from_millis(20);
 
 impl NodeManager {
     /// Adds and removes voters as the catalog changes. Never returns.
     pub(super) async fn run(self: Arc<Self>) {
-        let tend = || self.tend_voters();
+        let reconcile = || self.reconcile_voters();
         self.group
-            .keep_trying("change voters", LOOK_EVERY, tend)
+            .keep_trying("change voters", LOOK_EVERY, reconcile)
             .await;
     }
 
@@ -60,7 +60,7 @@ impl NodeManager {
         let _alone = self.admitting.lock().await;
         let catalog = self.group.catalog();
         let missing = self.group.log.missing();
-        if catalog.is_leaving(&Place::Embedded(id)) {
+        if catalog.is_leaving(&ReplicaLocation::Embedded(id)) {
             return Ok(());
         }
         if !catalog.nodes.contains_key(&id) {
@@ -69,16 +69,19 @@ impl NodeManager {
                 format!("node {id} does not exist"),
             ));
         }
-        let stays = |place: &Place| *place != Place::Embedded(id) && !catalog.is_leaving(place);
-        self.check_majority(id, |node| stays(&Place::Embedded(node)))?;
-        let answers =
-            |place: &Place| !matches!(place, Place::Embedded(node) if missing.contains_key(node));
+        let stays = |location: &ReplicaLocation| {
+            *location != ReplicaLocation::Embedded(id) && !catalog.is_leaving(location)
+        };
+        self.check_majority(id, |node| stays(&ReplicaLocation::Embedded(node)))?;
+        let answers = |location: &ReplicaLocation| !matches!(location, ReplicaLocation::Embedded(node) if missing.contains_key(node));
         for cluster in catalog.clusters.values() {
-            let has_one = cluster.in_sync().any(|it| it.place == Place::Embedded(id));
+            let has_one = cluster
+                .in_sync()
+                .any(|it| it.location == ReplicaLocation::Embedded(id));
             if has_one
                 && !cluster
                     .in_sync()
-                    .any(|it| stays(&it.place) && answers(&it.place))
+                    .any(|it| stays(&it.location) && answers(&it.location))
             {
                 let reason = format!(
                     "it has the last replica in sync of database \"{}\"",
@@ -90,7 +93,7 @@ impl NodeManager {
         self.group.agree(Command::DismissNode(id)).await
     }
 
-    /// Fails unless most of the voters that stay answer.
+    /// Fails unless a majority of the remaining voters answers.
     fn check_majority(&self, id: NodeId, stays: impl Fn(NodeId) -> bool) -> Result<()> {
         let rest: Vec<_> = self
             .group
@@ -114,8 +117,8 @@ impl NodeManager {
         }
     }
 
-    /// Brings the members of the log closer to the nodes in the catalog.
-    async fn tend_voters(&self) -> Result<()> {
+    /// Changes Raft's membership to match the nodes in the catalog.
+    async fn reconcile_voters(&self) -> Result<()> {
         self.note_additions();
         self.group.log.complete_change().await?;
         self.group.log.readmit_rolled_back().await?;
@@ -162,13 +165,13 @@ impl NodeManager {
     async fn continue_removal(&self, id: NodeId) -> Result<()> {
         self.check_majority(id, |it| it != id)?;
         let catalog = self.group.catalog();
-        let place = Place::Embedded(id);
+        let location = ReplicaLocation::Embedded(id);
         if id == self.group.node {
             // The next leader has to read somewhere.
             if catalog
                 .clusters
                 .values()
-                .all(|it| it.in_sync().any(|it| it.place != place))
+                .all(|it| it.in_sync().any(|it| it.location != location))
             {
                 self.group.leaving.cancel();
             }
@@ -176,7 +179,11 @@ impl NodeManager {
         }
         let mut is_out = true;
         for cluster in catalog.clusters.values() {
-            for replica in cluster.replicas.values().filter(|it| it.place == place) {
+            for replica in cluster
+                .replicas
+                .values()
+                .filter(|it| it.location == location)
+            {
                 is_out &= self.clusters.get(cluster.id)?.replicas.withdraw(replica.id);
             }
         }
@@ -188,7 +195,7 @@ impl NodeManager {
         Ok(())
     }
 
-    /// Gives a vote to the learner that catches up first, if one is free.
+    /// Promotes the learner that catches up first, if there are too few voters.
     async fn promote_one(&self) -> Result<()> {
         let catalog = self.group.catalog();
         let voters = self.group.log.voters();

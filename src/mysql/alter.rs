@@ -6,7 +6,7 @@ use pyql_types::id::ColumnId;
 use pyql_types::name::quote;
 use pyql_types::{Type, Value};
 
-use super::layout::{Layout, Stored, StoredIndex};
+use super::layout::{Layout, StoredColumn, StoredIndex};
 use super::names::folded;
 use super::native::{Literal, Native};
 
@@ -46,13 +46,13 @@ pub(super) fn clauses(old: &Layout, new: &Layout, fills: &Fills) -> Option<Vec<S
     }
     // If a name passes to another column, the servers differ in which one an index then has.
     let old_names: HashSet<String> = old.stored().map(|it| folded(&it.name)).collect();
-    let is_new_name = |stored: &Stored| !old_names.contains(&folded(&stored.name));
+    let is_new_name = |stored: &StoredColumn| !old_names.contains(&folded(&stored.name));
     for (column, stored) in new.table.columns.iter().zip(&new.columns) {
         let fill = fills.get(&column.id).unwrap_or(&Value::Null);
         match (
             old.table
                 .position(column.id)
-                .map(|place| &old.columns[place]),
+                .map(|position| &old.columns[position]),
             stored,
         ) {
             (Some(Some(before)), Some(after))

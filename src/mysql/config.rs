@@ -1,4 +1,4 @@
-//! The address of a database, and what the connections of one program to it share.
+//! The address of a database, and the state that an agent's connections to it share.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,12 +44,12 @@ const ANY_HOST: &str = "NotValidForName";
 pub struct Config {
     pub(super) options: Opts,
     tls: ClientTls,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<SessionDirectory>,
 }
 
-/// What the sessions of this program know about each other.
+/// The state that the sessions of an agent share, to find each other on the server.
 #[derive(Default)]
-pub(super) struct Shared {
+pub(super) struct SessionDirectory {
     /// The session that wrote last. The server may not know yet that its connection is lost.
     pub(super) writer: Mutex<Option<SessionName>>,
     /// The sessions that have snapshots, and with them locks on the definitions of tables.
@@ -113,8 +113,8 @@ impl Config {
         })
     }
 
-    /// Opens a connection. With `allow` and `prefer`, a second attempt goes the other way if the
-    /// server has refused the first.
+    /// Opens a connection. With `allow` and `prefer`, a second attempt uses the opposite TLS mode
+    /// if the server has refused the first.
     pub(super) async fn connect(&self) -> mysql_async::Result<Conn> {
         let plain = || Conn::new(self.options.clone());
         let lacks_tls = self.shared.lacks_tls.load(Ordering::Relaxed);
@@ -195,7 +195,7 @@ fn is_not_admitted(error: &mysql_async::Error) -> bool {
 }
 
 impl SessionName {
-    /// The name of its lock as a literal.
+    /// The name of the session's lock as a literal.
     pub(super) fn lock(self) -> String {
         format!("'pyql session {:016x}'", self.0)
     }

@@ -9,13 +9,13 @@ use parking_lot::Mutex;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_sqlite::hash::key_of;
-use pyql_sqlite::transfer::Source;
+use pyql_sqlite::transfer::TransferSource;
 use pyql_types::id::Index;
 use pyql_types::name::joined;
 
 use super::layout::Layout;
 use super::names::table_name;
-use super::position::{self, Document};
+use super::position::{self, SchemaRow};
 use super::rows::Inserts;
 use super::session::Session;
 use super::switch::{self, Move, Switch};
@@ -27,8 +27,8 @@ const PAGES_ALONE: u64 = 8;
 pub(super) async fn replace(
     session: &mut Session,
     old: Option<&Schema>,
-    source: &mut Source,
-    tell: &(dyn Fn(u64) + Sync),
+    source: &mut TransferSource,
+    on_progress: &(dyn Fn(u64) + Sync),
 ) -> Result<()> {
     let schema = Arc::clone(&source.schema);
     let dropped = old
@@ -45,7 +45,7 @@ pub(super) async fn replace(
     for table in schema.tables.values() {
         let mut count = |rows: usize| {
             copied += rows as u64;
-            tell(copied);
+            on_progress(copied);
         };
         loaded.push(load(session, table, source, &mut count).await?);
     }
@@ -73,8 +73,8 @@ pub(super) async fn replace(
         position::store_outcomes(session, outcomes).await?;
     }
     session.queue(edits::FORGET).await?;
-    Document::Schema.store(session, &schema).await?;
-    position::store(session, &source.standing).await?;
+    SchemaRow::Schema.store(session, &schema).await?;
+    position::store(session, &source.log_position).await?;
     switch.commit(session).await
 }
 
@@ -82,7 +82,7 @@ pub(super) async fn replace(
 async fn load(
     session: &mut Session,
     table: &Arc<Table>,
-    source: &mut Source,
+    source: &mut TransferSource,
     count: &mut (dyn FnMut(usize) + Send),
 ) -> Result<Layout> {
     let mut layout = Layout::of(table);

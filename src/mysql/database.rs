@@ -15,8 +15,8 @@ use pyql_base::runtime::{Runtime, TaskSet};
 use pyql_catalog::schema::Schema;
 use pyql_existing::Existing;
 use pyql_existing::database::{
-    BATCHES, Batch, Database, Places, STATEMENT_LIMIT, Selected, outcome_unknown, stored_uuid,
-    too_slow, unreadable,
+    BATCHES, Database, RowBatch, STATEMENT_LIMIT, Selected, StatementSlots, outcome_unknown,
+    stored_uuid, too_slow, unreadable,
 };
 use pyql_planner::pyql::Translation;
 use pyql_sqlite::StorageError;
@@ -35,8 +35,8 @@ use failure::reported;
 /// The time limit for a connection that answers. Requests fail after it while the server is away.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 
-/// Backslashes escape, as for most programs. Otherwise MySQL cannot open a table that has a
-/// quote in a default or check.
+/// The settings of every connection. Backslashes escape, as for most programs. Otherwise MySQL
+/// cannot open a table that has a quote in a default or check.
 const SETTINGS: &str = "SET sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ANSI_QUOTES'";
 
 /// The time zone of queries.
@@ -65,14 +65,14 @@ pub struct MysqlDatabase {
 struct Pool {
     config: Config,
     runtime: Runtime,
-    places: Places,
+    slots: StatementSlots,
     idle: Mutex<Vec<Session>>,
 }
 
 /// A connection that a request uses.
-struct Lent {
+struct PooledSession {
     session: Session,
-    _place: OwnedSemaphorePermit,
+    _slot: OwnedSemaphorePermit,
 }
 
 impl MysqlDatabase {
@@ -83,7 +83,7 @@ impl MysqlDatabase {
         let pool = Pool {
             config,
             runtime: runtime.clone(),
-            places: Places::new(runtime),
+            slots: StatementSlots::new(runtime),
             idle: Mutex::default(),
         };
         let database = MysqlDatabase {
@@ -131,7 +131,7 @@ impl Pool {
         Ok(session)
     }
 
-    /// Connects for the first time, and removes what a killed program has left. Unlike later
+    /// Connects for the first time, and removes what a killed agent has left. Unlike later
     /// errors, those of this login are for the operator.
     async fn prepare(&self) -> Result<()> {
         let mut session = self
@@ -146,8 +146,8 @@ impl Pool {
     }
 
     /// Returns a connection with a time zone. Setting it shows whether an idle one is still open.
-    async fn lend(&self, zone: &str) -> Result<Lent> {
-        let _place = self.places.take().await?;
+    async fn acquire_connection(&self, zone: &str) -> Result<PooledSession> {
+        let _slot = self.slots.take().await?;
         let session = self.soon(async {
             let idle = || self.idle.lock().pop();
             while let Some(mut session) = idle() {
@@ -159,9 +159,9 @@ impl Pool {
             session.run(zone).await?;
             Ok(session)
         });
-        Ok(Lent {
+        Ok(PooledSession {
             session: session.await.map_err(unusable)?,
-            _place,
+            _slot,
         })
     }
 
@@ -175,7 +175,7 @@ impl Pool {
 
     async fn select(
         self: Arc<Self>,
-        mut lent: Lent,
+        mut lent: PooledSession,
         sql: String,
         types: Vec<Type>,
         sender: mpsc::Sender<Result<Vec<Row>>>,
@@ -197,7 +197,7 @@ impl Pool {
         sent
     }
 
-    async fn execute(self: Arc<Self>, mut lent: Lent, sql: String) -> Result<()> {
+    async fn execute(self: Arc<Self>, mut lent: PooledSession, sql: String) -> Result<()> {
         match self
             .runtime
             .timeout(STATEMENT_LIMIT, lent.session.run(&sql))
@@ -222,10 +222,7 @@ impl Database for MysqlDatabase {
         self.prepared
             .get_or_try_init(|| self.pool.prepare())
             .await?;
-        let Lent {
-            mut session,
-            _place,
-        } = self.pool.lend(IN_UTC).await?;
+        let PooledSession { mut session, _slot } = self.pool.acquire_connection(IN_UTC).await?;
         // Not every user may create a table, even if it exists.
         let mut found: Option<String> = session.value(FIND_IDENTITY).await.unwrap_or_default();
         if found.is_none() {
@@ -239,9 +236,9 @@ impl Database for MysqlDatabase {
     }
 
     async fn existing(&self) -> Result<Existing> {
-        let mut kept = self.schema.lock().await;
+        let mut cached = self.schema.lock().await;
         let session = self.pool.soon(async {
-            if let Some(mut session) = kept.take()
+            if let Some(mut session) = cached.take()
                 && session.run("DO 0").await.is_ok()
             {
                 return Ok(session);
@@ -257,12 +254,12 @@ impl Database for MysqlDatabase {
         let found = read
             .map_err(|_| unreadable("no answer"))?
             .map_err(unreadable)?;
-        *kept = Some(session);
+        *cached = Some(session);
         Ok(found)
     }
 
     async fn create(&self, table: &str, schema: &Schema, _: &str) -> Result<()> {
-        let _place = self.pool.places.take().await?;
+        let _slot = self.pool.slots.take().await?;
         let mut session = self.pool.connect().await.map_err(unusable)?;
         let sql = define::create_table(&mut session, table, schema).await?;
         session.run(&sql).await.map_err(|error| {
@@ -275,7 +272,7 @@ impl Database for MysqlDatabase {
     }
 
     async fn select(&self, statement: Translation) -> Result<Selected> {
-        let lent = self.pool.lend(IN_UTC).await?;
+        let lent = self.pool.acquire_connection(IN_UTC).await?;
         let sql = statement::text(&statement, lent.session.is_mariadb)?;
         let types: Vec<Type> = statement.selected.into_iter().map(|(_, ty)| ty).collect();
         let (sender, rows) = mpsc::channel(BATCHES);
@@ -288,7 +285,7 @@ impl Database for MysqlDatabase {
     }
 
     async fn execute(&self, statement: Translation) -> Result<()> {
-        let lent = self.pool.lend(IN_SERVER_ZONE).await?;
+        let lent = self.pool.acquire_connection(IN_SERVER_ZONE).await?;
         let sql = statement::text(&statement, lent.session.is_mariadb)?;
         self.start(self.pool.clone().execute(lent, sql)).await
     }
@@ -303,7 +300,7 @@ async fn send_rows(
     let failed = |error: mysql_async::Error| reported(storage_error(error));
     let connection = session.connection().map_err(reported)?;
     let mut answer = connection.query_iter(sql).await.map_err(failed)?;
-    let mut batch = Batch::default();
+    let mut batch = RowBatch::default();
     while let Some(row) = answer.next().await.map_err(failed)? {
         if let Some(full) = batch.add(statement::received(&row, types)) {
             sender.send(Ok(full)).await.map_err(|_| too_slow())?;
@@ -312,7 +309,7 @@ async fn send_rows(
     sender.send(Ok(batch.rest())).await.map_err(|_| too_slow())
 }
 
-/// It is not the fault of a request if the server refuses the login.
+/// Converts a failed login to an error that does not blame the request.
 fn unusable(error: StorageError) -> Error {
     tracing::warn!(%error, "no connection to the database");
     Error::unavailable("the database cannot be used")

@@ -19,16 +19,17 @@ use super::session::Session;
 /// Tells the triggers that the session is pyql's writer.
 pub(super) const AS_WRITER: &str = "SET @pyql_writer = true";
 
-/// Removes the marks.
+/// Deletes the marks that edits have left.
 pub(super) const FORGET: &str = "DELETE FROM _pyql_edits";
 
-/// The name and definition of the table with the owner's switch, and the place that the error names.
+/// The name and definition of the table with the owner's switch, and the location that the error
+/// names.
 pub(super) const GUARD: (&str, &str) = (
     "_pyql_guard",
     "id INT PRIMARY KEY, refuses BOOL NOT NULL, write_to TEXT CHARACTER SET utf8mb4",
 );
 
-/// The text of an error has at most 128 characters.
+/// The trigger that refuses edits. The text of an error has at most 128 characters.
 const REFUSE: &str = "CREATE TRIGGER _pyql_refuse BEFORE INSERT ON _pyql_edits FOR EACH ROW BEGIN \
     DECLARE refusal VARCHAR(128) CHARACTER SET utf8mb4; \
     IF NOT EXISTS (SELECT 1 FROM _pyql_guard WHERE NOT refuses) THEN \
@@ -52,13 +53,13 @@ pub(super) async fn guard(session: &mut Session) -> Result<()> {
     }
 }
 
-/// Stores the place that the triggers name in their error.
-pub async fn set_write_to(session: &mut Session, place: &str) -> Result<()> {
+/// Stores the location that the triggers name in their error.
+pub async fn set_write_to(session: &mut Session, location: &str) -> Result<()> {
     let (name, columns) = GUARD;
-    let place = Literal::text(place);
+    let location = Literal::text(location);
     let sql = format!(
         "CREATE TABLE IF NOT EXISTS {name} ({columns}) ENGINE = InnoDB; \
-         INSERT INTO {name} VALUES (0, true, {place}) ON DUPLICATE KEY UPDATE write_to = {place}"
+         INSERT INTO {name} VALUES (0, true, {location}) ON DUPLICATE KEY UPDATE write_to = {location}"
     );
     session.run(&sql).await
 }

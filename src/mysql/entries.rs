@@ -33,7 +33,7 @@ pub(super) fn query(index: ObjectId, entries: &[Row]) -> String {
 
 pub(super) fn read(record: &Record) -> Row {
     [0, 1]
-        .map(|place| Value::Bytes(record.bytes(place).unwrap_or_default().into()))
+        .map(|position| Value::Bytes(record.bytes(position).unwrap_or_default().into()))
         .into()
 }
 
@@ -77,7 +77,7 @@ pub(super) async fn fill(
 fn inserts(index: ObjectId, entries: &[Row]) -> Inserts {
     let mut inserts = Inserts::new("INSERT INTO _pyql_entries (index_id, hash, entry, owner)");
     for row in entries {
-        let [entry, owner] = [0, 1].map(|place| Literal::Bytes(bytes(row, place).into()));
+        let [entry, owner] = [0, 1].map(|position| Literal::Bytes(bytes(row, position).into()));
         inserts.add(&[Literal::Integer(index.0.into()), hash(row), entry, owner]);
     }
     inserts
@@ -99,8 +99,8 @@ fn hash(entry: &Row) -> Literal<'static> {
     Literal::Bytes(Sha256::digest(bytes(entry, 0)).to_vec().into())
 }
 
-fn bytes(row: &Row, place: usize) -> &[u8] {
-    match row.get(place) {
+fn bytes(row: &Row, position: usize) -> &[u8] {
+    match row.get(position) {
         Some(Value::Bytes(bytes)) => bytes,
         _ => &[],
     }

@@ -2,7 +2,7 @@
 //! of them.
 //!
 //! The definitions are in the server's [`catalog`]. Some types depend on the rows, and some rows
-//! cannot be carried; a [`scan`] finds that out.
+//! cannot be imported; a [`scan`] finds that out.
 
 mod catalog;
 mod column;
@@ -22,8 +22,8 @@ use super::config::Config;
 use super::requirements;
 use super::session::Session;
 
-pub(super) use listed::Catalog;
 use listed::Findings;
+pub(super) use listed::ServerCatalog;
 
 /// Describes all tables but pyql's own, without reading rows. So each `tinyint(1)` is taken for a
 /// boolean, each `time` for a time of day, and each `bigint unsigned` for a `bigint`.
@@ -36,22 +36,22 @@ pub async fn read(session: &mut Session) -> Result<Existing> {
     ))
 }
 
-/// Tables whose rows were looked at.
-pub struct Examined {
+/// The definitions of tables, with what a scan of their rows found.
+pub struct ExaminedTables {
     pub(super) session: Session,
     /// The names of the tables, and of the views among them.
     names: Vec<String>,
-    pub(super) catalog: Catalog,
+    pub(super) catalog: ServerCatalog,
     findings: Findings,
 }
 
-impl Examined {
+impl ExaminedTables {
     /// Reads the chosen tables. Changes nothing, and keeps no program from writing.
     pub async fn new(
         config: &Config,
         runtime: &Runtime,
         is_chosen: impl Fn(&String) -> bool,
-    ) -> Result<Examined> {
+    ) -> Result<ExaminedTables> {
         let mut session = Session::connect(config, runtime).await?;
         // With NO_BACKSLASH_ESCAPES, MySQL cannot open a table whose expressions have a quote.
         session.run("SET sql_mode = 'ANSI_QUOTES'").await?;
@@ -70,7 +70,7 @@ impl Examined {
             .extend(requirements::warning(&mut session).await?);
         findings
             .notes
-            .extend(catalog::programs(&mut session).await?);
+            .extend(catalog::stored_programs(&mut session).await?);
         let tables: Vec<_> = catalog.chosen(&names).filter(|it| it.is_stored()).collect();
         for table in &tables {
             scan::values(&mut session, table, &mut findings).await?;
@@ -82,7 +82,7 @@ impl Examined {
                 .refusals
                 .extend(scan::rules(&mut session, table, &refused).await?);
         }
-        Ok(Examined {
+        Ok(ExaminedTables {
             session,
             names,
             catalog,

@@ -21,30 +21,30 @@ use super::session::{Record, Session};
 /// The number of lists of values in one statement. MariaDB makes a table of 1,000 or more.
 pub(super) const VALUES_MAX: usize = 512;
 
-/// Larger values are left out of conditions.
+/// The size in bytes above which values are left out of conditions.
 const VALUE_BYTES_MAX: usize = 4096;
 
 /// The condition for all rows.
 pub(super) const ALL: &str = "true";
 
-/// A search for the rows that have one of some lists of values in the columns at `places`, and
+/// A search for the rows that have one of some lists of values in the columns at `positions`, and
 /// NULL in those at `nulls`.
 pub(super) struct Matching<'a> {
     layout: &'a Layout,
-    places: &'a [usize],
+    positions: &'a [usize],
     nulls: &'a [usize],
     /// The lists by their encoding, each with the number of rows that it still needs.
     open: HashMap<Vec<u8>, (&'a Row, u64)>,
 }
 
 impl<'a> Matching<'a> {
-    /// If a search has this many rows, they are read in pages.
+    /// The number of rows from which the result of a search is read in pages.
     const ROWS_MAX: usize = 4 * VALUES_MAX;
 
-    /// `limit` is the number of rows that are needed for each list.
+    /// Creates a search. `limit` is the number of rows that are needed for each list.
     pub(super) fn new(
         layout: &'a Layout,
-        (places, nulls): (&'a [usize], &'a [usize]),
+        (positions, nulls): (&'a [usize], &'a [usize]),
         values: &'a [Row],
         limit: u64,
     ) -> Matching<'a> {
@@ -54,7 +54,7 @@ impl<'a> Matching<'a> {
             .collect();
         Matching {
             layout,
-            places,
+            positions,
             nulls,
             open,
         }
@@ -96,11 +96,11 @@ impl<'a> Matching<'a> {
     fn keep(&mut self, mut rows: Vec<Row>) -> Vec<Row> {
         rows.retain(|row| {
             let values: Row = self
-                .places
+                .positions
                 .iter()
-                .map(|place| row[*place].clone())
+                .map(|position| row[*position].clone())
                 .collect();
-            let has_nulls = self.nulls.iter().all(|place| row[*place].is_null());
+            let has_nulls = self.nulls.iter().all(|position| row[*position].is_null());
             let list = self
                 .open
                 .get_mut(&encode_key(&values))
@@ -116,8 +116,8 @@ impl<'a> Matching<'a> {
         let nulls = self
             .nulls
             .iter()
-            .flat_map(|place| &self.layout.columns[*place]);
-        nulls.fold(self.layout.one_of(self.places, &lists), |all, it| {
+            .flat_map(|position| &self.layout.columns[*position]);
+        nulls.fold(self.layout.one_of(self.positions, &lists), |all, it| {
             format!("{all} AND {} IS NULL", it.indexed())
         })
     }
@@ -125,16 +125,16 @@ impl<'a> Matching<'a> {
 
 impl Layout {
     /// A condition for the rows that have one of these lists of values.
-    fn one_of(&self, places: &[usize], lists: &[&Row]) -> String {
-        if places == self.key && lists.iter().flat_map(|it| it.iter()).all(is_short) {
+    fn one_of(&self, positions: &[usize], lists: &[&Row]) -> String {
+        if positions == self.key && lists.iter().flat_map(|it| it.iter()).all(is_short) {
             return any(
                 &self.primary_key(),
                 lists.iter().map(|it| self.key_literals(it)).collect(),
             );
         }
-        let usable = places.iter().enumerate().filter_map(|(at, place)| {
-            let stored = self.columns[*place].as_ref()?;
-            let ty = &self.table.columns[*place].ty;
+        let usable = positions.iter().enumerate().filter_map(|(at, position)| {
+            let stored = self.columns[*position].as_ref()?;
+            let ty = &self.table.columns[*position].ty;
             let is_comparable =
                 stored.native.keeps_equality(ty) && lists.iter().all(|it| is_short(&it[at]));
             (stored.is_hashed || is_comparable).then_some((at, stored, ty))
@@ -170,11 +170,11 @@ impl Layout {
     /// A condition for the rows that satisfy all of these.
     pub(super) fn all_of(&self, conditions: &[Condition]) -> String {
         let terms = conditions.iter().filter_map(|it| {
-            let stored = self.columns[it.place].as_ref()?;
-            let ty = &self.table.columns[it.place].ty;
+            let stored = self.columns[it.position].as_ref()?;
+            let ty = &self.table.columns[it.position].ty;
             let operator = match it.comparison {
                 Comparison::Equal => {
-                    return Some(self.one_of(&[it.place], &[&vec![it.value.clone()]]));
+                    return Some(self.one_of(&[it.position], &[&vec![it.value.clone()]]));
                 }
                 // Different values may have the same nearest one.
                 Comparison::Less | Comparison::LessOrEqual => "<=",
@@ -247,12 +247,12 @@ impl Layout {
         if self.is_ordered {
             return vec![Literal::Bytes(ordered::encode(key).into())];
         }
-        let literals = self.key.iter().zip(key).filter_map(|(place, value)| {
+        let literals = self.key.iter().zip(key).filter_map(|(position, value)| {
             Some(
-                self.columns[*place]
+                self.columns[*position]
                     .as_ref()?
                     .native
-                    .nearest(value, &self.table.columns[*place].ty)
+                    .nearest(value, &self.table.columns[*position].ty)
                     .0,
             )
         });

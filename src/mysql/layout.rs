@@ -19,7 +19,7 @@ use pyql_catalog::schema::Table;
 use pyql_types::id::{ColumnId, TableId};
 use pyql_types::name::{joined, quote};
 
-use super::names::{Names, table_name};
+use super::names::{NameAllocator, table_name};
 use super::native::Native;
 
 pub(super) const EXACT: &str = "_pyql_exact";
@@ -47,7 +47,8 @@ const DEFINITION_BYTES_MAX: usize = 63_800;
 /// as many with its name.
 const DEFINITION_BYTES: usize = 18;
 
-/// Columns that can be longer than the first size take at most the second in the page.
+/// Two sizes in bytes: a column that can be longer than the first takes at most the second in the
+/// page.
 const LONG_BYTES: (usize, usize) = (255, 42);
 
 /// The number of characters that are indexed of a column without a limit.
@@ -59,8 +60,8 @@ pub(super) struct Layout {
     pub(super) name: String,
     pub(super) table: Arc<Table>,
     /// For each column of the table its native one, if there is room for it.
-    pub(super) columns: Vec<Option<Stored>>,
-    /// The places of the primary key's columns.
+    pub(super) columns: Vec<Option<StoredColumn>>,
+    /// The positions of the primary key's columns.
     pub(super) key: Vec<usize>,
     /// Whether [`ORDER`] is the primary key.
     pub(super) is_ordered: bool,
@@ -68,17 +69,17 @@ pub(super) struct Layout {
 }
 
 #[derive(Clone, PartialEq)]
-pub(super) struct Stored {
+pub(super) struct StoredColumn {
     pub(super) id: ColumnId,
     pub(super) name: String,
     pub(super) native: Native,
-    /// Whether it has a column of hashes.
+    /// Whether the column has a column of hashes.
     pub(super) is_hashed: bool,
 }
 
 #[derive(Clone, PartialEq)]
 pub(super) struct StoredIndex {
-    /// That of the index, or of the table for its declared key.
+    /// The id of the index, or of the table for its declared key.
     pub(super) id: u32,
     pub(super) name: String,
     /// The columns, each with the length of its prefix if it is not indexed as a whole.
@@ -131,7 +132,7 @@ impl Layout {
             name: "_pyql_primary".to_owned(),
             parts: self.key_ids().map(|id| (id, None)).collect(),
         });
-        let mut names = Names::of_indexes();
+        let mut names = NameAllocator::of_indexes();
         let others = self.table.built_indexes().filter_map(|index| {
             let parts = index.plain_columns()?.into_iter().map(|id| (id, None));
             Some(StoredIndex {
@@ -148,8 +149,8 @@ impl Layout {
     }
 
     /// Gives room to the columns from first to last, so that a new one changes no other.
-    fn fit_columns(&self, indexes: &[StoredIndex], key_bytes: usize) -> Vec<Option<Stored>> {
-        let mut names = Names::of_columns();
+    fn fit_columns(&self, indexes: &[StoredIndex], key_bytes: usize) -> Vec<Option<StoredColumn>> {
+        let mut names = NameAllocator::of_columns();
         let mut page = key_bytes;
         let mut declared = 0;
         let mut count = 0;
@@ -165,7 +166,7 @@ impl Layout {
             .columns
             .iter()
             .enumerate()
-            .map(|(place, column)| {
+            .map(|(position, column)| {
                 let mut native = Native::of(&column.ty);
                 let is_indexed = || {
                     indexes
@@ -179,7 +180,7 @@ impl Layout {
                 } else {
                     names.take(&column.name, column.id.0.into())
                 };
-                if self.is_ordered || !self.key.contains(&place) {
+                if self.is_ordered || !self.key.contains(&position) {
                     // In the last quarter of the page, texts take as little of it as they can.
                     let is_tight = page > PAGE_BYTES_MAX * 3 / 4 && in_page(native) > LONG_BYTES.1;
                     if native.is_text()
@@ -198,7 +199,7 @@ impl Layout {
                         return None;
                     }
                 }
-                Some(Stored {
+                Some(StoredColumn {
                     id: column.id,
                     name,
                     native,
@@ -210,7 +211,7 @@ impl Layout {
 
     /// Shortens an index to what the server allows. `None` if nothing is left.
     fn fit_index(&self, index: StoredIndex) -> Option<StoredIndex> {
-        let mut columns: Vec<&Stored> = Vec::new();
+        let mut columns: Vec<&StoredColumn> = Vec::new();
         for column in index
             .parts
             .iter()
@@ -232,16 +233,18 @@ impl Layout {
         })
     }
 
-    pub(super) fn stored(&self) -> impl Iterator<Item = &Stored> {
+    pub(super) fn stored(&self) -> impl Iterator<Item = &StoredColumn> {
         self.columns.iter().flatten()
     }
 
-    pub(super) fn column(&self, id: ColumnId) -> Option<&Stored> {
+    pub(super) fn column(&self, id: ColumnId) -> Option<&StoredColumn> {
         self.stored().find(|it| it.id == id)
     }
 
     pub(super) fn key_ids(&self) -> impl Iterator<Item = ColumnId> {
-        self.key.iter().map(|place| self.table.columns[*place].id)
+        self.key
+            .iter()
+            .map(|position| self.table.columns[*position].id)
     }
 
     /// The quoted columns of the server's primary key.
@@ -251,7 +254,7 @@ impl Layout {
         } else {
             self.key
                 .iter()
-                .flat_map(|place| &self.columns[*place])
+                .flat_map(|position| &self.columns[*position])
                 .map(|it| quote(&it.name))
                 .collect()
         }
@@ -259,7 +262,7 @@ impl Layout {
 
     /// The part of CREATE TABLE in parentheses.
     pub(super) fn definition(&self) -> String {
-        let mut parts: Vec<String> = self.stored().map(Stored::definition).collect();
+        let mut parts: Vec<String> = self.stored().map(StoredColumn::definition).collect();
         let hashed = self.stored().filter(|it| it.is_hashed);
         parts.extend(hashed.map(|it| format!("{} BINARY({HASH_BYTES}) INVISIBLE", it.indexed())));
         parts.push(format!("{EXACT} LONGBLOB INVISIBLE"));
@@ -286,7 +289,7 @@ impl Layout {
     }
 }
 
-impl Stored {
+impl StoredColumn {
     pub(super) fn definition(&self) -> String {
         format!("{} {}", quote(&self.name), self.native)
     }
@@ -303,8 +306,8 @@ impl Stored {
 
 /// The size of the declared key; `None` if it cannot be the server's primary key.
 fn native_key_bytes(table: &Table, key: &[usize]) -> Option<usize> {
-    let sizes = key.iter().map(|place| {
-        let ty = &table.columns[*place].ty;
+    let sizes = key.iter().map(|position| {
+        let ty = &table.columns[*position].ty;
         let native = Native::of(ty);
         native
             .bytes()

@@ -22,6 +22,7 @@ mod entries;
 mod errors;
 pub mod existing;
 mod fetch;
+pub mod import;
 mod layout;
 mod names;
 mod native;
@@ -32,7 +33,6 @@ mod release;
 mod requirements;
 pub mod room;
 mod rows;
-pub mod seed;
 pub mod session;
 mod stage;
 mod switch;
@@ -44,7 +44,7 @@ mod writing;
 
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
-use pyql_db_server::connection::{Reading, Result, Server, Writing};
+use pyql_db_server::connection::{QueryConnection, Result, Server, WriteConnection};
 use pyql_types::id::Index;
 
 pub use config::Config;
@@ -57,17 +57,19 @@ impl Server for Config {
         EngineKind::Mysql
     }
 
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         format!("MySQL database {} at {}", self.database(), self.address())
     }
 
-    async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn Reading>> {
-        Ok(Box::new(reading::Reader::connect(self, runtime).await?))
+    async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn QueryConnection>> {
+        Ok(Box::new(
+            reading::MysqlReader::connect(self, runtime).await?,
+        ))
     }
 
-    async fn writing(&self, runtime: &Runtime, born: Index) -> Result<Box<dyn Writing>> {
+    async fn writing(&self, runtime: &Runtime, born: Index) -> Result<Box<dyn WriteConnection>> {
         Ok(Box::new(
-            writing::Writer::connect(self, runtime, born).await?,
+            writing::MysqlWriter::connect(self, runtime, born).await?,
         ))
     }
 }

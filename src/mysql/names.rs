@@ -54,27 +54,27 @@ fn is_name(name: &str) -> bool {
 }
 
 /// The names of the columns, or of the indexes, of one table.
-pub(super) struct Names {
+pub(super) struct NameAllocator {
     kind: &'static str,
     taken: HashSet<String>,
 }
 
-impl Names {
-    pub(super) fn of_columns() -> Names {
-        Names {
+impl NameAllocator {
+    pub(super) fn of_columns() -> NameAllocator {
+        NameAllocator {
             kind: "column",
             taken: HashSet::new(),
         }
     }
 
-    pub(super) fn of_indexes() -> Names {
-        Names {
+    pub(super) fn of_indexes() -> NameAllocator {
+        NameAllocator {
             kind: "index",
             taken: HashSet::from(["primary".to_owned()]),
         }
     }
 
-    /// Returns the name for the next one.
+    /// Allocates the name for the next column or index.
     pub(super) fn take(&mut self, name: &str, id: u32) -> String {
         let folded = folded(name);
         let is_free = !folded.starts_with(OWN) && !RESERVED.contains(&folded.as_str());
@@ -95,7 +95,7 @@ pub(super) fn folded(name: &str) -> String {
 }
 
 /// Quotes a name for a session in any mode.
-pub(super) fn ticked(name: &str) -> String {
+pub(super) fn backquoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 

@@ -35,7 +35,7 @@ pub(super) enum Native {
     Double,
     Decimal(u16, i16),
     Date,
-    /// With so many digits after the seconds, as in the next.
+    /// A time with this number of fractional digits.
     Time(u8),
     Datetime(u8),
     Uuid,

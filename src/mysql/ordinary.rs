@@ -1,4 +1,4 @@
-//! Defines a table as other programs would for MySQL: with keys, defaults and checks, and
+//! Defines an ordinary MySQL table for a released replica: with keys, defaults and checks, and
 //! without pyql's own columns.
 
 mod contents;
@@ -16,12 +16,12 @@ use pyql_types::id::ColumnId;
 use pyql_types::name::{joined, quote};
 
 use super::layout::{KEY_BYTES_MAX, Layout, PREFIX_CHARACTERS};
-use super::names::{Names, OWN, unreserved};
+use super::names::{NameAllocator, OWN, unreserved};
 use super::native::Literal;
 
-pub(super) use contents::Contents;
+pub(super) use contents::TableProfile;
 use expression::Expressions;
-pub(super) use field::Field;
+pub(super) use field::OrdinaryColumn;
 
 /// The maximum number of characters in the comment of a column.
 const COMMENT_CHARACTERS_MAX: usize = 1024;
@@ -31,10 +31,10 @@ pub(super) struct Ordinary {
     pub(super) name: String,
     pub(super) table: Arc<Table>,
     /// The columns for which the server has room.
-    pub(super) fields: Vec<Field>,
-    /// The places of the other columns.
+    pub(super) fields: Vec<OrdinaryColumn>,
+    /// The positions of the other columns.
     pub(super) others: Vec<usize>,
-    /// What the parts of the definition that were asked for so far lack.
+    /// The parts of the definition that had to be omitted so far.
     pub(super) left_out: Vec<String>,
     schema: Arc<Schema>,
     is_mariadb: bool,
@@ -44,7 +44,7 @@ impl Ordinary {
     pub(super) fn of(
         table: &Arc<Table>,
         schema: &Arc<Schema>,
-        contents: &Contents,
+        contents: &TableProfile,
         is_mariadb: bool,
     ) -> Ordinary {
         let layout = Layout::of(table);
@@ -54,13 +54,14 @@ impl Ordinary {
         if layout.name.starts_with(OWN) {
             left_out.push(format!("the name {}", quote(&table.name)));
         }
-        for (place, column) in table.visible() {
-            let Some(stored) = &layout.columns[place] else {
+        for (position, column) in table.visible() {
+            let Some(stored) = &layout.columns[position] else {
                 left_out.push(format!("a separate column {}", quote(&column.name)));
-                others.push(place);
+                others.push(position);
                 continue;
             };
-            let field = Field::of(table, place, stored, contents.of(place), is_mariadb);
+            let field =
+                OrdinaryColumn::of(table, position, stored, contents.of(position), is_mariadb);
             if field.name != column.name {
                 left_out.push(format!(
                     "the name {} of column {}",
@@ -81,11 +82,11 @@ impl Ordinary {
         }
     }
 
-    pub(super) fn field(&self, id: ColumnId) -> Option<&Field> {
+    pub(super) fn field(&self, id: ColumnId) -> Option<&OrdinaryColumn> {
         self.fields.iter().find(|it| it.column.id == id)
     }
 
-    pub(super) fn field_mut(&mut self, id: ColumnId) -> Option<&mut Field> {
+    pub(super) fn field_mut(&mut self, id: ColumnId) -> Option<&mut OrdinaryColumn> {
         self.fields.iter_mut().find(|it| it.column.id == id)
     }
 
@@ -142,8 +143,9 @@ impl Ordinary {
         all
     }
 
-    /// The one column that can have AUTO_INCREMENT, if possible of the primary key, and its sequence.
-    pub(super) fn counted(&self) -> Option<(&Field, &Sequence)> {
+    /// The one column that can have AUTO_INCREMENT, if possible of the primary key, and its
+    /// sequence.
+    pub(super) fn counted(&self) -> Option<(&OrdinaryColumn, &Sequence)> {
         let key = self.table.primary_key().unwrap_or_default();
         let integers = self
             .fields
@@ -156,7 +158,7 @@ impl Ordinary {
     }
 
     /// The index that AUTO_INCREMENT needs, unless its column is the primary key.
-    pub(super) fn counter_index(&self) -> Option<String> {
+    pub(super) fn auto_increment_index(&self) -> Option<String> {
         let (field, _) = self.counted()?;
         (self.table.primary_key() != Some(vec![field.column.id]))
             .then(|| format!("INDEX ({})", quote(&field.name)))
@@ -171,7 +173,7 @@ impl Ordinary {
 
     pub(super) fn indexes(&mut self) -> Vec<String> {
         let mut all = Vec::new();
-        let mut names = Names::of_indexes();
+        let mut names = NameAllocator::of_indexes();
         for index in self.table.indexes.iter().filter(|it| !it.options.primary) {
             let name = quote(&unreserved(&names.take(&index.name, index.id.0)));
             match self.index_parts(index) {

@@ -41,42 +41,42 @@ pub(super) const TABLES: [(&str, &str); 6] = [
     ),
 ];
 
-/// The query whose result [`State::read`] reads.
+/// The query whose result [`PositionRow::read`] reads.
 pub(super) const STATE: &str = "SELECT applied, term, chain_hash, schema_version, \
     (SELECT table_id FROM _pyql_edits LIMIT 1), (SELECT id FROM _pyql_schema WHERE id = 1) \
     FROM _pyql_position WHERE id = 0";
 
 /// The rows of `_pyql_schema`.
 #[derive(Clone, Copy)]
-pub(super) enum Document {
+pub(super) enum SchemaRow {
     Schema = 0,
-    /// What is left to do until the tables are those of the schema.
+    /// The pending steps that make the tables match the schema.
     Switch = 1,
 }
 
 /// The position, and whether the tables can be trusted to have its rows.
-pub(super) struct State {
+pub(super) struct PositionRow {
     pub(super) position: LogPosition,
     /// A table that another program has written to.
     pub(super) edited: Option<TableId>,
     pub(super) is_switching: bool,
 }
 
-impl State {
-    pub(super) async fn load(session: &mut Session) -> Result<State> {
-        State::read(&session.fetch(STATE).await?)
+impl PositionRow {
+    pub(super) async fn load(session: &mut Session) -> Result<PositionRow> {
+        PositionRow::read(&session.fetch(STATE).await?)
     }
 
-    pub(super) fn read(rows: &[Record]) -> Result<State> {
+    pub(super) fn read(rows: &[Record]) -> Result<PositionRow> {
         let row = rows.first().ok_or_else(|| missing("position"))?;
-        let chain = row.bytes(2).and_then(|it| it.try_into().ok());
+        let checksum = row.bytes(2).and_then(|it| it.try_into().ok());
         let position = LogPosition {
             applied: Index(row.parsed(0)?),
             term: Term(row.parsed(1)?),
-            chain: u128::from_be_bytes(chain.ok_or_else(|| missing("chain hash"))?),
+            checksum: u128::from_be_bytes(checksum.ok_or_else(|| missing("running checksum"))?),
             schema: SchemaVersion(row.parsed(3)?),
         };
-        Ok(State {
+        Ok(PositionRow {
             position,
             edited: row.parsed(4).ok().map(TableId),
             is_switching: row.bytes(5).is_some(),
@@ -142,7 +142,7 @@ pub(super) async fn check_stored_layout(session: &mut Session) -> Result<()> {
 pub(super) async fn store(session: &mut Session, position: &LogPosition) -> Result<()> {
     let sql = format!(
         "UPDATE _pyql_position SET applied = {}, term = {}, chain_hash = x'{:032x}', schema_version = {} WHERE id = 0",
-        position.applied.0, position.term.0, position.chain, position.schema.0
+        position.applied.0, position.term.0, position.checksum, position.schema.0
     );
     session.queue(&sql).await
 }
@@ -156,13 +156,13 @@ pub(super) async fn load_cluster(session: &mut Session) -> Result<Option<Cluster
 }
 
 pub(super) async fn load_schema(session: &mut Session) -> Result<Arc<Schema>> {
-    Document::Schema
+    SchemaRow::Schema
         .load(session)
         .await?
         .ok_or_else(|| missing("schema"))
 }
 
-impl Document {
+impl SchemaRow {
     pub(super) async fn load<T: serde::de::DeserializeOwned>(
         self,
         session: &mut Session,

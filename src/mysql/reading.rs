@@ -8,7 +8,7 @@ use futures::stream::{BoxStream, try_unfold};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{
-    LOOK_UP_ROWS_MAX, LookUp, Outcomes, Reading, Result, SMALL_BYTES,
+    LOOK_UP_ROWS_MAX, LookUp, Outcomes, QueryConnection, Result, SMALL_BYTES,
 };
 use pyql_db_server::pages::Pages;
 use pyql_sqlite::StorageError;
@@ -23,13 +23,14 @@ use super::entries;
 use super::fetch::{ALL, Matching};
 use super::layout::{Layout, Layouts};
 use super::native::Literal;
-use super::position::{self, STATE, State};
+use super::position::{self, PositionRow, STATE};
 use super::session::Session;
 
-/// A table with more rows is not small, whatever the server's statistics say. They may be old.
+/// The maximum number of rows of a small table, checked because the server's statistics may be
+/// stale.
 const SMALL_ROWS: u64 = 8192;
 
-pub(super) struct Reader {
+pub(super) struct MysqlReader {
     session: Session,
     layouts: Layouts,
     /// The schema of the last snapshot.
@@ -38,9 +39,9 @@ pub(super) struct Reader {
     pages: Option<Pages>,
 }
 
-impl Reader {
-    pub(super) async fn connect(config: &Config, runtime: &Runtime) -> Result<Reader> {
-        Ok(Reader {
+impl MysqlReader {
+    pub(super) async fn connect(config: &Config, runtime: &Runtime) -> Result<MysqlReader> {
+        Ok(MysqlReader {
             session: Session::connect(config, runtime).await?,
             layouts: Layouts::default(),
             version: SchemaVersion(0),
@@ -59,14 +60,14 @@ impl Reader {
     }
 }
 
-impl Drop for Reader {
+impl Drop for MysqlReader {
     fn drop(&mut self) {
         self.forget_snapshot();
     }
 }
 
 #[async_trait]
-impl Reading for Reader {
+impl QueryConnection for MysqlReader {
     fn is_closed(&self) -> bool {
         self.session.is_closed()
     }
@@ -83,7 +84,7 @@ impl Reading for Reader {
         session
             .queue("START TRANSACTION READ ONLY, WITH CONSISTENT SNAPSHOT")
             .await?;
-        let state = State::load(session).await?;
+        let state = PositionRow::load(session).await?;
         if state.is_switching {
             return Err(StorageError::failed(
                 "a change of the tables is not finished",
@@ -121,11 +122,11 @@ impl Reading for Reader {
         // It comes last, so that it shows whatever has changed the rows.
         self.session.queue(STATE).await?;
         let mut results = self.session.send().await?;
-        let State {
+        let PositionRow {
             position,
             edited,
             is_switching,
-        } = State::read(&results.pop().unwrap_or_default())?;
+        } = PositionRow::read(&results.pop().unwrap_or_default())?;
         let is_current = position.applied >= applied && position.schema == self.version;
         if !is_current
             || is_switching
@@ -234,5 +235,5 @@ impl Reading for Reader {
 }
 
 fn matching<'a>(layout: &'a Layout, look_up: LookUp<'a>, limit: u64) -> Matching<'a> {
-    Matching::new(layout, (look_up.places, &[]), look_up.values, limit)
+    Matching::new(layout, (look_up.positions, &[]), look_up.values, limit)
 }

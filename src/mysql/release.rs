@@ -1,14 +1,14 @@
 //! Gives the tables of a replica back to the owner of the database.
 //!
 //! [`Ordinary`] tables are built beside those of the replica, which are only read. Then one
-//! RENAME TABLE exchanges all of them and moves pyql's own tables away. So whenever the program
+//! RENAME TABLE exchanges all of them and moves pyql's own tables away. So whenever the agent
 //! or the server is killed, the database is either a whole replica or has left.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use pyql_catalog::schema::{CommentTarget, Schema};
-use pyql_catalog::{Counter, Counters};
+use pyql_catalog::{SequenceValue, SequenceValues};
 use pyql_db_server::connection::Result;
 use pyql_db_server::pages::Pages;
 use pyql_sqlite::StorageError;
@@ -22,7 +22,7 @@ use super::fetch::ALL;
 use super::layout::Layout;
 use super::names::{NAME_CHARACTERS_MAX, folded, table_name};
 use super::native::Literal;
-use super::ordinary::{Contents, Field, Ordinary};
+use super::ordinary::{Ordinary, OrdinaryColumn, TableProfile};
 use super::rows::Inserts;
 use super::session::Session;
 use super::{position, room, switch};
@@ -33,20 +33,20 @@ const DRAFT: &str = "_pyql_draft_";
 /// The column with a JSON object of those columns for which the server has no room.
 const OTHERS: &str = "pyql_other_columns";
 
-/// The server's errors that are not caused by a definition: it lacks a resource, or ends
-/// the statement.
-const TROUBLES: [u16; 12] = [
+/// The server's errors that are not caused by a definition: a lack of resources, or a killed
+/// statement.
+const RESOURCE_ERRORS: [u16; 12] = [
     3, 1021, 1026, 1030, 1037, 1041, 1053, 1114, 1226, 1317, 1878, 1927,
 ];
 
 type Tables = BTreeMap<TableId, Ordinary>;
 
 /// Ends the replica in a database. Foreign keys must not be checked in the session.
-pub(super) async fn release(session: &mut Session, counters: &Counters) -> Result<()> {
+pub(super) async fn release(session: &mut Session, sequence_values: &SequenceValues) -> Result<()> {
     let schema = position::load_schema(session).await?;
     let old: Vec<String> = schema.tables.values().map(|it| table_name(it)).collect();
     switch::expect_unused(session, &old).await?;
-    let schema = Arc::new(schema.without_arrivals());
+    let schema = Arc::new(schema.without_imports());
     let mut tables = choose_types(session, &schema).await?;
     let mut names = ConstraintNames::load(session).await?;
     for table in tables.values_mut() {
@@ -58,7 +58,7 @@ pub(super) async fn release(session: &mut Session, counters: &Counters) -> Resul
     for table in tables.values() {
         alter(session, table, &foreign_keys(table, &tables, &mut names)).await?;
         // A column that a foreign key changes cannot have a check. The key matters more.
-        let clauses = completion(table, &schema, counters, &mut names);
+        let clauses = completion(table, &schema, sequence_values, &mut names);
         alter(session, table, &clauses).await?;
     }
     report(&tables, &schema);
@@ -103,7 +103,7 @@ async fn choose_types(session: &mut Session, schema: &Arc<Schema>) -> Result<Tab
     for (id, table) in schema.tables.iter() {
         let layout = Layout::of(table);
         let mut pages = Pages::after(None);
-        let mut contents = Contents::default();
+        let mut contents = TableProfile::default();
         while let Some(rows) = layout.next_page(session, ALL, &mut pages).await? {
             rows.iter()
                 .for_each(|row| contents.add(table, row, session.is_mariadb));
@@ -154,7 +154,7 @@ async fn create(session: &mut Session, table: &mut Ordinary) -> Result<Vec<Strin
     let options = session.table_options();
     let statement = |mut parts: Vec<String>| {
         parts.extend(has_others(table).then(|| format!("{OTHERS} LONGTEXT")));
-        parts.extend(table.counter_index());
+        parts.extend(table.auto_increment_index());
         format!(
             "CREATE TABLE {} ({}) {options}",
             draft(table),
@@ -171,7 +171,11 @@ async fn create(session: &mut Session, table: &mut Ordinary) -> Result<Vec<Strin
     if !ignores_case && refusal(session, &whole).await?.is_none() {
         return Ok(Vec::new());
     }
-    let bare: Vec<String> = table.fields.iter().map(Field::definition).collect();
+    let bare: Vec<String> = table
+        .fields
+        .iter()
+        .map(OrdinaryColumn::definition)
+        .collect();
     session.run(&statement(bare.clone())).await?;
     let completed = columns
         .iter()
@@ -192,7 +196,7 @@ async fn copy_rows(session: &mut Session, table: &Ordinary) -> Result<()> {
     while let Some(rows) = layout.next_page(session, ALL, &mut pages).await? {
         let mut inserts = Inserts::new(format!("INSERT INTO {}", draft(table)));
         for row in &rows {
-            let literals = table.fields.iter().map(|it| it.literal(&row[it.place]));
+            let literals = table.fields.iter().map(|it| it.literal(&row[it.position]));
             let mut literals = literals.collect::<Option<Vec<_>>>().ok_or_else(changed)?;
             literals.extend(has_others(table).then(|| others(table, row)));
             inserts.add(&literals);
@@ -207,12 +211,12 @@ fn others(table: &Ordinary, row: &Row) -> Literal<'static> {
     let members = table
         .others
         .iter()
-        .filter(|place| !row[**place].is_null())
-        .map(|place| {
-            let column = &table.table.columns[*place];
+        .filter(|position| !row[**position].is_null())
+        .map(|position| {
+            let column = &table.table.columns[*position];
             (
                 column.name.clone(),
-                text::to_text(&row[*place], &column.ty, Io::stored()),
+                text::to_text(&row[*position], &column.ty, Io::stored()),
             )
         });
     Literal::Text(members.collect::<serde_json::Value>().to_string().into())
@@ -222,7 +226,7 @@ fn others(table: &Ordinary, row: &Row) -> Literal<'static> {
 fn completion(
     table: &Ordinary,
     schema: &Schema,
-    counters: &Counters,
+    sequence_values: &SequenceValues,
     names: &mut ConstraintNames,
 ) -> Vec<String> {
     let mut clauses = Vec::new();
@@ -237,13 +241,13 @@ fn completion(
     }
     if let Some((_, sequence)) = table.counted() {
         // The server goes on after the highest value in the column, if that is further.
-        let first = Counter::before_first(sequence);
-        let counter = counters.get(&sequence.id).unwrap_or(&first);
+        let first = SequenceValue::before_first(sequence);
+        let sequence_value = sequence_values.get(&sequence.id).unwrap_or(&first);
         clauses.push(format!(
             "AUTO_INCREMENT = {}",
-            counter
+            sequence_value
                 .last_value
-                .saturating_add(counter.is_called.into())
+                .saturating_add(sequence_value.is_called.into())
                 .max(1)
         ));
         if sequence.increment != 1 || sequence.cycle {
@@ -297,7 +301,7 @@ async fn alter(session: &mut Session, table: &Ordinary, clauses: &[String]) -> R
 
 /// Runs a definition. Returns the reason if the server cannot have it.
 async fn refusal(session: &mut Session, sql: &str) -> Result<Option<StorageError>> {
-    let is_refusal = |number| !TROUBLES.contains(&number) && !LOCKED.contains(&number);
+    let is_refusal = |number| !RESOURCE_ERRORS.contains(&number) && !LOCKED.contains(&number);
     match session.run(sql).await {
         Err(error) if error_number(&error).is_some_and(is_refusal) => Ok(Some(error)),
         done => done.map(|()| None),
@@ -312,7 +316,7 @@ fn left_out(table: &Ordinary, what: &str) {
 fn report(tables: &Tables, schema: &Schema) {
     for table in tables.values() {
         table.left_out.iter().for_each(|what| left_out(table, what));
-        for Field {
+        for OrdinaryColumn {
             name,
             declared,
             reason,

@@ -4,7 +4,7 @@
 //! that does not exist. The server checks them before it looks for the table.
 
 use pyql_db_server::connection::Result;
-use pyql_existing::mending;
+use pyql_existing::advice_with_statement;
 use pyql_sqlite::StorageError;
 
 use super::errors::{DENIED, is_among};
@@ -45,7 +45,8 @@ const PRIVILEGES: [(&str, &str); 9] = [
 
 const TRIGGER: &str = "CREATE TRIGGER _pyql_never AFTER INSERT ON _pyql_none FOR EACH ROW DO 1";
 
-/// Fails with a line for each unsuitable setting, or else for the missing privileges.
+/// Checks the server. Fails with a line for each unsuitable setting, or else for the missing
+/// privileges.
 pub(super) async fn check(session: &mut Session) -> Result<()> {
     let mut unmet = Vec::new();
     let mut missing = Vec::new();
@@ -67,7 +68,7 @@ pub(super) async fn check(session: &mut Session) -> Result<()> {
         return Ok(());
     }
     let grant = grant(session, &missing.join(", ")).await?;
-    Err(StorageError::failed(mending(
+    Err(StorageError::failed(advice_with_statement(
         "its user lacks privileges.",
         &grant,
     )))

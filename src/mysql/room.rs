@@ -1,7 +1,6 @@
-//! The tables of other programs in a replica's database.
+//! Renames other programs' tables whose names the replica needs.
 //!
-//! One that has the name of a table of the data cluster gets [`KEPT`] before its name, so that
-//! nothing is lost and no schema change fails.
+//! They get [`KEPT_PREFIX`] before their names, so that nothing is lost and no schema change fails.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +15,8 @@ use super::names::{NAME_CHARACTERS_MAX, OWN, folded, is_table_name, table_name};
 use super::session::Session;
 use super::{position, requirements};
 
-/// The beginning of the names of tables that were in the way.
-pub const KEPT: &str = "_pyql_kept_";
+/// The prefix that a user's table gets when a replica's table needs its name.
+pub const KEPT_PREFIX: &str = "_pyql_kept_";
 
 /// The names of all tables and views.
 pub(super) async fn tables(session: &mut Session) -> Result<Vec<String>> {
@@ -48,9 +47,9 @@ pub async fn sizes(session: &mut Session, names: &[String]) -> Result<BTreeMap<S
 /// The name for a table that is in the way for the first, second or a later time.
 fn numbered(name: &str, number: u64) -> String {
     let mut kept = if number == 1 {
-        format!("{KEPT}{name}")
+        format!("{KEPT_PREFIX}{name}")
     } else {
-        format!("{KEPT}{number}_{name}")
+        format!("{KEPT_PREFIX}{number}_{name}")
     };
     // The server renames constraints that it has named after the table.
     while !is_table_name(&kept) || kept.chars().count() + "_ibfk_999".len() > NAME_CHARACTERS_MAX {
@@ -61,7 +60,7 @@ fn numbered(name: &str, number: u64) -> String {
 
 /// Whether a table has a name that [`kept_name`] gives for the other.
 pub(super) fn is_kept_name(kept: &str, name: &str) -> bool {
-    kept.strip_prefix(KEPT).is_some_and(|rest| {
+    kept.strip_prefix(KEPT_PREFIX).is_some_and(|rest| {
         let number = rest.split('_').next().and_then(|it| it.parse().ok());
         number
             .into_iter()
@@ -76,7 +75,7 @@ pub(super) fn kept_name(name: &str, taken: &mut Vec<String>) -> String {
     let is_free = |kept: &String| {
         !taken
             .iter()
-            .any(|it| it.starts_with(KEPT) && folded(it) == folded(kept))
+            .any(|it| it.starts_with(KEPT_PREFIX) && folded(it) == folded(kept))
     };
     let kept = { names }.find(is_free).unwrap_or_default();
     taken.push(kept.clone());
@@ -91,7 +90,7 @@ pub async fn replica(session: &mut Session) -> Result<Option<(ClusterId, Arc<Sch
         return Ok(None);
     }
     position::check_stored_layout(session).await?;
-    // The program must start, so that a damaged replica can be repaired.
+    // The agent must start, so that a damaged replica can be repaired.
     let schema = if has("_pyql_schema") {
         unless_damaged(position::load_schema(session).await)?
     } else {

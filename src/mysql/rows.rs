@@ -11,7 +11,7 @@ use pyql_types::{Row, Value, ordered};
 use sha2::{Digest, Sha256};
 
 use super::layout::{EXACT, HASH_BYTES, Layout, ORDER};
-use super::names::ticked;
+use super::names::backquoted;
 use super::native::{self, Literal};
 use super::session::{QUEUE_BYTES, Record, Session};
 
@@ -42,8 +42,8 @@ impl Inserts {
         }
         let open = self.statements.pop_if(|sql| sql.len() < QUEUE_BYTES);
         let mut sql = open.map_or_else(|| format!("{} VALUES ", self.head), |sql| sql + ",");
-        for (place, value) in row.iter().enumerate() {
-            sql.push(if place == 0 { '(' } else { ',' });
+        for (position, value) in row.iter().enumerate() {
+            sql.push(if position == 0 { '(' } else { ',' });
             let _ = write!(sql, "{value}");
         }
         self.statements.push(sql + ")");
@@ -63,16 +63,19 @@ impl Inserts {
 
 impl Layout {
     pub(super) fn inserts(&self, rows: &[Row]) -> Inserts {
-        let names = self
-            .stored()
-            .flat_map(|it| [Some(ticked(&it.name)), it.is_hashed.then(|| it.indexed())]);
+        let names = self.stored().flat_map(|it| {
+            [
+                Some(backquoted(&it.name)),
+                it.is_hashed.then(|| it.indexed()),
+            ]
+        });
         let names = names.chain([
             Some(EXACT.to_owned()),
             self.is_ordered.then(|| ORDER.to_owned()),
         ]);
         let mut inserts = Inserts::new(format!(
             "INSERT INTO {} ({})",
-            ticked(&self.name),
+            backquoted(&self.name),
             joined(names.flatten())
         ));
         let mut literals = Vec::new();
@@ -107,7 +110,7 @@ impl Layout {
         }
         if self.is_ordered {
             out.push(Literal::Bytes(
-                ordered::encode(self.key.iter().map(|place| &row[*place])).into(),
+                ordered::encode(self.key.iter().map(|position| &row[*position])).into(),
             ));
         }
     }
@@ -143,15 +146,15 @@ impl Layout {
                     return None;
                 };
                 // The column may have been dropped.
-                if let Some(place) = self.table.position(ColumnId(u16::try_from(*id).ok()?)) {
-                    row[place] = value.clone();
+                if let Some(position) = self.table.position(ColumnId(u16::try_from(*id).ok()?)) {
+                    row[position] = value.clone();
                 }
             }
         }
-        let places = (0..row.len()).filter(|place| self.columns[*place].is_some());
-        for (place, selected) in places.zip(1..) {
-            if let (Value::Null, Some(bytes)) = (&row[place], record.bytes(selected)) {
-                row[place] = native::read(bytes, &self.table.columns[place].ty)?;
+        let positions = (0..row.len()).filter(|position| self.columns[*position].is_some());
+        for (position, selected) in positions.zip(1..) {
+            if let (Value::Null, Some(bytes)) = (&row[position], record.bytes(selected)) {
+                row[position] = native::read(bytes, &self.table.columns[position].ty)?;
             }
         }
         Some(row)

@@ -27,14 +27,15 @@ const MYSQL_MIN: (u16, u16, u16) = (8, 0, 30);
 
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 
-/// The time for a short message to arrive, and the interval at which the server is asked
+/// The transit time allowed for a short message, and the interval at which the server is asked
 /// about a late answer.
-const TRAVEL_MAX: Duration = Duration::from_secs(4);
+const TRANSIT_MAX: Duration = Duration::from_secs(4);
 
 /// The number of times in a row that the server may fail to say whether an answer will come.
 const UNANSWERED_MAX: u32 = 4;
 
-/// About so many bytes may be on their way when the server has sent its last row.
+/// The approximate number of bytes that may still be in transit when the server has sent its last
+/// row.
 const SOCKET_BYTES: usize = 1 << 20;
 
 /// Queued statements of this size are sent before more are added.
@@ -53,11 +54,11 @@ const SETTINGS: &str = "SET NAMES utf8mb4; SET \
     lock_wait_timeout = 2, innodb_lock_wait_timeout = 2; \
     SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ";
 
-/// The server ends a session that is idle for so many seconds, and so releases the locks of a
-/// program that has disappeared.
+/// The server ends a session that is idle for so many seconds, and so releases the locks of an
+/// agent that has disappeared.
 pub(super) const SHORT_IDLE: &str = "SET wait_timeout = 120";
 
-/// The same while pyql may work on many rows between two statements.
+/// The idle timeout in seconds while pyql may work on many rows between two statements.
 pub(super) const LONG_IDLE: &str = "SET wait_timeout = 28800";
 
 /// The server's error for a session that has ended.
@@ -65,7 +66,7 @@ const NO_SUCH_SESSION: u16 = 1094;
 
 /// A connection with its queued statements.
 pub struct Session {
-    /// `None` if it is lost.
+    /// The driver's connection; `None` if it is lost.
     connection: Option<Conn>,
     pub(super) config: Config,
     pub(super) runtime: Runtime,
@@ -226,7 +227,7 @@ impl Session {
         self.keep(connection, answer)
     }
 
-    /// Ends another session of this program, if the server still has it. With `idle`, only if
+    /// Ends another session of this agent, if the server still has it. With `idle`, only if
     /// it has had nothing to do for this time.
     pub(super) async fn end(&mut self, other: SessionName, idle: Option<Duration>) -> Result<()> {
         let mut connection = self.connection.take().ok_or_else(closed)?;
@@ -248,9 +249,9 @@ impl Session {
         answer.map_err(storage_error)
     }
 
-    /// Waits for the answer to a request of so many bytes, unless it will not come.
+    /// Waits for the answer to a request of the given size. Fails if no answer will come.
     async fn wait<T>(&self, bytes: usize, answer: impl Future<Output = T>) -> Result<T> {
-        let travel = TRAVEL_MAX + transfer_max(bytes.max(SOCKET_BYTES));
+        let travel = TRANSIT_MAX + transfer_max(bytes.max(SOCKET_BYTES));
         let lost = async {
             let mut unanswered = 0;
             while unanswered < UNANSWERED_MAX {
@@ -259,7 +260,7 @@ impl Session {
                     let mut other = self.config.connect().await?;
                     end(&mut other, self.name, Some(travel)).await
                 });
-                unanswered = match self.runtime.timeout(TRAVEL_MAX, asked).await {
+                unanswered = match self.runtime.timeout(TRANSIT_MAX, asked).await {
                     Ok(Ok(true)) => return,
                     // A server that refuses further connections may well be working.
                     Ok(Ok(false) | Err(mysql_async::Error::Server(_))) => 0,
@@ -276,21 +277,21 @@ impl Session {
 }
 
 impl Record {
-    /// `None` for NULL.
-    pub(super) fn bytes(&self, place: usize) -> Option<&[u8]> {
-        match self.0.as_ref(place)? {
+    /// Returns a field as bytes; `None` for NULL.
+    pub(super) fn bytes(&self, position: usize) -> Option<&[u8]> {
+        match self.0.as_ref(position)? {
             Value::Bytes(bytes) => Some(bytes),
             _ => None,
         }
     }
 
-    /// `None` for NULL, and for bytes that are no text.
-    pub(super) fn text(&self, place: usize) -> Option<&str> {
-        std::str::from_utf8(self.bytes(place)?).ok()
+    /// Returns a field as text; `None` for NULL and for invalid UTF-8.
+    pub(super) fn text(&self, position: usize) -> Option<&str> {
+        std::str::from_utf8(self.bytes(position)?).ok()
     }
 
-    pub(super) fn parsed<T: FromStr>(&self, place: usize) -> Result<T> {
-        let parsed = self.text(place).and_then(|text| text.parse().ok());
+    pub(super) fn parsed<T: FromStr>(&self, position: usize) -> Result<T> {
+        let parsed = self.text(position).and_then(|text| text.parse().ok());
         parsed.ok_or_else(|| StorageError::Unreadable("MySQL sent an unexpected value".to_owned()))
     }
 }

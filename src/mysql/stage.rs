@@ -13,7 +13,7 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{Result, Schemas, failed, table_of};
 use pyql_db_server::pages::Pages;
 use pyql_sqlite::StorageError;
-use pyql_sqlite::apply::{Conversion, Step};
+use pyql_sqlite::apply::{DdlBatch, TypeConversion};
 use pyql_types::id::{ColumnId, TableId};
 use pyql_types::name::quote;
 use pyql_types::{Row, Value};
@@ -28,32 +28,33 @@ use super::switch::{self, Move, Switch};
 use super::{edits, entries};
 
 /// The tables that a schema entry has changed so far.
-pub(super) struct Stage {
+pub(super) struct StagedTables {
     /// The connection for DDL.
     second: Session,
-    tables: BTreeMap<TableId, Staged>,
+    tables: BTreeMap<TableId, StagedTable>,
 }
 
 #[derive(Default)]
-struct Staged {
+struct StagedTable {
     /// The name of the table before the entry; `None` if it is new.
     name: Option<String>,
-    /// Where its rows are; `None` if it is new and has none.
+    /// The table that currently holds the rows; `None` for a new table without rows.
     rows: Option<Arc<Layout>>,
     /// The columns that these rows lack.
     fills: Fills,
 }
 
 /// A column whose values are computed from the other ones while rows are copied.
-type Computed<'a> = (ColumnId, &'a mut (dyn FnMut(&Row) -> Result<Value> + Send));
+type ComputedColumn<'a> = (ColumnId, &'a mut (dyn FnMut(&Row) -> Result<Value> + Send));
 
-impl Stage {
-    /// `None` if the entry changes no table. Fails if other programs use one that it changes.
+impl StagedTables {
+    /// Starts staging a schema entry. `None` if the entry changes no table. Fails if other
+    /// programs use one that it changes.
     pub(super) async fn begin(
         session: &Session,
         before: &Schema,
-        steps: &[Step<'_>],
-    ) -> Result<Option<Stage>> {
+        steps: &[DdlBatch<'_>],
+    ) -> Result<Option<StagedTables>> {
         let changes = || steps.iter().flat_map(|step| step.changes);
         if changes().all(|it| it.table().is_none()) {
             return Ok(None);
@@ -68,7 +69,7 @@ impl Stage {
         // It is idle while the other connection copies rows, and holds no locks then.
         second.run(LONG_IDLE).await?;
         switch::expect_unused(&mut second, &altered).await?;
-        Ok(Some(Stage {
+        Ok(Some(StagedTables {
             second,
             tables: BTreeMap::new(),
         }))
@@ -94,7 +95,7 @@ impl Stage {
         let new = table_of(schemas.after, id);
         let staged = self.tables.entry(id).or_insert_with(|| {
             let rows = schemas.before.table(id).map(|it| Arc::new(Layout::of(it)));
-            Staged {
+            StagedTable {
                 name: rows.as_ref().map(|it| it.name.clone()),
                 rows,
                 fills: Fills::new(),
@@ -110,8 +111,8 @@ impl Stage {
             SchemaChange::Redeclare {
                 column, declared, ..
             } => {
-                if let Some(place) = rows.table.position(*column) {
-                    Arc::make_mut(&mut Arc::make_mut(rows).table).columns[place].ty =
+                if let Some(position) = rows.table.position(*column) {
+                    Arc::make_mut(&mut Arc::make_mut(rows).table).columns[position].ty =
                         declared.base();
                 }
             }
@@ -120,7 +121,7 @@ impl Stage {
             } => {
                 let old = old?;
                 let conversion =
-                    Conversion::parse(using, old, schemas.before, ty).map_err(failed)?;
+                    TypeConversion::parse(using, old, schemas.before, ty).map_err(failed)?;
                 let mut convert = |row: &Row| conversion.of(row).map_err(failed);
                 self.copy(session, old, new?, Some((*column, &mut convert)))
                     .await?;
@@ -206,7 +207,7 @@ impl Stage {
         session: &mut Session,
         old: &Table,
         new: &Arc<Table>,
-        mut computed: Option<Computed<'_>>,
+        mut computed: Option<ComputedColumn<'_>>,
     ) -> Result<Arc<Layout>> {
         let target = Arc::new(switch::create_spare(&mut self.second, Layout::of(new)).await?);
         edits::watch(&mut self.second, &target.name, new.id.0).await?;
@@ -222,10 +223,10 @@ impl Stage {
             for row in &mut rows {
                 let mut copied = to_new(row);
                 if let Some((column, compute)) = &mut computed {
-                    let place = new
+                    let position = new
                         .position(*column)
                         .ok_or_else(|| StorageError::failed("no such column"))?;
-                    copied[place] = compute(&to_old(row))?;
+                    copied[position] = compute(&to_old(row))?;
                 }
                 *row = copied;
             }
@@ -234,7 +235,7 @@ impl Stage {
         Ok(target)
     }
 
-    /// Returns what is left to do after the commit.
+    /// Returns the steps that remain after the commit.
     pub(super) async fn finish(mut self, session: &mut Session, schema: &Schema) -> Result<Switch> {
         let mut switch = Switch::default();
         let staged: Vec<_> = self
@@ -267,7 +268,7 @@ impl Stage {
     /// Returns where the rows of a table are, and the clauses that give it a layout. `None` if
     /// there are no such clauses, or if the server refuses them for an empty copy of the table.
     async fn alteration(&mut self, target: &Layout) -> Result<Option<(Arc<Layout>, Vec<String>)>> {
-        let Some(Staged {
+        let Some(StagedTable {
             rows: Some(rows),
             fills,
             ..
@@ -322,7 +323,7 @@ fn projection(from: &Table, to: &Table, fills: &Fills) -> impl Fn(&Row) -> Row +
     move |row| {
         sources
             .iter()
-            .map(|(place, fill)| place.map_or(fill, |place| &row[place]).clone())
+            .map(|(position, fill)| position.map_or(fill, |position| &row[position]).clone())
             .collect()
     }
 }

@@ -19,7 +19,7 @@ use super::errors::is_among;
 use super::layout::Layout;
 use super::names::folded;
 use super::native::Literal;
-use super::position::Document;
+use super::position::SchemaRow;
 use super::room;
 use super::session::Session;
 
@@ -35,7 +35,7 @@ const TOO_WIDE: [u16; 2] = [1117, 1118];
 /// The server's errors for a full disk, table or temporary file.
 const NO_ROOM: [u16; 3] = [1021, 1114, 1878];
 
-/// What is left to do until the tables are those of the stored schema.
+/// The pending DDL steps that make the tables match the stored schema.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Switch {
     pub(super) moves: Vec<Move>,
@@ -69,7 +69,8 @@ impl Move {
         }
     }
 
-    /// The change is committed, so this gets around what an empty copy of the table did not show.
+    /// Alters the table. The schema change is already committed, so this works around errors that
+    /// the trial on an empty copy did not show.
     async fn alter(&self, session: &mut Session) -> Result<()> {
         let statement = |clauses: &[String]| {
             let all = clauses
@@ -97,9 +98,10 @@ impl Switch {
         self.moves.is_empty() && self.dropped.is_empty()
     }
 
-    /// Commits the open transaction with the switch, and carries that out.
+    /// Commits the open transaction together with the record of the switch, and then executes the
+    /// switch's DDL.
     pub(super) async fn commit(&self, session: &mut Session) -> Result<()> {
-        Document::Switch.store(session, self).await?;
+        SchemaRow::Switch.store(session, self).await?;
         let shared = session.config.shared.clone();
         let exclusive = shared.tables.write().await;
         session.run("COMMIT").await?;
@@ -110,7 +112,7 @@ impl Switch {
     /// committed.
     pub(super) async fn resume(session: &mut Session) -> Result<()> {
         let shared = session.config.shared.clone();
-        match Document::Switch.load::<Switch>(session).await? {
+        match SchemaRow::Switch.load::<Switch>(session).await? {
             Some(switch) => switch.run(session, shared.tables.write().await).await,
             None => drop_spares(session).await,
         }
@@ -134,7 +136,7 @@ impl Switch {
             }
             self.rename(session, &comments).await?;
         }
-        Document::Switch.delete(session).await?;
+        SchemaRow::Switch.delete(session).await?;
         drop(exclusive);
         drop_spares(session).await
     }
@@ -217,8 +219,8 @@ pub(super) async fn rename(session: &mut Session, pairs: &[(String, String)]) ->
     session.run(&format!("RENAME TABLE {pairs}")).await
 }
 
-/// Fails if other programs use one of these tables. It is asked
-/// before a change is committed, since that cannot be refused any more.
+/// Fails if other programs use one of these tables. Called before a change is committed, since a
+/// committed change cannot be refused.
 pub(super) async fn expect_unused(session: &mut Session, tables: &[String]) -> Result<()> {
     if tables.is_empty() {
         return Ok(());
@@ -232,7 +234,7 @@ pub(super) async fn expect_unused(session: &mut Session, tables: &[String]) -> R
         .await
 }
 
-/// Ends the snapshots of this program, for which DDL would wait.
+/// Ends the snapshots of this agent, for which DDL would wait.
 pub(super) async fn end_snapshots(session: &mut Session) -> Result<()> {
     let snapshots = session.config.shared.snapshots.lock().clone();
     for name in snapshots {

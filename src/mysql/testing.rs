@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use pyql_base::runtime::Runtime;
-use pyql_db_server::conformance::{Running, shared};
+use pyql_db_server::conformance::{TestServer, shared};
 
 use super::config::Config;
 use super::session::Session;
@@ -66,7 +66,7 @@ pub(super) async fn session(config: &Config) -> Session {
     }
 }
 
-impl Running for Server {
+impl TestServer for Server {
     type Config = Config;
 
     fn get() -> Arc<Server> {

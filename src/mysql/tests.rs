@@ -1,7 +1,7 @@
 //! Tests of what only MySQL has. The others are those of all servers.
 
 use pyql_base::runtime::Runtime;
-use pyql_db_server::conformance::{Running, insert};
+use pyql_db_server::conformance::{TestServer, insert};
 use pyql_db_server::writer::Writer;
 use pyql_sqlite::StorageError;
 use pyql_types::id::Index;
@@ -9,7 +9,7 @@ use pyql_types::id::Index;
 use super::room;
 use super::testing::{Server, session};
 
-type Pair = pyql_db_server::conformance::Pair<Server>;
+type Pair = pyql_db_server::conformance::ReplicaPair<Server>;
 
 pyql_db_server::conformance_tests!(Server);
 

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use pyql_base::runtime::Runtime;
-use pyql_catalog::Counters;
+use pyql_catalog::SequenceValues;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_db_server::connection::{Commit, Result, Schemas, Searched, Writing};
-use pyql_db_server::pages::portions;
+use pyql_db_server::connection::{Commit, Result, Schemas, TableSearch, WriteConnection};
+use pyql_db_server::pages::batches;
 use pyql_sqlite::StorageError;
-use pyql_sqlite::apply::{Search, Step, TableChanges};
+use pyql_sqlite::apply::{DdlBatch, Search, TableChanges};
 use pyql_sqlite::position::LogPosition;
-use pyql_sqlite::transfer::Source;
+use pyql_sqlite::transfer::TransferSource;
 use pyql_types::Row;
 use pyql_types::id::{ClusterId, Index};
 use pyql_types::name::quote;
@@ -22,9 +22,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::config::Config;
 use super::fetch::{Matching, VALUES_MAX};
 use super::layout::{Layout, Layouts};
-use super::position::{self, Document, STATE, State};
+use super::position::{self, PositionRow, STATE, SchemaRow};
 use super::session::{LONG_IDLE, SHORT_IDLE, Session};
-use super::stage::Stage;
+use super::stage::StagedTables;
 use super::switch::Switch;
 use super::{copy, edits, entries, release};
 
@@ -43,7 +43,7 @@ WHERE p.id <> connection_id() ORDER BY NOT p.db <=> database(), t.trx_started LI
 const LOG_ENDS: &str = "SHOW GLOBAL STATUS WHERE variable_name IN ('Innodb_lsn_current', 'Innodb_lsn_flushed', \
     'Innodb_redo_log_current_lsn', 'Innodb_redo_log_flushed_to_disk_lsn')";
 
-pub(super) struct Writer {
+pub(super) struct MysqlWriter {
     session: Session,
     layouts: Layouts,
     /// The applied index when the transaction began.
@@ -51,15 +51,19 @@ pub(super) struct Writer {
     /// Whether the state was checked since the transaction last read rows.
     is_checked: bool,
     /// Whether the session has [`LONG_IDLE`].
-    is_patient: bool,
+    has_long_timeout: bool,
     /// The tables that the steps of a schema entry have changed.
-    stage: Option<Stage>,
-    /// What is left to do after these steps.
+    stage: Option<StagedTables>,
+    /// The DDL that remains after the staged steps are committed.
     switch: Switch,
 }
 
-impl Writer {
-    pub(super) async fn connect(config: &Config, runtime: &Runtime, born: Index) -> Result<Writer> {
+impl MysqlWriter {
+    pub(super) async fn connect(
+        config: &Config,
+        runtime: &Runtime,
+        born: Index,
+    ) -> Result<MysqlWriter> {
         let mut session = Session::connect(config, runtime).await?;
         let earlier = *config.shared.writer.lock();
         if let Some(earlier) = earlier {
@@ -79,12 +83,12 @@ impl Writer {
         *config.shared.writer.lock() = Some(session.name);
         position::prepare(&mut session, born).await?;
         edits::guard(&mut session).await?;
-        Ok(Writer {
+        Ok(MysqlWriter {
             session,
             layouts: Layouts::default(),
             applied: born,
             is_checked: false,
-            is_patient: false,
+            has_long_timeout: false,
             stage: None,
             switch: Switch::default(),
         })
@@ -100,7 +104,7 @@ impl Writer {
 }
 
 #[async_trait]
-impl Writing for Writer {
+impl WriteConnection for MysqlWriter {
     fn is_closed(&self) -> bool {
         self.session.is_closed()
     }
@@ -114,7 +118,7 @@ impl Writing for Writer {
             release::drop_drafts(session).await?;
             Switch::resume(session).await?;
             Ok((
-                State::load(session).await?.position,
+                PositionRow::load(session).await?.position,
                 position::load_schema(session).await?,
             ))
         };
@@ -131,7 +135,7 @@ impl Writing for Writer {
     }
 
     async fn check(&mut self, applied: Index) -> Result<LogPosition> {
-        State::load(&mut self.session)
+        PositionRow::load(&mut self.session)
             .await?
             .expect(&mut self.session, applied)
             .await
@@ -195,13 +199,13 @@ impl Writing for Writer {
 
     async fn begin(&mut self, applied: Index) -> Result<()> {
         (self.applied, self.is_checked) = (applied, false);
-        if std::mem::take(&mut self.is_patient) {
+        if std::mem::take(&mut self.has_long_timeout) {
             self.session.queue(SHORT_IDLE).await?;
         }
         self.session.queue("BEGIN").await
     }
 
-    async fn search(&mut self, all: &[Searched<'_>]) -> Result<Vec<Vec<Row>>> {
+    async fn search(&mut self, all: &[TableSearch<'_>]) -> Result<Vec<Vec<Row>>> {
         let mut layouts = Vec::new();
         let mut sent = Vec::new();
         for searched in all {
@@ -211,9 +215,11 @@ impl Writing for Writer {
             for values in searched.values.chunks(VALUES_MAX) {
                 let (sql, matching) = match searched.search {
                     Search::Entries { index, .. } => (entries::query(*index, values), None),
-                    Search::Rows { places, nulls, .. } => {
+                    Search::Rows {
+                        positions, nulls, ..
+                    } => {
                         let matching =
-                            Matching::new(layout, (places, nulls), values, searched.limit);
+                            Matching::new(layout, (positions, nulls), values, searched.limit);
                         (matching.query(), Some(matching))
                     }
                 };
@@ -222,13 +228,13 @@ impl Writing for Writer {
             }
         }
         if all.iter().any(|it| it.values.len() > VALUES_MAX) {
-            self.is_patient = true;
+            self.has_long_timeout = true;
             self.session.queue(LONG_IDLE).await?;
         }
         // It comes last, so that it shows whatever has changed the rows.
         self.session.queue(STATE).await?;
         let mut results = self.session.send().await?;
-        State::read(&results.pop().unwrap_or_default())?
+        PositionRow::read(&results.pop().unwrap_or_default())?
             .expect(&mut self.session, self.applied)
             .await?;
         self.is_checked = true;
@@ -260,7 +266,7 @@ impl Writing for Writer {
         for keys in changes.removed.chunks(VALUES_MAX) {
             session.queue(&layout.delete(keys)).await?;
         }
-        for rows in portions(&changes.added) {
+        for rows in batches(&changes.added) {
             layout.inserts(rows).queue(session).await?;
         }
         for side in &changes.entries {
@@ -272,8 +278,8 @@ impl Writing for Writer {
         Ok(())
     }
 
-    async fn begin_steps(&mut self, before: &Schema, steps: &[Step<'_>]) -> Result<()> {
-        self.stage = Stage::begin(&self.session, before, steps).await?;
+    async fn begin_steps(&mut self, before: &Schema, steps: &[DdlBatch<'_>]) -> Result<()> {
+        self.stage = StagedTables::begin(&self.session, before, steps).await?;
         Ok(())
     }
 
@@ -298,7 +304,7 @@ impl Writing for Writer {
         }
         let session = &mut self.session;
         if let Some(schema) = commit.schema {
-            Document::Schema.store(session, schema).await?;
+            SchemaRow::Schema.store(session, schema).await?;
         }
         position::store_outcomes(session, commit.outcomes).await?;
         if let Some(oldest) = commit.oldest_outcomes {
@@ -319,14 +325,14 @@ impl Writing for Writer {
     async fn replace(
         &mut self,
         old: Option<&Schema>,
-        source: &mut Source,
-        tell: &(dyn Fn(u64) + Sync),
+        source: &mut TransferSource,
+        on_progress: &(dyn Fn(u64) + Sync),
     ) -> Result<()> {
-        copy::replace(&mut self.session, old, source, tell).await
+        copy::replace(&mut self.session, old, source, on_progress).await
     }
 
-    async fn release(&mut self, _: &Arc<Schema>, counters: &Counters) -> Result<()> {
-        release::release(&mut self.session, counters).await
+    async fn release(&mut self, _: &Arc<Schema>, sequence_values: &SequenceValues) -> Result<()> {
+        release::release(&mut self.session, sequence_values).await
     }
 
     async fn lock_holders(&mut self) -> Result<Vec<String>> {

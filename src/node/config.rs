@@ -7,8 +7,8 @@ use std::time::Duration;
 use pyql_base::error::{Error, SqlState};
 use pyql_base::tls::client::Roots;
 use pyql_base::tls::{TlsConfig, TlsError};
-use pyql_manager::keeping::KeptLog;
-use pyql_peer::joining::Login;
+use pyql_manager::retention::LogRetention;
+use pyql_peer::joining::JoinCredentials;
 
 /// The configuration of a node.
 #[derive(Clone, Debug)]
@@ -24,7 +24,7 @@ pub struct NodeConfig {
     /// memory.
     pub transaction_bytes: usize,
     /// The log that is kept for restores, while this node leads.
-    pub kept_log: KeptLog,
+    pub log_retention: LogRetention,
     /// `max_connections`: the maximum number of sessions of PostgreSQL clients.
     pub sessions: usize,
     /// `authentication_timeout`: the time limit for PostgreSQL clients to log
@@ -48,32 +48,32 @@ pub struct GroupConfig {
     /// The host at which others reach this node. `None` means the address on which
     /// it listens.
     pub advertise: Option<String>,
-    pub joining: Joining,
+    pub joining: Bootstrap,
     /// The certificates by which the node that admits this one is verified.
     pub roots: Option<Roots>,
 }
 
-/// What a node does that has no data yet.
+/// How a node without data finds its group.
 #[derive(Clone)]
-pub enum Joining {
-    /// It founds a new group.
+pub enum Bootstrap {
+    /// The node founds a new group.
     Found,
-    /// It joins the group of the node with this URL.
-    Join { url: String, login: Login },
-    /// It joins the other pods of its StatefulSet, or founds their group.
-    /// A member needs no login.
-    Pod { login: Option<Login> },
-    /// It fails.
+    /// The node joins the group of the node with this URL.
+    Join { url: String, login: JoinCredentials },
+    /// The node joins the other pods of its StatefulSet, or founds their group. A member needs no
+    /// login.
+    Pod { login: Option<JoinCredentials> },
+    /// The node fails to start.
     Nothing,
 }
 
-impl std::fmt::Debug for Joining {
+impl std::fmt::Debug for Bootstrap {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Joining::Found => f.write_str("Found"),
-            Joining::Join { url, .. } => write!(f, "Join({url})"),
-            Joining::Pod { .. } => f.write_str("Pod"),
-            Joining::Nothing => f.write_str("Nothing"),
+            Bootstrap::Found => f.write_str("Found"),
+            Bootstrap::Join { url, .. } => write!(f, "Join({url})"),
+            Bootstrap::Pod { .. } => f.write_str("Pod"),
+            Bootstrap::Nothing => f.write_str("Nothing"),
         }
     }
 }

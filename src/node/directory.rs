@@ -31,7 +31,7 @@ pub(super) fn open_directory(data: &Path, runtime: &Runtime) -> Result<Directory
     Ok(lock)
 }
 
-/// Notes that the data may use a format from now on.
+/// Records that the data may use a format from now on.
 pub(super) fn raise_format(data: &Path, runtime: &Runtime, format: Format) -> Result<()> {
     // Two tasks of a starting node raise it, and would write the same temporary file.
     static WRITING: Mutex<()> = Mutex::new(());

@@ -19,13 +19,13 @@ use pyql_catalog::{Node, SYSTEM_CLUSTER};
 use pyql_endpoint::directory::keep;
 use pyql_log::{Call, Transport, no_transport};
 use pyql_manager::members::{Admission, NodeRecord};
-use pyql_peer::joining::Login;
+use pyql_peer::joining::JoinCredentials;
 use pyql_peer::{LOG, Peers, joining};
 use pyql_types::id::NodeId;
 use tokio::net::TcpListener;
 
-use super::config::{GroupConfig, Joining, NodeConfig, refused_certificate};
-use super::kept::{FORMER, Kept, SHORTENED, forget_certificate};
+use super::config::{Bootstrap, GroupConfig, NodeConfig, refused_certificate};
+use super::group_file::{FORMER, GroupFile, SHORTENED, forget_certificate};
 use super::pod::Pod;
 
 /// The file with the node's name, for operators and other programs.
@@ -42,7 +42,7 @@ const JOIN_MAX: Duration = Duration::from_secs(120);
 const REQUEST_MAX: Duration = Duration::from_secs(10);
 
 /// The membership of this node.
-pub(super) struct Membership {
+pub(super) struct GroupMembership {
     pub(super) node: NodeId,
     /// Whether this node has founded the group.
     pub(super) founds: bool,
@@ -52,18 +52,18 @@ pub(super) struct Membership {
     pub(super) pod: Option<Pod>,
     pub(super) data: PathBuf,
     /// The name that was written to the data directory.
-    kept_name: Mutex<Option<String>>,
+    stored_name: Mutex<Option<String>>,
 }
 
-impl Membership {
+impl GroupMembership {
     /// Reads the membership from the data directory, or founds or joins a group.
     pub(super) async fn find(
         config: &NodeConfig,
         runtime: &Runtime,
         (listener, http): (&TcpListener, SocketAddr),
         peer: Option<SocketAddr>,
-    ) -> Result<Membership> {
-        let mut membership = Membership {
+    ) -> Result<GroupMembership> {
+        let mut membership = GroupMembership {
             node: FOUNDER,
             founds: true,
             group: None,
@@ -78,16 +78,16 @@ impl Membership {
             peers: None,
             pod: None,
             data: config.data.clone(),
-            kept_name: Mutex::default(),
+            stored_name: Mutex::default(),
         };
         let Some((group, peer)) = config.group.as_ref().zip(peer) else {
             return Ok(membership);
         };
-        if let Joining::Pod { .. } = group.joining {
+        if let Bootstrap::Pod { .. } = group.joining {
             membership.pod = Some(Pod::new(group.advertise.as_deref(), http.port(), runtime)?);
         }
-        let mut kept = usable(runtime, &config.data, &group.joining)?;
-        let is_new = kept.is_none() && !runtime.disk().exists(&config.data.join("log"));
+        let mut group_file = usable(runtime, &config.data, &group.joining)?;
+        let is_new = group_file.is_none() && !runtime.disk().exists(&config.data.join("log"));
         if is_new {
             forget_certificate(runtime, &config.data)?;
         }
@@ -100,20 +100,21 @@ impl Membership {
                 id, group, nodes, ..
             }) = membership.enter(group, listener, runtime).await?
         {
-            kept.insert(Kept {
-                id,
-                group,
-                nodes,
-                removed: [].into(),
-            })
-            .write(runtime, &config.data)?;
+            group_file
+                .insert(GroupFile {
+                    id,
+                    group,
+                    nodes,
+                    removed: [].into(),
+                })
+                .write(runtime, &config.data)?;
         }
-        if let Some(kept) = kept {
-            membership.node = kept.id;
-            membership.founds = kept.id == FOUNDER;
-            membership.group = Some(kept.group);
-            peers.learn(&kept.nodes);
-            peers.refuse(kept.removed);
+        if let Some(group_file) = group_file {
+            membership.node = group_file.id;
+            membership.founds = group_file.id == FOUNDER;
+            membership.group = Some(group_file.group);
+            peers.learn(&group_file.nodes);
+            peers.refuse(group_file.removed);
         }
         membership.peers = Some(peers);
         Ok(membership)
@@ -128,18 +129,18 @@ impl Membership {
     ) -> Result<Option<Admission>> {
         let roots = group.roots.as_ref();
         match (&group.joining, &self.pod) {
-            (Joining::Found, _) => Ok(None),
-            (Joining::Join { url, login }, _) => {
+            (Bootstrap::Found, _) => Ok(None),
+            (Bootstrap::Join { url, login }, _) => {
                 join(url, roots, login, &self.record, JOIN_MAX, runtime)
                     .await
                     .map(Some)
             }
-            (Joining::Pod { login: None }, _) => {
+            (Bootstrap::Pod { login: None }, _) => {
                 let message = "a pod without data needs the password of the admin, or a join token";
                 let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
                 Err(error.hint("Run k8s/init_config/create_admin_secret.sh."))
             }
-            (Joining::Pod { login: Some(login) }, Some(pod)) => {
+            (Bootstrap::Pod { login: Some(login) }, Some(pod)) => {
                 let is_blank = !runtime.disk().exists(&self.data.join(FORMER));
                 let ask = |url: String| async move {
                     join(&url, roots, login, &self.record, Duration::ZERO, runtime).await
@@ -157,17 +158,17 @@ impl Membership {
     /// Writes the name by which the log knows this node to the data directory, unless it
     /// is there.
     pub(super) fn keep_name(&self, runtime: &Runtime, own: &Node) -> Result<()> {
-        let mut kept = self.kept_name.lock();
-        if kept.as_ref() != Some(&own.name) {
+        let mut stored = self.stored_name.lock();
+        if stored.as_ref() != Some(&own.name) {
             let path = self.data.join(NAME_FILE);
             keep(runtime, &path, own.name.as_bytes())?;
-            *kept = Some(own.name.clone());
+            *stored = Some(own.name.clone());
         }
         Ok(())
     }
 
     /// Returns the error for a log that did not open. If it has lost entries, a member of a group
-    /// notes that for good, since the replicas that show it might be moved away.
+    /// records that permanently, since the replicas that show it might be moved away.
     pub(super) fn refuse_log(&self, runtime: &Runtime, error: Error) -> Error {
         let is_other = |peers: &Peers, id| id != self.node && !peers.is_removed(id);
         let has_others = self
@@ -187,7 +188,7 @@ impl Membership {
         Error::new(error.state(), message).hint("Start it with --join URL: it joins as a new node.")
     }
 
-    /// Sends the calls of the log.
+    /// Returns the transport for Raft messages.
     pub(super) fn transport(&self) -> Transport {
         let Some(peers) = &self.peers else {
             return no_transport();
@@ -201,18 +202,20 @@ impl Membership {
 }
 
 /// Reads the membership. If it has ended and the node may join afresh, moves its data away.
-fn usable(runtime: &Runtime, data: &Path, joining: &Joining) -> Result<Option<Kept>> {
-    let Some(kept) = Kept::read(runtime, data)? else {
+fn usable(runtime: &Runtime, data: &Path, joining: &Bootstrap) -> Result<Option<GroupFile>> {
+    let Some(group_file) = GroupFile::read(runtime, data)? else {
         return Ok(None);
     };
-    let Some(obstacle) = kept.obstacle(runtime, data) else {
-        return Ok(Some(kept));
+    let Some(obstacle) = group_file.obstacle(runtime, data) else {
+        return Ok(Some(group_file));
     };
     let hint = match joining {
-        Joining::Pod { .. } => None,
+        Bootstrap::Pod { .. } => None,
         // A supervisor that starts it again must not undo the removal.
-        _ if kept.is_removed() => Some("It can join as a new node, with an empty data directory."),
-        Joining::Join { .. } => None,
+        _ if group_file.is_removed() => {
+            Some("It can join as a new node, with an empty data directory.")
+        }
+        Bootstrap::Join { .. } => None,
         _ => Some(
             "If the group has other nodes, start this one with --join URL: it joins as a new node.",
         ),
@@ -221,7 +224,7 @@ fn usable(runtime: &Runtime, data: &Path, joining: &Joining) -> Result<Option<Ke
         return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, obstacle).hint(hint));
     }
     tracing::warn!("{obstacle}: it joins as a new node, and its files are moved to {FORMER}");
-    kept.set_aside(runtime, data).map(|()| None)
+    group_file.set_aside(runtime, data).map(|()| None)
 }
 
 /// Returns the host and port at which others reach a listener.
@@ -254,7 +257,7 @@ fn advertised(group: &GroupConfig, address: SocketAddr) -> Result<String> {
 async fn join(
     url: &str,
     roots: Option<&Roots>,
-    login: &Login,
+    login: &JoinCredentials,
     record: &NodeRecord,
     attempts_max: Duration,
     runtime: &Runtime,

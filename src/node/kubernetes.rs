@@ -36,7 +36,8 @@ pub(super) async fn claiming_pods(runtime: &Runtime, set: &str) -> Result<Vec<u6
     Ok(claims.iter().filter_map(ordinal).collect())
 }
 
-/// Reads a resource in the pod's namespace. The account's files are read each time, since they change.
+/// Reads a resource in the pod's namespace. The account's files are read each time, since they
+/// change.
 async fn get(runtime: &Runtime, api: &str, resource: &str) -> Result<Json> {
     let file = |name: &str| {
         let path = Path::new(ACCOUNT).join(name);

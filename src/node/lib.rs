@@ -8,13 +8,13 @@
 // The futures of statements that run other statements are deeply nested.
 #![recursion_limit = "256"]
 
+mod client_limits;
 mod config;
 mod directory;
 mod group;
-mod kept;
+mod group_file;
 mod kubernetes;
 mod peer_port;
-mod places;
 mod pod;
 pub mod recover;
 mod roster;
@@ -38,7 +38,7 @@ use pyql_frontend::logins::Logins;
 use pyql_frontend_http as http;
 use pyql_frontend_pg as pg;
 use pyql_host::Host;
-use pyql_leader::cluster::{Space, TransactionIds};
+use pyql_leader::cluster::{ScratchSpace, TransactionIds};
 use pyql_log::command::Command;
 use pyql_log::{Log, LogConfig};
 use pyql_manager::NodeParts;
@@ -50,11 +50,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::peer_port as peer;
 
+use client_limits::ClientLimits;
 use config::refused_certificate;
-pub use config::{GroupConfig, Joining, NodeConfig};
+pub use config::{Bootstrap, GroupConfig, NodeConfig};
 use directory::{open_directory, raise_format};
-use group::Membership;
-use places::Places;
+use group::GroupMembership;
 
 /// The time limit for the front ends to finish their clients at shutdown.
 const DRAIN_MAX: Duration = Duration::from_secs(12);
@@ -75,7 +75,7 @@ pub struct Node {
     pub http: SocketAddr,
     pub tls: Arc<ListenerTls>,
     parts: Arc<NodeParts>,
-    membership: Arc<Membership>,
+    membership: Arc<GroupMembership>,
     /// The front ends, which end before the rest.
     clients: TaskSet,
     tasks: TaskSet,
@@ -92,7 +92,7 @@ impl Node {
         options::check();
         runtime.disk().fail_at_size_limit();
         let lock = open_directory(&config.data, runtime)?;
-        let places = Places::of(config, runtime)?;
+        let client_limits = ClientLimits::of(config, runtime)?;
         let (pg_listener, pg) = listen(config.pg).await?;
         let (http_listener, http) = listen(config.http).await?;
         let peer_listener = match &config.group {
@@ -102,7 +102,7 @@ impl Node {
         let tls = Arc::new(ListenerTls::load(&config.tls).map_err(refused_certificate)?);
         let peer = peer_listener.as_ref().map(|(_, address)| *address);
         let membership =
-            Arc::new(Membership::find(config, runtime, (&http_listener, http), peer).await?);
+            Arc::new(GroupMembership::find(config, runtime, (&http_listener, http), peer).await?);
         let log = open_log(config, runtime, &membership).await;
         let log = log.map_err(|error| membership.refuse_log(runtime, error))?;
         membership.learn(&log.state().catalog);
@@ -125,7 +125,7 @@ impl Node {
         };
         let logins = Arc::new(Logins::default());
         let rest = http::Front::new(serving.clone(), logins.clone());
-        let sessions = pg::Server::new(serving.clone(), tls.clone(), logins, places.pg);
+        let sessions = pg::Server::new(serving.clone(), tls.clone(), logins, client_limits.pg);
         if let Some((listener, _)) = peer_listener {
             node.serve_peers(listener, &rest, &sessions)?;
         }
@@ -135,7 +135,7 @@ impl Node {
             return Err(error);
         }
         node.clients.spawn("pg", pg::serve(pg_listener, sessions));
-        let served = http::serve(http_listener, rest, tls, places.http);
+        let served = http::serve(http_listener, rest, tls, client_limits.http);
         node.clients.spawn("http", served);
         Ok(node)
     }
@@ -149,12 +149,12 @@ impl Node {
         let Some(peers) = &self.parts.peers else {
             return Ok(());
         };
-        let server = Arc::new(peer::Server {
+        let server = Arc::new(peer::PeerServer {
             parts: self.parts.clone(),
             http: http.clone(),
             pg: pg.clone(),
             statements: Threads::current(),
-            detours: Default::default(),
+            indirect_routes: Default::default(),
         });
         let acceptor = peers.acceptor().map_err(refused_certificate)?;
         let served = peer::serve(listener, acceptor, server);
@@ -164,7 +164,7 @@ impl Node {
     }
 
     /// Waits until this node serves clients, if it is the only one of its group.
-    async fn begin_alone(&self, membership: &Membership) -> Result<()> {
+    async fn begin_alone(&self, membership: &GroupMembership) -> Result<()> {
         let voters = self.parts.log.voters();
         if voters.len() != 1 || !voters.contains_key(&self.id()) {
             return Ok(());
@@ -182,7 +182,7 @@ impl Node {
         }
     }
 
-    fn follow_elections(&self, membership: &Arc<Membership>) {
+    fn follow_elections(&self, membership: &Arc<GroupMembership>) {
         let serving = self.serving.clone();
         let member = membership.clone();
         self.tasks.spawn("follow elections", async move {
@@ -291,7 +291,7 @@ async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr)> {
 async fn open_log(
     config: &NodeConfig,
     runtime: &Runtime,
-    membership: &Membership,
+    membership: &GroupMembership,
 ) -> Result<Arc<Log>> {
     let log_config = log_config(config, runtime, membership).await;
     let opening = Log::open(log_config, runtime.clone());
@@ -306,7 +306,7 @@ fn parts(
     config: &NodeConfig,
     runtime: &Runtime,
     log: Arc<Log>,
-    membership: &Membership,
+    membership: &GroupMembership,
     tasks: &TaskSet,
 ) -> NodeParts {
     let scratch = config.data.join("scratch");
@@ -320,12 +320,12 @@ fn parts(
         runtime: runtime.clone(),
         host: Host::start(runtime, log.clone(), replicas, tasks),
         peers: membership.peers.clone(),
-        space: Arc::new(Space {
+        space: Arc::new(ScratchSpace {
             directory: scratch,
             transaction_bytes: config.transaction_bytes,
             limits: Arc::new(limits),
         }),
-        kept_log: config.kept_log,
+        log_retention: config.log_retention,
         metrics: Arc::default(),
         ids: Arc::new(TransactionIds::new(log.node(), log.boot())),
         shutdown: CancellationToken::new(),
@@ -341,7 +341,11 @@ fn threads_of_nodes() -> Result<Threads> {
 
 /// Returns the configuration of the log. It must not end before an entry that
 /// most replicas of a data cluster have applied.
-async fn log_config(config: &NodeConfig, runtime: &Runtime, membership: &Membership) -> LogConfig {
+async fn log_config(
+    config: &NodeConfig,
+    runtime: &Runtime,
+    membership: &GroupMembership,
+) -> LogConfig {
     let replicas = config.data.join("replicas");
     let at_least = runtime.blocking(move || found::applied_by_most(&replicas));
     LogConfig {
@@ -357,7 +361,7 @@ async fn log_config(config: &NodeConfig, runtime: &Runtime, membership: &Members
 
 /// Registers this node, and creates what each new group needs once: the key for
 /// signing tokens and the id of the system cluster.
-async fn prepare(dispatch: Arc<Dispatch>, membership: Arc<Membership>) -> Result<()> {
+async fn prepare(dispatch: Arc<Dispatch>, membership: Arc<GroupMembership>) -> Result<()> {
     dispatch
         .manager()?
         .nodes

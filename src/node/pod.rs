@@ -23,7 +23,8 @@ use tokio::net::TcpListener;
 
 use super::kubernetes::{claiming_pods, wanted_pods};
 
-/// The path at which a pod tells whether it is blank. The probe for liveness uses it too.
+/// The path at which a pod tells whether it has never been a member. The probe for liveness uses
+/// it too.
 const NODE: &str = "/pyql/node";
 
 /// The pause between two attempts.
@@ -32,19 +33,19 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The time limit for a request to a pod that has not joined.
 const REQUEST_MAX: Duration = Duration::from_secs(2);
 
-/// The number of attempts of a pod that stops to learn whether it is wanted.
+/// The number of times that a stopping pod asks whether its StatefulSet still wants it.
 const ATTEMPTS_MAX: usize = 3;
 
 /// The time for which a pod goes on after SIGTERM because a majority needs it.
 const NEEDED_MAX: Duration = Duration::from_secs(60);
 
 /// The interval at which the leader asks whether missing pods are wanted.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_PERIOD: Duration = Duration::from_secs(5);
 
 pub(super) struct Pod {
     set: String,
     ordinal: u64,
-    /// What follows the name of a pod and a dot in its REST address.
+    /// The DNS domain that follows the pod's name in its REST address.
     domain: String,
     runtime: Runtime,
 }
@@ -128,7 +129,7 @@ impl Pod {
         }
     }
 
-    /// Answers probes and other pods, one at a time.
+    /// Answers probes and other pods, one at a time, while this pod waits to join.
     async fn answer_meanwhile(&self, listener: &TcpListener, is_blank: bool) -> Infallible {
         let answer = move |request: Request<hyper::body::Incoming>| {
             let body = json!({"uuid": "", "blank": is_blank, "message": "the node has not joined a group yet"});
@@ -190,7 +191,7 @@ impl Pod {
     /// Removes the surplus pods that could not leave by themselves. Never returns.
     pub(super) async fn watch_others(&self, serving: &Serving) {
         loop {
-            self.runtime.sleep(LOOK_EVERY).await;
+            self.runtime.sleep(POLL_PERIOD).await;
             if let Err(error) = self.remove_surplus(serving).await {
                 tracing::warn!(%error, "surplus pods are not removed");
             }

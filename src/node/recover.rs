@@ -1,10 +1,10 @@
-//! Brings back a group that has lost its majority for good, from the data of one stopped node.
+//! Recovers a group that has permanently lost its majority, from the data of one stopped node.
 
 use std::path::Path;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
-use pyql_catalog::{Cluster, Place, ReplicaState};
+use pyql_catalog::{Cluster, ReplicaLocation, ReplicaState};
 use pyql_endpoint::embedded::found;
 use pyql_executor::memory;
 use pyql_log::StoppedLog;
@@ -13,9 +13,9 @@ use pyql_types::id::{Index, NodeId, Term};
 
 use super::config::refused_certificate;
 use super::directory::open_directory;
-use super::kept::Kept;
+use super::group_file::GroupFile;
 
-/// What a recovery does.
+/// The effects of a recovery, for its report.
 pub struct Recovery {
     pub survivor: NodeId,
     pub epoch: u64,
@@ -24,12 +24,12 @@ pub struct Recovery {
     /// The nodes that are removed, with their REST addresses.
     pub removed: Vec<(NodeId, String)>,
     /// The data clusters by name.
-    pub clusters: Vec<(String, Source)>,
+    pub clusters: Vec<(String, RecoverySource)>,
 }
 
 /// Where the rows of a data cluster come from.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Source {
+pub enum RecoverySource {
     /// The survivor's replica, which was in sync.
     InSync,
     /// The survivor's replica, which was not in sync or did not exist, and the log.
@@ -44,17 +44,17 @@ pub enum Source {
 /// Fails if the node runs, or if it would have a majority with the nodes that answer.
 pub async fn recover(data: &Path, is_dry_run: bool, runtime: &Runtime) -> Result<Recovery> {
     memory::install();
-    let kept = Kept::read(runtime, data)?;
-    let kept =
-        kept.ok_or_else(|| refused(format!("there is no node of a group in {}", data.display())))?;
+    let group_file = GroupFile::read(runtime, data)?;
+    let group_file = group_file
+        .ok_or_else(|| refused(format!("there is no node of a group in {}", data.display())))?;
     let _lock = open_directory(data, runtime)?;
-    if let Some(obstacle) = kept.obstacle(runtime, data) {
+    if let Some(obstacle) = group_file.obstacle(runtime, data) {
         return Err(refused(obstacle));
     }
     let log = StoppedLog::open(runtime, &data.join("log")).await?;
     let survivor = Survivor {
         data,
-        kept,
+        group_file,
         log,
         runtime,
     };
@@ -65,7 +65,7 @@ pub async fn recover(data: &Path, is_dry_run: bool, runtime: &Runtime) -> Result
 
 struct Survivor<'a> {
     data: &'a Path,
-    kept: Kept,
+    group_file: GroupFile,
     log: StoppedLog,
     runtime: &'a Runtime,
 }
@@ -73,7 +73,7 @@ struct Survivor<'a> {
 impl Survivor<'_> {
     async fn recover(&self, is_dry_run: bool) -> Result<Recovery> {
         let state = self.log.state();
-        let survivor = self.kept.id;
+        let survivor = self.group_file.id;
         if !state.catalog.nodes.contains_key(&survivor) {
             return Err(refused(format!(
                 "node {survivor} is not a member according to its own log"
@@ -85,13 +85,13 @@ impl Survivor<'_> {
         for cluster in state.catalog.clusters.values() {
             let (source, endpoint) = self.source(cluster);
             clusters.push((cluster.name.clone(), source));
-            sources.extend((source != Source::Joined).then_some((cluster.id, endpoint)));
+            sources.extend((source != RecoverySource::Joined).then_some((cluster.id, endpoint)));
         }
         if !is_dry_run {
             // The file may name nodes that the log does not know.
-            Kept {
+            GroupFile {
                 nodes: state.catalog.reachable(),
-                ..self.kept.clone()
+                ..self.group_file.clone()
             }
             .write(self.runtime, self.data)?;
             self.log.recover(sources).await?;
@@ -108,12 +108,13 @@ impl Survivor<'_> {
 
     async fn check_majority_is_lost(&self) -> Result<()> {
         let peers = Peers::open(self.data, self.runtime).map_err(refused_certificate)?;
-        peers.learn(&self.kept.nodes);
+        peers.learn(&self.group_file.nodes);
         peers.learn(&self.log.state().catalog.reachable());
         let voters = self.log.voters();
         let mut reached = 0;
         for voter in &voters {
-            reached += usize::from(*voter == self.kept.id || peers.connect(*voter).await.is_ok());
+            reached +=
+                usize::from(*voter == self.group_file.id || peers.connect(*voter).await.is_ok());
         }
         if reached <= voters.len() / 2 {
             return Ok(());
@@ -127,24 +128,24 @@ impl Survivor<'_> {
     }
 
     /// Returns the source of a data cluster, and the endpoint of its replica on the survivor.
-    fn source(&self, cluster: &Cluster) -> (Source, uuid::Uuid) {
+    fn source(&self, cluster: &Cluster) -> (RecoverySource, uuid::Uuid) {
         let own = cluster
             .replicas
             .values()
-            .find(|it| it.place == Place::Embedded(self.kept.id));
+            .find(|it| it.location == ReplicaLocation::Embedded(self.group_file.id));
         let path = own.map(|it| found::path(&self.data.join("replicas"), cluster.id, it.id));
         let applied = path
             .and_then(|it| found::applied(&it))
             .unwrap_or(cluster.created_at);
         let is_complete =
             applied >= cluster.last_write || applied.0 + 1 >= self.log.first_index().0;
-        let has_joined = cluster.in_sync().any(|it| it.place.is_remote());
+        let has_joined = cluster.in_sync().any(|it| it.location.is_remote());
         let source = match own.map(|it| it.state) {
-            Some(ReplicaState::InSync) if is_complete => Source::InSync,
-            None | Some(ReplicaState::Barred) if has_joined => Source::Joined,
-            _ if is_complete => Source::Replayed,
-            _ if has_joined => Source::Joined,
-            _ => Source::Nothing,
+            Some(ReplicaState::InSync) if is_complete => RecoverySource::InSync,
+            None | Some(ReplicaState::Quarantined) if has_joined => RecoverySource::Joined,
+            _ if is_complete => RecoverySource::Replayed,
+            _ if has_joined => RecoverySource::Joined,
+            _ => RecoverySource::Nothing,
         };
         (
             source,

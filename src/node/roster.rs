@@ -1,7 +1,8 @@
-//! Keeps what a node knows of the others up to date, and what they know of it.
+//! Keeps a node's list of peers up to date, and the peers' records of the node.
 //!
 //! The catalog is not enough for that: a node that was away may know neither the address nor the
-//! certificate of the leader, and a removed one receives no more entries. So nodes also ask each other.
+//! certificate of the leader, and a removed one receives no more entries. So nodes also ask each
+//! other.
 
 use std::time::Duration;
 
@@ -13,11 +14,11 @@ use pyql_peer::{LEAVE, Peers, ROSTER, Roster, says_removed};
 use pyql_types::id::NodeId;
 
 use super::directory::raise_format;
-use super::group::Membership;
-use super::kept::Kept;
+use super::group::GroupMembership;
+use super::group_file::GroupFile;
 
 /// The interval at which the catalog is read, and at which a node asks for its removal.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_PERIOD: Duration = Duration::from_millis(250);
 
 /// The pause between two exchanges with the other nodes.
 const EXCHANGE_EVERY: Duration = Duration::from_secs(1);
@@ -28,7 +29,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// The time limit for a node that stops to be removed.
 const LEAVE_MAX: Duration = Duration::from_secs(30);
 
-impl Membership {
+impl GroupMembership {
     /// Learns the nodes of a catalog, and which were removed.
     pub(super) fn learn(&self, catalog: &Catalog) {
         if let Some(peers) = &self.peers {
@@ -70,16 +71,16 @@ impl Membership {
             let catalog = parts.log.state().catalog.clone();
             peers.learn(&catalog.reachable());
             let Roster { nodes, removed } = peers.roster();
-            let kept = Kept {
+            let group_file = GroupFile {
                 id: self.node,
                 group: parts.log.group(),
                 nodes,
                 removed,
             };
-            let is_removed = kept.is_removed();
-            if written.as_ref() != Some(&kept) {
-                match kept.write(&parts.runtime, &self.data) {
-                    Ok(()) => written = Some(kept),
+            let is_removed = group_file.is_removed();
+            if written.as_ref() != Some(&group_file) {
+                match group_file.write(&parts.runtime, &self.data) {
+                    Ok(()) => written = Some(group_file),
                     Err(error) => tracing::warn!(%error, "the nodes' addresses are not kept"),
                 }
             }
@@ -97,7 +98,7 @@ impl Membership {
                 }
             }
             // The client that has removed a node may get its answer through that node.
-            parts.runtime.sleep(LOOK_EVERY).await;
+            parts.runtime.sleep(POLL_PERIOD).await;
             self.learn(&catalog);
         }
     }
@@ -120,7 +121,8 @@ impl Membership {
         }
     }
 
-    /// Has this node removed. It votes until then, since the others may be no majority without it.
+    /// Asks for the removal of this node. It votes until it is removed, since the others may be no
+    /// majority without it.
     pub(super) async fn leave(&self, parts: &NodeParts) {
         let Some(peers) = &self.peers else { return };
         let log = &parts.log;
@@ -139,7 +141,7 @@ impl Membership {
             {
                 reason = String::from_utf8_lossy(&answer).into_owned();
             }
-            runtime.sleep(LOOK_EVERY).await;
+            runtime.sleep(POLL_PERIOD).await;
         }
     }
 }

@@ -28,7 +28,7 @@ pub enum AdminStatement {
     /// GRANT or REVOKE … ON DATABASE.
     Grant {
         database: String,
-        /// `None` stands for SHARE.
+        /// The privileges; `None` stands for SHARE.
         privileges: Option<Privileges>,
         users: Vec<String>,
         revoke: bool,
@@ -51,9 +51,9 @@ pub enum AdminStatement {
     /// ALTER DATABASE or ALTER ROLE with SET or RESET.
     Defaults {
         database: Option<String>,
-        /// `None` in ALTER DATABASE; `all` stands for all roles.
+        /// The role: `None` in ALTER DATABASE, and `all` for all roles.
         role: Option<String>,
-        /// `None` stands for all settings.
+        /// The name of the setting; `None` stands for all settings.
         name: Option<String>,
         value: NewDefault,
     },
@@ -104,7 +104,7 @@ impl std::fmt::Debug for NewPassword {
 }
 
 impl AdminStatement {
-    /// Whether it can be part of a transaction.
+    /// Whether the statement can be part of a transaction.
     pub fn is_transactional(&self) -> bool {
         use AdminStatement as A;
         matches!(

@@ -33,11 +33,11 @@ pub enum TransactionStatement {
     /// SET CONSTRAINTS for all or the named constraints; true stands for
     /// DEFERRED.
     Constraints {
-        /// Each name follows that of its schema, if it is given.
+        /// The constraints, each with its optional schema; `None` stands for ALL.
         names: Option<Vec<(Option<String>, String)>>,
         deferred: bool,
     },
-    /// LOCK TABLE, which claims whole tables.
+    /// LOCK TABLE, which locks whole tables.
     Lock {
         tables: Vec<TableId>,
         mode: LockMode,
@@ -45,17 +45,18 @@ pub enum TransactionStatement {
     },
 }
 
-/// The modes of LOCK TABLE, by whom they make wait.
+/// The modes of LOCK TABLE, grouped by what they block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockMode {
-    /// ACCESS SHARE: schema changes and exclusive locks.
+    /// ACCESS SHARE, which blocks schema changes and exclusive locks.
     AccessShare,
-    /// ROW SHARE and ROW EXCLUSIVE: the same, and the latter also SHARE.
+    /// ROW SHARE, which blocks schema changes and exclusive locks. ROW EXCLUSIVE also blocks
+    /// SHARE.
     RowShare,
     RowExclusive,
-    /// SHARE: also writers.
+    /// SHARE, which also blocks writers.
     Share,
-    /// All others: also those who lock rows or the table.
+    /// All other modes, which also block row locks and table locks.
     Exclusive,
 }
 
@@ -99,8 +100,8 @@ impl Isolation {
 pub enum SessionStatement {
     Channel(ChannelStatement),
     Do(super::script::Body),
-    /// CREATE SCHEMA with statements inside. Without a name, it is named after the user.
-    /// The last is the role of AUTHORIZATION.
+    /// CREATE SCHEMA with nested statements: its name (by default the user's), the statements, and
+    /// the role of AUTHORIZATION.
     CreateSchema(Option<String>, Vec<String>, Option<String>),
     Set {
         name: String,
@@ -130,13 +131,13 @@ pub enum SessionStatement {
         name: String,
         arguments: Vec<String>,
     },
-    /// CREATE TABLE AS EXECUTE, with the texts before and after the place of the query.
+    /// CREATE TABLE AS EXECUTE, with the texts before and after the location of the query.
     ExecuteInto {
         name: String,
         arguments: Vec<String>,
         around: Box<[String; 2]>,
     },
-    /// `None` stands for ALL.
+    /// DEALLOCATE; `None` stands for ALL.
     Deallocate(Option<String>),
     Declare {
         name: String,
@@ -153,14 +154,14 @@ pub enum SessionStatement {
         count: FetchCount,
         move_only: bool,
     },
-    /// `None` stands for ALL.
+    /// CLOSE; `None` stands for ALL.
     Close(Option<String>),
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum ChannelStatement {
     Listen(String),
-    /// `None` stands for all channels.
+    /// UNLISTEN; `None` stands for all channels.
     Unlisten(Option<String>),
     Notify {
         channel: String,
@@ -197,7 +198,7 @@ impl FetchCount {
 }
 
 impl SessionStatement {
-    /// Whether it runs other statements, which may write.
+    /// Whether the statement runs other statements, which may write.
     pub fn has_statements(&self) -> bool {
         matches!(
             self,

@@ -25,10 +25,10 @@ mod namespace;
 mod parameterize;
 mod partition;
 mod policy;
+mod privileges;
 mod query;
 mod recursion;
 mod redact;
-mod rights;
 mod role;
 mod routine;
 mod script;
@@ -48,9 +48,9 @@ mod write;
 use pyql_base::error::{Error, ErrorCause, Result, SqlState};
 use pyql_base::limits::spend;
 
-use crate::syntax::{Expr, Name, Path, Place, Query, Statement, TypeName};
+use crate::syntax::{Expr, Location, Name, Path, Query, Statement, TypeName};
 
-use keywords::Class;
+use keywords::KeywordCategory;
 pub use keywords::{literal, needs_quotes};
 pub use lexer::{MAX_IDENTIFIER_BYTES, position, refuse_escaped_quotes, token_bytes};
 use lexer::{Spanned, Token};
@@ -67,14 +67,14 @@ pub const MAX_STATEMENT_BYTES: usize = 64 << 20;
 /// recurse on the stack of a worker thread.
 const MAX_HEIGHT: usize = 1000;
 
-/// The same limit for stored text. It is higher because canonical text has
-/// parentheses around every operator, which also count.
+/// The maximum height of the syntax tree of stored text. It exceeds [`MAX_HEIGHT`] because
+/// canonical text has parentheses around every operator, which also count.
 const MAX_STORED_HEIGHT: usize = 3 * MAX_HEIGHT;
 
 /// The maximum recursion depth of the parser.
 const MAX_DEPTH: usize = 1000;
 
-/// The work that reading one part of a statement counts as.
+/// The work units charged for parsing one node.
 const LEVEL_UNITS: usize = 32;
 
 /// One statement of a request.
@@ -156,9 +156,9 @@ fn check_size(sql: &str) -> Result<()> {
 
 /// A statement of a request: the byte offset where it starts, its tokens, and the
 /// byte offset of the semicolon after it.
-type Part = (usize, Vec<Spanned>, Option<usize>);
+type StatementTokens = (usize, Vec<Spanned>, Option<usize>);
 
-fn split(sql: &str) -> Result<Vec<Part>> {
+fn split(sql: &str) -> Result<Vec<StatementTokens>> {
     check_size(sql)?;
     let mut statements = Vec::new();
     let mut current: Vec<Spanned> = Vec::new();
@@ -235,13 +235,13 @@ impl<'a> Parser<'a> {
             .map_or(END, |spanned| &spanned.token)
     }
 
-    /// The place where the next token starts.
-    fn place(&self) -> Place {
+    /// The location where the next token starts.
+    fn location(&self) -> Location {
         let start = self
             .tokens
             .get(self.at)
             .map(|token| token.start - self.base);
-        Place(start.unwrap_or(self.text.len()) as u32)
+        Location(start.unwrap_or(self.text.len()) as u32)
     }
 
     /// The byte offset where the last token ended.
@@ -254,7 +254,7 @@ impl<'a> Parser<'a> {
 
     /// The text from the next token to the end of the statement.
     fn rest_of_text(&self) -> &'a str {
-        &self.text[self.place().0 as usize..]
+        &self.text[self.location().0 as usize..]
     }
 
     fn advance(&mut self) {
@@ -291,9 +291,10 @@ impl<'a> Parser<'a> {
             .caused_by(ErrorCause::UnexpectedToken)
     }
 
-    /// Creates a syntax error with a specific message at a place.
-    fn failure(&self, place: Place, message: impl Into<String>) -> Error {
-        Error::new(SqlState::SYNTAX_ERROR, message).with_position(Some(position(self.text, place)))
+    /// Creates a syntax error with a specific message at a location.
+    fn failure(&self, location: Location, message: impl Into<String>) -> Error {
+        Error::new(SqlState::SYNTAX_ERROR, message)
+            .with_position(Some(position(self.text, location)))
     }
 
     fn unsupported<T>(&self, construct: &str) -> Result<T> {
@@ -301,7 +302,7 @@ impl<'a> Parser<'a> {
     }
 
     fn position(&self) -> u32 {
-        position(self.text, self.place())
+        position(self.text, self.location())
     }
 
     fn expect_end(&self) -> Result<()> {
@@ -434,12 +435,12 @@ impl<'a> Parser<'a> {
 
     /// Parses a name of one of these keyword classes. Quoted names always
     /// match.
-    fn name_of(&mut self, classes: &[Class]) -> Result<Name> {
+    fn name_of(&mut self, classes: &[KeywordCategory]) -> Result<Name> {
         match self.token(0) {
             Token::Word { text, class } if class.is_none_or(|class| classes.contains(&class)) => {
                 let name = Name {
                     text: text.clone(),
-                    place: self.place(),
+                    location: self.location(),
                 };
                 self.advance();
                 Ok(name)
@@ -450,16 +451,16 @@ impl<'a> Parser<'a> {
 
     /// Parses a `ColId`: the name of a column, table or similar object.
     fn name(&mut self) -> Result<Name> {
-        self.name_of(&[Class::Unreserved, Class::ColumnName])
+        self.name_of(&[KeywordCategory::Unreserved, KeywordCategory::ColumnName])
     }
 
     /// Parses a `ColLabel`, which can be any word.
     fn label(&mut self) -> Result<Name> {
         self.name_of(&[
-            Class::Unreserved,
-            Class::ColumnName,
-            Class::TypeOrFunction,
-            Class::Reserved,
+            KeywordCategory::Unreserved,
+            KeywordCategory::ColumnName,
+            KeywordCategory::TypeOrFunction,
+            KeywordCategory::Reserved,
         ])
     }
 
@@ -467,7 +468,7 @@ impl<'a> Parser<'a> {
         matches!(
             self.token(0),
             Token::Word {
-                class: None | Some(Class::Unreserved | Class::ColumnName),
+                class: None | Some(KeywordCategory::Unreserved | KeywordCategory::ColumnName),
                 ..
             }
         )
@@ -529,7 +530,7 @@ impl<'a> Parser<'a> {
 
     /// Parses an integer with an optional sign.
     fn signed_integer(&mut self) -> Result<i64> {
-        let place = self.place();
+        let location = self.location();
         let negative = self.take_operator("-");
         if !negative {
             self.take_operator("+");
@@ -544,7 +545,7 @@ impl<'a> Parser<'a> {
                 SqlState::NUMERIC_VALUE_OUT_OF_RANGE,
                 format!("value \"{sign}{digits}\" is out of range for type bigint"),
             )
-            .with_position(Some(position(self.text, place)))
+            .with_position(Some(position(self.text, location)))
         })
     }
 }

@@ -15,7 +15,7 @@ pub struct Body {
     pub conflict: Conflict,
 }
 
-/// What a name means that is both a variable and a column.
+/// How a name is resolved that is both a variable and a column.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Conflict {
     Error,
@@ -38,7 +38,7 @@ pub struct Block {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Declaration {
     pub name: String,
-    pub ty: Declared,
+    pub ty: DeclaredType,
     pub is_constant: bool,
     pub not_null: bool,
     pub default: Option<Query>,
@@ -46,15 +46,15 @@ pub struct Declaration {
 
 /// The type of a variable.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Declared {
-    /// That of the only column of a query, which is not run. Of several queries, the first counts
-    /// that can be planned.
+pub enum DeclaredType {
+    /// The type of the only column of a query, which is not run. The first of the queries that can
+    /// be planned is used.
     Column(Vec<Query>),
     /// The columns of such a query, and a query whose only column has their composite type.
     Row(Vec<Query>, Query),
-    /// The columns of whatever row is assigned.
+    /// `record`, which takes the type of each assigned row.
     Record,
-    /// It is another name of a variable.
+    /// ALIAS FOR another variable.
     Alias(String),
     /// `refcursor`, for a cursor with this query.
     Cursor(Arc<BoundCursor>),
@@ -74,13 +74,13 @@ pub struct BoundCursor {
 pub enum CursorAction {
     OpenBound(Vec<Argument>),
     /// OPEN … FOR, with or without SCROLL.
-    Open(Option<bool>, Source),
+    Open(Option<bool>, StatementSource),
     /// FETCH, or MOVE if it has no targets.
-    Fetch(Direction, Query, Vec<Target>),
+    Fetch(Direction, Query, Vec<VariablePath>),
     Close,
 }
 
-/// How the count of FETCH or MOVE is meant.
+/// How the count of FETCH or MOVE is interpreted.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Direction {
     Forward,
@@ -94,28 +94,28 @@ pub type Argument = (Option<String>, Query);
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Handler {
-    /// `None` stands for OTHERS.
+    /// The SQLSTATEs that the handler catches; `None` stands for OTHERS.
     pub conditions: Vec<Option<SqlState>>,
     pub steps: Vec<Step>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// Tells where the next step is written.
+    /// The source position of the next step.
     At(Arc<Position>),
     Block(Block),
     /// A statement, and where its first row goes.
-    Run(Source, Option<Destination>),
+    Run(StatementSource, Option<Destination>),
     Perform(Query),
     Assign {
-        target: Target,
+        target: VariablePath,
         /// The subscripts, if an element of the target is assigned.
         subscripts: Vec<Query>,
         /// The field of that element, if only this is assigned.
         field: Option<String>,
         value: Query,
     },
-    /// IF, or CASE. That fails if there is no `otherwise`.
+    /// IF or CASE. A CASE without `otherwise` fails if no branch matches.
     Choose {
         /// The value of a simple CASE, which its conditions know as [`CASE_OPERAND`].
         operand: Option<Query>,
@@ -127,12 +127,12 @@ pub enum Step {
         kind: Loop,
         steps: Vec<Step>,
     },
-    /// EXIT or CONTINUE, unless there is a condition that is not true.
+    /// EXIT or CONTINUE, with its WHEN condition.
     Jump(Jump, Option<Query>),
     Return(Option<Query>),
     ReturnNext(Option<Query>),
     /// RETURN QUERY, or the last statement of a routine in SQL.
-    ReturnRows(Source),
+    ReturnRows(StatementSource),
     Raise(Raise),
     /// RAISE alone, in a handler.
     RaiseAgain,
@@ -141,8 +141,8 @@ pub enum Step {
         message: Option<Query>,
     },
     /// GET DIAGNOSTICS, with the names of the items in lower case.
-    Diagnostics(Vec<(Target, &'static str)>),
-    Cursor(Target, CursorAction),
+    Diagnostics(Vec<(VariablePath, &'static str)>),
+    Cursor(VariablePath, CursorAction),
     /// COMMIT or ROLLBACK.
     EndTransaction {
         commits: bool,
@@ -151,7 +151,7 @@ pub enum Step {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Source {
+pub enum StatementSource {
     Written(String),
     /// EXECUTE … USING.
     Computed {
@@ -162,7 +162,7 @@ pub enum Source {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Destination {
-    pub targets: Vec<Target>,
+    pub targets: Vec<VariablePath>,
     /// Whether there must be exactly one row.
     pub is_strict: bool,
 }
@@ -177,18 +177,18 @@ pub enum Loop {
         /// The first and the last value, and the step.
         bounds: [Query; 3],
     },
-    Rows(Vec<Target>, Source),
-    /// Over the elements of an array, or its slices with so many dimensions.
-    Elements(Vec<Target>, Query, usize),
-    /// Over the rows of a bound cursor, for which it declares a record.
+    Rows(Vec<VariablePath>, StatementSource),
+    /// FOREACH over the elements of an array, or over its slices with this many dimensions.
+    Elements(Vec<VariablePath>, Query, usize),
+    /// FOR over the rows of a bound cursor. It declares a record for them.
     Cursor {
         record: String,
-        cursor: Target,
+        cursor: VariablePath,
         arguments: Vec<Argument>,
     },
 }
 
-/// Where a script goes on, with the label of the loop or block if one is named.
+/// A transfer of control, with the label of the loop or block if one is named.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Jump {
     Exit(Option<String>),
@@ -198,7 +198,7 @@ pub enum Jump {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Raise {
-    /// In lower case, such as `notice`.
+    /// The severity in lower case, such as `notice`.
     pub level: &'static str,
     pub state: Option<SqlState>,
     /// The parts of the message before, between and after the arguments.
@@ -212,24 +212,26 @@ pub struct Raise {
 pub type Query = String;
 
 /// The name of a variable, or of a variable and its field. A label may come before either.
-pub type Target = Vec<String>;
+pub type VariablePath = Vec<String>;
 
-/// A variable that no script can declare by accident.
+/// The name of the variable that holds the operand of a simple CASE. No script declares it by
+/// accident.
 pub const CASE_OPERAND: &str = "pyql case operand";
 
-/// The variables that have the rows of transition tables are named by this, a blank and the table.
+/// The prefix of the variables that hold transition tables. A blank and the table's name follow
+/// it.
 pub const TRANSITION: &str = "pyql transition table";
 
 /// A name that a statement of a script can use, and the type of the parameter that it stands for.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Named {
-    pub path: Target,
+pub struct VisibleVariable {
+    pub path: VariablePath,
     pub ty: Type,
     pub conflict: Conflict,
 }
 
 impl Block {
-    /// Calls `visit` with its statements at any depth.
+    /// Calls `visit` with each statement of the block, at any depth.
     pub fn each_step<'a>(&'a self, visit: &mut dyn FnMut(&'a Step)) {
         let handlers = self.handlers.iter().flat_map(|it| &it.steps);
         for step in self.steps.iter().chain(handlers) {
@@ -237,7 +239,7 @@ impl Block {
         }
     }
 
-    /// The expressions of its own declarations.
+    /// The default expressions of the block's own declarations.
     pub fn defaults(&self) -> impl Iterator<Item = &String> {
         self.declarations.iter().flat_map(|it| &it.default)
     }
@@ -261,8 +263,8 @@ impl Step {
         }
     }
 
-    /// The statement of SQL that it runs, other than its expressions.
-    pub fn source(&self) -> Option<&Source> {
+    /// The SQL statement that the step runs, other than its expressions.
+    pub fn source(&self) -> Option<&StatementSource> {
         match self {
             Step::Run(source, _)
             | Step::ReturnRows(source)
@@ -278,7 +280,7 @@ impl Step {
     pub fn kind(&self) -> &'static str {
         match self {
             Step::At(_) | Step::Block(_) => "statement block",
-            Step::Run(Source::Written(_), _) => "SQL statement",
+            Step::Run(StatementSource::Written(_), _) => "SQL statement",
             Step::Run(..) => "EXECUTE",
             Step::Perform(_) => "PERFORM",
             Step::Assign { .. } => "assignment",
@@ -287,7 +289,7 @@ impl Step {
                 Loop::Endless => "LOOP",
                 Loop::While(_) => "WHILE",
                 Loop::Integers { .. } => "FOR with integer loop variable",
-                Loop::Rows(_, Source::Written(_)) => "FOR over SELECT rows",
+                Loop::Rows(_, StatementSource::Written(_)) => "FOR over SELECT rows",
                 Loop::Rows(..) => "FOR over EXECUTE statement",
                 Loop::Elements(..) => "FOREACH over array",
                 Loop::Cursor { .. } => "FOR over cursor",
@@ -309,7 +311,7 @@ impl Step {
         }
     }
 
-    /// Whether it uses a cursor or ends the transaction.
+    /// Whether the step uses a cursor or ends the transaction.
     pub fn changes_session(&self) -> bool {
         match self {
             Step::Loop { kind, .. } => matches!(kind, Loop::Cursor { .. }),
@@ -317,7 +319,7 @@ impl Step {
         }
     }
 
-    /// Its own expressions, unless it [changes the session](Step::changes_session).
+    /// The step's own expressions, unless it [changes the session](Step::changes_session).
     pub fn queries(&self) -> Vec<&Query> {
         match self {
             Step::Block(block) => block.defaults().collect(),
@@ -377,12 +379,12 @@ impl BoundCursor {
                     })?
                 }
             };
-            let Some(place) = values.get_mut(at) else {
+            let Some(slot) = values.get_mut(at) else {
                 return Err(refused(format!(
                     "too many arguments for cursor \"{cursor}\""
                 )));
             };
-            if place.replace(value.as_str()).is_some() {
+            if slot.replace(value.as_str()).is_some() {
                 return Err(refused(format!(
                     "value for parameter \"{}\" of cursor \"{cursor}\" specified more than once",
                     self.parameters[at].name

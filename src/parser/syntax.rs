@@ -1,6 +1,6 @@
 //! Syntax trees of PostgreSQL's grammar. Names are not resolved yet.
 //!
-//! A [`Place`] is a byte offset into the statement's text, which errors use for
+//! A [`Location`] is a byte offset into the statement's text, which errors use for
 //! their position. Constructs with keywords, such as `EXTRACT(… FROM …)` and
 //! `TRIM`, are represented as function calls, as in PostgreSQL's raw parse
 //! tree.
@@ -14,7 +14,7 @@ mod maintenance;
 mod namespace;
 mod operands;
 mod partition;
-mod rights;
+mod privileges;
 mod routine;
 mod sequence;
 mod storage;
@@ -38,8 +38,8 @@ pub use index::{CreateIndex, KeyOptions};
 pub use maintenance::{Maintained, Maintenance};
 pub use namespace::NamespaceStatement;
 pub use partition::{BoundValues, PartitionAction, PartitionBound, PartitionBy};
-pub use rights::{
-    Grant, Objects, Owned, PolicyAction, PolicyClauses, RightsStatement, TableRights,
+pub use privileges::{
+    Grant, Objects, Owned, PolicyAction, PolicyClauses, PrivilegeStatement, SecurityAction,
 };
 pub use routine::{
     BodyForm, CreateAggregate, CreateRoutine, CreateTrigger, ParameterDefinition, RoutineAction,
@@ -56,13 +56,13 @@ pub use write::{
 
 /// A byte offset into the statement's text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place(pub u32);
+pub struct Location(pub u32);
 
 /// An identifier, converted to lower case and truncated as in PostgreSQL.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Name {
     pub text: String,
-    pub place: Place,
+    pub location: Location,
 }
 
 /// A qualified name such as `a.b.c`.
@@ -70,7 +70,7 @@ pub type Path = Vec<Name>;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Expr {
-    pub place: Place,
+    pub location: Location,
     pub node: Node,
 }
 
@@ -247,7 +247,7 @@ pub struct Call {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct TypeName {
-    pub place: Place,
+    pub location: Location,
     pub path: Vec<String>,
     pub modifiers: Vec<i64>,
     /// The number of `[]` after the name.
@@ -267,7 +267,7 @@ pub struct SortItem {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Query {
-    pub place: Place,
+    pub location: Location,
     pub with: Option<With>,
     pub body: QueryBody,
     pub order_by: Vec<SortItem>,
@@ -315,7 +315,7 @@ pub enum QueryBody {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Select {
     pub distinct: Distinct,
-    pub targets: Vec<Target>,
+    pub targets: Vec<SelectItem>,
     pub from: Vec<FromItem>,
     pub filter: Option<Expr>,
     pub group_by: GroupBy,
@@ -331,7 +331,7 @@ pub enum Distinct {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Target {
+pub struct SelectItem {
     pub expr: Expr,
     pub alias: Option<Name>,
 }
@@ -348,7 +348,7 @@ pub struct Alias {
 pub enum FromItem {
     Table {
         path: Path,
-        /// ONLY, which leaves out its partitions.
+        /// Whether the table follows ONLY, which excludes its partitions.
         only: bool,
         alias: Option<Alias>,
         sample: Option<Box<Sample>>,
@@ -357,7 +357,7 @@ pub enum FromItem {
         query: Box<Query>,
         alias: Option<Alias>,
         lateral: bool,
-        place: Place,
+        location: Location,
     },
     Function {
         call: Expr,
@@ -373,7 +373,7 @@ pub enum FromItem {
         right: Box<FromItem>,
         condition: JoinCondition,
         alias: Option<Alias>,
-        place: Place,
+        location: Location,
     },
 }
 
@@ -391,7 +391,7 @@ pub struct Lock {
     pub strength: LockStrength,
     pub of: Vec<Path>,
     pub wait: LockWait,
-    pub place: Place,
+    pub location: Location,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -405,7 +405,7 @@ pub enum Statement {
     Delete(Box<Delete>),
     Merge(Box<Merge>),
     Truncate {
-        /// Each with whether it follows ONLY.
+        /// The tables, each with whether it follows ONLY.
         tables: Vec<(Path, bool)>,
         restart_identity: bool,
         cascade: bool,
@@ -437,7 +437,7 @@ pub enum Statement {
     Comment(Comment),
     Routine(Box<RoutineStatement>),
     Type(Box<TypeStatement>),
-    Rights(Box<RightsStatement>),
+    Privileges(Box<PrivilegeStatement>),
     Lock {
         tables: Vec<Path>,
         mode: crate::command::LockMode,
@@ -458,8 +458,8 @@ pub enum Statement {
         source: String,
     },
     Admin(AdminStatement),
-    /// CALL, with the place of the procedure's name.
-    Call(Box<Call>, Place),
+    /// CALL, with the location of the procedure's name.
+    Call(Box<Call>, Location),
     Maintenance(Box<Maintenance>),
     /// A statement that is accepted without effect.
     Nothing {
@@ -472,7 +472,7 @@ pub struct CreateTable {
     pub path: Path,
     pub options: TableOptions,
     pub if_not_exists: bool,
-    /// The columns of a partition have no types.
+    /// The columns and constraints. The columns of a partition have no types.
     pub elements: Vec<TableElement>,
     pub partition_of: Option<(Path, PartitionBound)>,
     pub partition_by: Option<PartitionBy>,
@@ -507,7 +507,7 @@ pub struct ColumnDefinition {
 #[derive(Clone, Debug, PartialEq)]
 pub struct ColumnConstraint {
     pub name: Option<Name>,
-    pub place: Place,
+    pub location: Location,
     pub kind: ColumnConstraintKind,
     pub no_inherit: bool,
 }
@@ -534,7 +534,7 @@ pub enum ColumnConstraintKind {
 #[derive(Clone, Debug, PartialEq)]
 pub struct TableConstraint {
     pub name: Option<Name>,
-    pub place: Place,
+    pub location: Location,
     pub kind: TableConstraintKind,
     pub not_valid: bool,
     pub no_inherit: bool,
@@ -568,7 +568,7 @@ pub enum TableConstraintKind {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Reference {
     pub table: Path,
-    /// Empty if the reference is to the parent's primary key.
+    /// The referenced columns; empty for the parent's primary key.
     pub columns: Vec<Name>,
     pub on_delete: Action,
     pub delete_columns: Vec<Name>,
@@ -667,7 +667,7 @@ pub enum AlterAction {
     Options(Vec<(String, String)>, bool),
     Storage(StorageAction),
     Partition(PartitionAction),
-    Rights(TableRights),
+    Security(SecurityAction),
     /// An action that changes nothing.
     Nothing,
 }

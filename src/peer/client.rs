@@ -22,9 +22,9 @@ use pyql_types::id::NodeId;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-use super::connect::{Protocol, Turns, connect};
+use super::connect::{HandshakeLocks, Protocol, connect};
 use super::identity::PeerIdentity;
-use super::trust::Known;
+use super::trust::KnownNodes;
 
 /// The time after which an unused connection is closed.
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -57,8 +57,8 @@ pub fn body(bytes: Vec<u8>) -> Body {
 
 pub(super) fn client(
     identity: PeerIdentity,
-    known: Arc<Known>,
-    turns: Option<Arc<Turns>>,
+    known: Arc<KnownNodes>,
+    turns: Option<Arc<HandshakeLocks>>,
 ) -> Client {
     legacy::Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
@@ -122,8 +122,8 @@ fn node_of(uri: &Uri) -> io::Result<NodeId> {
 #[derive(Clone)]
 pub(super) struct Connector {
     identity: PeerIdentity,
-    known: Arc<Known>,
-    turns: Option<Arc<Turns>>,
+    known: Arc<KnownNodes>,
+    turns: Option<Arc<HandshakeLocks>>,
 }
 
 impl tower_service::Service<Uri> for Connector {

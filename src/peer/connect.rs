@@ -13,17 +13,17 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::identity::PeerIdentity;
-use super::trust::{self, Known, OneServer, TlsVerifier};
+use super::trust::{self, KnownNodes, OneServer, TlsVerifier};
 
-/// The time for which a handshake waits for its turn.
+/// The maximum time that a handshake waits for an earlier one with the same node.
 const TURN_MAX: Duration = Duration::from_millis(300);
 
-/// The pause after another node than the expected one has answered.
+/// The pause after an unexpected node has answered at an address.
 const STRANGER_PAUSE: Duration = Duration::from_millis(500);
 
-/// Lets the handshakes with each node take turns. The log calls many times in a second whether or
-/// not it gets answers, and a handshake for each call would keep a busy node from ever answering.
-pub(super) type Turns = DashMap<NodeId, Arc<tokio::sync::Mutex<()>>>;
+/// Serializes the handshakes with each node. The log calls many times per second whether or not it
+/// gets answers, and a handshake for each call would keep a busy node from ever answering.
+pub(super) type HandshakeLocks = DashMap<NodeId, Arc<tokio::sync::Mutex<()>>>;
 
 /// The time limit for a connection, and that for its TLS handshake.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
@@ -38,7 +38,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// The identifier in the TLS handshake.
+    /// The ALPN identifier of the protocol.
     pub fn name(self) -> &'static [u8] {
         match self {
             Protocol::Http => b"http/1.1",
@@ -50,10 +50,10 @@ impl Protocol {
 /// Opens a connection to a node whose address and certificate are known.
 pub(super) async fn connect(
     identity: &PeerIdentity,
-    known: &Known,
+    known: &KnownNodes,
     node: NodeId,
     protocol: Protocol,
-    turns: Option<&Turns>,
+    turns: Option<&HandshakeLocks>,
 ) -> io::Result<TlsStream<TcpStream>> {
     let peer = known.read().get(&node).map(|known| known.peer.clone());
     let peer = peer.ok_or_else(|| io::Error::other(format!("node {node} is not known")))?;

@@ -9,15 +9,15 @@ use pyql_base::runtime::Runtime;
 use pyql_base::tls::client::{Roots, Verification};
 use serde::Serialize;
 
-use super::keys::{Caller, Expected, tls_error, with_tls};
+use super::keys::{CallerKeys, ExpectedPeer, tls_error, with_tls};
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The longest pause, which follows an attempt that has taken as long.
+/// The maximum pause between attempts. The pause grows with the duration of the last attempt.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// The errors of a server that another attempt would get, too.
+/// The HTTP statuses after which a join is not retried.
 const FINAL: [reqwest::StatusCode; 2] = [
     reqwest::StatusCode::INTERNAL_SERVER_ERROR,
     reqwest::StatusCode::NOT_IMPLEMENTED,
@@ -28,9 +28,9 @@ const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// An error of HTTP or of TLS.
 pub type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Proves on whose behalf a process joins.
+/// The credentials with which a process joins.
 #[derive(Clone)]
-pub enum Login {
+pub enum JoinCredentials {
     /// A join token.
     Token(String),
     Password {
@@ -39,15 +39,15 @@ pub enum Login {
     },
 }
 
-/// What is asked, and of whom.
+/// A request to join, and the node to which it is sent.
 pub struct Request<'a, T> {
     /// The REST address of a node, with or without `http://`.
     pub url: &'a str,
-    /// With these, the node must have a certificate that one of them has issued for its host.
+    /// If set, the node's certificate must be issued for its host by one of these roots.
     pub roots: Option<&'a Roots>,
     /// `pyql`, or the name of the data cluster.
     pub cluster: &'a str,
-    pub login: &'a Login,
+    pub login: &'a JoinCredentials,
     pub body: &'a T,
     /// The time limit for an answer.
     pub answer_max: Duration,
@@ -125,8 +125,8 @@ fn has_state(body: &str, state: SqlState) -> bool {
     serde_json::from_str::<serde_json::Value>(body).is_ok_and(|body| body["code"] == state.as_str())
 }
 
-/// Sends the request with TLS. Only if the login names no key, it is sent without to a server
-/// that speaks none, such as an HTTP proxy.
+/// Sends the request over TLS. If the credentials name no key and the server does not speak TLS,
+/// as with an HTTP proxy, it is sent in plain text.
 async fn send<T: Serialize>(
     request: &Request<'_, T>,
     route: &reqwest::Url,
@@ -134,8 +134,10 @@ async fn send<T: Serialize>(
     let post = |client: reqwest::Client, url: reqwest::Url| {
         let asking = client.post(url);
         let asking = match request.login {
-            Login::Token(token) => asking.header("Authentication", format!("Token {token}")),
-            Login::Password { user, password } => asking.basic_auth(user, Some(password)),
+            JoinCredentials::Token(token) => {
+                asking.header("Authentication", format!("Token {token}"))
+            }
+            JoinCredentials::Password { user, password } => asking.basic_auth(user, Some(password)),
         };
         asking.timeout(request.answer_max).json(request.body).send()
     };
@@ -144,11 +146,11 @@ async fn send<T: Serialize>(
         return Ok(post(client, route.clone()).await?);
     }
     let issuer = match request.login {
-        Login::Token(token) => Expected::issuer_of(token),
-        Login::Password { .. } => None,
+        JoinCredentials::Token(token) => ExpectedPeer::issuer_of(token),
+        JoinCredentials::Password { .. } => None,
     };
     let needs_tls = issuer.is_some();
-    let client = tls_client(CONNECT_MAX, issuer.unwrap_or(Expected::Anybody), None)?;
+    let client = tls_client(CONNECT_MAX, issuer.unwrap_or(ExpectedPeer::Anybody), None)?;
     let url = with_tls(route.clone()).ok_or("the address has no host")?;
     match post(client, url).await {
         Err(error)
@@ -162,7 +164,7 @@ async fn send<T: Serialize>(
     }
 }
 
-/// The first error of a chain, such as "Connection refused".
+/// The root cause of an error, such as "Connection refused".
 pub fn cause(error: &dyn std::error::Error) -> &dyn std::error::Error {
     error.source().map_or(error, cause)
 }
@@ -176,7 +178,7 @@ pub fn with_scheme(url: &str) -> String {
     }
 }
 
-/// The message in the error of a node.
+/// Extracts the message from a node's error response.
 pub fn reason(body: &str) -> Option<String> {
     let body: serde_json::Value = serde_json::from_str(body).ok()?;
     let found = ["error", "message", "warning"].map(|key| body.get(key)?.as_str());
@@ -213,8 +215,8 @@ pub fn plain_client(connect_max: Duration) -> reqwest::Result<reqwest::Client> {
 /// A client for `https://` only, which knows the server by its key.
 pub fn tls_client(
     connect_max: Duration,
-    server: Expected,
-    own: Option<Arc<Caller>>,
+    server: ExpectedPeer,
+    own: Option<Arc<CallerKeys>>,
 ) -> Result<reqwest::Client, AnyError> {
     let builder = builder(connect_max).https_only(true);
     Ok(builder

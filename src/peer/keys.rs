@@ -1,11 +1,11 @@
-//! TLS 1.3 with keys that tokens introduce, for the HTTP ports of nodes and programs.
+//! TLS 1.3 with keys that tokens introduce, for the HTTP ports of nodes and agents.
 //!
 //! A token names the public key of the server that has issued it, so its holder knows both
 //! that the server speaks TLS and how to recognise it. Nothing is negotiated. All keys are
 //! Ed25519 keys derived from secrets that exist anyway. Certificates only wrap them: the
 //! signature of the handshake is checked against the expected key itself.
 //!
-//! Nodes have two keys for a program. The one that derives from its token only introduces them.
+//! Nodes have two keys for an agent. The one that derives from its token only introduces them.
 //! They then *pair* it: they hand it the public part of a key that derives from the secret of
 //! their group, and it accepts no other.
 
@@ -30,29 +30,28 @@ use tokio_rustls::TlsAcceptor;
 
 use super::trust::{NAME, TlsVerifier, Trust, provider};
 
-/// What precedes the 32 bytes of an Ed25519 key in PKCS #8 (RFC 8410, section 7).
+/// The PKCS #8 prefix of a 32-byte Ed25519 key (RFC 8410, section 7).
 const PKCS8_HEAD: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
-/// What precedes the 43 characters of a public key in a distinguished name (X.501) that has
-/// them as its common name.
+/// The prefix of an X.501 distinguished name whose common name is a public key of 43 characters.
 const NAME_HEAD: &[u8] = b"\x31\x34\x30\x32\x06\x03\x55\x04\x03\x0c\x2b";
 
 /// A private key.
 pub struct Key(rcgen::KeyPair);
 
 impl Key {
-    /// The key of the program or the group of nodes that signs its tokens with this secret.
+    /// The key of the agent or the group of nodes that signs its tokens with this secret.
     pub fn of_server(secret: &[u8]) -> Result<Key, TlsError> {
         Key::derive(secret, b"pyql tls server 1")
     }
 
-    /// The key with which nodes introduce themselves to the program that has issued this token.
+    /// The key with which nodes introduce themselves to the agent that has issued this token.
     pub fn of_caller(token: &str) -> Result<Key, TlsError> {
         Key::derive(token.trim().as_bytes(), b"pyql tls caller 1")
     }
 
-    /// The key with which the group of nodes that has this secret pairs that program. It
-    /// depends on the whole token, so that no user can have a program called without knowing it.
+    /// The key with which the group of nodes that has this secret pairs that agent. It
+    /// depends on the whole token, so that no user can have an agent called without knowing it.
     pub fn of_group(secret: &[u8], token: &str) -> Result<Key, TlsError> {
         Key::derive(
             secret,
@@ -70,8 +69,9 @@ impl Key {
         URL_SAFE_NO_PAD.encode(self.0.public_key_raw())
     }
 
-    /// Serves with this key: only `client`, or else all.
-    pub fn acceptor(&self, client: Option<Client>) -> Result<TlsAcceptor, TlsError> {
+    /// Returns a TLS acceptor with this key. It accepts only `client` if one is given, otherwise
+    /// all clients.
+    pub fn acceptor(&self, client: Option<AcceptedClient>) -> Result<TlsAcceptor, TlsError> {
         let builder = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?;
         let builder = match client {
@@ -97,28 +97,29 @@ impl Key {
     }
 }
 
-/// The only client that a program accepts.
+/// The only client that an agent accepts.
 #[derive(Debug)]
-pub struct Client {
-    key: Expected,
-    /// Tells callers in the handshake which key has paired the program.
+pub struct AcceptedClient {
+    key: ExpectedPeer,
+    /// Tells callers in the handshake which key has paired the agent.
     hint: Option<DistinguishedName>,
 }
 
-impl Client {
-    /// Whoever has the token.
-    pub fn with_token(token: &str) -> Result<Client, TlsError> {
-        Ok(Client {
-            key: Expected::Key(Key::of_caller(token)?.public()),
+impl AcceptedClient {
+    /// Accepts any client that has the token.
+    pub fn with_token(token: &str) -> Result<AcceptedClient, TlsError> {
+        Ok(AcceptedClient {
+            key: ExpectedPeer::Key(Key::of_caller(token)?.public()),
             hint: None,
         })
     }
 
-    /// The nodes that have handed over this public key. `None` if it is none.
-    pub fn paired(key: &str) -> Option<Client> {
+    /// Accepts the nodes that paired the agent with this public key. `None` if the key is
+    /// malformed.
+    pub fn paired(key: &str) -> Option<AcceptedClient> {
         let bytes = URL_SAFE_NO_PAD.decode(key).ok()?;
-        (bytes.len() == ED25519_PUBLIC_KEY_LEN).then(|| Client {
-            key: Expected::Key(key.to_owned()),
+        (bytes.len() == ED25519_PUBLIC_KEY_LEN).then(|| AcceptedClient {
+            key: ExpectedPeer::Key(key.to_owned()),
             hint: Some(name(key)),
         })
     }
@@ -128,41 +129,41 @@ fn name(key: &str) -> DistinguishedName {
     DistinguishedName::in_sequence(&[NAME_HEAD, key.as_bytes()].concat())
 }
 
-/// The keys of nodes for one program. Each handshake uses the one that the program asks for.
+/// The keys of nodes for one agent. Each handshake uses the one that the agent asks for.
 #[derive(Debug)]
-pub struct Caller {
+pub struct CallerKeys {
     of_token: Arc<CertifiedKey>,
-    /// With its public part.
+    /// The group's key for pairing, with its public part.
     of_group: Option<(String, Arc<CertifiedKey>)>,
     is_stranger: AtomicBool,
 }
 
-impl Caller {
-    /// `secret` is that of the group of nodes.
-    pub fn new(token: &str, secret: Option<&[u8]>) -> Result<Arc<Caller>, TlsError> {
+impl CallerKeys {
+    /// Derives the keys from an agent's token and the `secret` of the group of nodes.
+    pub fn new(token: &str, secret: Option<&[u8]>) -> Result<Arc<CallerKeys>, TlsError> {
         let of_group = match secret.map(|it| Key::of_group(it, token)).transpose()? {
             Some(key) => Some((key.public(), key.certified()?)),
             None => None,
         };
-        Ok(Arc::new(Caller {
+        Ok(Arc::new(CallerKeys {
             of_token: Key::of_caller(token)?.certified()?,
             of_group,
             is_stranger: AtomicBool::new(false),
         }))
     }
 
-    /// The public key that pairs the program.
+    /// The public key that pairs the agent.
     pub fn pairing_key(&self) -> Option<&str> {
         self.of_group.as_ref().map(|(public, _)| public.as_str())
     }
 
-    /// Whether the program has asked for the key of other nodes in the last handshake.
+    /// Whether the last handshake showed that the agent is paired with another group of nodes.
     pub fn is_stranger(&self) -> bool {
         self.is_stranger.load(Ordering::Relaxed)
     }
 }
 
-impl ResolvesClientCert for Caller {
+impl ResolvesClientCert for CallerKeys {
     fn resolve(&self, hints: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         let of_group = self.of_group.as_ref();
         let asked = of_group.filter(|(public, _)| hints.contains(&name(public).as_ref()));
@@ -178,25 +179,25 @@ impl ResolvesClientCert for Caller {
 
 /// Who may be at the other end of a connection.
 #[derive(Debug)]
-pub enum Expected {
+pub enum ExpectedPeer {
     /// The owner of this public key.
     Key(String),
-    /// This protects only against those who cannot alter the traffic.
+    /// Any peer. This protects only against passive eavesdroppers.
     Anybody,
-    /// Every handshake fails.
+    /// No peer: every handshake fails.
     Nobody,
 }
 
-impl Expected {
+impl ExpectedPeer {
     /// The server that has issued a token. `None` if the token names no key.
-    pub fn issuer_of(token: &str) -> Option<Expected> {
+    pub fn issuer_of(token: &str) -> Option<ExpectedPeer> {
         let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
         let claims: serde_json::Value = serde_json::from_slice(&claims).ok()?;
-        Some(Expected::Key(claims.get("tls")?.as_str()?.to_owned()))
+        Some(ExpectedPeer::Key(claims.get("tls")?.as_str()?.to_owned()))
     }
 
     /// The configuration for a client of this server, which may have keys of its own.
-    pub fn client(self, own: Option<Arc<Caller>>) -> Result<ClientConfig, TlsError> {
+    pub fn client(self, own: Option<Arc<CallerKeys>>) -> Result<ClientConfig, TlsError> {
         let builder = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?;
         let builder = builder
@@ -209,8 +210,8 @@ impl Expected {
     }
 }
 
-impl Trust for Expected {
-    /// A certificate only wraps a key, which the signature proves.
+impl Trust for ExpectedPeer {
+    /// Accepts any certificate, since only the key that signs the handshake is checked.
     fn accepts(&self, _: &CertificateDer<'_>) -> bool {
         true
     }
@@ -222,7 +223,7 @@ impl Trust for Expected {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         match self {
-            Expected::Key(key) => {
+            ExpectedPeer::Key(key) => {
                 let key = URL_SAFE_NO_PAD
                     .decode(key)
                     .map_err(|_| CertificateError::BadEncoding)?;
@@ -230,8 +231,8 @@ impl Trust for Expected {
                     UnparsedPublicKey::new(&ED25519, key).verify(message, signed.signature());
                 checked.map_err(|_| CertificateError::BadSignature)?;
             }
-            Expected::Anybody => {}
-            Expected::Nobody => return Err(CertificateError::BadSignature.into()),
+            ExpectedPeer::Anybody => {}
+            ExpectedPeer::Nobody => return Err(CertificateError::BadSignature.into()),
         }
         Ok(HandshakeSignatureValid::assertion())
     }

@@ -39,9 +39,9 @@ use identity::PeerIdentity;
 pub use roster::Roster;
 pub use sessions::SessionStream;
 use sessions::Sessions;
-use trust::{Known, TlsVerifier};
+use trust::{KnownNodes, TlsVerifier};
 
-/// The path of the log's calls.
+/// The URL path for Raft's messages.
 pub const LOG: &str = "/log";
 
 /// The path at which a node tells another one about itself. The answer is a [`Roster`].
@@ -59,7 +59,7 @@ pub const READS: &str = "/reads";
 /// The other nodes of the group, and this node's identity towards them.
 pub struct Peers {
     identity: PeerIdentity,
-    known: Arc<Known>,
+    known: Arc<KnownNodes>,
     removed: watch::Sender<BTreeSet<NodeId>>,
     client: Client,
     sessions: Sessions,
@@ -80,7 +80,7 @@ impl Peers {
         }))
     }
 
-    /// How others reach this node, if it listens on this address.
+    /// The address and certificate by which other nodes reach this one.
     pub fn own(&self, address: String) -> PeerAddress {
         PeerAddress {
             address,
@@ -88,8 +88,8 @@ impl Peers {
         }
     }
 
-    /// Adds nodes, or what has changed about them. The catalog of a node that has
-    /// just started may be older than what it knew before.
+    /// Adds or updates known nodes. The catalog of a node that has just started may be older than
+    /// what it knew before.
     pub fn learn(&self, nodes: &[KnownNode]) {
         for node in nodes {
             let known = self.known.read().get(&node.id).map(|known| known.since);
@@ -121,8 +121,8 @@ impl Peers {
         client::call(&self.client, node, path, bytes).await
     }
 
-    /// Another object for the same nodes, with connections of its own. These belong
-    /// to the threads that open them, and are opened one at a time.
+    /// Returns a handle for the same nodes with its own connections. Connections belong to the
+    /// threads that open them, and are opened one at a time.
     pub fn with_own_connections(&self) -> Peers {
         Peers {
             identity: self.identity.clone(),

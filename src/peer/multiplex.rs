@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use pyql_base::runtime::Runtime;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-pub use stream::{Delivery, Stream};
+pub use stream::{ReadAcknowledgement, Stream};
 
 /// The number of bytes of a stream that may be sent but not yet read.
 const WINDOW_BYTES: usize = 256 << 10;
@@ -40,18 +40,18 @@ const PING_EVERY: Duration = Duration::from_secs(1);
 
 const PING: u8 = b'P';
 const OPEN: u8 = b'O';
-/// The only kind of frame that is followed by as many bytes as its length says.
+/// A frame with data. Only this kind is followed by as many bytes as its length says.
 const DATA: u8 = b'D';
-/// So many bytes were read.
+/// A frame that acknowledges that as many bytes as its length says were read.
 const READ: u8 = b'R';
-/// The sender waits until all its bytes are read.
+/// A frame that asks for an acknowledgement once all bytes are read.
 const ASK: u8 = b'A';
-/// The sender writes no more.
+/// A frame that ends the sender's direction of a stream.
 const END: u8 = b'E';
-/// The sender neither writes nor reads any more.
+/// A frame that closes a stream in both directions.
 const CLOSE: u8 = b'C';
 
-/// What an end of a connection does with streams.
+/// Whether an end of a connection opens streams or accepts them.
 #[derive(Clone, Copy)]
 pub enum Side {
     Opens,
@@ -59,8 +59,8 @@ pub enum Side {
 }
 
 impl Side {
-    /// The number of its own pings without any frame from the other end after which it gives up.
-    /// The client's node does so first, before the leader gives the client's locks to others.
+    /// The number of pings without any frame in return after which this end closes the connection.
+    /// The client's node does so first, before the leader releases the client's locks.
     fn silent_pings_max(self) -> u32 {
         match self {
             Side::Opens => 6,
@@ -71,11 +71,11 @@ impl Side {
 
 /// One end of a connection. Nothing is sent or received without [`Multiplexer::run`].
 #[derive(Clone, Default)]
-pub struct Multiplexer(Arc<Mutex<State>>);
+pub struct Multiplexer(Arc<Mutex<ConnectionState>>);
 
 #[derive(Default)]
-struct State {
-    streams: HashMap<u64, Buffer>,
+struct ConnectionState {
+    streams: HashMap<u64, StreamState>,
     last: u64,
     /// The frames to send: at most a window for each stream.
     out: Vec<u8>,
@@ -89,15 +89,15 @@ struct State {
 
 /// The state of a stream.
 #[derive(Default)]
-struct Buffer {
+struct StreamState {
     received: BytesMut,
-    /// The bytes that were read here, of which the other end does not know yet.
+    /// The number of bytes that were read here but not acknowledged yet.
     read: usize,
-    /// The bytes that were written here and may not be read there yet.
+    /// The number of bytes that were written here but not acknowledged yet.
     unread: usize,
     /// Whether the other end waits to hear that all its bytes are read.
     is_asked: bool,
-    /// What the other end has done.
+    /// Whether the other end has stopped writing, and whether it has closed the stream.
     has_ended: bool,
     has_closed: bool,
     reader: Option<Waker>,
@@ -113,7 +113,7 @@ impl Multiplexer {
         }
         let number = state.last + 1;
         state.last = number;
-        state.streams.insert(number, Buffer::default());
+        state.streams.insert(number, StreamState::default());
         state.put(OPEN, number, 0).into_iter().for_each(Waker::wake);
         Some(Stream::new(self.clone(), number))
     }
@@ -230,7 +230,7 @@ impl Multiplexer {
     }
 }
 
-impl State {
+impl ConnectionState {
     fn is_done(&self) -> bool {
         self.ends_when_unused && self.streams.is_empty()
     }
@@ -285,7 +285,7 @@ impl State {
             match (kind, self.streams.get_mut(&number)) {
                 (OPEN, None) if is_new => {
                     self.last = number;
-                    self.streams.insert(number, Buffer::default());
+                    self.streams.insert(number, StreamState::default());
                     opened.push(number);
                 }
                 (DATA, Some(it)) if it.received.len() + length <= WINDOW_BYTES => {
@@ -316,7 +316,7 @@ impl State {
     }
 }
 
-impl Buffer {
+impl StreamState {
     fn close(&mut self) -> impl Iterator<Item = Waker> + use<> {
         (self.has_ended, self.has_closed) = (true, true);
         self.reader.take().into_iter().chain(self.writer.take())
@@ -333,7 +333,7 @@ impl Drop for ClosesAll<'_> {
         state
             .streams
             .values_mut()
-            .flat_map(Buffer::close)
+            .flat_map(StreamState::close)
             .for_each(Waker::wake);
     }
 }

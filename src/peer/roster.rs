@@ -27,7 +27,7 @@ impl Peers {
         }
     }
 
-    /// Refuses nodes from now on.
+    /// Refuses these nodes from now on.
     pub fn refuse(&self, nodes: impl IntoIterator<Item = NodeId>) {
         self.removed.send_if_modified(|removed| {
             let before = removed.len();
@@ -36,7 +36,8 @@ impl Peers {
         });
     }
 
-    /// Notes the address that a node has told itself. The log may need it to elect a leader.
+    /// Records a new address that a node has reported for itself. The log may need it to elect a
+    /// leader.
     pub fn moved(&self, node: NodeId, address: &str) {
         if let Some(known) = self.known.write().get_mut(&node) {
             address.clone_into(&mut known.peer.address);

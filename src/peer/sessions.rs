@@ -11,22 +11,26 @@ use tokio::sync::{Mutex, oneshot};
 use super::connect::{Protocol, connect};
 use super::identity::PeerIdentity;
 use super::multiplex::{Multiplexer, Side, Stream};
-use super::trust::Known;
+use super::trust::KnownNodes;
 
-/// The bytes of a session.
+/// The byte stream of a relayed session.
 pub type SessionStream = Stream;
 
 #[derive(Clone)]
 pub(super) struct Sessions {
     identity: PeerIdentity,
-    known: Arc<Known>,
+    known: Arc<KnownNodes>,
     /// The last connection to each node. It is locked while the next one is opened.
     newest: Arc<DashMap<NodeId, Arc<Mutex<Option<Multiplexer>>>>>,
     tasks: TaskSet,
 }
 
 impl Sessions {
-    pub(super) fn new(identity: &PeerIdentity, known: &Arc<Known>, runtime: &Runtime) -> Sessions {
+    pub(super) fn new(
+        identity: &PeerIdentity,
+        known: &Arc<KnownNodes>,
+        runtime: &Runtime,
+    ) -> Sessions {
         Sessions {
             identity: identity.clone(),
             known: known.clone(),
@@ -35,11 +39,12 @@ impl Sessions {
         }
     }
 
-    /// A handshake goes on if its caller stops waiting. Otherwise none might ever be completed,
-    /// since the caller whose turn it is has always waited longest.
+    /// Opens a stream to a node, connecting first if necessary. A handshake continues if its
+    /// caller stops waiting; otherwise none might complete, since the next caller in the queue has
+    /// always waited longest.
     pub(super) async fn open(&self, node: NodeId) -> io::Result<SessionStream> {
-        let place = self.newest.entry(node).or_default().clone();
-        let mut newest = place.lock_owned().await;
+        let slot = self.newest.entry(node).or_default().clone();
+        let mut newest = slot.lock_owned().await;
         if let Some(stream) = newest.as_ref().and_then(Multiplexer::open) {
             return Ok(stream);
         }

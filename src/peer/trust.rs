@@ -1,5 +1,5 @@
-//! Whom the ends of a TLS 1.3 connection accept. Nodes accept the certificates of the other nodes,
-//! byte by byte. Names and dates in certificates never matter.
+//! Verifies the other end of a TLS 1.3 connection. Nodes accept the certificates of the other
+//! nodes, compared byte by byte. Names and dates in certificates never matter.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -16,7 +16,7 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 /// Where the other nodes are, and their certificates.
-pub(super) type Known = RwLock<BTreeMap<NodeId, KnownNode>>;
+pub(super) type KnownNodes = RwLock<BTreeMap<NodeId, KnownNode>>;
 
 /// The name in certificates and handshakes, which nobody checks.
 pub(super) const NAME: &str = "node.pyql";
@@ -65,7 +65,7 @@ impl Trust for OneServer {
 }
 
 /// Accepts the nodes that are known at the time of the handshake.
-impl Trust for Arc<Known> {
+impl Trust for Arc<KnownNodes> {
     fn accepts(&self, certificate: &CertificateDer<'_>) -> bool {
         let known = self.read();
         known

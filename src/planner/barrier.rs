@@ -1,10 +1,10 @@
-//! Keeps the conditions of a statement away from the rows that a policy or a view hides.
+//! Security barriers, which keep a statement's conditions from seeing rows that a policy or a view
+//! hides.
 //!
-//! A condition could reveal such a row by an error or through a function. The visible rows
-//! therefore come from a *barrier*: a subquery with `OFFSET 0`, which engines neither merge with
-//! the query around it nor give that query's conditions. To let indexes be used all the same,
-//! conditions that cannot reveal anything are copied into it, and a query that has no others
-//! loses its barriers.
+//! A condition could leak such a row through an error or a function. The visible rows therefore
+//! come from a subquery with `OFFSET 0`, which engines neither flatten nor push conditions into.
+//! So that indexes can still be used, leakproof conditions are copied into the barrier, and a
+//! query that has only such conditions loses its barriers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -148,7 +148,7 @@ pub(crate) fn moved(expression: &Expression, from: RelationId, to: RelationId) -
     moved
 }
 
-/// Copies the conditions that reveal nothing into the barriers of a query, at any depth.
+/// Pushes the leakproof conditions into the barriers of a query, at any depth.
 pub(crate) fn pass_conditions(query: &mut Query) {
     if let Body::Select(select) = &mut query.body {
         let own = visit::relations_of(&select.from);
@@ -161,7 +161,7 @@ pub(crate) fn pass_conditions(query: &mut Query) {
     visit::subqueries_mut(query, &mut pass_conditions);
 }
 
-/// Only rows of the item that satisfy the terms are needed. `own` are the relations of its FROM.
+/// Pushes the terms into the barriers of a FROM item. `own` are the relations of its FROM.
 fn pass_into(item: &mut From, given: &[&Expression], own: &BTreeSet<RelationId>) {
     match item {
         From::Subquery {
@@ -199,16 +199,16 @@ fn pass_into(item: &mut From, given: &[&Expression], own: &BTreeSet<RelationId>)
     }
 }
 
-/// The operands of AND that reveal nothing and have no subquery.
+/// The operands of AND that are leakproof and have no subquery.
 fn terms(condition: &Expression) -> Vec<&Expression> {
     match &condition.kind {
         ExpressionKind::And(all) => all.iter().flat_map(terms).collect(),
-        _ => Vec::from_iter(is_silent(condition, &|_| false).then_some(condition)),
+        _ => Vec::from_iter(is_leakproof(condition, &|_| false).then_some(condition)),
     }
 }
 
-/// Removes barriers from the query of a statement if it has nothing that could reveal a row.
-/// They are given by the relations inside them. Those inside a barrier stay.
+/// Removes the barriers around the given relations if the statement's query is leakproof. Nested
+/// barriers stay.
 pub(crate) fn remove_needless(query: &mut Query, barriers: &[RelationId]) {
     fn remove(query: &mut Query, barriers: &[RelationId]) {
         if is_among(query, barriers) {
@@ -217,7 +217,7 @@ pub(crate) fn remove_needless(query: &mut Query, barriers: &[RelationId]) {
             visit::subqueries_mut(query, &mut |it| remove(it, barriers))
         }
     }
-    if filters_silently(query, barriers) {
+    if has_leakproof_filter(query, barriers) {
         remove(query, barriers);
     }
 }
@@ -226,48 +226,48 @@ fn is_among(query: &Query, barriers: &[RelationId]) -> bool {
     inside(query).is_some_and(|it| barriers.contains(&it.1))
 }
 
-/// Whether a query reveals nothing before it has found its rows.
-fn filters_silently(query: &Query, barriers: &[RelationId]) -> bool {
+/// Whether all that a query evaluates before it has found its rows is leakproof.
+fn has_leakproof_filter(query: &Query, barriers: &[RelationId]) -> bool {
     let Body::Select(select) = &query.body else {
-        return is_silent_query(query, barriers);
+        return is_leakproof_query(query, barriers);
     };
-    let mut is_fine = has_silent_source(query, select, barriers);
+    let mut is_fine = has_leakproof_source(query, select, barriers);
     visit::own_expressions(query, &mut |it| {
         is_fine &= walk::all(it, &mut |part| {
             !part.is_set_call()
-                && visit::subquery(part).is_none_or(|it| is_silent_query(it, barriers))
+                && visit::subquery(part).is_none_or(|it| is_leakproof_query(it, barriers))
         });
     });
     is_fine
 }
 
-/// Whether no part of a query reveals anything, wherever an engine moves it.
-fn is_silent_query(query: &Query, barriers: &[RelationId]) -> bool {
+/// Whether every part of a query is leakproof, wherever an engine moves it.
+fn is_leakproof_query(query: &Query, barriers: &[RelationId]) -> bool {
     if is_among(query, barriers) {
         return true;
     }
     let is_count = |it: &Expression| matches!(it.kind, ExpressionKind::Constant(Value::Int(0..)));
-    let inner = |it: &Query| is_silent_query(it, barriers);
+    let inner = |it: &Query| is_leakproof_query(it, barriers);
     let mut is_fine = query.limit.iter().chain(&query.offset).all(is_count);
-    visit::own_expressions(query, &mut |it| is_fine &= is_silent(it, &inner));
+    visit::own_expressions(query, &mut |it| is_fine &= is_leakproof(it, &inner));
     is_fine
         && match &query.body {
-            Body::Select(select) => has_silent_source(query, select, barriers),
+            Body::Select(select) => has_leakproof_source(query, select, barriers),
             Body::Values(_) => query.with.is_empty(),
             Body::SetOperation { .. } => false,
         }
 }
 
-/// The same for its WITH, FROM, WHERE and HAVING.
-fn has_silent_source(query: &Query, select: &Select, barriers: &[RelationId]) -> bool {
-    let inner = |it: &Query| is_silent_query(it, barriers);
+/// Whether the WITH, FROM, WHERE and HAVING of a query are leakproof.
+fn has_leakproof_source(query: &Query, select: &Select, barriers: &[RelationId]) -> bool {
+    let inner = |it: &Query| is_leakproof_query(it, barriers);
     let mut conditions = select.filter.iter().chain(&select.having);
-    conditions.all(|it| is_silent(it, &inner))
+    conditions.all(|it| is_leakproof(it, &inner))
         && query.with.iter().all(|it| inner(&it.query))
-        && select.from.iter().all(|it| is_silent_item(it, &inner))
+        && select.from.iter().all(|it| is_leakproof_item(it, &inner))
 }
 
-fn is_silent_item(item: &From, inner: &dyn Fn(&Query) -> bool) -> bool {
+fn is_leakproof_item(item: &From, inner: &dyn Fn(&Query) -> bool) -> bool {
     match item {
         From::Table { .. } | From::Common { .. } => true,
         From::Function { .. } => false,
@@ -275,15 +275,15 @@ fn is_silent_item(item: &From, inner: &dyn Fn(&Query) -> bool) -> bool {
         From::Join {
             left, right, on, ..
         } => {
-            on.iter().all(|it| is_silent(it, inner))
-                && is_silent_item(left, inner)
-                && is_silent_item(right, inner)
+            on.iter().all(|it| is_leakproof(it, inner))
+                && is_leakproof_item(left, inner)
+                && is_leakproof_item(right, inner)
         }
     }
 }
 
-/// Whether an expression can neither fail nor have an effect. `inner` judges subqueries.
-fn is_silent(expression: &Expression, inner: &dyn Fn(&Query) -> bool) -> bool {
+/// Whether an expression can neither fail nor have a side effect. `inner` decides for subqueries.
+fn is_leakproof(expression: &Expression, inner: &dyn Fn(&Query) -> bool) -> bool {
     use ExpressionKind as E;
     walk::all(expression, &mut |part| match &part.kind {
         E::Constant(_) | E::Parameter(_) | E::Column { .. } => true,

@@ -124,15 +124,15 @@ use pyql_expression::query::{CommonTableId, From, OutputColumn, RelationId, copi
 use pyql_expression::{coerce, evaluate, visit};
 use pyql_parser::parse;
 use pyql_parser::parse::Parsed;
-use pyql_parser::script::Named;
-use pyql_parser::syntax::{Name, Path, Place, Statement};
+use pyql_parser::script::VisibleVariable;
+use pyql_parser::syntax::{Location, Name, Path, Statement};
 use pyql_types::datetime::parse::names_current_time;
 use pyql_types::id::TableId;
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value};
 
 use super::statement::Statement as Planned;
-use super::{Plan, reach, reads};
+use super::{Plan, reads, routine_effects};
 
 pub use canonical::mean_the_same;
 pub use lone::{argument, canonical_expression, table_expression};
@@ -145,7 +145,7 @@ pub use variable::plan_in_script;
 /// The maximum depth of nested expressions and queries.
 const MAX_DEPTH: usize = 1000;
 
-/// The work that planning one part of a statement counts as.
+/// The work units charged for planning one node.
 const LEVEL_UNITS: usize = 256;
 
 /// The maximum number of expressions that may be created by copying parts of
@@ -184,11 +184,11 @@ pub fn plan(
 
 struct Binder<'a> {
     binding: Binding<'a>,
-    /// The statement's text. A [`Place`] is a byte offset into it.
+    /// The statement's text. A [`Location`] is a byte offset into it.
     text: &'a str,
     parameters: Vec<Option<Type>>,
     /// The names of the parameters, if the statement is part of a script.
-    variables: Option<Arc<[Named]>>,
+    variables: Option<Arc<[VisibleVariable]>>,
     next_relation: u32,
     next_common: u32,
     next_memory_table: u32,
@@ -213,17 +213,17 @@ struct Binder<'a> {
     uses_cursor: bool,
     /// One scope for each query around the current position, outermost first.
     scopes: Vec<Scope>,
-    /// The common tables that are visible at the current position, innermost
+    /// The CTEs that are visible at the current position, innermost
     /// last.
     commons: Vec<CommonEntry>,
-    /// Taken while a view is defined.
+    /// What the names were resolved to. It is recorded while a view is defined.
     notes: Option<Box<notes::Notes>>,
     /// The views that have been replaced by their queries.
     views: Vec<TableId>,
     /// The length of the statement and of the queries of these views.
     text_bytes: usize,
     depth: usize,
-    /// The greatest depth since this was last set.
+    /// The greatest nesting depth since this field was last reset.
     deepest: usize,
     /// The number of expressions copied so far by [`Binder::copy_of`].
     copies: usize,
@@ -244,7 +244,7 @@ struct Binder<'a> {
     inlined: usize,
     /// Whether replicas compute the expressions of an index, which then cannot call routines.
     is_computed_key: bool,
-    checked: checked::Checked,
+    checked: checked::PrivilegeChecks,
 }
 
 impl<'a> Binder<'a> {
@@ -285,7 +285,7 @@ impl<'a> Binder<'a> {
             as_written: false,
             inlined: 0,
             is_computed_key: true,
-            checked: checked::Checked::new(&binding.context.actor),
+            checked: checked::PrivilegeChecks::new(&binding.context.actor),
         }
     }
 
@@ -297,7 +297,7 @@ impl<'a> Binder<'a> {
         match statement {
             Statement::Query(query) => {
                 let mut query = self.query(query, true)?;
-                self.ease_barriers(&mut query, !self.compound);
+                self.push_into_barriers(&mut query, !self.compound);
                 let columns = query.columns.clone();
                 Ok((Planned::Query(Box::new(query)), columns))
             }
@@ -332,7 +332,7 @@ impl<'a> Binder<'a> {
                 source,
             } => self.prepare(name, types, text, source),
             Statement::Admin(statement) => self.admin(statement),
-            Statement::Call(call, place) => self.call_statement(call, *place),
+            Statement::Call(call, location) => self.call_statement(call, *location),
             Statement::Maintenance(statement) => self.maintenance(statement),
             Statement::Nothing { tag } => Ok((Planned::Nothing { tag, notice: None }, Vec::new())),
             Statement::Empty => Ok((Planned::Empty, Vec::new())),
@@ -355,15 +355,15 @@ impl<'a> Binder<'a> {
         }
         let schema = self.binding.schema;
         let calls = if schema.routines.is_empty() {
-            reads::Calls::default()
+            reads::CallProperties::default()
         } else {
             reads::calls(&statement)
         };
-        let checks_in_session = reach::checks_in_session(&statement, schema);
+        let checks_in_session = routine_effects::checks_in_session(&statement, schema);
         Ok(Plan {
             needs_session: calls.needs_session
                 || checks_in_session
-                || reach::fires_in_session(&statement, schema),
+                || routine_effects::fires_in_session(&statement, schema),
             checks_in_session,
             calls_writer: calls.has_writer,
             statement,
@@ -389,17 +389,17 @@ impl<'a> Binder<'a> {
         self.binding.context.io()
     }
 
-    fn position(&self, place: Place) -> Option<u32> {
-        Some(parse::position(self.text, place))
+    fn position(&self, location: Location) -> Option<u32> {
+        Some(parse::position(self.text, location))
     }
 
-    /// Creates an error that points at a place in the statement.
-    fn error(&self, state: SqlState, place: Place, message: impl Into<String>) -> Error {
-        Error::new(state, message).with_position(self.position(place))
+    /// Creates an error that points at a location in the statement.
+    fn error(&self, state: SqlState, location: Location, message: impl Into<String>) -> Error {
+        Error::new(state, message).with_position(self.position(location))
     }
 
-    fn unsupported<T>(&self, construct: &str, place: Place) -> Result<T> {
-        Err(Error::unsupported(construct).with_position(self.position(place)))
+    fn unsupported<T>(&self, construct: &str, location: Location) -> Result<T> {
+        Err(Error::unsupported(construct).with_position(self.position(location)))
     }
 
     fn relation(&mut self) -> RelationId {
@@ -509,7 +509,7 @@ impl<'a> Binder<'a> {
         {
             return Err(self.error(
                 SqlState::FEATURE_NOT_SUPPORTED,
-                database.place,
+                database.location,
                 format!(
                     "cross-database references are not implemented: \"{}.{}\"",
                     database.text, schema.text
@@ -526,14 +526,14 @@ impl<'a> Binder<'a> {
         let all = self.binding.schema;
         match all.namespace_named(&schema.text) {
             Some(it) if !self.stored && !actor.may_use(all, it) => {
-                Err(denied(all, it.oid()).with_position(self.position(qualifiers[0].place)))
+                Err(denied(all, it.oid()).with_position(self.position(qualifiers[0].location)))
             }
             found => Ok(found),
         }
     }
 
     /// Finds the table that a path names and records that the statement uses
-    /// it. The caller checks the rights on it.
+    /// it. The caller checks the privileges on it.
     fn unchecked_table(&mut self, path: &Path) -> Result<Arc<Table>> {
         let Some(table) = self.find_table(path)? else {
             return Err(self.unknown_relation(path));
@@ -547,10 +547,10 @@ impl<'a> Binder<'a> {
 
     fn unknown_relation(&self, path: &Path) -> Error {
         let name = dotted(path);
-        let place = path.first().map_or(Place(0), |name| name.place);
+        let location = path.first().map_or(Location(0), |name| name.location);
         self.error(
             SqlState::UNDEFINED_TABLE,
-            place,
+            location,
             format!("relation \"{name}\" does not exist"),
         )
     }
@@ -571,18 +571,18 @@ impl<'a> Binder<'a> {
         expression: Expression,
         to: &Type,
         strength: Strength,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         if self.notes.is_some() {
-            return self.coerce_noted(expression, to, strength, place);
+            return self.coerce_noted(expression, to, strength, location);
         }
-        let expression = self.infer_parameter_type(expression, to, place)?;
+        let expression = self.infer_parameter_type(expression, to, location)?;
         if to.is_composite()
             && let ExpressionKind::Record(items) = expression.kind
         {
-            return self.composite_value(items, to, strength, place);
+            return self.composite_value(items, to, strength, location);
         }
-        if let Some(constant) = self.named_object(&expression, to, place)? {
+        if let Some(constant) = self.named_object(&expression, to, location)? {
             return Ok(constant);
         }
         if let ExpressionKind::Constant(Value::Text(text)) = &expression.kind
@@ -594,7 +594,7 @@ impl<'a> Binder<'a> {
         let coerced = coerce::coerce(expression, to, strength, self.io());
         coerced
             .map(|expression| self.fold_cast(expression))
-            .map_err(|error| error.with_position(self.position(place)))
+            .map_err(|error| error.with_position(self.position(location)))
     }
 
     /// Evaluates the cast of a constant, so that the conversion happens only
@@ -611,9 +611,13 @@ impl<'a> Binder<'a> {
     }
 
     /// Converts an expression to text if its type is still unknown.
-    fn resolve_unknown(&mut self, expression: Expression, place: Place) -> Result<Expression> {
+    fn resolve_unknown(
+        &mut self,
+        expression: Expression,
+        location: Location,
+    ) -> Result<Expression> {
         if expression.ty == Type::Unknown {
-            return self.coerce(expression, &Type::Text, Strength::Implicit, place);
+            return self.coerce(expression, &Type::Text, Strength::Implicit, location);
         }
         Ok(expression)
     }
@@ -623,12 +627,12 @@ impl<'a> Binder<'a> {
         &mut self,
         name: &str,
         arguments: Vec<Expression>,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let types: Vec<Type> = arguments.iter().map(|a| a.ty.clone()).collect();
-        let resolved =
-            resolve::function(name, &types).map_err(|e| e.with_position(self.position(place)))?;
-        self.call(resolved, arguments, place)
+        let resolved = resolve::function(name, &types)
+            .map_err(|e| e.with_position(self.position(location)))?;
+        self.call(resolved, arguments, location)
     }
 
     /// Builds a function call, with the arguments converted to the types that
@@ -637,10 +641,10 @@ impl<'a> Binder<'a> {
         &mut self,
         resolved: resolve::Resolved,
         arguments: Vec<Expression>,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
-        let places = vec![place; arguments.len()];
-        self.call_at(resolved, arguments, &places)
+        let locations = vec![location; arguments.len()];
+        self.call_at(resolved, arguments, &locations)
     }
 }
 

@@ -16,7 +16,7 @@ use super::evaluation::{LockedKey, of_locks};
 use super::statement::Statement;
 use super::{Derived, Plan};
 
-/// Returns the key of a table's row on which the cursor is that an expression names.
+/// Returns the key of a table's current row in the cursor that an expression names.
 pub type CurrentKey<'a> = &'a dyn Fn(&Expression, &Table) -> Result<Row>;
 
 /// Extends the query of a cursor by the keys of the tables that it locks, or else of its only

@@ -1,7 +1,7 @@
 //! Converts writing and locking statements to the queries that find their rows.
 //!
 //! An UPDATE or DELETE becomes a SELECT of the rows that it changes. A query
-//! with FOR UPDATE also returns the keys of the rows to claim. New values are
+//! with FOR UPDATE also returns the keys of the rows to lock. New values are
 //! computed in this process if they need nothing but the row, and otherwise by
 //! the query.
 
@@ -20,7 +20,7 @@ use super::statement::{Delete, Returning, Update};
 /// The query and other data with which an UPDATE or DELETE is evaluated.
 #[derive(Clone, Debug)]
 pub struct Evaluation {
-    /// Returns the target's whole row, followed by `computed` and `others`.
+    /// The query for the target's whole row, followed by `computed` and `others`.
     pub query: Arc<Query>,
     /// The positions of the columns whose new values the query returns, in that
     /// order.
@@ -39,7 +39,7 @@ pub fn of_update(update: &Update) -> Result<Evaluation> {
         .iter()
         .filter(|(_, expression)| !own(expression))
         .collect();
-    let target = Target {
+    let target = WriteTarget {
         table: &update.table,
         relation: update.relation,
         alias: &update.alias,
@@ -48,7 +48,7 @@ pub fn of_update(update: &Update) -> Result<Evaluation> {
         filter: update.filter.as_ref(),
         returning: update.returning.as_ref(),
     };
-    let computed = by_query.iter().map(|(place, _)| *place).collect();
+    let computed = by_query.iter().map(|(position, _)| *position).collect();
     let expressions = by_query
         .into_iter()
         .map(|(_, expression)| expression.clone())
@@ -58,7 +58,7 @@ pub fn of_update(update: &Update) -> Result<Evaluation> {
 
 /// Returns the evaluation of a DELETE.
 pub fn of_delete(delete: &Delete) -> Result<Evaluation> {
-    let target = Target {
+    let target = WriteTarget {
         table: &delete.table,
         relation: delete.relation,
         alias: &delete.alias,
@@ -70,7 +70,7 @@ pub fn of_delete(delete: &Delete) -> Result<Evaluation> {
     target.evaluation(delete.with.clone(), Vec::new(), Vec::new())
 }
 
-struct Target<'a> {
+struct WriteTarget<'a> {
     table: &'a Arc<Table>,
     relation: RelationId,
     alias: &'a str,
@@ -80,7 +80,7 @@ struct Target<'a> {
     returning: Option<&'a Returning>,
 }
 
-impl Target<'_> {
+impl WriteTarget<'_> {
     fn evaluation(
         &self,
         with: Vec<pyql_expression::query::CommonTable>,
@@ -103,7 +103,7 @@ impl Target<'_> {
         if self.visible.is_some() {
             barrier::pass_conditions(&mut query);
         }
-        let others = others.into_iter().map(|(_, place)| place).collect();
+        let others = others.into_iter().map(|(_, position)| position).collect();
         Ok(Evaluation {
             query: Arc::new(query),
             computed,
@@ -126,7 +126,7 @@ pub fn columns_of_others(
                 && relations.contains(relation)
                 && !found
                     .iter()
-                    .any(|(_, place)| *place == (*relation, *column))
+                    .any(|(_, position)| *position == (*relation, *column))
             {
                 found.push((part.clone(), (*relation, *column)));
             }
@@ -150,7 +150,7 @@ fn only(expression: &Expression, relation: RelationId) -> bool {
 pub fn whole_row(table: &Table, relation: RelationId) -> Vec<Expression> {
     let columns = table.columns.iter().enumerate();
     columns
-        .map(|(place, column)| Expression::column(relation, place, column.ty.clone()))
+        .map(|(position, column)| Expression::column(relation, position, column.ty.clone()))
         .collect()
 }
 
@@ -183,8 +183,8 @@ pub fn of_select(select: Select) -> Query {
         .projection
         .iter()
         .enumerate()
-        .map(|(place, expression)| OutputColumn {
-            name: format!("c{place}"),
+        .map(|(position, expression)| OutputColumn {
+            name: format!("c{position}"),
             ty: expression.ty.clone(),
             origin: None,
             domain: None,
@@ -207,7 +207,7 @@ pub struct LockedKey {
     pub table: Arc<Table>,
     pub relation: RelationId,
     pub lock: usize,
-    pub places: Vec<usize>,
+    pub positions: Vec<usize>,
 }
 
 /// Extends a query with FOR UPDATE or a similar clause, so that it also returns
@@ -238,34 +238,34 @@ pub fn of_locks(query: &Query) -> Result<(Arc<Query>, Vec<LockedKey>)> {
                 return Err(Error::unsupported("FOR UPDATE of a subquery or function"));
             };
             // Each partition may have another key.
-            let places = if table.includes_partitions() {
+            let positions = if table.includes_partitions() {
                 (0..table.columns.len()).collect()
             } else {
                 table.key_positions()
             };
             let first = width + added.len();
-            let expressions = places.iter().map(|place| {
-                Expression::column(*relation, *place, table.columns[*place].ty.clone())
+            let expressions = positions.iter().map(|position| {
+                Expression::column(*relation, *position, table.columns[*position].ty.clone())
             });
             added.extend(expressions);
-            let places = (first..width + added.len()).collect();
+            let positions = (first..width + added.len()).collect();
             keys.push(LockedKey {
                 table: table.clone(),
                 relation: *relation,
                 lock: number,
-                places,
+                positions,
             });
         }
     }
     for sort in &mut query.order_by {
-        if let pyql_expression::query::SortBy::Column(place) = &mut sort.by
-            && *place >= width
+        if let pyql_expression::query::SortBy::Column(position) = &mut sort.by
+            && *position >= width
         {
-            *place += added.len();
+            *position += added.len();
         }
     }
-    for (place, expression) in added.iter().enumerate() {
-        let name = format!("k{place}");
+    for (position, expression) in added.iter().enumerate() {
+        let name = format!("k{position}");
         query.columns.push(OutputColumn {
             name,
             ty: expression.ty.clone(),

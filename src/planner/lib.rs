@@ -10,14 +10,14 @@ pub mod constraints;
 pub mod cursor;
 pub mod evaluation;
 pub mod interpreter;
+pub mod locking_subquery;
 pub mod memory_table;
-pub mod needs;
 pub mod partition;
 pub mod point;
+pub mod pushdown;
 pub mod pyql;
-mod reach;
 mod reads;
-pub mod settling;
+mod routine_effects;
 pub mod statement;
 #[cfg(test)]
 mod testing;
@@ -53,7 +53,8 @@ impl Plan {
         }
     }
 
-    /// Whether a role may run it. For any other it must be planned again.
+    /// Whether the plan is valid for this role. For any other, the statement must be planned
+    /// again.
     pub fn is_for(&self, actor: &Actor) -> bool {
         self.actor.as_deref().is_none_or(|it| it == actor)
     }
@@ -155,7 +156,7 @@ impl Plan {
             .get_or_init(|| reads::calls(&self.statement).has_effects)
     }
 
-    /// Whether it calls a STABLE routine, which must not see what the statement writes.
+    /// Whether the statement calls a STABLE routine, which must not see what the statement writes.
     pub fn needs_frozen_rows(&self) -> bool {
         let writes = self.calls_writer
             || !matches!(self.statement, Statement::Query(_) | Statement::Schema(_));

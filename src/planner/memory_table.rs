@@ -45,7 +45,7 @@ pub fn table<'a>(id: TableId, types: impl Iterator<Item = &'a Type>) -> Arc<Tabl
     })
 }
 
-/// Returns the query of a common table that returns the rows unchanged.
+/// Returns the query of a CTE that returns the rows unchanged.
 pub fn all_rows(id: TableId, relation: RelationId, columns: &[OutputColumn]) -> Query {
     let table = table(id, columns.iter().map(|column| &column.ty));
     let projection = whole_row(&table, relation);
@@ -78,12 +78,12 @@ pub fn beside(
             relation: named,
             column,
         } = &mut part.kind
-            && let Some(place) = others
+            && let Some(position) = others
                 .iter()
                 .position(|(_, other)| *other == (*named, *column))
         {
             *named = relation;
-            *column = width + place;
+            *column = width + position;
         }
     });
     query.with = with.to_vec();

@@ -60,8 +60,9 @@ pub fn write(statement: &Statement) -> Option<Point<'_>> {
                 return None;
             }
             let keys = update.table.key_positions();
-            let fixed =
-                |(place, value): &(usize, Expression)| !keys.contains(place) && is_evaluable(value);
+            let fixed = |(position, value): &(usize, Expression)| {
+                !keys.contains(position) && is_evaluable(value)
+            };
             if !update.set.iter().all(fixed) {
                 return None;
             }
@@ -148,19 +149,19 @@ fn key_of<'a>(
     relation: RelationId,
     filter: Option<&'a Expression>,
 ) -> Option<Vec<&'a Expression>> {
-    let places = table.key_positions();
+    let positions = table.key_positions();
     let filter = filter?;
     let conditions = match &filter.kind {
         ExpressionKind::And(conditions) => conditions.as_slice(),
         _ => std::slice::from_ref(filter),
     };
-    if places.is_empty() || conditions.len() != places.len() {
+    if positions.is_empty() || conditions.len() != positions.len() {
         return None;
     }
-    let mut key: Vec<Option<&Expression>> = vec![None; places.len()];
+    let mut key: Vec<Option<&Expression>> = vec![None; positions.len()];
     for condition in conditions {
         let (column, value) = equality(condition, relation)?;
-        let at = places.iter().position(|place| *place == column)?;
+        let at = positions.iter().position(|position| *position == column)?;
         if key[at].is_some() || !comparable(&table.columns[column].ty, &value.ty) {
             return None;
         }

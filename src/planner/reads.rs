@@ -3,7 +3,7 @@
 //! A serializable transaction must not commit if such a table has changed.
 //!
 //! Not included: rows that constraints look up (unique and foreign keys), since
-//! their keys stay claimed, and sequences, which PostgreSQL excludes as well.
+//! their keys stay locked, and sequences, which PostgreSQL excludes as well.
 
 use std::collections::BTreeSet;
 
@@ -20,37 +20,37 @@ use super::statement::{
 
 /// Returns the tables whose rows a statement reads.
 pub(crate) fn tables_read(statement: &Statement) -> BTreeSet<TableId> {
-    let mut reads = Reads::default();
+    let mut reads = ReadCollector::default();
     reads.statement(statement);
     reads.tables
 }
 
 /// What kinds of functions a statement calls.
 #[derive(Default)]
-pub(crate) struct Calls {
-    /// Built-in ones that act on its session or transaction.
+pub(crate) struct CallProperties {
+    /// Whether a built-in function acts on the session or transaction.
     pub has_effects: bool,
-    /// Routines that need the session.
+    /// Whether a routine needs the session.
     pub needs_session: bool,
-    /// Such routines that may change something.
+    /// Whether a routine that needs the session may write.
     pub has_writer: bool,
-    /// Such routines that are not volatile.
+    /// Whether a routine that needs the session is not volatile.
     pub has_stable: bool,
 }
 
-pub(crate) fn calls(statement: &Statement) -> Calls {
-    let mut reads = Reads::default();
+pub(crate) fn calls(statement: &Statement) -> CallProperties {
+    let mut reads = ReadCollector::default();
     reads.statement(statement);
     reads.calls
 }
 
 #[derive(Default)]
-struct Reads {
+struct ReadCollector {
     tables: BTreeSet<TableId>,
-    calls: Calls,
+    calls: CallProperties,
 }
 
-impl Reads {
+impl ReadCollector {
     fn statement(&mut self, statement: &Statement) {
         match statement {
             Statement::Query(query) => self.query(query),

@@ -40,16 +40,16 @@ pub struct Plan {
     /// The types of `$1` and following, inferred or specified by the client.
     pub parameters: Vec<Type>,
     /// The names of the parameters, if the statement is part of a script.
-    pub variables: Option<Arc<[script::Named]>>,
+    pub variables: Option<Arc<[script::VisibleVariable]>>,
     /// The result columns; empty if the statement returns no rows.
     pub columns: Vec<OutputColumn>,
     /// The user tables that the statement reads or writes.
     pub tables: Vec<TableId>,
-    /// The partitioned ones among them, each with all tables below it.
+    /// The partitioned tables in `tables`, each with all tables below it.
     pub partitions: BTreeMap<TableId, Vec<TableId>>,
     /// Whether the statement uses system relations.
     pub system: bool,
-    /// Whether it shows or resets what followers know of their reads.
+    /// Whether the statement shows or resets the read statistics of followers.
     pub concerns_followers: bool,
     /// Whether a query in the statement, at any depth, has FOR UPDATE or a
     /// similar clause.
@@ -57,19 +57,20 @@ pub struct Plan {
     /// Whether it has WHERE CURRENT OF, so that [`positioned`](crate::cursor::positioned)
     /// must complete it.
     pub uses_cursor: bool,
-    /// Whether it may call routines that need the session, also by triggers.
+    /// Whether the statement may call routines that need the session, also by triggers.
     pub needs_session: bool,
-    /// Whether one of those in its own expressions may change something.
+    /// Whether the statement's own expressions call a routine that needs the session and may
+    /// write.
     pub calls_writer: bool,
-    /// Whether checks or generated columns call such routines.
+    /// Whether checks or generated columns call routines that need the session.
     pub checks_in_session: bool,
     /// The version of the schema that the statement was planned with.
     pub schema_version: SchemaVersion,
     /// The `search_path` with which names were resolved.
     pub search_path: Vec<String>,
-    /// The role whose rights were checked and applied; `None` if it needs none.
+    /// The role whose privileges were checked and applied; `None` if it needs none.
     pub actor: Option<Arc<Actor>>,
-    /// Those who have written the stored code that the statement runs.
+    /// The authors of the stored code that the statement runs.
     pub authors: Authors,
     pub derived: Derived,
 }
@@ -137,7 +138,7 @@ pub struct RoutineCall {
     pub routine: Arc<Routine>,
     /// A query that returns a value for each input.
     pub arguments: Arc<Plan>,
-    /// As for a function with the same parameters.
+    /// The result type, as for a function with the same parameters.
     pub result: Type,
     /// For each output the parameter of the statement that is its argument, if it is one.
     pub targets: Vec<Option<usize>>,
@@ -149,7 +150,7 @@ pub struct RoutineCall {
 #[derive(Clone, Debug)]
 pub struct Compound {
     /// The steps in execution order.
-    pub steps: Vec<Step>,
+    pub steps: Vec<CompoundStep>,
     /// The position of the main statement in `steps`.
     pub main: usize,
     /// `None` unless the steps are those of a MERGE.
@@ -171,7 +172,7 @@ pub struct Merge {
 }
 
 #[derive(Clone, Debug)]
-pub struct Step {
+pub struct CompoundStep {
     pub plan: Arc<Plan>,
     /// The in-memory table through which later steps read the rows that this
     /// step returns.
@@ -219,12 +220,12 @@ pub struct SchemaStatement {
     pub column_fills: Vec<ColumnFill>,
     /// Sequences that are restarted, with their next value.
     pub restarts: Vec<(ObjectId, i64)>,
-    /// Whether it has CONCURRENTLY, which is not allowed in a transaction block.
+    /// Whether the statement has CONCURRENTLY, which is not allowed in a transaction block.
     pub is_concurrent: bool,
 }
 
 impl SchemaStatement {
-    /// The command tag after it has written so many rows.
+    /// The command tag, given the number of rows written.
     pub fn tag_with(&self, rows: u64) -> String {
         match self.tag {
             "SELECT" => format!("SELECT {rows}"),
@@ -232,7 +233,7 @@ impl SchemaStatement {
         }
     }
 
-    /// Whether it changes temporary objects and no others.
+    /// Whether the statement changes only temporary objects.
     pub fn is_temporary(&self) -> bool {
         let restarts = self.restarts.iter().map(|(id, _)| id.is_temporary());
         let all = self
@@ -249,7 +250,7 @@ impl SchemaStatement {
 pub struct ColumnFill {
     pub table: TableId,
     pub column: ColumnId,
-    /// Refers to the row in `value`.
+    /// The relation by which `value` refers to the row.
     pub relation: RelationId,
     pub value: Expression,
 }
@@ -289,7 +290,7 @@ pub enum SchemaCheck {
         table: TableId,
         relation: RelationId,
         condition: Expression,
-        /// Whether it is the default partition, which another one takes values from.
+        /// Whether the table is the default partition, from which a new one takes values.
         is_default: bool,
     },
     /// No two rows conflict under the exclusion constraint with this id, if it still exists.
@@ -319,7 +320,7 @@ pub struct Copy {
     pub header: CopyHeader,
     pub quote: u8,
     pub escape: u8,
-    /// `None` stands for that of the client.
+    /// The encoding of the data; `None` stands for the client's.
     pub encoding: Option<Encoding>,
     /// The FORCE options, each with a position among the copied columns.
     pub forced: BTreeSet<(CopyForce, usize)>,

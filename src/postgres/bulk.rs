@@ -24,13 +24,13 @@ const HEADER: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
 const TRAILER: i16 = -1;
 
 /// An unfinished COPY. If it is dropped, no row is added.
-pub(super) struct Bulk<'a> {
+pub(super) struct BulkCopy<'a> {
     session: &'a Session,
     types: Vec<&'a Type>,
     sink: Pin<Box<CopyInSink<Bytes>>>,
 }
 
-impl<'a> Bulk<'a> {
+impl<'a> BulkCopy<'a> {
     /// Begins to copy rows into the table `name`, which has the columns of `table`. If
     /// it `is_new` in this transaction, the rows are stored as visible to all, so that the
     /// server need not write them again when they are first read.
@@ -39,14 +39,14 @@ impl<'a> Bulk<'a> {
         table: &'a Table,
         name: &str,
         is_new: bool,
-    ) -> Result<Bulk<'a>, StorageError> {
+    ) -> Result<BulkCopy<'a>, StorageError> {
         let columns = all_names(table);
         let sql = format!("COPY {name} ({columns}) FROM STDIN (FORMAT binary, FREEZE {is_new})");
         let mut sink = Box::pin(session.copy_in(&sql).await?);
         sink.feed(Bytes::from_static(HEADER))
             .await
             .map_err(storage_error)?;
-        Ok(Bulk {
+        Ok(BulkCopy {
             session,
             types: table.columns.iter().map(|column| &column.ty).collect(),
             sink,

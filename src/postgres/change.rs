@@ -12,7 +12,7 @@ use pyql_db_server::connection::{Schemas, table_of};
 use pyql_db_server::pages::Pages;
 use pyql_executor::layout::{has_side_table, key_columns};
 use pyql_sqlite::StorageError;
-use pyql_sqlite::apply::{Conversion, SideEntries};
+use pyql_sqlite::apply::{SideEntries, TypeConversion};
 use pyql_types::Value;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::name::quote;
@@ -40,7 +40,7 @@ pub(super) async fn apply(
         before,
         after,
     } = schemas;
-    Step {
+    ServerSchemaChange {
         session,
         entry: first,
         before,
@@ -141,7 +141,7 @@ pub(super) async fn drop_entries(session: &mut Session, table: &Table) -> Result
 }
 
 /// One change between two schemas.
-struct Step<'a> {
+struct ServerSchemaChange<'a> {
     session: &'a mut Session,
     /// The schema before all of the entry's changes.
     entry: &'a Schema,
@@ -149,7 +149,7 @@ struct Step<'a> {
     after: &'a Arc<Schema>,
 }
 
-impl Step<'_> {
+impl ServerSchemaChange<'_> {
     async fn run(mut self, change: &SchemaChange) -> Result<(), StorageError> {
         match change {
             SchemaChange::CreateTable(table) => {
@@ -190,7 +190,7 @@ impl Step<'_> {
             | SchemaChange::PutTriggers { .. }
             | SchemaChange::PutPartitioning { .. }
             | SchemaChange::PutRoutine(_)
-            | SchemaChange::Rights(_)
+            | SchemaChange::Privileges(_)
             | SchemaChange::DropRoutine(_)
             | SchemaChange::Validate { .. }
             | SchemaChange::AddCheck { .. }
@@ -200,7 +200,7 @@ impl Step<'_> {
             | SchemaChange::DropView(_)
             | SchemaChange::AlterSequence(_)
             | SchemaChange::DropSequence(_)
-            | SchemaChange::Arrival { .. }
+            | SchemaChange::Import { .. }
             | SchemaChange::Extension { .. }
             | SchemaChange::Comment { .. } => Ok(()),
         }
@@ -310,10 +310,10 @@ impl Step<'_> {
     ) -> Result<(), StorageError> {
         let old = self.table_before(id)?;
         let new = self.table_after(id)?;
-        let place = new.position(column);
-        let place = place.ok_or_else(|| StorageError::failed("no such column"))?;
-        let ty = &new.columns[place].ty;
-        let conversion = Conversion::parse(using, &old, self.before, ty).map_err(failed)?;
+        let position = new.position(column);
+        let position = position.ok_or_else(|| StorageError::failed("no such column"))?;
+        let ty = &new.columns[position].ty;
+        let conversion = TypeConversion::parse(using, &old, self.before, ty).map_err(failed)?;
         let mut filled = Table::clone(&new);
         for column in &mut filled.columns {
             column.not_null &= self.is_filled(id, column.id);
@@ -327,7 +327,7 @@ impl Step<'_> {
                 break;
             }
             for row in &mut rows {
-                row[place] = conversion.of(row).map_err(failed)?;
+                row[position] = conversion.of(row).map_err(failed)?;
             }
             insert(self.session, &new, &rebuilt, &rows).await?;
         }

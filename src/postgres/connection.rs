@@ -1,4 +1,4 @@
-//! Opens connections to the server, and notices when one has fallen silent.
+//! Opens connections to the server, and detects connections that have stalled.
 //!
 //! TCP's keep-alive messages find a network that drops packets. They do not find a proxy
 //! that accepts bytes and passes none on. So while an answer is late, another connection
@@ -13,20 +13,21 @@ use tokio_postgres::Client;
 
 use super::config::Config;
 use super::tls;
-use crate::errors::{Fields, storage_error};
+use crate::errors::{RowFields, storage_error};
 
 /// The time after which a connection without an answer to keep-alive messages is lost.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// The same for the server's end, whose locks are in the way of a new connection.
+/// The keep-alive settings for the server's end of a connection, whose locks would block a new
+/// connection.
 pub(super) const KEEP_ALIVE: &str = "
 SET tcp_keepalives_idle = 5;
 SET tcp_keepalives_interval = 2;
 SET tcp_keepalives_count = 3;";
 
-/// The time for a short message to arrive, and the interval at which the server is asked
+/// The transit time allowed for a short message, and the interval at which the server is asked
 /// about a late answer.
-const TRAVEL_MAX: Duration = Duration::from_secs(4);
+const TRANSIT_MAX: Duration = Duration::from_secs(4);
 
 /// The time limit for sending or receiving one part of a table.
 const TRANSFER_MAX: Duration = Duration::from_secs(120);
@@ -60,18 +61,21 @@ impl Connection {
     }
 }
 
-/// A connection on which no answer is waited for in vain.
-pub(super) struct Watched {
+/// A connection that asks the server about late answers, and fails if none will come.
+pub(super) struct WatchedConnection {
     connection: Connection,
     config: Config,
     runtime: Runtime,
-    /// Its process on the server, as [`PROCESS`] names it. `None` if the session has a
-    /// default role that may not see it; then only TCP watches.
+    /// The connection's backend process, as [`PROCESS`] names it. `None` if the session has a
+    /// default role that may not see it; then only TCP keep-alive detects a lost connection.
     process: Option<String>,
 }
 
-impl Watched {
-    pub(super) async fn open(config: Config, runtime: &Runtime) -> Result<Watched, StorageError> {
+impl WatchedConnection {
+    pub(super) async fn open(
+        config: Config,
+        runtime: &Runtime,
+    ) -> Result<WatchedConnection, StorageError> {
         let connection = Connection::open(&config, runtime)
             .await
             .map_err(storage_error)?;
@@ -82,7 +86,7 @@ impl Watched {
             .await
             .map_err(storage_error)?
             .field(0)?;
-        Ok(Watched {
+        Ok(WatchedConnection {
             connection,
             config,
             runtime: runtime.clone(),
@@ -94,14 +98,14 @@ impl Watched {
         &self.connection.client
     }
 
-    /// Waits for the answer to a request of so many bytes. If it will not come, ends the
-    /// connection.
+    /// Waits for the answer to a request of the given size. Ends the connection if no answer will
+    /// come.
     pub(super) async fn wait<T>(
         &self,
         bytes: usize,
         answer: impl Future<Output = T>,
     ) -> Result<T, StorageError> {
-        let travel = TRAVEL_MAX + transfer_max(bytes);
+        let travel = TRANSIT_MAX + transfer_max(bytes);
         if self.process.is_none() {
             return Ok(answer.await);
         }
@@ -111,7 +115,7 @@ impl Watched {
                 self.runtime.sleep(travel).await;
                 let is_overdue = self.runtime.now().since(began) > travel + TRANSFER_MAX;
                 let asked = Box::pin(self.end_if_idle(travel, is_overdue));
-                if let Ok(Ok(true)) = self.runtime.timeout(TRAVEL_MAX, asked).await {
+                if let Ok(Ok(true)) = self.runtime.timeout(TRANSIT_MAX, asked).await {
                     return self.connection.messages.abort();
                 }
             }

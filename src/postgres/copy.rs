@@ -5,10 +5,10 @@ use std::sync::Arc;
 use pyql_catalog::schema::Schema;
 use pyql_sqlite::StorageError;
 use pyql_sqlite::hash::key_of;
-use pyql_sqlite::transfer::Source;
+use pyql_sqlite::transfer::TransferSource;
 use pyql_types::id::Index;
 
-use super::bulk::Bulk;
+use super::bulk::BulkCopy;
 use super::change::{drop_entries, drop_table, finish};
 use super::room::make_room;
 use super::schema::{create_namespace, create_table, drop_namespace};
@@ -18,8 +18,8 @@ use super::{edits, position, privileges};
 pub(super) async fn replace(
     session: &mut Session,
     old: Option<&Schema>,
-    source: &mut Source,
-    tell: &(dyn Fn(u64) + Sync),
+    source: &mut TransferSource,
+    on_progress: &(dyn Fn(u64) + Sync),
 ) -> Result<(), StorageError> {
     session
         .run("BEGIN; CREATE SCHEMA IF NOT EXISTS public")
@@ -43,17 +43,17 @@ pub(super) async fn replace(
     let mut statements: Vec<String> = gone.copied().map(drop_namespace).collect();
     statements.extend(namespaces.iter().copied().map(create_namespace));
     session.run(&statements.join("; ")).await?;
-    copy_tables(session, source, tell).await?;
+    copy_tables(session, source, on_progress).await?;
     session.run(edits::FORGET).await?;
     position::store_schema(session, &source.schema).await?;
-    position::store(session, &source.standing).await?;
+    position::store(session, &source.log_position).await?;
     session.run("COMMIT").await
 }
 
 async fn copy_tables(
     session: &mut Session,
-    source: &mut Source,
-    tell: &(dyn Fn(u64) + Sync),
+    source: &mut TransferSource,
+    on_progress: &(dyn Fn(u64) + Sync),
 ) -> Result<(), StorageError> {
     let schema = Arc::clone(&source.schema);
     let mut copied = 0;
@@ -61,7 +61,7 @@ async fn copy_tables(
         let name = table.qualified();
         make_room(session, table.namespace, &table.name).await?;
         session.run(&create_table(table, &name)).await?;
-        let mut bulk = Bulk::begin(session, table, &name, true).await?;
+        let mut bulk = BulkCopy::begin(session, table, &name, true).await?;
         let mut after = None;
         loop {
             let rows = source.rows(table, after.take())?;
@@ -69,7 +69,7 @@ async fn copy_tables(
             after = Some(key_of(table, last));
             bulk.add(&rows).await?;
             copied += rows.len() as u64;
-            tell(copied);
+            on_progress(copied);
         }
         bulk.finish().await?;
         finish(session, &schema, table).await?;

@@ -17,8 +17,8 @@ use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
 use pyql_existing::Existing;
 use pyql_existing::database::{
-    BATCHES, Batch, Database, Places, STATEMENT_LIMIT, Selected, outcome_unknown, stored_uuid,
-    too_slow, unreadable,
+    BATCHES, Database, RowBatch, STATEMENT_LIMIT, Selected, StatementSlots, outcome_unknown,
+    stored_uuid, too_slow, unreadable,
 };
 use pyql_planner::pyql::Translation;
 use pyql_sqlite::StorageError;
@@ -70,16 +70,16 @@ RESET client_min_messages";
 pub struct PostgresDatabase {
     config: Config,
     runtime: Runtime,
-    places: Places,
+    slots: StatementSlots,
     idle: Arc<Mutex<Vec<Connection>>>,
-    /// Reads the schema. It has other settings than the other connections.
+    /// The connection that reads the schema, with different settings than the others.
     schema: tokio::sync::Mutex<Option<Session>>,
 }
 
 /// A connection that a request uses.
-struct Lent {
+struct PooledConnection {
     connection: Connection,
-    place: OwnedSemaphorePermit,
+    slot: OwnedSemaphorePermit,
 }
 
 impl PostgresDatabase {
@@ -95,7 +95,7 @@ impl PostgresDatabase {
         let database = PostgresDatabase {
             config,
             runtime: runtime.clone(),
-            places: Places::new(runtime),
+            slots: StatementSlots::new(runtime),
             idle: Arc::default(),
             schema: tokio::sync::Mutex::default(),
         };
@@ -103,20 +103,20 @@ impl PostgresDatabase {
     }
 
     /// Returns an idle connection, or opens one.
-    async fn lend(&self) -> Result<Lent> {
-        let place = self.places.take().await?;
+    async fn acquire_connection(&self) -> Result<PooledConnection> {
+        let slot = self.slots.take().await?;
         loop {
             let idle = self.idle.lock().pop();
             match idle {
                 Some(connection) if connection.client.is_closed() => {}
-                Some(connection) => return Ok(Lent { connection, place }),
+                Some(connection) => return Ok(PooledConnection { connection, slot }),
                 None => break,
             }
         }
         let connected = self.runtime.timeout(CONNECT_MAX, self.connect()).await;
         let connected = connected.map_err(|_| Error::unavailable(NO_ANSWER));
         let connection = connected??;
-        Ok(Lent { connection, place })
+        Ok(PooledConnection { connection, slot })
     }
 
     async fn connect(&self) -> Result<Connection> {
@@ -128,7 +128,7 @@ impl PostgresDatabase {
                 format!("cannot connect to the database: {}", storage_error(error)),
             ),
             None => {
-                tracing::warn!(error = %storage_error(error), "cannot connect");
+                tracing::warn!(error = %storage_error(error), "cannot connect to the database");
                 Error::unavailable("the database cannot be reached")
             }
         })?;
@@ -144,11 +144,11 @@ impl PostgresDatabase {
 
     /// Prepares a statement. Another connection is tried if the server has closed
     /// the first one in the meantime, which has no effect.
-    async fn prepare(&self, statement: &Translation) -> Result<(Lent, Statement)> {
+    async fn prepare(&self, statement: &Translation) -> Result<(PooledConnection, Statement)> {
         let types: Vec<ServerType> = statement.types.iter().map(declared_type).collect();
         loop {
             // It is not the fault of a request if the server refuses the login.
-            let lent = self.lend().await.map_err(|error| {
+            let lent = self.acquire_connection().await.map_err(|error| {
                 tracing::warn!(%error, "no connection to the database");
                 Error::unavailable("the database cannot be used")
             })?;
@@ -168,16 +168,16 @@ impl PostgresDatabase {
         }
     }
 
-    fn release(&self, lent: Lent) {
+    fn release(&self, lent: PooledConnection) {
         self.idle.lock().push(lent.connection);
-        drop(lent.place);
+        drop(lent.slot);
     }
 }
 
 #[async_trait]
 impl Database for PostgresDatabase {
     async fn identify(&self, new: Uuid) -> Result<Uuid> {
-        let lent = self.lend().await?;
+        let lent = self.acquire_connection().await?;
         let client = &lent.connection.client;
         let found = async {
             // Not every user may create a schema, even if it exists.
@@ -195,9 +195,9 @@ impl Database for PostgresDatabase {
     }
 
     async fn existing(&self) -> Result<Existing> {
-        let mut kept = self.schema.lock().await;
+        let mut cached = self.schema.lock().await;
         let read = async {
-            let mut session = match kept.take() {
+            let mut session = match cached.take() {
                 Some(session) if !session.is_closed() => session,
                 _ => Session::connect(&self.config, &self.runtime).await?,
             };
@@ -208,7 +208,7 @@ impl Database for PostgresDatabase {
         let (session, found) = read
             .map_err(|_| unreadable("no answer"))?
             .map_err(unreadable)?;
-        *kept = Some(session);
+        *cached = Some(session);
         Ok(found)
     }
 
@@ -236,7 +236,7 @@ impl Database for PostgresDatabase {
         // The task ends with the response. The connection is closed if it still has
         // rows.
         let sending = self.runtime.spawn("rows", async move {
-            let _place = lent.place;
+            let _slot = lent.slot;
             let sent = clock.timeout(STATEMENT_LIMIT, send_rows(rows, &known, &sender));
             if sent.await.map_err(|_| too_slow())? {
                 idle.lock().push(lent.connection);
@@ -271,7 +271,7 @@ impl Database for PostgresDatabase {
     }
 }
 
-/// Whether a connection has ended, with or without the server's farewell.
+/// Whether a connection has ended, with or without a final error from the server.
 fn has_ended(error: &tokio_postgres::Error, client: &Client) -> bool {
     use tokio_postgres::error::SqlState;
     match error.code() {
@@ -287,15 +287,15 @@ async fn send_rows(
     sender: &mpsc::Sender<Result<Vec<Row>>>,
 ) -> bool {
     let mut rows = std::pin::pin!(rows);
-    let mut batch = Batch::default();
+    let mut batch = RowBatch::default();
     let failure = loop {
         let row = match rows.try_next().await {
             Ok(Some(row)) => row,
             Ok(None) => return sender.send(Ok(batch.rest())).await.is_ok(),
             Err(error) => break reported(error),
         };
-        let places = types.iter().enumerate();
-        let values = places.map(|(place, ty)| receive(&row, place, ty));
+        let positions = types.iter().enumerate();
+        let values = positions.map(|(position, ty)| receive(&row, position, ty));
         match values.collect::<Result<Row, StorageError>>() {
             Ok(row) => {
                 if let Some(full) = batch.add(row)
@@ -319,7 +319,7 @@ fn with_known_types(sql: &str, prepared: &Statement) -> Option<String> {
         return None;
     }
     let names: Vec<String> = (1..=columns.len())
-        .map(|place| format!("c{place}"))
+        .map(|position| format!("c{position}"))
         .collect();
     let selected = names.iter().zip(columns).map(|(name, column)| {
         if is_known(column) {
@@ -389,7 +389,7 @@ impl ToSql for TextParameter {
     to_sql_checked!();
 }
 
-/// Converts an error of the server. Without one, the connection was lost.
+/// Converts a driver error. One without a server message means that the connection was lost.
 fn reported(error: tokio_postgres::Error) -> Error {
     let Some(found) = error.as_db_error() else {
         tracing::warn!(error = %storage_error(error), "the connection broke off");

@@ -15,14 +15,15 @@ use pyql_types::id::Index;
 use super::session::Session;
 use super::values::Parameter;
 
-/// Creates the table with the owner's switch, and the place that the error names.
+/// Creates the table with the owner's switch, and the location that the error names.
 pub(super) const CREATE_GUARD: &str = "
 CREATE SCHEMA IF NOT EXISTS pyql;
 CREATE TABLE IF NOT EXISTS pyql.guard (id int PRIMARY KEY CHECK (id = 0), refuses bool NOT NULL, write_to text);
 INSERT INTO pyql.guard VALUES (0, true, NULL) ON CONFLICT DO NOTHING";
 
-/// The key is random, so that editors never wait for each other. Without one, marks could
-/// not be deleted in a database that publishes all tables.
+/// Creates the table of marks and the trigger function. The key is random, so that editors never
+/// wait for each other. Without one, marks could not be deleted in a database that publishes all
+/// tables.
 pub(super) const CREATE: &str = r#"
 CREATE TABLE IF NOT EXISTS pyql.edits (name text NOT NULL, id uuid PRIMARY KEY DEFAULT gen_random_uuid());
 CREATE OR REPLACE FUNCTION pyql.note_edit() RETURNS trigger
@@ -55,10 +56,10 @@ DO $$ BEGIN
     END IF;
 END $$;"#;
 
-/// Removes all of that, with the triggers.
+/// Drops the table of marks, the trigger function and the triggers.
 pub(super) const DROP: &str = "DROP FUNCTION pyql.note_edit, pyql.expect CASCADE; DROP TABLE IF EXISTS pyql.edits, pyql.guard";
 
-/// Removes the marks.
+/// Deletes the marks that edits have left.
 pub(super) const FORGET: &str = "DELETE FROM pyql.edits";
 
 /// The condition that there is no mark.
@@ -86,8 +87,8 @@ pub(super) async fn expect_none(session: &mut Session, applied: Index) -> Result
         .await
 }
 
-/// Stores the place that the triggers name in their error.
-pub async fn set_write_to(session: &mut Session, place: &str) -> Result<(), StorageError> {
-    let update = format!("UPDATE pyql.guard SET write_to = {}", literal(place));
+/// Stores the location that the triggers name in their error.
+pub async fn set_write_to(session: &mut Session, location: &str) -> Result<(), StorageError> {
+    let update = format!("UPDATE pyql.guard SET write_to = {}", literal(location));
     session.run(&format!("{CREATE_GUARD}; {update}")).await
 }

@@ -5,11 +5,11 @@ use tokio_postgres::Row;
 use tokio_postgres::types::FromSql;
 
 /// Reads the fields of a row with the errors of a replica.
-pub(crate) trait Fields {
+pub(crate) trait RowFields {
     fn field<'a, T: FromSql<'a>>(&'a self, position: usize) -> Result<T, StorageError>;
 }
 
-impl Fields for Row {
+impl RowFields for Row {
     fn field<'a, T: FromSql<'a>>(&'a self, position: usize) -> Result<T, StorageError> {
         self.try_get(position).map_err(storage_error)
     }

@@ -10,7 +10,7 @@ mod unsupported;
 use pyql_catalog::schema::Action;
 use pyql_existing::{
     Column, Comment, Constraint, ConstraintKind, Existing, Identity, Index, Sequence, Table,
-    mending,
+    advice_with_statement,
 };
 use pyql_sqlite::StorageError;
 use pyql_types::Type;
@@ -18,7 +18,7 @@ use pyql_types::name::{public, quote};
 use tokio_postgres::Row;
 
 use super::session::Session;
-use crate::errors::Fields;
+use crate::errors::RowFields;
 
 pub(super) use types::read_types;
 use unsupported::find_unsupported;
@@ -179,7 +179,7 @@ fn add_column(
         found.refuse(
             format!("column {name} of table {table}"),
             format!("a data cluster does not have the type {declared}"),
-            mending(
+            advice_with_statement(
                 "Drop it, or change its type.",
                 &format!(
                     "ALTER TABLE {} ALTER COLUMN {} TYPE text",

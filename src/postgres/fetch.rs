@@ -4,7 +4,7 @@
 //! one in an index.
 
 use pyql_catalog::schema::Table;
-use pyql_db_server::connection::{LOOK_UP_ROWS_MAX, LookUp, Searched};
+use pyql_db_server::connection::{LOOK_UP_ROWS_MAX, LookUp, TableSearch};
 use pyql_db_server::pages::{FIRST_ROWS, fitting};
 use pyql_sqlite::StorageError;
 use pyql_sqlite::apply::Search;
@@ -22,7 +22,7 @@ use crate::errors::storage_error;
 /// Returns the results of searches, which are sent together.
 pub(super) async fn search(
     session: &mut Session,
-    all: &[Searched<'_>],
+    all: &[TableSearch<'_>],
 ) -> Result<Vec<Vec<Row>>, StorageError> {
     for searched in all {
         let (sql, types) = statement(searched.search, searched.table);
@@ -37,7 +37,7 @@ pub(super) async fn search(
         let rows = rows.iter().map(|row| match searched.search {
             Search::Rows { .. } => receive_row(row, searched.table),
             Search::Entries { .. } => {
-                let bytes = |place| receive(row, place, &Type::Bytea);
+                let bytes = |position| receive(row, position, &Type::Bytea);
                 Ok(vec![bytes(0)?, bytes(1)?])
             }
         });
@@ -51,22 +51,22 @@ fn lists(limit: u64, values: &[Row], types: &[Type]) -> Vec<Parameter> {
     let lists = types
         .iter()
         .enumerate()
-        .map(|(place, ty)| Parameter::column(values, place, ty));
+        .map(|(position, ty)| Parameter::column(values, position, ty));
     std::iter::once(Parameter::integer(limit))
         .chain(lists)
         .collect()
 }
 
 /// Returns the rows that have one of these lists of values in the columns at
-/// `places`, at most `limit` for each list.
+/// `positions`, at most `limit` for each list.
 pub(super) async fn rows_with(
     session: &mut Session,
     table: &Table,
-    places: &[usize],
+    positions: &[usize],
     values: &[Row],
     limit: u64,
 ) -> Result<Vec<Row>, StorageError> {
-    let (sql, parameters) = search_rows(table, places, values, limit);
+    let (sql, parameters) = search_rows(table, positions, values, limit);
     let rows = session.fetch(&sql, parameters).await?;
     rows.iter().map(|row| receive_row(row, table)).collect()
 }
@@ -74,13 +74,13 @@ pub(super) async fn rows_with(
 /// The statement for [`rows_with`], and its parameters.
 fn search_rows(
     table: &Table,
-    places: &[usize],
+    positions: &[usize],
     values: &[Row],
     limit: u64,
 ) -> (String, Vec<Parameter>) {
     let search = Search::Rows {
         table: table.id,
-        places: places.to_vec(),
+        positions: positions.to_vec(),
         nulls: Vec::new(),
     };
     let (sql, types) = statement(&search, table);
@@ -91,11 +91,11 @@ fn search_rows(
 /// The caller applies the limit.
 fn search_column(
     table: &Table,
-    place: usize,
+    position: usize,
     values: &[Row],
     limit: u64,
 ) -> (String, Vec<Parameter>) {
-    let column = &table.columns[place];
+    let column = &table.columns[position];
     let name = quote(&column.name);
     let list = array_type(&column.ty);
     let columns = all_names(table);
@@ -122,16 +122,16 @@ pub(super) async fn look_up(
 ) -> Result<Option<Vec<Vec<Row>>>, StorageError> {
     for &LookUp {
         table,
-        places,
+        positions,
         values,
     } in all
     {
         let limit = LOOK_UP_ROWS_MAX as u64;
-        let (rows, parameters) = match places[..] {
-            [place] if !stored::is_listed_as_text(&table.columns[place].ty) => {
-                search_column(table, place, values, limit)
+        let (rows, parameters) = match positions[..] {
+            [only] if !stored::is_listed_as_text(&table.columns[only].ty) => {
+                search_column(table, only, values, limit)
             }
-            _ => search_rows(table, places, values, limit),
+            _ => search_rows(table, positions, values, limit),
         };
         let sql = format!(
             "SELECT r.*, p.applied FROM pyql.position AS p LEFT JOIN ({rows}) AS r ON true \
@@ -181,7 +181,7 @@ impl RowsWhere {
         let mut terms = Vec::new();
         let mut parameters = Vec::new();
         for (condition, number) in conditions.iter().zip(1..) {
-            let column = table.columns.get(condition.place);
+            let column = table.columns.get(condition.position);
             let column =
                 column.ok_or_else(|| StorageError::failed("a table without this column"))?;
             // The value may be outside of the range of a smaller type.
@@ -243,13 +243,15 @@ impl RowsWhere {
 /// The statement of a search and the types of its values. The first parameter
 /// is the number of rows for each list of values.
 fn statement(search: &Search, table: &Table) -> (String, Vec<Type>) {
-    let column = |place: &usize| &table.columns[*place];
+    let column = |position: &usize| &table.columns[*position];
     let (from, selected, names, types, nulls): (_, _, Vec<String>, Vec<Type>, _) = match search {
-        Search::Rows { places, nulls, .. } => (
+        Search::Rows {
+            positions, nulls, ..
+        } => (
             table.qualified(),
             all_names(table),
-            places.iter().map(|it| quote(&column(it).name)).collect(),
-            places.iter().map(|it| column(it).ty.clone()).collect(),
+            positions.iter().map(|it| quote(&column(it).name)).collect(),
+            positions.iter().map(|it| column(it).ty.clone()).collect(),
             &nulls[..],
         ),
         Search::Entries { index, .. } => (

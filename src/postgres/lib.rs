@@ -20,6 +20,7 @@ mod edits;
 mod errors;
 pub mod existing;
 mod fetch;
+pub mod import;
 mod locks;
 mod position;
 mod privileges;
@@ -30,7 +31,6 @@ mod release_types;
 pub mod room;
 mod rows;
 mod schema;
-pub mod seed;
 pub mod session;
 mod stored;
 #[cfg(test)]
@@ -44,7 +44,7 @@ mod writing;
 
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
-use pyql_db_server::connection::{Reading, Result, Server, Writing, failed};
+use pyql_db_server::connection::{QueryConnection, Result, Server, WriteConnection, failed};
 use pyql_types::id::Index;
 
 pub use config::Config;
@@ -58,7 +58,7 @@ impl Server for Config {
         EngineKind::Postgres
     }
 
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         let hosts: Vec<String> = self
             .driver
             .get_hosts()
@@ -69,15 +69,15 @@ impl Server for Config {
         format!("PostgreSQL database {database} at {}", hosts.join(", "))
     }
 
-    async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn Reading>> {
+    async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn QueryConnection>> {
         let session = Session::connect(self, runtime).await?;
-        Ok(Box::new(reading::Reader {
+        Ok(Box::new(reading::PostgresReader {
             session,
             cursor: None,
         }))
     }
 
-    async fn writing(&self, runtime: &Runtime, born: Index) -> Result<Box<dyn Writing>> {
+    async fn writing(&self, runtime: &Runtime, born: Index) -> Result<Box<dyn WriteConnection>> {
         let mut session = Session::connect_writer(self, runtime).await?;
         position::prepare(&mut session, born).await?;
         Ok(Box::new(session))

@@ -1,9 +1,9 @@
-//! Names the sessions of other programs that are in the way of the writer.
+//! Finds the sessions of other programs that block the writer.
 
 use pyql_sqlite::StorageError;
 
 use super::session::Session;
-use crate::errors::Fields;
+use crate::errors::RowFields;
 
 /// The sessions with locks on a replica's tables, the oldest transaction first. Their
 /// statements are left out, since these may contain secrets.
@@ -16,7 +16,8 @@ JOIN pg_trigger AS t ON t.tgrelid = l.relation AND t.tgname = '_pyql_edit'
 WHERE l.granted AND a.pid <> pg_backend_pid()
 GROUP BY a.pid, a.usename, a.state, a.xact_start ORDER BY a.xact_start LIMIT 3";
 
-/// The session must have ended its failed transaction.
+/// Describes the sessions that hold locks on the replica's tables. The session must have ended its
+/// failed transaction.
 pub(super) async fn holders(session: &mut Session) -> Result<Vec<String>, StorageError> {
     let rows = session.fetch(HOLDERS, Vec::new()).await?;
     rows.iter().map(|row| row.field(0)).collect()

@@ -12,7 +12,7 @@ use pyql_types::id::{ClusterId, Index, SchemaVersion, Term};
 use super::session::Session;
 use super::values::Parameter;
 use super::{edits, privileges};
-use crate::errors::{Fields, storage_error};
+use crate::errors::{RowFields, storage_error};
 
 const CREATE: &str = "
 SET client_min_messages = warning;
@@ -93,9 +93,9 @@ pub(super) async fn prepare(session: &mut Session, born: Index) -> Result<(), St
     let position = format!(
         "INSERT INTO pyql.position VALUES (0, {LAYOUT}, $1, 0, $2, 0, NULL) ON CONFLICT DO NOTHING"
     );
-    let chain = Parameter::bytes(vec![0; 16]);
+    let checksum = Parameter::bytes(vec![0; 16]);
     session
-        .queue(&position, vec![Parameter::integer(born.0), chain])
+        .queue(&position, vec![Parameter::integer(born.0), checksum])
         .await?;
     let schema = "INSERT INTO pyql.schema VALUES (0, $1) ON CONFLICT DO NOTHING";
     let empty = Parameter::bytes(pack(&Schema::empty())?);
@@ -107,27 +107,27 @@ pub(super) async fn load(session: &mut Session) -> Result<LogPosition, StorageEr
     let sql = "SELECT applied, term, chain, schema_version FROM pyql.position WHERE id = 0";
     let rows = session.fetch(sql, Vec::new()).await?;
     let row = rows.first().ok_or_else(|| missing("position"))?;
-    let number = |place| row.try_get::<_, i64>(place).map(|it| it as u64);
-    let chain = <[u8; 16]>::try_from(row.field::<&[u8]>(2)?);
+    let number = |position| row.try_get::<_, i64>(position).map(|it| it as u64);
+    let checksum = <[u8; 16]>::try_from(row.field::<&[u8]>(2)?);
     Ok(LogPosition {
         applied: Index(number(0).map_err(storage_error)?),
         term: Term(number(1).map_err(storage_error)?),
-        chain: u128::from_be_bytes(chain.map_err(|_| missing("chain hash"))?),
+        checksum: u128::from_be_bytes(checksum.map_err(|_| missing("running checksum"))?),
         schema: SchemaVersion(number(3).map_err(storage_error)?),
     })
 }
 
 pub(super) async fn store(
     session: &mut Session,
-    standing: &LogPosition,
+    log_position: &LogPosition,
 ) -> Result<(), StorageError> {
     let sql = "UPDATE pyql.position \
                SET applied = $1, term = $2, chain = $3, schema_version = $4 WHERE id = 0";
     let parameters = vec![
-        Parameter::integer(standing.applied.0),
-        Parameter::integer(standing.term.0),
-        Parameter::bytes(standing.chain.to_be_bytes().to_vec()),
-        Parameter::integer(standing.schema.0),
+        Parameter::integer(log_position.applied.0),
+        Parameter::integer(log_position.term.0),
+        Parameter::bytes(log_position.checksum.to_be_bytes().to_vec()),
+        Parameter::integer(log_position.schema.0),
     ];
     session.queue(sql, parameters).await
 }
@@ -168,7 +168,8 @@ pub(super) async fn load_intact(
     session: &mut Session,
 ) -> Result<Option<(LogPosition, Arc<Schema>)>, StorageError> {
     let both = async { Ok((load(session).await?, load_schema(session).await?)) };
-    Ok(unless_damaged(both.await)?.filter(|(standing, schema)| standing.schema == schema.version))
+    Ok(unless_damaged(both.await)?
+        .filter(|(log_position, schema)| log_position.schema == schema.version))
 }
 
 pub(super) async fn store_schema(

@@ -1,4 +1,4 @@
-//! Keeps the owner and the grants of a table that is made again: after it was brought to a
+//! Keeps the owner and the grants of a table that is made again: after it was imported into a
 //! data cluster, by a repair, or to change the type of a column.
 
 use pyql_catalog::schema::Namespace;
@@ -7,9 +7,10 @@ use pyql_sqlite::StorageError;
 
 use super::session::Session;
 use super::values::Parameter;
-use crate::errors::Fields;
+use crate::errors::RowFields;
 
-/// The privileges that wait for a table or sequence of this name, `OWNER` among them.
+/// Creates the table of saved privileges, including `OWNER`, by the name of their table or
+/// sequence.
 pub(super) const CREATE: &str = "
 CREATE SCHEMA IF NOT EXISTS pyql;
 CREATE TABLE IF NOT EXISTS pyql.privileges (
@@ -36,7 +37,8 @@ SELECT name, g.privilege_type, l.column_name,
 FROM saved, LATERAL (SELECT relacl, NULL UNION ALL SELECT attacl, attname::text FROM pg_attribute
     WHERE attrelid = saved.oid AND NOT attisdropped) AS l (list, column_name), aclexplode(l.list) AS g";
 
-/// Others may be able to write to the stored rows, so each part is quoted or a single word.
+/// Restores saved privileges. Others may be able to write to the stored rows, so each part is
+/// quoted or a single word.
 const RESTORE: &str = "
 BEGIN
     FOR p IN DELETE FROM pyql.privileges WHERE name = wanted AND privilege ~ '^[A-Z]+$' RETURNING * LOOP

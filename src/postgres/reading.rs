@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use futures::StreamExt;
 use futures::stream::{BoxStream, Fuse, try_unfold};
 use pyql_catalog::schema::{Schema, Table};
-use pyql_db_server::connection::{LookUp, Outcomes, Reading, Result, SMALL_BYTES};
+use pyql_db_server::connection::{LookUp, Outcomes, QueryConnection, Result, SMALL_BYTES};
 use pyql_sqlite::position::LogPosition;
 use pyql_sqlite::transfer::READ_BYTES;
 use pyql_types::fetch::Condition;
@@ -20,16 +20,16 @@ use super::schema::side_table;
 use super::session::Session;
 use super::values::{Parameter, receive_row};
 use super::{edits, position, rows};
-use crate::errors::{Fields, storage_error};
+use crate::errors::{RowFields, storage_error};
 
-pub(super) struct Reader {
+pub(super) struct PostgresReader {
     pub(super) session: Session,
     /// The open cursor, if some of the rows that satisfy conditions were read.
     pub(super) cursor: Option<RowsWhere>,
 }
 
 #[async_trait]
-impl Reading for Reader {
+impl QueryConnection for PostgresReader {
     fn is_closed(&self) -> bool {
         self.session.is_closed()
     }
@@ -63,7 +63,7 @@ impl Reading for Reader {
     }
 
     async fn rows_with(&mut self, it: LookUp<'_>, limit: u64) -> Result<Vec<Row>> {
-        fetch::rows_with(&mut self.session, it.table, it.places, it.values, limit).await
+        fetch::rows_with(&mut self.session, it.table, it.positions, it.values, limit).await
     }
 
     async fn rows_where(

@@ -9,14 +9,14 @@
 
 use std::sync::Arc;
 
-use pyql_catalog::Counters;
+use pyql_catalog::SequenceValues;
 use pyql_catalog::schema::{CommentTarget, IndexKey, PrimaryKey, Schema, Sequence, Table};
 use pyql_catalog::stored_sql::ObjectRef;
 use pyql_executor::layout::has_side_table;
 use pyql_existing::Existing;
 use pyql_expression::context::{Context, constant_context};
 use pyql_expression::function::string::quote_literal;
-use pyql_expression::function::{definitions, shown};
+use pyql_expression::function::{definitions, deparse_stored};
 use pyql_sqlite::StorageError;
 use pyql_types::id::ObjectId;
 use pyql_types::name::quote;
@@ -31,7 +31,7 @@ use super::{edits, privileges, release_partitions};
 pub(super) async fn release(
     session: &mut Session,
     schema: &Arc<Schema>,
-    counters: &Counters,
+    sequence_values: &SequenceValues,
 ) -> Result<(), StorageError> {
     let own = read_types(session).await?;
     // Definitions name tables and sequences without their schema.
@@ -42,11 +42,11 @@ pub(super) async fn release(
     for table in schema
         .tables
         .values()
-        .filter(|it| schema.is_arriving(it.id.0))
+        .filter(|it| schema.is_importing(it.id.0))
     {
         drop_table(session, table).await?;
     }
-    let schema = &Arc::new(schema.without_arrivals());
+    let schema = &Arc::new(schema.without_imports());
     for table in schema.tables.values() {
         drop_entries(session, table).await?;
         if let PrimaryKey::Hidden { column, .. } = &table.key {
@@ -57,7 +57,7 @@ pub(super) async fn release(
             session.run(&drop).await?;
         }
     }
-    for statement in completion(schema, counters, &own) {
+    for statement in completion(schema, sequence_values, &own) {
         let tried = format!("SAVEPOINT completion; {statement}; RELEASE completion");
         if let Err(error) = session.run(&tried).await {
             // Its owner may have an object with the same name.
@@ -76,7 +76,11 @@ pub(super) async fn release(
 }
 
 /// The statements that add what the tables of a replica lack.
-fn completion(schema: &Arc<Schema>, counters: &Counters, own: &Existing) -> Vec<String> {
+fn completion(
+    schema: &Arc<Schema>,
+    sequence_values: &SequenceValues,
+    own: &Existing,
+) -> Vec<String> {
     let context = constant_context(schema);
     let mut statements = Vec::new();
     let mut path = vec!["public".to_owned()];
@@ -93,7 +97,7 @@ fn completion(schema: &Arc<Schema>, counters: &Counters, own: &Existing) -> Vec<
     let sequences = Vec::from_iter(schema.sequences.values().filter(|it| !it.hidden));
     for sequence in &sequences {
         let is_used =
-            counters.contains_key(&sequence.id) || !columns_of(sequence, schema).is_empty();
+            sequence_values.contains_key(&sequence.id) || !columns_of(sequence, schema).is_empty();
         if is_used && !is_of_identity(sequence, schema) {
             let name = sequence.qualified();
             let ty = &sequence.ty;
@@ -124,10 +128,10 @@ fn completion(schema: &Arc<Schema>, counters: &Counters, own: &Existing) -> Vec<
             let table = table.qualified();
             statements.push(format!("ALTER SEQUENCE {name} OWNED BY {table}.{column}"));
         }
-        if let Some(counter) = counters.get(&sequence.id) {
+        if let Some(sequence_value) = sequence_values.get(&sequence.id) {
             let name = quote_literal(&name);
-            let last = counter.last_value;
-            let called = counter.is_called;
+            let last = sequence_value.last_value;
+            let called = sequence_value.is_called;
             statements.push(format!("SELECT setval({name}, {last}, {called})"));
         }
         statements.extend(position(sequence, schema));
@@ -171,7 +175,7 @@ fn add_views(schema: &Schema, context: &Context, statements: &mut Vec<String>) {
     {
         let (view, heading) = waiting.remove(at);
         let name = heading.qualified();
-        let query = shown::view_query(view, context, false, 0);
+        let query = deparse_stored::view_query(view, context, false, 0);
         statements.push(format!(
             "CREATE VIEW {name} AS {}",
             query.trim_end_matches(';')
@@ -296,20 +300,20 @@ fn is_of_identity(sequence: &Sequence, schema: &Schema) -> bool {
 
 /// The columns that a sequence numbers, each with its table.
 fn columns_of(sequence: &Sequence, schema: &Schema) -> Vec<(String, String)> {
-    let drawn = ObjectRef::Relation(sequence.id.0);
+    let object = ObjectRef::Relation(sequence.id.0);
     let tables = schema.tables.values();
     let columns = tables.flat_map(|table| table.columns.iter().map(move |column| (table, column)));
     let uses = columns.filter(|(table, column)| {
         let identity = column.identity.as_ref();
         sequence.owner == Some((table.id, column.id))
             || identity.is_some_and(|it| it.sequence == sequence.id)
-            || column.default.iter().any(|sql| sql.depends_on(drawn))
+            || column.default.iter().any(|sql| sql.depends_on(object))
     });
     uses.map(|(table, column)| (table.qualified(), quote(&column.name)))
         .collect()
 }
 
-/// Lets a sequence continue after the values in its columns, unless it is further.
+/// Advances a sequence past the values in its columns, unless it is already past them.
 fn position(sequence: &Sequence, schema: &Schema) -> Option<String> {
     let (last, beyond) = if sequence.increment > 0 {
         ("max", ">=")

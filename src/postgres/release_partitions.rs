@@ -1,5 +1,5 @@
-//! Makes partitioned tables of a released replica what they are in the data cluster. In a replica
-//! they are empty tables, and their partitions are not connected to them.
+//! Recreates the partitioning of a released replica's tables. In a replica partitioned tables are
+//! empty plain tables, and their partitions are not attached.
 
 use pyql_catalog::schema::{PrimaryKey, Table};
 use pyql_expression::context::Context;

@@ -1,4 +1,4 @@
-//! Gives a database that is no replica any more the types that the data cluster defines.
+//! Creates the data cluster's user-defined types in a released database.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use pyql_catalog::schema::Namespace;
 use pyql_catalog::user_type::UserType;
 use pyql_existing::Existing;
 use pyql_expression::context::Context;
-use pyql_expression::function::shown;
+use pyql_expression::function::deparse_stored;
 use pyql_expression::function::string::quote_literal;
 use pyql_types::label;
 use pyql_types::name::{joined, quote};
@@ -16,13 +16,13 @@ use super::stored;
 
 /// The statements that create the types and convert their columns, which hold texts.
 ///
-/// The database still has the types that it `brought`. They are used again, or renamed if the
+/// The database still has the types that were `imported`. They are used again, or renamed if the
 /// data cluster has changed them. They stay in their schema, since other tables may use them.
-pub(super) fn statements(context: &Context, brought: &Existing) -> Vec<String> {
+pub(super) fn statements(context: &Context, imported: &Existing) -> Vec<String> {
     let schema = &context.schema;
     let (mut types, mut statements): (Vec<_>, _) = (schema.types.values().collect(), Vec::new());
-    for own in &brought.types {
-        match brought.is_alike(own, schema) {
+    for own in &imported.types {
+        match imported.is_alike(own, schema) {
             Some(true) => {
                 types.retain(|it| it.namespace != Namespace::Public || it.defined.name != own.name)
             }
@@ -77,7 +77,8 @@ fn checks(
             let ty = user.ty();
             let name = quote(&it.name);
             let table = user.value_table();
-            let condition = shown::definition(&it.expression, Some(&table), context, false).text;
+            let condition =
+                deparse_stored::definition(&it.expression, Some(&table), context, false).text;
             format!("ALTER DOMAIN {ty} ADD CONSTRAINT {name} CHECK ({condition}){end}")
         })
     })
@@ -105,7 +106,7 @@ fn create(user: &UserType, context: &Context) -> String {
             let default = user
                 .default
                 .iter()
-                .map(|sql| shown::definition(sql, None, context, false).text);
+                .map(|sql| deparse_stored::definition(sql, None, context, false).text);
             parts.extend(default.map(|text| format!("DEFAULT ({text})")));
             parts.join(" ")
         }

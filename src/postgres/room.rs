@@ -1,4 +1,4 @@
-//! Makes room for tables and indexes whose names other programs use.
+//! Moves aside other programs' tables and indexes whose names the replica needs.
 //!
 //! A database that joins a data cluster may have tables of its own, and other
 //! programs may create some later. They are moved to the schema `pyql_kept`, so
@@ -18,10 +18,10 @@ use super::config::Config;
 use super::session::Session;
 use super::values::Parameter;
 use super::{position, privileges};
-use crate::errors::Fields;
+use crate::errors::RowFields;
 
-/// The schema for the objects that were in the way.
-pub const KEPT: &str = "pyql_kept";
+/// The schema to which objects are moved when the replica needs their names.
+pub const KEPT_SCHEMA: &str = "pyql_kept";
 
 /// Moves or renames the object with this name, if there is one. It must not be
 /// one of pyql's.
@@ -57,24 +57,24 @@ pub(super) async fn make_room(
         _ => "TABLE",
     };
     tracing::info!(name, kind, "moved out of the way of a replica's table");
-    let place = namespace.qualify(name);
+    let qualified = namespace.qualify(name);
     let other = quote(&format!("kept_{oid}_{name}"));
-    let rename = format!("ALTER {kind} {place} RENAME TO {other}");
+    let rename = format!("ALTER {kind} {qualified} RENAME TO {other}");
     if kind == "INDEX" {
         // Its schema is that of its table.
         return session.run(&rename).await;
     }
     session
-        .run(&format!("CREATE SCHEMA IF NOT EXISTS {KEPT}"))
+        .run(&format!("CREATE SCHEMA IF NOT EXISTS {KEPT_SCHEMA}"))
         .await?;
     free_names(session, namespace, oid).await?;
-    let mut from = place;
+    let mut from = qualified;
     if is_taken {
         session.run(&rename).await?;
         from = format!("{}.{other}", quote(namespace.name()));
     }
     session
-        .run(&format!("ALTER {kind} {from} SET SCHEMA {KEPT}"))
+        .run(&format!("ALTER {kind} {from} SET SCHEMA {KEPT_SCHEMA}"))
         .await
 }
 
@@ -134,9 +134,9 @@ async fn free_names(
     for row in session.fetch(sql, vec![table]).await? {
         let (name, kind, oid): (&str, &str, i64) = (row.field(0)?, row.field(1)?, row.field(2)?);
         let kind = if kind == "S" { "SEQUENCE" } else { "INDEX" };
-        let place = namespace.qualify(name);
+        let qualified = namespace.qualify(name);
         let other = quote(&format!("kept_{oid}_{name}"));
-        let rename = format!("ALTER {kind} {place} RENAME TO {other}");
+        let rename = format!("ALTER {kind} {qualified} RENAME TO {other}");
         session.run(&rename).await?;
     }
     Ok(())
@@ -155,7 +155,7 @@ pub async fn replica(
     position::check_stored_layout(session).await?;
     match position::load_cluster(session).await? {
         Some(cluster) => {
-            // The program must start, so that a damaged replica can be repaired.
+            // The agent must start, so that a damaged replica can be repaired.
             let schema = unless_damaged(position::load_schema(session).await)?;
             Ok(Some((cluster, schema.unwrap_or_default())))
         }

@@ -1,7 +1,7 @@
 //! Reads whole tables in pages, in the order of their keys, and inserts rows.
 
 use pyql_catalog::schema::Table;
-use pyql_db_server::pages::{Pages, portions};
+use pyql_db_server::pages::{Pages, batches};
 use pyql_sqlite::StorageError;
 use pyql_types::Row;
 use pyql_types::name::joined;
@@ -40,7 +40,7 @@ pub(super) async fn page(
 /// The query for at most `limit` rows after the one with a key, and its parameters.
 pub(super) fn select(table: &Table, after: Option<&Row>, limit: u64) -> (String, Vec<Parameter>) {
     let key = table.key_positions().into_iter();
-    let key: Vec<_> = key.map(|place| &table.columns[place]).collect();
+    let key: Vec<_> = key.map(|position| &table.columns[position]).collect();
     let order = stored::key_order(table);
     let mut parameters = vec![Parameter::integer(limit)];
     let mut condition = String::new();
@@ -82,9 +82,9 @@ pub(super) async fn insert(
         joined(types),
         joined((1..=table.columns.len()).map(|number| format!("k{number}")))
     );
-    for rows in portions(rows) {
+    for rows in batches(rows) {
         let columns = table.columns.iter().enumerate();
-        let parameters = columns.map(|(place, it)| Parameter::column(rows, place, &it.ty));
+        let parameters = columns.map(|(position, it)| Parameter::column(rows, position, &it.ty));
         session.queue(&sql, parameters.collect()).await?;
     }
     Ok(())

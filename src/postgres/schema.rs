@@ -183,7 +183,8 @@ pub(super) fn literal(value: &Value, ty: &Type) -> String {
     format!("'{}'::{ty}", text.replace('\'', "''"))
 }
 
-/// Other programs may have a schema of this name, which is then shared with them.
+/// The statement that creates a schema. Other programs may have a schema of this name, which is
+/// then shared with them.
 pub(super) fn create_namespace(namespace: Namespace) -> String {
     format!("CREATE SCHEMA IF NOT EXISTS {}", quote(namespace.name()))
 }

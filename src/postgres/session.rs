@@ -18,9 +18,9 @@ use pyql_sqlite::StorageError;
 use tokio_postgres::{Client, CopyInSink, Row, RowStream, Statement};
 
 use super::config::Config;
-use super::connection::{KEEP_ALIVE, Watched};
+use super::connection::{KEEP_ALIVE, WatchedConnection};
 use super::values::Parameter;
-use crate::errors::{Fields, storage_error};
+use crate::errors::{RowFields, storage_error};
 
 /// The oldest supported version of the server, as in `server_version_num`.
 const VERSION_MIN: i32 = 130_000;
@@ -60,19 +60,26 @@ SET synchronous_commit = off;";
 
 /// Statements with one of these words use tables, side tables or cursors that a schema
 /// change may replace. The server adapts all others by itself.
-const CHANGING: [&str; 5] = ["public.", "\".\"", "pyql.unique_", "pyql_rows_", "seed"];
+const CHANGING: [&str; 5] = [
+    "public.",
+    "\".\"",
+    "pyql.unique_",
+    "pyql_rows_",
+    "pyql_import",
+];
 
-/// About so many bytes may be on their way when the server has sent its last row.
+/// The approximate number of bytes that may still be in transit when the server has sent its last
+/// row.
 const SOCKET_BYTES: usize = 1 << 20;
 
 /// A connection with its prepared and queued statements.
 pub struct Session {
-    connection: Watched,
+    connection: WatchedConnection,
     statements: HashMap<String, Statement>,
-    queue: Vec<Command>,
+    queue: Vec<QueuedStatement>,
 }
 
-struct Command {
+struct QueuedStatement {
     statement: Statement,
     parameters: Vec<Parameter>,
 }
@@ -83,7 +90,7 @@ impl Session {
         let mut config = config.clone();
         config.driver.application_name("pyql");
         let opened = runtime
-            .timeout(CONNECT_MAX, Watched::open(config, runtime))
+            .timeout(CONNECT_MAX, WatchedConnection::open(config, runtime))
             .await;
         let mut session = Session {
             connection: opened
@@ -202,7 +209,7 @@ impl Session {
                 statement
             }
         };
-        self.queue.push(Command {
+        self.queue.push(QueuedStatement {
             statement,
             parameters,
         });

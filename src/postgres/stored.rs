@@ -137,7 +137,7 @@ pub(super) fn key_order(table: &Table) -> String {
     let key = table
         .key_positions()
         .into_iter()
-        .map(|place| &table.columns[place]);
+        .map(|position| &table.columns[position]);
     key.map(|it| sorted(&quote(&it.name), &it.ty))
         .collect::<Vec<_>>()
         .join(", ")

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use pyql_base::runtime::Runtime;
-use pyql_db_server::conformance::{Running, shared};
+use pyql_db_server::conformance::{TestServer, shared};
 use tokio_postgres::NoTls;
 
 use super::config::Config;
@@ -84,7 +84,7 @@ impl Server {
     }
 }
 
-impl Running for Server {
+impl TestServer for Server {
     type Config = Config;
 
     fn get() -> Arc<Server> {

@@ -6,7 +6,7 @@ mod faults;
 
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Table;
-use pyql_db_server::conformance::{Running, insert, open, portion};
+use pyql_db_server::conformance::{TestServer, batch_of, insert, open};
 use pyql_db_server::writer::Writer;
 use pyql_sqlite::StorageError;
 use pyql_types::id::Index;
@@ -17,6 +17,6 @@ use super::config::Config;
 use super::session::Session;
 use super::testing::Server;
 
-type Pair = pyql_db_server::conformance::Pair<Server>;
+type Pair = pyql_db_server::conformance::ReplicaPair<Server>;
 
 pyql_db_server::conformance_tests!(Server);

@@ -25,8 +25,8 @@ const PROTOCOL: &[u8] = b"postgresql";
 
 type Connected = (Client, Connection<Socket, Encrypted>);
 
-/// Opens a connection. With `allow` and `prefer`, a second attempt goes the other way if the server
-/// has refused the first.
+/// Opens a connection. With `allow` and `prefer`, a second attempt uses the opposite TLS mode if
+/// the server has refused the first.
 pub(super) async fn connect(mut config: Config, tls: &ClientTls) -> Result<Connected, Error> {
     if config.get_hosts().is_empty() {
         // The driver begins no handshake without a host.

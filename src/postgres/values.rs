@@ -10,7 +10,7 @@ use pyql_types::{Row, Type, Value, binary};
 use tokio_postgres::types::{FromSql, IsNull, ToSql, Type as ServerType, to_sql_checked};
 
 use super::stored;
-use crate::errors::Fields;
+use crate::errors::RowFields;
 
 /// An encoded parameter, which is never NULL.
 #[derive(Debug)]
@@ -24,10 +24,10 @@ impl Parameter {
         Parameter(bytes)
     }
 
-    /// The values at one place of several rows, as an array.
-    pub(super) fn column(rows: &[Row], place: usize, ty: &Type) -> Parameter {
+    /// The values at one position of several rows, as an array.
+    pub(super) fn column(rows: &[Row], position: usize, ty: &Type) -> Parameter {
         let mut bytes = Vec::with_capacity(32 + 12 * rows.len());
-        let values = rows.iter().map(|row| &row[place]);
+        let values = rows.iter().map(|row| &row[position]);
         if stored::is_listed_as_text(ty) {
             let texts: Vec<Value> = values.map(|it| stored::printed(it, ty)).collect();
             binary::send_list(texts.iter(), &Type::Text, &mut bytes);
@@ -42,7 +42,7 @@ impl Parameter {
         Parameter((number as i64).to_be_bytes().to_vec())
     }
 
-    /// Its size in bytes.
+    /// The size of the encoded parameter in bytes.
     pub(super) fn size(&self) -> usize {
         self.0.len()
     }
@@ -70,14 +70,14 @@ impl ToSql for Parameter {
 }
 
 /// A value as the server sent it.
-struct Received<'a>(&'a [u8]);
+struct RawColumn<'a>(&'a [u8]);
 
-impl<'a> FromSql<'a> for Received<'a> {
+impl<'a> FromSql<'a> for RawColumn<'a> {
     fn from_sql(
         _: &ServerType,
         bytes: &'a [u8],
-    ) -> Result<Received<'a>, Box<dyn StdError + Sync + Send>> {
-        Ok(Received(bytes))
+    ) -> Result<RawColumn<'a>, Box<dyn StdError + Sync + Send>> {
+        Ok(RawColumn(bytes))
     }
 
     fn accepts(_: &ServerType) -> bool {
@@ -85,15 +85,15 @@ impl<'a> FromSql<'a> for Received<'a> {
     }
 }
 
-/// Reads the value at one place of a received row.
+/// Reads the value at one position of a received row.
 pub(super) fn receive(
     row: &tokio_postgres::Row,
-    place: usize,
+    position: usize,
     ty: &Type,
 ) -> Result<Value, StorageError> {
-    let received: Option<Received<'_>> = row.field(place)?;
+    let received: Option<RawColumn<'_>> = row.field(position)?;
     match received {
-        Some(Received(bytes)) => stored::receive(bytes, ty).map_err(|error| {
+        Some(RawColumn(bytes)) => stored::receive(bytes, ty).map_err(|error| {
             StorageError::Tampered(format!("a column does not have the type {ty}: {error}"))
         }),
         None => Ok(Value::Null),
@@ -103,8 +103,8 @@ pub(super) fn receive(
 /// Reads a table's row from a query that selects all of its columns in order.
 pub(super) fn receive_row(row: &tokio_postgres::Row, table: &Table) -> Result<Row, StorageError> {
     let mut values = Row::with_capacity(table.columns.len());
-    for (place, column) in table.columns.iter().enumerate() {
-        values.push(receive(row, place, column.ty.keeping_blanks())?);
+    for (position, column) in table.columns.iter().enumerate() {
+        values.push(receive(row, position, column.ty.keeping_blanks())?);
     }
     Ok(values)
 }

@@ -4,21 +4,21 @@
 //! unique values.
 
 use pyql_catalog::schema::Table;
-use pyql_db_server::pages::portions;
+use pyql_db_server::pages::batches;
 use pyql_executor::layout::key_columns;
 use pyql_sqlite::StorageError;
 use pyql_sqlite::apply::{EntryChanges, TableChanges};
 use pyql_types::name::{joined, quote};
 use pyql_types::{Row, Type};
 
-use super::bulk::Bulk;
+use super::bulk::BulkCopy;
 use super::rows::insert;
 use super::schema::{array_type, names, side_table};
 use super::session::Session;
 use super::stored;
 use super::values::Parameter;
 
-/// From this number on, rows are copied. That takes three more round trips than INSERT.
+/// The number of rows from which COPY is used. It takes three more round trips than INSERT.
 const BULK_ROWS: usize = 1000;
 
 /// Queues the statements that change a table and its side tables.
@@ -52,8 +52,8 @@ async fn copy(
     name: &str,
     rows: &[Row],
 ) -> Result<(), StorageError> {
-    let mut bulk = Bulk::begin(session, table, name, false).await?;
-    for rows in portions(rows) {
+    let mut bulk = BulkCopy::begin(session, table, name, false).await?;
+    for rows in batches(rows) {
         bulk.add(rows).await?;
     }
     bulk.finish().await
@@ -95,9 +95,9 @@ async fn delete(
             )
         }
     };
-    for keys in portions(keys) {
-        let places = types.iter().enumerate();
-        let parameters = places.map(|(place, ty)| Parameter::column(keys, place, ty));
+    for keys in batches(keys) {
+        let positions = types.iter().enumerate();
+        let parameters = positions.map(|(position, ty)| Parameter::column(keys, position, ty));
         session.queue(&sql, parameters.collect()).await?;
     }
     Ok(())
@@ -106,7 +106,7 @@ async fn delete(
 async fn write_entries(session: &mut Session, changes: &EntryChanges) -> Result<(), StorageError> {
     let name = side_table(changes.index);
     let delete = format!("DELETE FROM {name} WHERE entry = ANY ($1::bytea[])");
-    for removed in portions(&changes.removed) {
+    for removed in batches(&changes.removed) {
         let entries = Parameter::column(removed, 0, &Type::Bytea);
         session.queue(&delete, vec![entries]).await?;
     }
@@ -120,8 +120,8 @@ pub(super) async fn insert_entries(
     entries: &[Row],
 ) -> Result<(), StorageError> {
     let sql = format!("INSERT INTO {name} SELECT * FROM unnest($1::bytea[], $2::bytea[])");
-    for added in portions(entries) {
-        let columns = [0, 1].map(|place| Parameter::column(added, place, &Type::Bytea));
+    for added in batches(entries) {
+        let columns = [0, 1].map(|position| Parameter::column(added, position, &Type::Bytea));
         session.queue(&sql, columns.into()).await?;
     }
     Ok(())

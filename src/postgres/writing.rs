@@ -3,24 +3,24 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use pyql_catalog::Counters;
+use pyql_catalog::SequenceValues;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_db_server::connection::{Commit, Result, Schemas, Searched, Writing};
+use pyql_db_server::connection::{Commit, Result, Schemas, TableSearch, WriteConnection};
 use pyql_sqlite::StorageError;
-use pyql_sqlite::apply::{Step, TableChanges};
+use pyql_sqlite::apply::{DdlBatch, TableChanges};
 use pyql_sqlite::position::LogPosition;
-use pyql_sqlite::transfer::Source;
+use pyql_sqlite::transfer::TransferSource;
 use pyql_types::Row;
 use pyql_types::id::{ClusterId, Index};
 
 use super::session::Session;
 use super::values::Parameter;
 use super::{change, copy, edits, fetch, locks, position, release, write};
-use crate::errors::{Fields, storage_error};
+use crate::errors::{RowFields, storage_error};
 
 #[async_trait]
-impl Writing for Session {
+impl WriteConnection for Session {
     fn is_closed(&self) -> bool {
         Session::is_closed(self)
     }
@@ -87,7 +87,7 @@ impl Writing for Session {
         edits::expect_none(self, applied).await
     }
 
-    async fn search(&mut self, all: &[Searched<'_>]) -> Result<Vec<Vec<Row>>> {
+    async fn search(&mut self, all: &[TableSearch<'_>]) -> Result<Vec<Vec<Row>>> {
         fetch::search(self, all).await
     }
 
@@ -99,7 +99,7 @@ impl Writing for Session {
         write::write(self, changes).await
     }
 
-    async fn begin_steps(&mut self, _: &Schema, steps: &[Step<'_>]) -> Result<()> {
+    async fn begin_steps(&mut self, _: &Schema, steps: &[DdlBatch<'_>]) -> Result<()> {
         if steps
             .iter()
             .flat_map(|it| it.changes)
@@ -130,14 +130,18 @@ impl Writing for Session {
     async fn replace(
         &mut self,
         old: Option<&Schema>,
-        source: &mut Source,
-        tell: &(dyn Fn(u64) + Sync),
+        source: &mut TransferSource,
+        on_progress: &(dyn Fn(u64) + Sync),
     ) -> Result<()> {
-        copy::replace(self, old, source, tell).await
+        copy::replace(self, old, source, on_progress).await
     }
 
-    async fn release(&mut self, schema: &Arc<Schema>, counters: &Counters) -> Result<()> {
-        release::release(self, schema, counters).await
+    async fn release(
+        &mut self,
+        schema: &Arc<Schema>,
+        sequence_values: &SequenceValues,
+    ) -> Result<()> {
+        release::release(self, schema, sequence_values).await
     }
 
     async fn lock_holders(&mut self) -> Result<Vec<String>> {

@@ -1,5 +1,5 @@
-//! Who may use the program: one local user with a password, and the holders of
-//! tokens that this program has signed.
+//! Who may use the agent: one local user with a password, and the holders of
+//! tokens that this agent has signed.
 //!
 //! The key that signs tokens never leaves the data directory. Without the file,
 //! a new key is made, and all earlier tokens are invalid.
@@ -27,11 +27,11 @@ use uuid::Uuid;
 use super::config::Config;
 use super::pairing::{PAIRING_FILE, Pairing};
 
-/// The files in the data directory.
+/// The file in the data directory with the key that signs tokens.
 const KEY_FILE: &str = "token_key";
 const USER_FILE: &str = "user";
 
-/// The id in the tokens of this program's own service account.
+/// The id in the tokens of this agent's own service account.
 const SERVICE: UserId = UserId(Uuid::nil());
 
 pub(super) struct Access {
@@ -101,7 +101,7 @@ impl Access {
         self.user.as_ref().map(|user| user.name.clone())
     }
 
-    /// Returns a token that does not expire, for programs that use this one.
+    /// Returns a token that does not expire, for applications that call the agent.
     pub(super) fn token(&self) -> Option<String> {
         token_of(&self.key)
     }

@@ -1,4 +1,4 @@
-//! The configuration of the program.
+//! The configuration of the agent.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -7,8 +7,8 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_base::tls::TlsConfig;
+use pyql_endpoint::agent::AgentReplica;
 use pyql_endpoint::directory::{failed, keep};
-use pyql_endpoint::program::Program as Replica;
 use pyql_endpoint::user_database::{SqliteFile, UserDatabase};
 use pyql_existing::database::Database;
 use pyql_mysql as mysql;
@@ -22,35 +22,34 @@ use super::user_database::mysql::MysqlServer;
 use super::user_database::postgres::PostgresServer;
 
 /// The file in the data directory that remembers the uuid of the database, in case
-/// that is deleted, with its place.
+/// that is deleted, with its location.
 const DATABASE_FILE: &str = "database";
 
 pub struct Config {
-    pub place: Place,
+    pub location: DatabaseLocation,
     pub http: SocketAddr,
     pub tls: TlsConfig,
     /// The directory for the key that signs tokens, and the user.
     pub data: PathBuf,
-    /// The name and password of the local user. Without them, those of an earlier
-    /// start are valid.
+    /// The name and password of the local user. If unset, the user of an earlier start is kept.
     pub user: Option<(String, String)>,
     /// Whether the database may join although it cannot refuse the writes of other programs.
     pub allow_unguarded: bool,
 }
 
-/// The place of a database. It may contain a password.
+/// The location of a database. It may contain a password.
 #[derive(PartialEq)]
-pub enum Place {
+pub enum DatabaseLocation {
     Sqlite(PathBuf),
     Postgres(String),
     Mysql(String),
 }
 
 impl Config {
-    /// Returns the database as a replica, which it may become.
-    pub(super) async fn replica(&self, uuid: Uuid, runtime: &Runtime) -> Result<Arc<Replica>> {
-        let database = self.place.user_database()?;
-        Replica::start(
+    /// Returns the agent's replica for the database, which need not have joined yet.
+    pub(super) async fn replica(&self, uuid: Uuid, runtime: &Runtime) -> Result<Arc<AgentReplica>> {
+        let database = self.location.user_database()?;
+        AgentReplica::start(
             runtime,
             database,
             uuid,
@@ -80,20 +79,20 @@ impl Config {
         keep(runtime, &self.data.join(DATABASE_FILE), content.as_bytes())
     }
 
-    /// Where the database is, without any password.
+    /// The location of the database without any password.
     fn path(&self) -> Option<String> {
-        match &self.place {
-            Place::Sqlite(path) => Some(
+        match &self.location {
+            DatabaseLocation::Sqlite(path) => Some(
                 std::path::absolute(path)
                     .ok()?
                     .to_string_lossy()
                     .into_owned(),
             ),
-            Place::Mysql(url) => {
+            DatabaseLocation::Mysql(url) => {
                 let server = mysql::Config::parse(url).ok()?;
                 Some(format!("{} {}", server.address(), server.database()))
             }
-            Place::Postgres(url) => {
+            DatabaseLocation::Postgres(url) => {
                 let server = postgres::Config::parse(url).ok()?.driver;
                 let name = server.get_dbname().or(server.get_user())?;
                 Some(format!(
@@ -106,29 +105,31 @@ impl Config {
     }
 }
 
-impl Place {
+impl DatabaseLocation {
     /// The database as one that can join a data cluster. Nothing is opened yet.
     pub fn user_database(&self) -> Result<Box<dyn UserDatabase>> {
         Ok(match self {
-            Place::Sqlite(path) => {
+            DatabaseLocation::Sqlite(path) => {
                 let file = SqliteFile::new(path);
                 Box::new(file.map_err(|error| failed("use", path, &error))?)
             }
-            Place::Postgres(url) => Box::new(PostgresServer(postgres::Config::parse(url)?)),
-            Place::Mysql(url) => Box::new(MysqlServer(mysql::Config::parse(url)?)),
+            DatabaseLocation::Postgres(url) => {
+                Box::new(PostgresServer(postgres::Config::parse(url)?))
+            }
+            DatabaseLocation::Mysql(url) => Box::new(MysqlServer(mysql::Config::parse(url)?)),
         })
     }
 
     /// Parses `sqlite:PATH`, `postgres://…` or `mysql://…`.
-    pub fn parse(text: &str) -> Result<Place> {
+    pub fn parse(text: &str) -> Result<DatabaseLocation> {
         let (scheme, rest) = text.split_once(':').unwrap_or_default();
         match scheme {
             "sqlite" if !rest.is_empty() => {
                 let path = rest.strip_prefix("//").unwrap_or(rest);
-                Ok(Place::Sqlite(PathBuf::from(path)))
+                Ok(DatabaseLocation::Sqlite(PathBuf::from(path)))
             }
-            "postgres" | "postgresql" => Ok(Place::Postgres(text.to_owned())),
-            "mysql" | "mariadb" => Ok(Place::Mysql(text.to_owned())),
+            "postgres" | "postgresql" => Ok(DatabaseLocation::Postgres(text.to_owned())),
+            "mysql" | "mariadb" => Ok(DatabaseLocation::Mysql(text.to_owned())),
             _ => {
                 let message = "the database must be sqlite:PATH, postgres://user@host:5432/name \
                                or mysql://user@host:3306/name";
@@ -140,15 +141,15 @@ impl Place {
     /// Returns the database with the name that it has in the paths of requests.
     pub(super) fn open(&self, runtime: &Runtime) -> Result<(Arc<dyn Database>, String)> {
         Ok(match self {
-            Place::Sqlite(path) => {
+            DatabaseLocation::Sqlite(path) => {
                 let (database, name) = SqliteDatabase::at(path, runtime)?;
                 (Arc::new(database), name)
             }
-            Place::Mysql(url) => {
+            DatabaseLocation::Mysql(url) => {
                 let (database, name) = MysqlDatabase::at(url, runtime)?;
                 (Arc::new(database), name)
             }
-            Place::Postgres(url) => {
+            DatabaseLocation::Postgres(url) => {
                 let (database, name) = PostgresDatabase::at(url, runtime)?;
                 (Arc::new(database), name)
             }

@@ -1,4 +1,4 @@
-//! The program `pyql rest`: the original pyql-rest API over the tables of one
+//! The agent `pyql rest`: the original pyql-rest API over the tables of one
 //! database, which other programs may use at the same time.
 //!
 //! The routes are those of the original. Requests are translated by
@@ -43,56 +43,56 @@ use pyql_base::tls::ListenerTls;
 use pyql_endpoint::directory;
 use pyql_frontend_http::error::{Failure, ok};
 use pyql_frontend_http::server;
-use pyql_frontend_http::server::{Answer, around, route};
+use pyql_frontend_http::server::{RequestHandler, around, route};
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-pub use config::{Config, Place};
+pub use config::{Config, DatabaseLocation};
 use local::Local;
-pub use replica::{Brought, Joining};
-use served::Served;
+pub use replica::{JoinConfig, TablesToImport};
+use served::ServedDatabase;
 
 /// The maximum number of connections of clients.
 const CONNECTIONS: usize = 1024;
 
 /// The number of open files that are not connections of clients.
-const FILES_OF_PROGRAM: u64 = 128;
+const RESERVED_FILES: u64 = 128;
 
 /// The time limit for clients to finish at shutdown.
 const DRAIN_MAX: Duration = Duration::from_secs(12);
 
-/// How long the program waits for its database when it starts.
+/// How long the agent waits for its database when it starts.
 const DATABASE_WAIT: Duration = Duration::from_secs(30);
 
 /// The pause between two attempts to reach the database.
 const DATABASE_PAUSE: Duration = Duration::from_millis(500);
 
-/// The interval at which tables are looked for that a node has stopped reading.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// The interval at which imports and snapshots that a node has abandoned are closed.
+const POLL_PERIOD: Duration = Duration::from_secs(10);
 
 const NODE: &str = "/pyql/node";
 
-/// The same path as on a node, so that one check suits both.
+/// The path of the readiness probe. Nodes use the same, so that one check suits both.
 const READY: &str = "/cluster/pyql/ready";
 
-/// A running program.
-pub struct Program {
+/// A running agent.
+pub struct RunningAgent {
     pub http: SocketAddr,
     pub tls: Arc<ListenerTls>,
     /// The name of the database in the paths of requests.
     pub database: String,
     /// The name of the user who can log in with a password.
     pub user: Option<String>,
-    served: Arc<Served>,
+    served: Arc<ServedDatabase>,
     tasks: TaskSet,
     /// Prevents other processes from using the same data directory.
     _lock: DirectoryLock,
 }
 
-impl Program {
+impl RunningAgent {
     /// Starts to serve. Waits for the database, at most for [`DATABASE_WAIT`].
-    pub async fn start(config: Config, runtime: &Runtime) -> Result<Program> {
+    pub async fn start(config: Config, runtime: &Runtime) -> Result<RunningAgent> {
         let disk = runtime.disk();
         disk.fail_at_size_limit();
         let lock = directory::open(&config.data, runtime)?;
@@ -110,7 +110,7 @@ impl Program {
         };
         let listener = TcpListener::bind(config.http).await.map_err(refused)?;
         let http = listener.local_addr().map_err(refused)?;
-        let (database, name) = config.place.open(runtime)?;
+        let (database, name) = config.location.open(runtime)?;
         let began = runtime.now();
         let uuid = loop {
             match database.identify(config.uuid(runtime)).await {
@@ -123,7 +123,7 @@ impl Program {
         config.remember(uuid, runtime)?;
         let replica = config.replica(uuid, runtime).await?;
         let tasks = TaskSet::new(runtime);
-        let served = Arc::new(Served::new(
+        let served = Arc::new(ServedDatabase::new(
             database,
             name.clone(),
             uuid,
@@ -133,8 +133,8 @@ impl Program {
         ));
         let answering = Arc::new(Routes(router(served.clone()), served.clone()));
         let shutdown = tasks.token().clone();
-        let files = disk.raise_file_limit().unwrap_or(FILES_OF_PROGRAM * 2);
-        let files = usize::try_from(files.saturating_sub(FILES_OF_PROGRAM)).unwrap_or(usize::MAX);
+        let files = disk.raise_file_limit().unwrap_or(RESERVED_FILES * 2);
+        let files = usize::try_from(files.saturating_sub(RESERVED_FILES)).unwrap_or(usize::MAX);
         let connections = CONNECTIONS.min(files);
         let serving = server::serve(listener, answering, tls.clone(), connections, shutdown);
         tasks.spawn("http", serving);
@@ -146,11 +146,11 @@ impl Program {
                 tokio::select! {
                     biased;
                     () = stop.cancelled() => return,
-                    () = clock.sleep(LOOK_EVERY) => replica.forget_idle_reads().await,
+                    () = clock.sleep(POLL_PERIOD) => replica.forget_idle_reads().await,
                 }
             }
         });
-        Ok(Program {
+        Ok(RunningAgent {
             http,
             tls,
             database: name,
@@ -161,9 +161,9 @@ impl Program {
         })
     }
 
-    /// Joins a data cluster, or tells it the address of this program. Waits until a
+    /// Joins a data cluster, or tells it the address of this agent. Waits until a
     /// node answers. Returns `false` if only the address could not be told.
-    pub async fn join(&self, joining: &Joining, runtime: &Runtime) -> Result<bool> {
+    pub async fn join(&self, joining: &JoinConfig, runtime: &Runtime) -> Result<bool> {
         replica::join(&self.served, joining, runtime).await
     }
 
@@ -183,9 +183,9 @@ impl Program {
     }
 }
 
-struct Routes(Router, Arc<Served>);
+struct Routes(Router, Arc<ServedDatabase>);
 
-impl Answer for Routes {
+impl RequestHandler for Routes {
     async fn answer(&self, request: Request<Incoming>) -> Response {
         route(self.0.clone(), request).await
     }
@@ -200,14 +200,14 @@ impl Answer for Routes {
 }
 
 /// Returns all routes with their common middleware.
-fn router(served: Arc<Served>) -> Router {
+fn router(served: Arc<ServedDatabase>) -> Router {
     routes()
         .fallback(|| async { StatusCode::NOT_FOUND })
         .with_state(served)
         .layer(middleware::from_fn(around))
 }
 
-fn routes() -> Router<Arc<Served>> {
+fn routes() -> Router<Arc<ServedDatabase>> {
     Router::new()
         .route(NODE, get(node))
         .route(READY, get(ready))
@@ -221,13 +221,13 @@ fn routes() -> Router<Arc<Served>> {
         .merge(replica::routes())
 }
 
-/// Returns the uuid of the database. It stays the same for ever.
-async fn node(State(served): State<Arc<Served>>) -> Response {
+/// Returns the permanent uuid of the database.
+async fn node(State(served): State<Arc<ServedDatabase>>) -> Response {
     ok(&json!({"uuid": served.uuid.to_string()}))
 }
 
 /// Whether the database can be reached. Requires no authentication.
-async fn ready(State(served): State<Arc<Served>>) -> Result<Response, Failure> {
+async fn ready(State(served): State<Arc<ServedDatabase>>) -> Result<Response, Failure> {
     let found = served.database.identify(served.uuid).await;
     found.map_err(|error| Failure::read(&error))?;
     Ok(ok(&json!({"ready": true})))
@@ -242,7 +242,7 @@ async fn job(_: Local) -> Response {
 }
 
 /// Checks whether the database can be reached.
-async fn check(State(served): State<Arc<Served>>, _: Local) -> Result<Response, Failure> {
+async fn check(State(served): State<Arc<ServedDatabase>>, _: Local) -> Result<Response, Failure> {
     let found = served.database.identify(served.uuid).await;
     let found = found.map_err(|error| Failure::read(&error))?;
     let message = format!("database {} is {found}", served.name);

@@ -14,15 +14,18 @@ use pyql_frontend_http::error::{Failure, ok};
 use pyql_frontend_http::server::OverTls;
 use serde_json::json;
 
-use super::served::Served;
+use super::served::ServedDatabase;
 
 /// The local user, or the holder of a local token.
 pub(super) struct Local;
 
-impl FromRequestParts<Arc<Served>> for Local {
+impl FromRequestParts<Arc<ServedDatabase>> for Local {
     type Rejection = Failure;
 
-    async fn from_request_parts(parts: &mut Parts, served: &Arc<Served>) -> Result<Local, Failure> {
+    async fn from_request_parts(
+        parts: &mut Parts,
+        served: &Arc<ServedDatabase>,
+    ) -> Result<Local, Failure> {
         let credentials = credentials(&parts.headers)?;
         let name = match &credentials {
             Credentials::Password { user, .. } => Some(user.clone()),
@@ -36,12 +39,12 @@ impl FromRequestParts<Arc<Served>> for Local {
 }
 
 /// A node that calls the replica. The handshake of TLS has authenticated it.
-pub(super) struct Node(OverTls);
+pub(super) struct NodeCaller(OverTls);
 
-impl Node {
-    /// Fails if the connection is no longer good enough. With 421, the node sends its call again
-    /// over a new one.
-    pub(super) fn check(&self, served: &Served) -> Result<(), Failure> {
+impl NodeCaller {
+    /// Fails with 421 if the connection's key is no longer accepted. The node then repeats its
+    /// call over a new connection.
+    pub(super) fn check(&self, served: &ServedDatabase) -> Result<(), Failure> {
         if served.access.pairing.accepts(&self.0) {
             return Ok(());
         }
@@ -50,12 +53,15 @@ impl Node {
     }
 }
 
-impl FromRequestParts<Arc<Served>> for Node {
+impl FromRequestParts<Arc<ServedDatabase>> for NodeCaller {
     type Rejection = Failure;
 
-    async fn from_request_parts(parts: &mut Parts, served: &Arc<Served>) -> Result<Node, Failure> {
+    async fn from_request_parts(
+        parts: &mut Parts,
+        served: &Arc<ServedDatabase>,
+    ) -> Result<NodeCaller, Failure> {
         let plain = || Failure::error(StatusCode::FORBIDDEN, "calls to this replica need TLS");
-        let node = Node(parts.extensions.get().cloned().ok_or_else(plain)?);
+        let node = NodeCaller(parts.extensions.get().cloned().ok_or_else(plain)?);
         node.check(served)?;
         if !is_supported_format(parts.headers.get(FORMAT_HEADER)) {
             // These nodes show only the status, so the reason must be in this log.
@@ -70,9 +76,9 @@ impl FromRequestParts<Arc<Served>> for Node {
     }
 }
 
-/// Returns a token for programs that use this one. It does not expire.
+/// Returns a token for applications that call the agent. It does not expire.
 pub(super) async fn local_token(
-    State(served): State<Arc<Served>>,
+    State(served): State<Arc<ServedDatabase>>,
     _: Local,
 ) -> Result<Response, Failure> {
     let signed = served.access.token().ok_or_else(|| {

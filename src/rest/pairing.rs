@@ -1,5 +1,5 @@
-//! Which key nodes need to call the replica: the one that they have handed over, or until then
-//! the one that derives from the token. See [`pyql_peer::keys`].
+//! The key with which nodes must authenticate: the one they sent when pairing, or until then the
+//! one derived from the token. See [`pyql_peer::keys`].
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use pyql_base::runtime::Runtime;
 use pyql_base::tls::TlsError;
 use pyql_endpoint::directory::failed;
 use pyql_frontend_http::server::OverTls;
-use pyql_peer::keys::{Client, Key};
+use pyql_peer::keys::{AcceptedClient, Key};
 use tokio::sync::Mutex;
 use tokio_rustls::TlsAcceptor;
 
@@ -21,14 +21,14 @@ pub(super) struct Pairing {
     own: Key,
     /// Accepts whoever has the token.
     unpaired: TlsAcceptor,
-    /// Accepts the nodes that have paired the program. It is used instead.
+    /// Accepts the nodes that have paired the agent. If set, it replaces `unpaired`.
     paired: ArcSwapOption<TlsAcceptor>,
     /// Locked during a change, so that the file agrees with `paired`.
     file: Mutex<PathBuf>,
 }
 
 impl Pairing {
-    /// `secret` is the key that has signed the token.
+    /// Loads the pairing from the data directory. `secret` is the key that has signed the token.
     pub(super) fn load(
         data: &Path,
         secret: &[u8],
@@ -37,7 +37,7 @@ impl Pairing {
     ) -> Result<Pairing> {
         let internal = |error: TlsError| Error::internal(error.to_string());
         let own = Key::of_server(secret).map_err(internal)?;
-        let unpaired = Client::with_token(token).and_then(|it| own.acceptor(Some(it)));
+        let unpaired = AcceptedClient::with_token(token).and_then(|it| own.acceptor(Some(it)));
         let disk = runtime.disk();
         let file = data.join(PAIRING_FILE);
         let mut paired = None;
@@ -45,13 +45,14 @@ impl Pairing {
             let key = disk
                 .read(&file)
                 .map_err(|error| failed("read", &file, &error))?;
-            let nodes = Client::paired(&String::from_utf8_lossy(&key)).ok_or_else(|| {
-                Error::new(
-                    SqlState::DATA_CORRUPTED,
-                    format!("{} is damaged", file.display()),
-                )
-                .hint("Remove it: the nodes hand their key over again.")
-            })?;
+            let nodes =
+                AcceptedClient::paired(&String::from_utf8_lossy(&key)).ok_or_else(|| {
+                    Error::new(
+                        SqlState::DATA_CORRUPTED,
+                        format!("{} is damaged", file.display()),
+                    )
+                    .hint("Remove it: the nodes hand their key over again.")
+                })?;
             paired = Some(own.acceptor(Some(nodes)).map_err(internal)?);
         }
         Ok(Pairing {
@@ -80,13 +81,13 @@ impl Pairing {
     }
 
     /// Accepts only this public key from now on, also after a restart. Does nothing if the
-    /// program is paired, or the connection is from an earlier pairing.
+    /// agent is paired, or the connection is from an earlier pairing.
     pub(super) async fn pair(&self, connection: &OverTls, key: &str) {
         if !connection.is_from(&self.unpaired) {
             return;
         }
         let file = self.file.lock().await;
-        let nodes = Client::paired(key).filter(|_| !self.is_paired());
+        let nodes = AcceptedClient::paired(key).filter(|_| !self.is_paired());
         let Some(Ok(acceptor)) = nodes.map(|it| self.own.acceptor(Some(it))) else {
             return;
         };
@@ -104,7 +105,7 @@ impl Pairing {
         }
     }
 
-    /// Lets the token introduce nodes again.
+    /// Ends the pairing, so that the key derived from the token is accepted again.
     pub(super) async fn end(&self) {
         let file = self.file.lock().await;
         let runtime = Runtime::current();
@@ -112,7 +113,7 @@ impl Pairing {
         let disk = runtime.disk();
         let path = file.clone();
         if let Err(error) = runtime.blocking(move || disk.remove(&path)).await {
-            tracing::warn!(%error, "after a restart, the program is paired again");
+            tracing::warn!(%error, "after a restart, the agent is paired again");
         }
     }
 }

@@ -23,37 +23,37 @@ use pyql_endpoint::message::{FORMAT_HEADER, PATH};
 use pyql_frontend_http::error::Failure;
 use pyql_manager::joining::rows_of_another;
 use pyql_peer::joining;
-use pyql_peer::joining::Login;
+use pyql_peer::joining::JoinCredentials;
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::local::Node;
-use super::served::Served;
+use super::local::NodeCaller;
+use super::served::ServedDatabase;
 
 /// The maximum size of a call: a delivery with its entries.
 const CALL_BYTES_MAX: usize = 64 << 20;
 
-/// The time limit for a node to answer. If the database brings tables, their rows
+/// The time limit for a node to answer. If tables are imported, their rows
 /// are copied before.
 const ANSWER_MAX: Duration = Duration::from_secs(6 * 3600);
 
-/// The time limit for a node to be reached.
+/// The time limit for reaching a node.
 const JOIN_MAX: Duration = Duration::from_secs(3600);
 
 /// The time after which an unused channel is closed.
 const CHANNEL_IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// The data cluster to join.
-pub struct Joining {
+pub struct JoinConfig {
     /// The REST address of a node.
     pub service: String,
     /// The certificates by which the node is verified.
     pub roots: Option<Roots>,
     pub cluster: String,
-    pub login: Login,
-    /// The host and port at which nodes reach this program.
+    pub login: JoinCredentials,
+    /// The host and port at which nodes reach this agent.
     pub address: String,
-    pub tables: Brought,
+    pub tables: TablesToImport,
     /// Whether tables with the names of the data cluster's are moved out of the
     /// way.
     pub replace: bool,
@@ -61,20 +61,24 @@ pub struct Joining {
     pub embedded: Option<bool>,
 }
 
-/// The tables that the database brings to the data cluster.
+/// The tables to import from the database into the data cluster.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Brought {
+pub enum TablesToImport {
     None,
     All,
     Some(Vec<String>),
 }
 
-pub(super) fn routes() -> Router<Arc<Served>> {
+pub(super) fn routes() -> Router<Arc<ServedDatabase>> {
     Router::new().route(PATH, post(call).get(open_channel))
 }
 
 /// Turns the connection into a channel for short calls.
-async fn open_channel(State(served): State<Arc<Served>>, node: Node, request: Request) -> Response {
+async fn open_channel(
+    State(served): State<Arc<ServedDatabase>>,
+    node: NodeCaller,
+    request: Request,
+) -> Response {
     let headers = [(CONNECTION, "upgrade"), (UPGRADE, PROTOCOL)];
     if request
         .headers()
@@ -83,7 +87,7 @@ async fn open_channel(State(served): State<Arc<Served>>, node: Node, request: Re
     {
         return (StatusCode::UPGRADE_REQUIRED, headers).into_response();
     }
-    let Ok(place) = served.channels.clone().try_acquire_owned() else {
+    let Ok(permit) = served.channels.clone().try_acquire_owned() else {
         return StatusCode::TOO_MANY_REQUESTS.into_response();
     };
     let serving = served.clone();
@@ -91,13 +95,17 @@ async fn open_channel(State(served): State<Arc<Served>>, node: Node, request: Re
     served.tasks.spawn("channel", async move {
         stop.run_until_cancelled(serve_channel(&serving, node, request))
             .await;
-        drop(place);
+        drop(permit);
     });
     (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
 }
 
 /// Answers calls until the connection ends or is idle.
-async fn serve_channel(served: &Served, node: Node, request: Request) -> Option<Infallible> {
+async fn serve_channel(
+    served: &ServedDatabase,
+    node: NodeCaller,
+    request: Request,
+) -> Option<Infallible> {
     let mut channel = Channel::new(TokioIo::new(hyper::upgrade::on(request).await.ok()?));
     loop {
         let exchanged = timeout(CHANNEL_IDLE_MAX, async {
@@ -109,10 +117,10 @@ async fn serve_channel(served: &Served, node: Node, request: Request) -> Option<
     }
 }
 
-/// Passes a call of the leader on.
+/// Passes a call of the leader to the replica.
 async fn call(
-    State(served): State<Arc<Served>>,
-    node: Node,
+    State(served): State<Arc<ServedDatabase>>,
+    node: NodeCaller,
     request: Request,
 ) -> Result<Response, Failure> {
     let wrong = |text: &str| Failure::error(StatusCode::BAD_REQUEST, text);
@@ -125,7 +133,7 @@ async fn call(
 }
 
 /// Answers a call. Nodes that have released the replica give up their pairing.
-async fn receive(served: &Served, call: &[u8]) -> Option<Vec<u8>> {
+async fn receive(served: &ServedDatabase, call: &[u8]) -> Option<Vec<u8>> {
     let answer = served.replica.receive(call).await;
     if served.replica.take_release() {
         served.access.pairing.end().await;
@@ -133,14 +141,18 @@ async fn receive(served: &Served, call: &[u8]) -> Option<Vec<u8>> {
     answer
 }
 
-/// Joins a data cluster, or tells it the address of this program. Waits until a
+/// Joins a data cluster, or tells it the address of this agent. Waits until a
 /// node answers. Returns `false` if only the address could not be told.
-pub(super) async fn join(served: &Served, joining: &Joining, runtime: &Runtime) -> Result<bool> {
+pub(super) async fn join(
+    served: &ServedDatabase,
+    joining: &JoinConfig,
+    runtime: &Runtime,
+) -> Result<bool> {
     served.replica.expect_leader();
     let tables = match &joining.tables {
-        Brought::None => json!([]),
-        Brought::Some(names) => json!(names),
-        Brought::All => json!("ALL"),
+        TablesToImport::None => json!([]),
+        TablesToImport::Some(names) => json!(names),
+        TablesToImport::All => json!("ALL"),
     };
     let body = json!({
         "name": joining.address.replace(['.', ':'], "-"),
@@ -165,7 +177,7 @@ pub(super) async fn join(served: &Served, joining: &Joining, runtime: &Runtime) 
         .as_ref()
         .is_err_and(|error| error.state() == SqlState::PAIRED_ELSEWHERE)
     {
-        // Whoever starts the program decides to which nodes it belongs.
+        // Whoever starts the agent decides to which nodes it belongs.
         if !joining.replace && served.replica.has_joined().await {
             return Err(rows_of_another());
         }

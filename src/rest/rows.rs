@@ -15,14 +15,14 @@ use pyql_frontend_http::body::{Body, with_io};
 use pyql_frontend_http::encode::RowEncoder;
 use pyql_frontend_http::error::{Failure, ok};
 use pyql_frontend_http::stream;
-use pyql_planner::pyql::{Change, Json, Wanted};
+use pyql_planner::pyql::{Json, RowSelection, WriteKind};
 use serde_json::json;
 
 use super::local::Local;
-use super::served::Served;
+use super::served::ServedDatabase;
 use super::tables;
 
-pub(super) fn routes() -> Router<Arc<Served>> {
+pub(super) fn routes() -> Router<Arc<ServedDatabase>> {
     Router::new()
         .route(
             "/db/{database}/table/{table}",
@@ -38,48 +38,48 @@ type Names = Path<(String, String)>;
 type NamesAndWord = Path<(String, String, String)>;
 
 async fn get_table(
-    State(served): State<Arc<Served>>,
+    State(served): State<Arc<ServedDatabase>>,
     _: Local,
     Path((database, table)): Names,
 ) -> Result<Response, Failure> {
-    read(&served, &database, &table, Wanted::All).await
+    read(&served, &database, &table, RowSelection::All).await
 }
 
 async fn post_table(
-    State(served): State<Arc<Served>>,
+    State(served): State<Arc<ServedDatabase>>,
     _: Local,
     Path((database, table)): Names,
     body: Body,
 ) -> Result<Response, Failure> {
     match table.as_str() {
         "create" => tables::create(&served, &database, &body).await,
-        table => write(&served, &database, table, Change::Insert, &body).await,
+        table => write(&served, &database, table, WriteKind::Insert, &body).await,
     }
 }
 
 async fn put_table(
-    State(served): State<Arc<Served>>,
+    State(served): State<Arc<ServedDatabase>>,
     _: Local,
     Path((database, table)): Names,
     body: Body,
 ) -> Result<Response, Failure> {
-    write(&served, &database, &table, Change::Insert, &body).await
+    write(&served, &database, &table, WriteKind::Insert, &body).await
 }
 
 async fn get_word(
-    State(served): State<Arc<Served>>,
+    State(served): State<Arc<ServedDatabase>>,
     _: Local,
     Path((database, table, word)): NamesAndWord,
 ) -> Result<Response, Failure> {
     match word.as_str() {
-        "select" => read(&served, &database, &table, Wanted::All).await,
+        "select" => read(&served, &database, &table, RowSelection::All).await,
         "config" => tables::config(&served, &database, &table).await,
-        key => read(&served, &database, &table, Wanted::Key(key)).await,
+        key => read(&served, &database, &table, RowSelection::Key(key)).await,
     }
 }
 
 async fn post_word(
-    State(served): State<Arc<Served>>,
+    State(served): State<Arc<ServedDatabase>>,
     _: Local,
     Path((database, table, word)): NamesAndWord,
     body: Body,
@@ -87,34 +87,34 @@ async fn post_word(
     match word.as_str() {
         "select" => {
             let body = body.json_or_error()?;
-            read(&served, &database, &table, Wanted::Some(&body)).await
+            read(&served, &database, &table, RowSelection::Some(&body)).await
         }
         "create" => tables::create(&served, &database, &body).await,
         "sync" => Err(Failure::not_built(
             "replacing the rows of a table is not supported",
         )),
         word => {
-            let change = Change::named(word).unwrap_or(Change::UpdateKey(word));
+            let change = WriteKind::named(word).unwrap_or(WriteKind::UpdateKey(word));
             write(&served, &database, &table, change, &body).await
         }
     }
 }
 
 async fn delete_word(
-    State(served): State<Arc<Served>>,
+    State(served): State<Arc<ServedDatabase>>,
     _: Local,
     Path((database, table, key)): NamesAndWord,
 ) -> Result<Response, Failure> {
     let (_, table) = served.table(&database, &table).await?;
-    let deleted = served.write(Change::DeleteKey(&key), &table, &Json::Null);
+    let deleted = served.write(WriteKind::DeleteKey(&key), &table, &Json::Null);
     Ok(ok(&json!({"message": deleted.await?})))
 }
 
 async fn read(
-    served: &Served,
+    served: &ServedDatabase,
     database: &str,
     name: &str,
-    wanted: Wanted<'_>,
+    wanted: RowSelection<'_>,
 ) -> Result<Response, Failure> {
     let (schema, table) = served.table(database, name).await?;
     if wanted.is_without_selection() {
@@ -142,10 +142,10 @@ async fn read(
 }
 
 async fn write(
-    served: &Served,
+    served: &ServedDatabase,
     database: &str,
     table: &str,
-    change: Change<'_>,
+    change: WriteKind<'_>,
     body: &Body,
 ) -> Result<Response, Failure> {
     let (_, table) = served.table(database, table).await?;

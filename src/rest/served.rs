@@ -1,4 +1,4 @@
-//! The database that the program serves, and what all requests share.
+//! The database that the agent serves, and the state that all requests share.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,12 +7,12 @@ use axum::http::StatusCode;
 use pyql_base::error::Result;
 use pyql_base::runtime::TaskSet;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_endpoint::program::Program as Replica;
+use pyql_endpoint::agent::AgentReplica;
 use pyql_existing::database::Database;
 use pyql_frontend_http::body::with_io;
 use pyql_frontend_http::error::Failure;
 use pyql_planner::pyql;
-use pyql_planner::pyql::{Change, Json};
+use pyql_planner::pyql::{Json, WriteKind};
 use serde_json::json;
 use tokio::sync::{Mutex, Semaphore};
 use uuid::Uuid;
@@ -20,53 +20,52 @@ use uuid::Uuid;
 use super::access::Access;
 use super::transactions::Transactions;
 
-/// How long a description of the tables is used, since other programs may change
-/// them.
+/// How long the schema is cached. Other programs may change the tables.
 const SCHEMA_AGE: Duration = Duration::from_secs(1);
 
 /// How long the failure to read the tables is reported, so that waiting requests do
 /// not repeat the attempt one after the other.
 const FAILURE_AGE: Duration = Duration::from_millis(500);
 
-/// How long a description is used if it lacks a table.
+/// How long the schema is cached when a requested table is missing from it.
 const SCHEMA_AGE_MISSING: Duration = Duration::from_millis(50);
 
 /// The maximum number of channels. A leader uses few, but may leave some behind.
 const CHANNELS_MAX: usize = 32;
 
-pub(super) struct Served {
+pub(super) struct ServedDatabase {
     pub(super) database: Arc<dyn Database>,
     /// The name of the database in paths.
     pub(super) name: String,
     pub(super) uuid: Uuid,
     pub(super) access: Access,
     pub(super) transactions: Transactions,
-    /// The database as a replica, which it may become.
-    pub(super) replica: Arc<Replica>,
+    /// The replica in the database, which need not have joined yet.
+    pub(super) replica: Arc<AgentReplica>,
     /// Has one permit for each channel of a leader.
     pub(super) channels: Arc<Semaphore>,
     pub(super) tasks: TaskSet,
-    /// The last description of the tables. It is locked while a new one is read, so
-    /// that concurrent requests wait for the same one.
-    schema: Mutex<Option<Known>>,
+    /// The cached schema. It is locked while a new one is read, so that concurrent requests wait
+    /// for the same one.
+    schema: Mutex<Option<CachedSchema>>,
 }
 
-/// A description of the tables, and when it was read.
-struct Known {
+/// The schema of the database, and when it was read.
+struct CachedSchema {
     at: Instant,
     schema: Result<Arc<Schema>>,
 }
 
-impl Served {
+impl ServedDatabase {
     pub(super) fn new(
         database: Arc<dyn Database>,
         name: String,
         uuid: Uuid,
         access: Access,
-        replica: Arc<Replica>,
+        replica: Arc<AgentReplica>,
         tasks: &TaskSet,
-    ) -> Served {
-        Served {
+    ) -> ServedDatabase {
+        ServedDatabase {
             database,
             name,
             uuid,
@@ -130,7 +129,7 @@ impl Served {
         } else {
             Instant::now()
         };
-        let read = Known { at, schema };
+        let read = CachedSchema { at, schema };
         known.insert(read).schema.clone()
     }
 
@@ -142,7 +141,7 @@ impl Served {
     /// Executes a write. Returns the message for the client.
     pub(super) async fn write(
         &self,
-        change: Change<'_>,
+        change: WriteKind<'_>,
         table: &Arc<Table>,
         input: &Json,
     ) -> Result<&'static str, Failure> {

@@ -16,9 +16,9 @@ use pyql_planner::pyql;
 use serde_json::{Value, json};
 
 use super::local::Local;
-use super::served::Served;
+use super::served::ServedDatabase;
 
-pub(super) fn routes() -> Router<Arc<Served>> {
+pub(super) fn routes() -> Router<Arc<ServedDatabase>> {
     Router::new()
         .route("/db/{database}/tables", get(tables))
         .route("/internal/db/{database}/status", get(status))
@@ -26,7 +26,7 @@ pub(super) fn routes() -> Router<Arc<Served>> {
 
 /// Returns a list with one object for each table.
 async fn tables(
-    State(served): State<Arc<Served>>,
+    State(served): State<Arc<ServedDatabase>>,
     _: Local,
     Path(database): Path<String>,
 ) -> Result<Response, Failure> {
@@ -45,7 +45,7 @@ async fn tables(
 
 /// Returns the names of the tables.
 async fn status(
-    State(served): State<Arc<Served>>,
+    State(served): State<Arc<ServedDatabase>>,
     _: Local,
     Path(database): Path<String>,
 ) -> Result<Response, Failure> {
@@ -60,14 +60,14 @@ async fn status(
     Ok(ok(&json!({"messages": [message], "tables": names})))
 }
 
-async fn schema(served: &Served) -> Result<Arc<Schema>, Failure> {
+async fn schema(served: &ServedDatabase) -> Result<Arc<Schema>, Failure> {
     let schema = served.schema().await;
     schema.map_err(|error| Failure::request(&error))
 }
 
 /// Handles `GET …/config`.
 pub(super) async fn config(
-    served: &Served,
+    served: &ServedDatabase,
     database: &str,
     table: &str,
 ) -> Result<Response, Failure> {
@@ -77,7 +77,7 @@ pub(super) async fn config(
 
 /// Handles `POST /db/{database}/table/create`.
 pub(super) async fn create(
-    served: &Served,
+    served: &ServedDatabase,
     database: &str,
     body: &Body,
 ) -> Result<Response, Failure> {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use axum::http::StatusCode;
 use parking_lot::Mutex;
 use pyql_frontend_http::error::Failure;
-use pyql_planner::pyql::{Change, Json};
+use pyql_planner::pyql::{Json, WriteKind};
 use tokio::sync::Notify;
 use uuid::Uuid;
 
@@ -20,7 +20,7 @@ const WRITES_MAX: usize = 10_000;
 const BYTES_MAX: usize = 64 << 20;
 
 /// How long a write waits for its commit. Then it is forgotten.
-const KEPT: Duration = Duration::from_secs(60);
+const EXPIRY: Duration = Duration::from_secs(60);
 
 /// How long a commit waits for earlier writes to the same table.
 const ORDER_WAIT: Duration = Duration::from_millis(550);
@@ -28,15 +28,15 @@ const ORDER_WAIT: Duration = Duration::from_millis(550);
 /// The writes that wait for their commit.
 #[derive(Default)]
 pub(super) struct Transactions {
-    waiting: Mutex<HashMap<Uuid, Waiting>>,
+    waiting: Mutex<HashMap<Uuid, UncommittedWrite>>,
     /// Notified when a write was committed or cancelled.
     ended: Notify,
 }
 
 /// A write that waits for its commit.
-pub(super) struct Waiting {
+pub(super) struct UncommittedWrite {
     pub(super) table: String,
-    pub(super) change: Change<'static>,
+    pub(super) change: WriteKind<'static>,
     pub(super) input: Json,
     /// The time that the client has given to the write.
     pub(super) time: f64,
@@ -46,9 +46,9 @@ pub(super) struct Waiting {
 }
 
 impl Transactions {
-    pub(super) fn store(&self, transaction: Uuid, write: Waiting) -> Result<(), Failure> {
+    pub(super) fn store(&self, transaction: Uuid, write: UncommittedWrite) -> Result<(), Failure> {
         let mut waiting = self.waiting.lock();
-        waiting.retain(|_, write| write.since.elapsed() < KEPT);
+        waiting.retain(|_, write| write.since.elapsed() < EXPIRY);
         let bytes: usize = waiting.values().map(|write| write.bytes).sum();
         if waiting.len() >= WRITES_MAX || bytes + write.bytes > BYTES_MAX {
             let text = "too many writes wait for their commit";
@@ -59,7 +59,7 @@ impl Transactions {
     }
 
     /// Removes a write to this table.
-    pub(super) fn take(&self, transaction: Uuid, table: &str) -> Option<Waiting> {
+    pub(super) fn take(&self, transaction: Uuid, table: &str) -> Option<UncommittedWrite> {
         let mut waiting = self.waiting.lock();
         let is_of_table = waiting
             .get(&transaction)
@@ -67,7 +67,7 @@ impl Transactions {
         let taken = is_of_table.then(|| waiting.remove(&transaction)).flatten();
         drop(waiting);
         self.ended.notify_waiters();
-        taken.filter(|write| write.since.elapsed() < KEPT)
+        taken.filter(|write| write.since.elapsed() < EXPIRY)
     }
 
     /// Waits until no earlier write to the same table is left, at most for
@@ -91,7 +91,7 @@ impl Transactions {
             return false;
         };
         let mut others = waiting.values();
-        others.any(|it| it.table == own.table && it.time < own.time && it.since.elapsed() < KEPT)
+        others.any(|it| it.table == own.table && it.time < own.time && it.since.elapsed() < EXPIRY)
     }
 
     /// Forgets all writes.
@@ -105,10 +105,10 @@ impl Transactions {
 mod tests {
     use super::*;
 
-    fn write(time: f64, bytes: usize) -> Waiting {
-        Waiting {
+    fn write(time: f64, bytes: usize) -> UncommittedWrite {
+        UncommittedWrite {
             table: "t".to_owned(),
-            change: Change::Insert,
+            change: WriteKind::Insert,
             input: Json::Null,
             time,
             since: Instant::now(),

@@ -12,15 +12,15 @@ use axum::routing::post;
 use pyql_frontend_http::body::Body;
 use pyql_frontend_http::error::{Failure, answer, ok};
 use pyql_frontend_http::unread::NoBody;
-use pyql_planner::pyql::{Change, Json};
+use pyql_planner::pyql::{Json, WriteKind};
 use serde_json::json;
 use uuid::Uuid;
 
 use super::local::Local;
-use super::served::Served;
-use super::transactions::Waiting;
+use super::served::ServedDatabase;
+use super::transactions::UncommittedWrite;
 
-pub(super) fn routes() -> Router<Arc<Served>> {
+pub(super) fn routes() -> Router<Arc<ServedDatabase>> {
     Router::new()
         .route(
             "/db/{database}/cache/{table}/{change}/{transaction}",
@@ -31,7 +31,7 @@ pub(super) fn routes() -> Router<Arc<Served>> {
 
 /// Handles `…/{insert|update|delete}/{uuid}` and `…/txn/{commit|cancel}`.
 async fn store_or_end(
-    State(served): State<Arc<Served>>,
+    State(served): State<Arc<ServedDatabase>>,
     _: Local,
     Path((database, table, change, word)): Path<(String, String, String, String)>,
     body: Body,
@@ -49,7 +49,7 @@ async fn store_or_end(
             Ok(ok(&json!({"deleted": transaction.to_string()})))
         }
         (change, transaction) => {
-            let Some(change) = Change::named(change) else {
+            let Some(change) = WriteKind::named(change) else {
                 return Err(Failure::error(StatusCode::NOT_FOUND, "no such route"));
             };
             let transaction = parsed(transaction)?;
@@ -59,7 +59,7 @@ async fn store_or_end(
             };
             let checked = change.check_members(write);
             checked.map_err(|error| Failure::request(&error))?;
-            let waiting = Waiting {
+            let waiting = UncommittedWrite {
                 table,
                 change,
                 input: write.clone(),
@@ -89,7 +89,7 @@ fn wrong(text: &str) -> Failure {
 /// Executes a stored write. Its answer is returned inside that of the commit, with
 /// the same status.
 async fn commit(
-    served: &Served,
+    served: &ServedDatabase,
     database: &str,
     table: &str,
     transaction: Uuid,
@@ -116,7 +116,7 @@ async fn commit(
 }
 
 /// Handles `POST /cache/reset`.
-async fn reset(State(served): State<Arc<Served>>, _: Local, _: NoBody) -> Response {
+async fn reset(State(served): State<Arc<ServedDatabase>>, _: Local, _: NoBody) -> Response {
     served.transactions.clear();
     ok(&json!({"message": "cache reset successfully"}))
 }

@@ -8,7 +8,7 @@ use pyql_catalog::authors::Authors;
 use pyql_expression::context::Calling;
 use pyql_expression::invocation::too_deep;
 use pyql_parser::call_stack::Frame;
-use pyql_planner::interpreter::Programs;
+use pyql_planner::interpreter::RoutineCache;
 use pyql_types::id::ObjectId;
 
 use crate::effects::LockStep;
@@ -19,17 +19,18 @@ const DEPTH_MAX: u32 = 64;
 /// The state of the routine interpreter between the statements of routines.
 #[derive(Default)]
 pub(crate) struct CallStack {
-    programs: Arc<Programs>,
+    routine_cache: Arc<RoutineCache>,
     nesting: Nesting,
     /// The innermost routine or DO block that is running.
     frame: Option<Arc<Frame>>,
-    /// What routines have done to advisory locks in the client's statement.
+    /// The advisory lock operations of routines during the client's statement.
     lock_steps: Vec<LockStep>,
     /// Whether a script has committed changes in the client's last statement.
     has_committed_part: bool,
 }
 
-/// What changes for the duration of a call. Give it to [`CallStack::leave`] afterwards.
+/// The part of the call stack's state that a call replaces. Pass it to [`CallStack::leave`]
+/// afterwards.
 #[derive(Clone, Copy, Default)]
 #[must_use]
 pub(crate) struct Nesting {
@@ -44,11 +45,11 @@ pub(crate) struct Nesting {
 
 impl CallStack {
     /// Returns the cache of parsed routines.
-    pub(crate) fn programs(&self) -> &Programs {
-        &self.programs
+    pub(crate) fn routine_cache(&self) -> &RoutineCache {
+        &self.routine_cache
     }
 
-    /// Returns what expressions must know to call routines. `now` reads the clock.
+    /// Returns the state that expressions need to call routines. `now` reads the clock.
     pub(crate) fn calling(
         &self,
         authors: Authors,
@@ -56,7 +57,7 @@ impl CallStack {
         now: impl FnOnce() -> i64,
     ) -> Calling {
         Calling {
-            routines: Some(self.programs.clone()),
+            routines: Some(self.routine_cache.clone()),
             replay: None,
             is_replica,
             trigger_depth: self.nesting.trigger_depth,
@@ -94,14 +95,15 @@ impl CallStack {
         outer
     }
 
-    /// Begins a statement that consists of others. With `owns_block`, they may commit.
+    /// Begins a statement that runs other statements, such as DO. With `owns_block`, these may
+    /// commit.
     pub(crate) fn enter_compound(&mut self, owns_block: bool) -> Nesting {
         let outer = self.nesting;
         self.nesting.may_commit |= owns_block;
         outer
     }
 
-    /// Keeps the rest of the innermost compound statement from committing.
+    /// Forbids COMMIT for the rest of the innermost compound statement.
     pub(crate) fn forbid_commit(&mut self) {
         self.nesting.may_commit = false;
     }
@@ -115,7 +117,7 @@ impl CallStack {
         outer
     }
 
-    /// Begins DO or CALL. One that owns its transaction has begun with it.
+    /// Begins DO or CALL. A script that owns its transaction takes that transaction's start time.
     pub(crate) fn enter_script(&mut self, transaction_time: Option<i64>, now: i64) -> Nesting {
         let outer = self.nesting;
         let began = transaction_time.filter(|_| outer.may_commit);
@@ -139,13 +141,13 @@ impl CallStack {
         self.frame = caller;
     }
 
-    /// Records a step of a function, since the statement that has called it may start again.
+    /// Records a function's advisory lock operation, since the calling statement may be restarted.
     pub(crate) fn note_lock_step(&mut self, step: LockStep, limits: &Limits) -> Result<()> {
         if self.is_empty() || self.nesting.may_commit {
             return Ok(());
         }
         self.lock_steps.push(step);
-        limits.check_gathered(size_of_val(&*self.lock_steps))
+        limits.check_collected(size_of_val(&*self.lock_steps))
     }
 
     /// Returns the position for [`CallStack::take_lock_steps`].

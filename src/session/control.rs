@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::{Kept, Limits, NodeLimits};
+use pyql_base::limits::{Limits, NodeLimits, Reservation};
 use pyql_base::runtime::{Instant, Runtime};
 use pyql_endpoint::RowStream;
 use pyql_leader::cluster::DataCluster;
@@ -23,7 +23,7 @@ const BATCHES: usize = 1;
 
 /// The cancellation and the resource limits of a session's statements.
 pub struct SessionControl {
-    cancel: Arc<Cancel>,
+    cancel: Arc<CancelState>,
     limits: Arc<Limits>,
     runtime: Runtime,
     /// The end of `statement_timeout` for the COPY FROM STDIN whose rows are being received.
@@ -33,10 +33,10 @@ pub struct SessionControl {
 /// Cancels the statement that a session is running or about to run, even while
 /// it is being planned.
 #[derive(Clone)]
-pub struct Canceller(Arc<Cancel>);
+pub struct Canceller(Arc<CancelState>);
 
 #[derive(Default)]
-struct Cancel {
+struct CancelState {
     token: Mutex<CancellationToken>,
     /// Tells whether the client has disconnected, for work that blocks the task that would notice.
     is_client_gone: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
@@ -46,7 +46,7 @@ struct Cancel {
 
 impl SessionControl {
     pub(crate) fn new(runtime: Runtime, node: Arc<NodeLimits>, user: &str) -> SessionControl {
-        let cancel = Arc::<Cancel>::default();
+        let cancel = Arc::<CancelState>::default();
         let watched = cancel.clone();
         let limits = Limits::new(node, move || watched.is_unwanted()).of_user(user);
         SessionControl {
@@ -61,7 +61,7 @@ impl SessionControl {
         Canceller(self.cancel.clone())
     }
 
-    /// Sets how long calculations learn that the client has disconnected, since
+    /// Sets the check by which long computations detect that the client has disconnected, since
     /// the front end cannot notice it while they run.
     pub fn watch_client(&self, is_gone: impl Fn() -> bool + Send + Sync + 'static) {
         // A session has only one client.
@@ -103,9 +103,9 @@ impl SessionControl {
     }
 
     /// Reserves memory that the session keeps between statements.
-    pub fn keep(&self, bytes: usize) -> Result<Kept> {
-        let mut kept = Kept::new(&self.limits);
-        kept.resize(bytes).map(|()| kept)
+    pub fn reserve(&self, bytes: usize) -> Result<Reservation> {
+        let mut reservation = Reservation::new(&self.limits);
+        reservation.resize(bytes).map(|()| reservation)
     }
 
     /// Runs `work` under a time limit of its own, unless a running statement has one already.
@@ -184,7 +184,7 @@ impl SessionControl {
         });
     }
 
-    /// Forgets the deadline of an earlier COPY FROM STDIN.
+    /// Resets the deadline of an earlier COPY FROM STDIN.
     pub(crate) fn begin_copy(&mut self) {
         self.copy_deadline = None;
     }
@@ -193,7 +193,7 @@ impl SessionControl {
         self.copy_deadline
     }
 
-    /// Reads rows of a COPY FROM STDIN on a thread of their own, within its limits.
+    /// Parses rows of a COPY FROM STDIN on a separate thread, within the statement's limits.
     pub fn read_copied<T: Send>(&self, read: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         self.limits.set_deadline(self.copy_deadline);
         let read = self.limits.run_long(read);
@@ -238,9 +238,8 @@ impl Canceller {
     }
 }
 
-impl Cancel {
-    /// Whether a long calculation must end. Cancels the statement if its client
-    /// has disconnected.
+impl CancelState {
+    /// Whether a long computation must stop. Cancels the statement if its client has disconnected.
     fn is_unwanted(&self) -> bool {
         if self.token.lock().is_cancelled() {
             return true;

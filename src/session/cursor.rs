@@ -13,7 +13,7 @@ mod rows;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use pyql_auth::rights::is_admin;
+use pyql_auth::account::is_admin;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::Limits;
 use pyql_catalog::authors::Authors;
@@ -34,7 +34,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::environment::Environment;
 use crate::reply::{Reply, Tag, done};
-use rows::{Budget, CursorRows, Keep};
+use rows::{CursorMemory, CursorRows, RowRetention};
 
 /// The maximum number of open cursors in a session.
 const CURSORS_MAX: usize = 1000;
@@ -48,11 +48,11 @@ pub struct Cursors {
     open: HashMap<String, Cursor>,
     /// The number of cursors that the session has ever opened.
     opened: u64,
-    budget: Budget,
+    budget: CursorMemory,
 }
 
 /// The options of a DECLARE statement, or of a script's OPEN.
-pub(crate) struct Declared<'a> {
+pub(crate) struct CursorOptions<'a> {
     pub(crate) name: &'a str,
     /// The statement that `pg_cursors` shows.
     pub(crate) source: &'a str,
@@ -69,9 +69,10 @@ struct Cursor {
     /// The DECLARE statement, or the query if a script has opened it.
     source: String,
     rows: CursorRows,
-    /// The authors of the stored code that has opened it. It has only rows that they may see.
+    /// The authors of the stored code that opened the cursor. It contains only rows that they may
+    /// see.
     authors: Authors,
-    /// Where the rows have the keys of their tables, after the columns of `plan`.
+    /// The positions of the tables' keys in each row, after the columns of `plan`.
     keys: Vec<LockedKey>,
     binary: bool,
     /// Whether it was declared with SCROLL or NO SCROLL.
@@ -95,7 +96,7 @@ impl Cursors {
         Cursors {
             open: HashMap::new(),
             opened: 0,
-            budget: Budget::new(limits),
+            budget: CursorMemory::new(limits),
         }
     }
 
@@ -119,8 +120,9 @@ impl Cursors {
         format!("<unnamed portal {}>", self.opened + 1)
     }
 
-    /// Fails if there is no room for a cursor, or if its query does not fit its options.
-    pub(crate) fn check_new(&self, declared: &Declared<'_>, plan: &Plan) -> Result<()> {
+    /// Fails if the session has too many cursors, or if the query does not allow the cursor's
+    /// options.
+    pub(crate) fn check_new(&self, declared: &CursorOptions<'_>, plan: &Plan) -> Result<()> {
         if self.open.len() >= CURSORS_MAX {
             let message = "too many open cursors";
             return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
@@ -128,22 +130,23 @@ impl Cursors {
         refuse_locks(plan, declared)
     }
 
-    /// Adds a cursor over the rows of a query. `keys` says where they have the keys of their tables.
+    /// Adds a cursor over the rows of a query. `keys` has the positions of the tables' keys in the
+    /// rows.
     pub(crate) async fn add(
         &mut self,
         env: &Environment,
-        declared: Declared<'_>,
+        declared: CursorOptions<'_>,
         plan: Arc<Plan>,
         keys: Vec<LockedKey>,
         rows: RowStream,
     ) -> Result<()> {
         let keep = match declared.scroll {
-            Some(true) => Keep::All,
-            Some(false) => Keep::Nothing,
-            None if declared.hold => Keep::All,
+            Some(true) => RowRetention::All,
+            Some(false) => RowRetention::Nothing,
+            None if declared.hold => RowRetention::All,
             // A cursor that locks rows only moves forward.
-            None if locks_rows(&plan) => Keep::Nothing,
-            None => Keep::Recent,
+            None if locks_rows(&plan) => RowRetention::Nothing,
+            None => RowRetention::Recent,
         };
         let mut cursor = Cursor {
             rows: CursorRows::new(rows, plan.columns.len(), keep, self.budget.clone()),
@@ -205,7 +208,7 @@ impl Cursors {
         })
     }
 
-    /// Completes a plan that has WHERE CURRENT OF.
+    /// Replaces WHERE CURRENT OF in a plan by the key of the cursor's current row.
     pub(crate) fn positioned(
         &self,
         plan: &Plan,
@@ -258,7 +261,8 @@ impl Cursors {
         Ok(())
     }
 
-    /// Lets the cursors of FOR loops read their remaining rows before a script ends its transaction.
+    /// Lets the cursors of FOR loops read their remaining rows before a script ends its
+    /// transaction.
     pub(crate) async fn hold_loops(&mut self, token: &CancellationToken) -> Result<()> {
         for cursor in self.open.values_mut() {
             if cursor.is_of_loop && !cursor.held {
@@ -358,7 +362,10 @@ impl Cursor {
         let key = key.map_err(|why| refused(&format!("{why} table \"{}\"", table.name)))?;
         let hidden = self.rows.hidden();
         let width = self.plan.columns.len();
-        let values = key.places.iter().map(|at| hidden?.get(at - width).cloned());
+        let values = key
+            .positions
+            .iter()
+            .map(|at| hidden?.get(at - width).cloned());
         let values: Option<Row> = values.collect();
         values.ok_or_else(|| refused("is not positioned on a row"))
     }
@@ -394,7 +401,7 @@ fn flow(
 
 /// Fails if the query writes, or if it locks rows and the cursor can move
 /// backward or is WITH HOLD.
-fn refuse_locks(plan: &Plan, declared: &Declared<'_>) -> Result<()> {
+fn refuse_locks(plan: &Plan, declared: &CursorOptions<'_>) -> Result<()> {
     if let Statement::Compound(_) = &plan.statement {
         return Err(Error::new(
             SqlState::FEATURE_NOT_SUPPORTED,

@@ -1,5 +1,5 @@
-//! What a session has in its data cluster: temporary objects, the state of sequences, and the
-//! position that it has read. None of it means anything in another data cluster.
+//! A session's state in its data cluster: temporary objects, sequence values, and the last log
+//! index that it has seen. None of it is valid in another data cluster.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,11 +9,11 @@ use pyql_base::limits::Limits;
 use pyql_catalog::Cluster;
 use pyql_catalog::schema::Schema;
 use pyql_leader::cluster::DataCluster;
-use pyql_leader::sequence::{Drawn, OwnSequences, SessionSequences};
+use pyql_leader::sequence::{LastValues, OwnSequences, SessionSequences};
 use pyql_leader::temporary::Temporary;
 use pyql_types::id::{Index, SchemaVersion};
 
-use crate::hiding::Hiding;
+use crate::hiding::ImportFilter;
 
 /// A session's connection to one data cluster.
 pub struct SessionDatabase {
@@ -21,15 +21,16 @@ pub struct SessionDatabase {
     /// The name under which the user sees the data cluster.
     name: Arc<str>,
     temporary: Arc<Temporary>,
-    /// Whether there were any at the last [`SessionDatabase::take_temporary_changed`].
+    /// Whether the session had temporary objects at the last
+    /// [`SessionDatabase::take_temporary_changed`].
     had_temporary: bool,
     /// The values for `currval` and `lastval`.
-    drawn: Arc<Drawn>,
+    last_values: Arc<LastValues>,
     /// Whether the running statement has changed a sequence and this is not logged yet.
     used_sequence: Arc<AtomicBool>,
     /// The last log entry that the session has seen, for reads with `session` consistency.
     seen: Index,
-    hiding: Hiding,
+    hiding: ImportFilter,
 }
 
 impl SessionDatabase {
@@ -39,10 +40,10 @@ impl SessionDatabase {
             had_temporary: false,
             cluster,
             name,
-            drawn: Arc::default(),
+            last_values: Arc::default(),
             used_sequence: Arc::default(),
             seen: Index(0),
-            hiding: Hiding::default(),
+            hiding: ImportFilter::default(),
         }
     }
 
@@ -107,12 +108,12 @@ impl SessionDatabase {
 
     pub(crate) fn discard_temporary(&self) {
         self.temporary.return_to(Default::default());
-        self.drawn.forget_temporary();
+        self.last_values.forget_temporary();
     }
 
     /// Forgets the values for `currval` and `lastval`.
     pub(crate) fn discard_sequences(&self) {
-        self.drawn.clear();
+        self.last_values.clear();
     }
 
     /// Returns the sequences for a statement. `own` has those that its transaction has created or
@@ -124,10 +125,10 @@ impl SessionDatabase {
         read_only: bool,
     ) -> SessionSequences {
         SessionSequences {
-            counters: self.cluster.counters.clone(),
-            temporary: self.temporary.counters.clone(),
+            allocator: self.cluster.allocator.clone(),
+            temporary: self.temporary.allocator.clone(),
             own,
-            drawn: self.drawn.clone(),
+            last_values: self.last_values.clone(),
             schema: schema.clone(),
             moved: self.used_sequence.clone(),
             read_only,
@@ -135,7 +136,7 @@ impl SessionDatabase {
     }
 
     pub(crate) fn begin_statement(&mut self) {
-        self.cluster.replicas.rest.note_use();
+        self.cluster.replicas.idle.note_use();
         // Rows of the previous statement may still be computed and change sequences.
         match Arc::get_mut(&mut self.used_sequence) {
             Some(unshared) => *unshared.get_mut() = false,
@@ -157,22 +158,22 @@ impl SessionDatabase {
         self.seen
     }
 
-    /// Notes that later reads must see at least this log entry.
+    /// Records that later reads must see at least this log entry.
     pub(crate) fn see(&mut self, index: Index) {
         self.seen = self.seen.max(index);
     }
 
-    /// Notes that later reads must see what all replicas have applied.
+    /// Records that later reads must see at least the stable index.
     pub(crate) fn see_stable(&mut self) {
         self.see(self.stable());
     }
 
-    /// Returns how far all replicas of the data cluster have applied the log.
+    /// Returns the stable index: the last entry that all in-sync replicas have applied.
     pub fn stable(&self) -> Index {
         self.cluster.replicas.stable()
     }
 
-    /// Takes note of what [`SessionDatabase::stable`] returned at the leader.
+    /// Records the stable index that the leader has reported.
     pub fn learn_stable(&self, stable: Index) {
         self.cluster.replicas.learn_stable(stable);
     }

@@ -1,4 +1,4 @@
-//! The parts of a session that a statement sees, and what follows from several of them together.
+//! The state of a session that statements see, and the values derived from several of its parts.
 //!
 //! Nothing here runs a statement.
 
@@ -12,7 +12,7 @@ use pyql_catalog::actor::Roles;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{Catalog, User};
 use pyql_dispatch::Dispatch;
-use pyql_endpoint::Level;
+use pyql_endpoint::ReadLevel;
 use pyql_expression::context::{Context, FOLDING_UNITS, RandomState};
 use pyql_expression::evaluate::cast::prints_names;
 use pyql_leader::cluster::DataCluster;
@@ -28,7 +28,7 @@ use crate::call_stack::CallStack;
 use crate::control::SessionControl;
 use crate::database::SessionDatabase;
 use crate::effects::OwnEffects;
-use crate::effects::monitor::Observer;
+use crate::effects::monitor::SessionMonitor;
 use crate::identity::SessionIdentity;
 use crate::notices::Notices;
 use crate::reply::{Notice, TransactionStatus};
@@ -38,7 +38,8 @@ use crate::settings::parsed::Consistency;
 use crate::settings::variables::SessionVariables;
 use crate::transaction::block::TransactionBlock;
 
-/// Where, as whom and in which transaction a session's statements run.
+/// The state in which a session's statements run: data cluster, identity, settings and
+/// transaction.
 pub struct Environment {
     // These need only the node.
     pub(crate) dispatch: Arc<Dispatch>,
@@ -65,7 +66,7 @@ impl Environment {
         let runtime = dispatch.runtime().clone();
         let control = SessionControl::new(runtime, dispatch.limits().clone(), &user.name);
         let roles = Roles::of(&dispatch.catalog(), cluster.id, user.id);
-        let observer = Observer {
+        let observer = SessionMonitor {
             dispatch: dispatch.clone(),
             cluster: cluster.clone(),
             user: user.clone(),
@@ -179,8 +180,8 @@ impl Environment {
         self.block.time().unwrap_or_else(|| self.now())
     }
 
-    /// Returns what the input of values of these types needs. The clock is not read for the
-    /// most common types, for which `'now'` means nothing.
+    /// Returns the settings for parsing values of these types. The clock is not read for the most
+    /// common types, which do not accept `'now'`.
     pub fn io_for(&self, types: &[Type]) -> Io<'_> {
         let is_timeless = |ty: &Type| {
             matches!(
@@ -198,9 +199,8 @@ impl Environment {
         }
     }
 
-    /// Runs work on the text of a statement, before its execution, within the
-    /// session's limits. It has the time of `statement_timeout` for itself,
-    /// unless the statement already runs.
+    /// Runs parsing or planning within the session's limits. The work gets a `statement_timeout`
+    /// of its own, unless a statement is already running.
     pub(crate) fn within_limits<T: Send>(
         &self,
         sql: &str,
@@ -211,7 +211,7 @@ impl Environment {
             .with_timeout(timeout, |limits| limits.run_on(sql.len(), work))
     }
 
-    /// Runs work that reads values of these types, within the session's limits if that is costly.
+    /// Runs work that parses values of these types, within the session's limits if that is costly.
     pub fn read_values<T: Send>(
         &self,
         types: &[Type],
@@ -264,17 +264,17 @@ impl Environment {
         }
     }
 
-    /// Returns how recent the state must be that a read sees now.
-    pub(crate) async fn level(&self) -> Result<Level> {
+    /// Returns the consistency level that a read needs now.
+    pub(crate) async fn level(&self) -> Result<ReadLevel> {
         Ok(match self.settings.parsed().consistency {
-            Consistency::Any => Level::Any,
-            Consistency::Session => Level::Session(self.database.seen()),
+            Consistency::Any => ReadLevel::Any,
+            Consistency::Session => ReadLevel::Session(self.database.seen()),
             Consistency::Quorum => {
                 // All in-sync replicas have applied what was acknowledged before this check.
                 Box::pin(self.dispatch.group.prove_leadership()).await?;
-                Level::Quorum(self.database.cluster().replicas.unclaimed())
+                ReadLevel::Quorum(self.database.cluster().replicas.evaluation_index())
             }
-            Consistency::Strong => Level::Strong,
+            Consistency::Strong => ReadLevel::Strong,
         })
     }
 
@@ -371,7 +371,8 @@ impl Environment {
         self.block.start(transaction);
     }
 
-    /// Lets the open transaction, if there is one, log the sequence values that were used.
+    /// Makes the open transaction, if there is one, log the allocated sequence values when it
+    /// commits.
     pub(crate) fn log_sequences_at_commit(&mut self) {
         if let Some(transaction) = self.block.transaction_mut() {
             transaction.used_sequence |= self.database.take_used_sequence();

@@ -1,4 +1,4 @@
-//! Keeps clients away from the tables that are still arriving.
+//! Hides the tables that are still being imported from clients.
 
 use std::sync::Arc;
 
@@ -8,16 +8,16 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::Schema;
 use pyql_planner::statement::Statement;
 
-/// What a session sees of a schema.
+/// Removes the tables that are still being imported from the schema that a session sees.
 #[derive(Default)]
-pub(crate) struct Hiding {
+pub(crate) struct ImportFilter {
     /// Whether the session runs a join, and so may use the tables that are still hidden.
     sees_all: bool,
     /// The last schema that had hidden tables, and a copy without them.
     last: Mutex<Option<(Arc<Schema>, Arc<Schema>)>>,
 }
 
-impl Hiding {
+impl ImportFilter {
     /// Stops hiding tables from the session.
     pub(crate) fn reveal(&mut self) {
         self.sees_all = true;
@@ -25,12 +25,12 @@ impl Hiding {
 
     /// Returns the schema without the tables that the session must not see.
     pub(crate) fn visible(&self, schema: &Arc<Schema>) -> Arc<Schema> {
-        if schema.arrivals.is_empty() || self.sees_all {
+        if schema.imports.is_empty() || self.sees_all {
             return schema.clone();
         }
         let mut last = self.last.lock();
         last.take_if(|(whole, _)| !Arc::ptr_eq(whole, schema));
-        let hide = || (schema.clone(), Arc::new(schema.without_arrivals()));
+        let hide = || (schema.clone(), Arc::new(schema.without_imports()));
         last.get_or_insert_with(hide).1.clone()
     }
 }
@@ -45,8 +45,8 @@ pub(crate) fn protect_types(schema: &Schema, statement: &Statement) -> Result<()
         SchemaChange::PutTypes(types) => types.iter().any(|it| schema.types.contains_key(&it.id())),
         change => matches!(change, SchemaChange::DropType(_)),
     });
-    if changes_type && schema.tables.keys().any(|id| schema.is_arriving(id.0)) {
-        let message = "cannot change a type while a database brings tables";
+    if changes_type && schema.tables.keys().any(|id| schema.is_importing(id.0)) {
+        let message = "cannot change a type while tables are being imported";
         let hint = "Wait for the join. If it was interrupted, pyql.remove ends it.";
         return Err(Error::new(SqlState::OBJECT_IN_USE, message).hint(hint));
     }

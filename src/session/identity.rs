@@ -1,4 +1,4 @@
-//! Whose privileges a session's statements have.
+//! The roles with whose privileges a session's statements run.
 //!
 //! The role is the user's, the one of SET ROLE, or an owner's inside a function with SECURITY
 //! DEFINER. Stored code is also limited to the privileges of its [`Authors`]. Owners and authors
@@ -10,7 +10,7 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use pyql_auth::rights::is_admin;
+use pyql_auth::account::is_admin;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::actor::{Actor, Roles};
 use pyql_catalog::authors::Authors;
@@ -19,19 +19,19 @@ use pyql_catalog::privilege::Role;
 use pyql_catalog::{Catalog, User, UserKind};
 use pyql_parser::command::{ChannelStatement, SessionStatement};
 use pyql_planner::statement::Statement;
-use pyql_system::work::Client;
+use pyql_system::work::ClientInfo;
 
 use crate::settings::variables::{
     AUTHORIZATION, OF_ADMINS, REPLICATION_ROLE, ROLE, SessionVariables,
 };
 
-/// Who runs a session's statements.
+/// The user, the current role and the authors on whose behalf a session's statements run.
 pub(crate) struct SessionIdentity {
     /// The user who has logged in.
     user: Arc<User>,
-    client: Client,
+    client: ClientInfo,
     chosen: ChosenRole,
-    /// The owner as whom stored code is running, which overrides `chosen`.
+    /// The owner of the running SECURITY DEFINER code, which overrides `chosen`.
     definer: Option<Role>,
     /// The users who have written the stored code that is running.
     authors: Authors,
@@ -65,7 +65,7 @@ impl SessionIdentity {
     pub(crate) fn new(user: Arc<User>, roles: &Arc<Roles>, variables: &SessionVariables) -> Self {
         let mut identity = SessionIdentity {
             user,
-            client: Client::default(),
+            client: ClientInfo::default(),
             chosen: ChosenRole::of(variables),
             definer: None,
             authors: Authors::default(),
@@ -91,11 +91,11 @@ impl SessionIdentity {
         &self.authors
     }
 
-    pub(crate) fn client(&self) -> Client {
+    pub(crate) fn client(&self) -> ClientInfo {
         self.client
     }
 
-    pub(crate) fn set_client(&mut self, client: Client) {
+    pub(crate) fn set_client(&mut self, client: ClientInfo) {
         self.client = client;
     }
 
@@ -116,7 +116,7 @@ impl SessionIdentity {
         self.refresh();
     }
 
-    /// Takes a newer version of the user who has logged in.
+    /// Updates the user who has logged in from a newer catalog.
     pub(crate) fn follow_user(&mut self, user: Arc<User>) {
         self.user = user;
     }
@@ -168,8 +168,8 @@ impl SessionIdentity {
         }
     }
 
-    /// Fails if a setting is about to get a role that the session may not have, or is one for
-    /// admins that other users' stored code sets.
+    /// Fails if a setting would select a role that the session may not have, or if stored code of
+    /// other users sets a setting that only admins may change.
     pub(crate) fn check_setting(
         &self,
         catalog: &Catalog,
@@ -206,7 +206,7 @@ impl SessionIdentity {
         Ok(())
     }
 
-    /// Fails in restricted work if a statement would leave something in the session.
+    /// Fails in restricted work if a statement would leave state in the session.
     pub(crate) fn check_leaves_nothing(&self, statement: &Statement) -> Result<()> {
         use SessionStatement as S;
         self.check_unrestricted(match statement {

@@ -1,5 +1,5 @@
-//! Makes a database a replica of a data cluster, on behalf of a user: copies the
-//! tables that it brings, and adds it.
+//! Makes a database a replica of a data cluster, on behalf of a user: imports its
+//! tables, and adds it.
 //!
 //! The caller has checked that the user may change the data cluster's replicas.
 
@@ -8,40 +8,40 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Kind, Result, SqlState};
-use pyql_catalog::schema::Arrival;
+use pyql_catalog::schema::ImportState;
 use pyql_catalog::{Cluster, User};
 use pyql_dispatch::Dispatch;
-use pyql_endpoint::message::Description;
+use pyql_endpoint::message::DatabaseDescription;
 use pyql_endpoint::user_database::room_needed;
 use pyql_leader::refused::{cancelled, dropped};
+use pyql_manager::import::Import;
 use pyql_manager::joining::{Applicant, has_table, known_replica, refuse_clash};
-use pyql_manager::seed::Seed;
 use pyql_types::digest::Digest;
 use pyql_types::id::ClusterId;
 use tokio_util::sync::CancellationToken;
 
-use crate::arrival::TableImporter;
 use crate::coordinator::Session;
+use crate::import::TableImporter;
 
 /// A database that joins a data cluster.
-pub struct Joining {
+pub struct JoinOptions {
     pub applicant: Applicant,
-    /// The tables that it brings. `None` stands for all that the data cluster does not
+    /// The tables to import. `None` stands for all that the data cluster does not
     /// have.
     pub tables: Option<Vec<String>>,
     /// Whether nodes are to keep replicas. `None` changes nothing.
     pub embedded: Option<bool>,
-    /// Ends the copying of the tables. It has no effect once the data cluster has them.
+    /// Cancels the import. It has no effect once the tables are visible in the data cluster.
     pub cancel: CancellationToken,
 }
 
-/// Adds the database to the data cluster, or tells the nodes the new address of its
-/// program. Returns what the data cluster ignores of the tables.
+/// Adds the database to the data cluster, or tells the nodes the new address of its agent. Returns
+/// notes on the features of the tables that are ignored.
 pub async fn join(
     dispatch: &Arc<Dispatch>,
     user: &Arc<User>,
     cluster: &Cluster,
-    mut joining: Joining,
+    mut joining: JoinOptions,
 ) -> Result<Vec<String>> {
     let joins = &dispatch.manager()?.joins;
     if !joining.applicant.by_admin && !dispatch.catalog().joins.admits_user(user.id) {
@@ -50,24 +50,24 @@ pub async fn join(
     }
     let _turn = joins.begin_join(user.id)?;
     let open = || open(dispatch, user, cluster);
-    let arrivals = &cluster.schema.arrivals;
+    let imports = &cluster.schema.imports;
     let resumes = joining
         .applicant
         .database
-        .is_some_and(|it| arrivals.contains_key(&it));
+        .is_some_and(|it| imports.contains_key(&it));
     let mut found = match joins.examine(cluster, &joining.applicant).await {
-        // It has answered before, so its program should ask again.
+        // It has answered before, so its agent should ask again.
         Err(error) if resumes && error.state() == SqlState::CONNECTION_FAILURE => {
             return Err(Error::unavailable(error.message()));
         }
         found => found?,
     };
     let mut notes = Vec::new();
-    if let Some(Arrival::Named(brought)) = arrivals.get(&found.database) {
+    if let Some(ImportState::Named(imported)) = imports.get(&found.database) {
         if found.cluster.is_none() {
             joining.tables = Some(Vec::new());
         } else {
-            notes.extend(brought.keys().map(|name| interrupted_note(name)));
+            notes.extend(imported.keys().map(|name| interrupted_note(name)));
         }
     }
     let is_known = known_replica(cluster, found.database).is_some();
@@ -76,7 +76,7 @@ pub async fn join(
         found = joins.examine(cluster, &joining.applicant).await?;
     }
     if is_known || found.cluster.is_some() {
-        // A program repeats its request at each start. Only named tables that are not
+        // An agent repeats its request at each start. Only named tables that are not
         // the replica's are new.
         let named = joining.tables.get_or_insert_default();
         let others = named.extract_if(.., |name| !found.tables.contains(name));
@@ -84,16 +84,16 @@ pub async fn join(
             others.filter(|name| cluster.schema.tables.values().all(|it| it.name != *name));
         notes.extend(missing.map(|name| format!("table {name} is ignored: the database has none")));
     }
-    let brought = joining.tables.as_ref().unwrap_or(&found.tables);
-    if !brought.is_empty() {
+    let imported = joining.tables.as_ref().unwrap_or(&found.tables);
+    if !imported.is_empty() {
         if !joining.applicant.replace && !is_known {
             refuse_clash(cluster, &found)?;
         }
-        if !arrivals.contains_key(&found.database) {
-            check_room(dispatch, cluster, &found, brought)?;
+        if !imports.contains_key(&found.database) {
+            check_room(dispatch, cluster, &found, imported)?;
         }
-        let seed = joins.seed(cluster, &joining.applicant, &found)?;
-        notes.extend(bring_or_discard(open, &seed, &joining).await?);
+        let import = joins.import(cluster, &joining.applicant, &found)?;
+        notes.extend(import_or_discard(open, &import, &joining).await?);
         // Copying them may have taken hours.
         found = joins.examine(cluster, &joining.applicant).await?;
     }
@@ -105,17 +105,17 @@ pub async fn join(
 fn check_room(
     dispatch: &Dispatch,
     cluster: &Cluster,
-    found: &Description,
-    brought: &[String],
+    found: &DatabaseDescription,
+    imported: &[String],
 ) -> Result<()> {
-    let new = brought
+    let new = imported
         .iter()
         .filter(|name| !has_table(cluster, name, found.engine));
     let needed = room_needed(new.filter_map(|name| found.sizes.get(name)));
     match dispatch.group.log.disk_bytes() {
         Some([free, _]) if free < needed => {
             let message = format!(
-                "the tables need about {} MiB on each node, and the leader has {} MiB free: add disk space, or bring fewer tables",
+                "the tables need about {} MiB on each node, and the leader has {} MiB free: add disk space, or import fewer tables",
                 needed >> 20,
                 free >> 20
             );
@@ -125,13 +125,13 @@ fn check_room(
     }
 }
 
-/// Makes the database a replica, once the data cluster has the tables that it brings.
+/// Makes the database a replica, once the data cluster has imported its tables.
 async fn finish(
     dispatch: &Arc<Dispatch>,
     user: &Arc<User>,
     cluster: ClusterId,
-    joining: &Joining,
-    mut found: Description,
+    joining: &JoinOptions,
+    mut found: DatabaseDescription,
 ) -> Result<Vec<String>> {
     let joins = &dispatch.manager()?.joins;
     let cluster = &dispatch
@@ -140,31 +140,31 @@ async fn finish(
         .cloned()
         .ok_or_else(dropped)?;
     let applicant = &joining.applicant;
-    let arrival = cluster.schema.arrivals.get(&found.database);
+    let import_state = cluster.schema.imports.get(&found.database);
     let mut notes = Vec::new();
-    if let (Some(Arrival::Named(brought)), None) = (arrival, found.cluster) {
+    if let (Some(ImportState::Named(imported)), None) = (import_state, found.cluster) {
         let left = found
             .tables
-            .extract_if(.., |name| brought.contains_key(name))
+            .extract_if(.., |name| imported.contains_key(name))
             .collect();
-        let seed = joins.seed(cluster, applicant, &found)?;
-        let moved = move_old_tables(cluster, &seed, (left, brought), applicant.replace);
+        let import = joins.import(cluster, applicant, &found)?;
+        let moved = move_old_tables(cluster, &import, (left, imported), applicant.replace);
         notes = joining
             .cancel
             .run_until_cancelled(moved)
             .await
             .ok_or_else(cancelled)??;
     }
-    joins.add_program(cluster, applicant, &found).await?;
+    joins.add_agent(cluster, applicant, &found).await?;
     if let Some(embedded) = joining.embedded {
         joins.set_embedded(cluster, embedded).await?;
     }
-    // A replica's program may only tell its address while a client brings its tables.
-    if arrival.is_some()
-        && !joins.is_bringing(found.database)
+    // A replica's agent may only tell its address while a client imports its tables.
+    if import_state.is_some()
+        && !joins.has_running_import(found.database)
         && let Err(error) = async {
             open(dispatch, user, cluster)?
-                .end_arrival(found.database)
+                .end_import(found.database)
                 .await
         }
         .await
@@ -181,7 +181,7 @@ fn interrupted_note(table: &str) -> String {
 }
 
 /// Removes a database from the data cluster, also one whose join is unfinished. Of a replica
-/// that was interrupted while it brought further tables, only these are removed. Then a note
+/// that was interrupted during an import of further tables, only these are removed. Then a note
 /// is returned that says so.
 pub async fn remove(
     dispatch: &Arc<Dispatch>,
@@ -190,17 +190,17 @@ pub async fn remove(
     database: uuid::Uuid,
 ) -> Result<Option<&'static str>> {
     let joins = &dispatch.manager()?.joins;
-    if let Some(arrival) = cluster.schema.arrivals.get(&database) {
-        if joins.is_bringing(database) {
+    if let Some(import_state) = cluster.schema.imports.get(&database) {
+        if joins.has_running_import(database) {
             let message =
-                "the database is bringing tables: cancel the join or stop its program first";
+                "the database's tables are being imported: cancel the join or stop its agent first";
             return Err(Error::new(SqlState::OBJECT_IN_USE, message));
         }
-        open(dispatch, user, cluster)?.end_arrival(database).await?;
+        open(dispatch, user, cluster)?.end_import(database).await?;
         if known_replica(cluster, database).is_none() {
             return Ok(None);
         }
-        if matches!(arrival, Arrival::Hidden { .. }) {
+        if matches!(import_state, ImportState::Hidden { .. }) {
             return Ok(Some(
                 "only the interrupted join was removed; repeat this to remove the replica",
             ));
@@ -224,45 +224,49 @@ fn open(dispatch: &Arc<Dispatch>, user: &Arc<User>, cluster: &Cluster) -> Result
 }
 
 /// Copies the tables, and drops them again after a failure unless another attempt can resume.
-async fn bring_or_discard(
+async fn import_or_discard(
     open: impl Fn() -> Result<TableImporter>,
-    seed: &Seed,
-    joining: &Joining,
+    import: &Import,
+    joining: &JoinOptions,
 ) -> Result<Vec<String>> {
-    let taken = bring(open()?, seed, joining).await;
+    let taken = import_tables(open()?, import, joining).await;
     let is_final =
         |error: &Error| !matches!(error.kind(), Kind::Unavailable | Kind::OutcomeUnknown);
     if taken.as_ref().is_err_and(is_final)
-        && let Err(error) = open()?.end_arrival(seed.database).await
+        && let Err(error) = open()?.end_import(import.database).await
     {
         tracing::warn!(%error, "the tables of a failed join stay until the next attempt");
     }
     taken
 }
 
-/// Copies the tables that the data cluster lacks, and moves the old ones out of the way.
-/// Returns what the data cluster ignores of them.
-async fn bring(mut importer: TableImporter, seed: &Seed, joining: &Joining) -> Result<Vec<String>> {
+/// Copies the tables that the data cluster lacks, and moves the old ones out of the way. Returns
+/// notes on the features of the tables that are ignored.
+async fn import_tables(
+    mut importer: TableImporter,
+    import: &Import,
+    joining: &JoinOptions,
+) -> Result<Vec<String>> {
     let cluster = importer.session().database().definition()?;
-    let open = |names| seed.open(names, cluster.schema.clone());
+    let open = |names| import.open(names, cluster.schema.clone());
     let mut tables = open(joining.tables.clone().unwrap_or_default()).await?;
     let mut new = tables.names.clone();
-    new.retain(|name| !has_table(&cluster, name, seed.program.engine));
+    new.retain(|name| !has_table(&cluster, name, import.agent.engine));
     // If there is no table, the refusals say why, and `take_over` reports them.
     let is_refused = tables.names.is_empty() && !tables.refusals.is_empty();
     if new.is_empty() && !is_refused {
-        return seed.close(false).await.map(|()| tables.notes);
+        return import.close(false).await.map(|()| tables.notes);
     }
     if new != tables.names {
         tables = open(new).await?;
     }
     let canceller = importer.session().canceller();
     let taken = {
-        let mut taking = pin!(importer.take_over(&tables, seed));
+        let mut taking = pin!(importer.take_over(&tables, import));
         tokio::select! {
             biased;
             taken = &mut taking => taken,
-            never = seed.hold() => match never {},
+            never = import.hold() => match never {},
             () = joining.cancel.cancelled() => {
                 canceller.cancel();
                 taking.await
@@ -271,14 +275,14 @@ async fn bring(mut importer: TableImporter, seed: &Seed, joining: &Joining) -> R
     };
     // Rolls back what a failure has left open.
     drop(importer);
-    if let (Err(error), Ok(())) = (seed.close(taken.is_ok()).await, &taken) {
+    if let (Err(error), Ok(())) = (import.close(taken.is_ok()).await, &taken) {
         // Other programs can write to the old tables again. The next attempt checks that.
         return Err(Error::unavailable(error.message()));
     }
     taken
         .map(|()| tables.notes)
         .map_err(|error| match error.kind() {
-            // A deadlock or a new leader: the program should ask again.
+            // A deadlock or a new leader: the agent should ask again.
             Kind::Conflict => Error::unavailable(error.message()),
             // Another attempt would lock the tables again, and end in the same way.
             _ if [SqlState::DISK_FULL, SqlState::OUT_OF_MEMORY].contains(&error.state()) => {
@@ -289,26 +293,26 @@ async fn bring(mut importer: TableImporter, seed: &Seed, joining: &Joining) -> R
         })
 }
 
-/// Moves the old tables that are `left` because an attempt ended after the data cluster had
-/// got them. Fails with 42P07 if they no longer have the rows that were `brought`; with
-/// `replace`, returns a note about that.
+/// Moves the old tables away that are `left` by an attempt that ended after their import. Fails
+/// with 42P07 if their rows differ from those that were `imported`; with `replace`, returns a note
+/// instead.
 async fn move_old_tables(
     cluster: &Cluster,
-    seed: &Seed,
-    (left, brought): (Vec<String>, &BTreeMap<String, Digest>),
+    import: &Import,
+    (left, imported): (Vec<String>, &BTreeMap<String, Digest>),
     replace: bool,
 ) -> Result<Vec<String>> {
     let mut notes = Vec::new();
     if left.is_empty() {
         return Ok(notes);
     }
-    let tables = seed.open(left, cluster.schema.clone()).await?;
-    for (place, name) in tables.names.iter().enumerate() {
-        if brought.get(name) == Some(&seed.digest(place).await?) {
+    let tables = import.open(left, cluster.schema.clone()).await?;
+    for (position, name) in tables.names.iter().enumerate() {
+        if imported.get(name) == Some(&import.digest(position).await?) {
             continue;
         }
         if !replace {
-            seed.close(false).await?;
+            import.close(false).await?;
             let message = format!(
                 "table {name} was changed after the data cluster had got its rows; with the option replace \
                  the data cluster's rows are used, and the table is kept aside"
@@ -317,6 +321,6 @@ async fn move_old_tables(
         }
         notes.push(interrupted_note(name));
     }
-    seed.seal().await?;
-    seed.close(true).await.map(|()| notes)
+    import.seal().await?;
+    import.close(true).await.map(|()| notes)
 }

@@ -34,7 +34,6 @@
 
 mod activity;
 mod admin;
-mod arrival;
 mod call_stack;
 mod control;
 mod coordinator;
@@ -45,6 +44,7 @@ mod environment;
 mod failover;
 mod hiding;
 mod identity;
+mod import;
 pub mod joining;
 mod notices;
 mod planning;
@@ -53,7 +53,7 @@ mod session_functions;
 mod settings;
 mod transaction;
 
-pub use pyql_system::work::Client;
+pub use pyql_system::work::ClientInfo;
 
 pub use activity::ActivityReporter;
 pub use activity::audit::LOGGED_STATEMENTS;
@@ -64,7 +64,7 @@ pub use coordinator::Session;
 pub use cursor::Cursors;
 pub use database::SessionDatabase;
 pub use environment::Environment;
-pub use failover::request::{ClientRequest, Recalled};
+pub use failover::request::{ClientRequest, EarlierAttempt};
 pub use failover::{Failover, SessionState, has_committed_after};
 pub use planning::SessionPlanner;
 pub use reply::{Notice, Reply, Tag, TransactionStatus};

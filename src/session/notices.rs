@@ -1,6 +1,6 @@
 //! Notices and warnings for the client.
 
-use pyql_base::error::{Error, Report, Result, StatementNotice};
+use pyql_base::error::{Error, ErrorFields, Result, StatementNotice};
 use pyql_base::limits::Limits;
 
 use crate::reply::Notice;
@@ -45,7 +45,7 @@ impl Notices {
         if !is_wanted(variables, severity) {
             return Ok(());
         }
-        let Report {
+        let ErrorFields {
             message,
             detail,
             hint,
@@ -53,7 +53,7 @@ impl Notices {
         } = raised.report();
         let texts = detail.iter().chain(hint).chain([message]);
         self.raised_bytes += size_of::<Notice>() + texts.map(String::len).sum::<usize>();
-        limits.check_gathered(self.raised_bytes)?;
+        limits.check_collected(self.raised_bytes)?;
         self.queue.push(Notice {
             detail: detail.clone(),
             hint: hint.clone(),

@@ -27,7 +27,7 @@ const SLEEP_MAX: Duration = Duration::from_secs(365 * 86_400);
 const MONTH_DAYS: i64 = 30;
 
 #[derive(Clone, Copy)]
-enum Own {
+enum SessionFunction {
     SetConfig,
     Sleep,
 }
@@ -53,7 +53,7 @@ fn after_sleep(query: &Query) -> Option<Vec<Expression>> {
     let [From::Function { call, columns, .. }] = &select.from[..] else {
         return None;
     };
-    own_call(call).filter(|it| matches!(it.0, Own::Sleep) && columns.len() == 1)?;
+    own_call(call).filter(|it| matches!(it.0, SessionFunction::Sleep) && columns.len() == 1)?;
     let mut select = select.clone();
     for target in &mut select.projection {
         visit::each_part_mut(target, &mut |part| {
@@ -73,7 +73,7 @@ fn after_sleep(query: &Query) -> Option<Vec<Expression>> {
 }
 
 /// Returns the function and its arguments if the expression calls one that the session runs.
-fn own_call(target: &Expression) -> Option<(Own, &[Expression])> {
+fn own_call(target: &Expression) -> Option<(SessionFunction, &[Expression])> {
     let ExpressionKind::Call {
         function,
         arguments,
@@ -82,8 +82,8 @@ fn own_call(target: &Expression) -> Option<(Own, &[Expression])> {
         return None;
     };
     let own = match function.intrinsic? {
-        Intrinsic::SetConfig => Own::SetConfig,
-        Intrinsic::Sleep => Own::Sleep,
+        Intrinsic::SetConfig => SessionFunction::SetConfig,
+        Intrinsic::Sleep => SessionFunction::Sleep,
         _ => return None,
     };
     Some((own, arguments))
@@ -116,8 +116,8 @@ pub(crate) async fn run(
             .map(|argument| evaluate(argument, parameters, &context))
             .collect::<Result<Vec<Value>>>()?;
         row.push(match own {
-            Own::SetConfig => set_config(env, &values)?,
-            Own::Sleep => sleep(env, &values).await?,
+            SessionFunction::SetConfig => set_config(env, &values)?,
+            SessionFunction::Sleep => sleep(env, &values).await?,
         });
     }
     row.drain(..usize::from(sleeping.is_some()));
@@ -150,7 +150,7 @@ async fn sleep(env: &Environment, arguments: &[Value]) -> Result<Value> {
 
 /// Runs set_config(name, value, is_local) and returns the new value.
 fn set_config(env: &mut Environment, arguments: &[Value]) -> Result<Value> {
-    let text = |place: usize| match arguments.get(place) {
+    let text = |position: usize| match arguments.get(position) {
         Some(Value::Text(text)) => Some(&**text),
         _ => None,
     };

@@ -15,7 +15,7 @@ use pyql_types::Value;
 use super::history::{Effect, Operation};
 use super::world::{NAME, World};
 
-/// The number of lists. It is low, so that clients meet.
+/// The number of lists. It is low, so that clients conflict.
 pub(super) const KEYS: usize = 3;
 
 pub(super) type Lists = Vec<Vec<u64>>;
@@ -27,16 +27,16 @@ const REFUSALS: [&str; 3] = ["57P03", "40001", "58030"];
 
 /// A way to append to a list.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Way {
-    /// By the primary key.
+pub(super) enum WriteMethod {
+    /// Updates by the primary key.
     Point,
-    /// By a statement that the leader evaluates.
+    /// Uses a statement that the leader evaluates.
     Evaluated,
     /// Reads with FOR UPDATE, and writes the whole list.
     Locked,
-    /// The same without the lock, under REPEATABLE READ.
+    /// Reads without a lock under REPEATABLE READ, and writes the whole list.
     Snapshot,
-    /// With a request id, again and again until it succeeds.
+    /// Retries with a request id until it succeeds.
     Repeated,
 }
 
@@ -66,16 +66,16 @@ pub(super) fn sql<'a>(session: &'a mut Session, text: &'a str) -> BoxFuture<'a, 
     })
 }
 
-async fn write(dispatch: Arc<Dispatch>, way: Way, key: usize, item: u64) -> Result<()> {
+async fn write(dispatch: Arc<Dispatch>, way: WriteMethod, key: usize, item: u64) -> Result<()> {
     let session = &mut session(&dispatch);
-    if way == Way::Repeated {
+    if way == WriteMethod::Repeated {
         sql(session, &format!("SET pyql.request_id = '{item}'")).await?;
     }
     let (begin, lock) = match way {
-        Way::Locked => ("BEGIN", "FOR UPDATE"),
-        Way::Snapshot => ("BEGIN ISOLATION LEVEL REPEATABLE READ", ""),
+        WriteMethod::Locked => ("BEGIN", "FOR UPDATE"),
+        WriteMethod::Snapshot => ("BEGIN ISOLATION LEVEL REPEATABLE READ", ""),
         _ => {
-            let id = if way == Way::Evaluated {
+            let id = if way == WriteMethod::Evaluated {
                 "id + 0"
             } else {
                 "id"
@@ -108,7 +108,12 @@ async fn write(dispatch: Arc<Dispatch>, way: Way, key: usize, item: u64) -> Resu
 
 impl World {
     /// Appends a new number to a list, through a node that believes that it leads.
-    pub(super) async fn append(self: Arc<Self>, mut node: u64, way: Way, key: usize) -> Effect {
+    pub(super) async fn append(
+        self: Arc<Self>,
+        mut node: u64,
+        way: WriteMethod,
+        key: usize,
+    ) -> Effect {
         let item = self.items.fetch_add(1, Ordering::Relaxed);
         let after = self.history.lock().len();
         let effect = loop {
@@ -127,7 +132,7 @@ impl World {
                 is_refused || error.state() == SqlState::OUTCOME_UNKNOWN,
                 "{error:?}"
             );
-            if way != Way::Repeated {
+            if way != WriteMethod::Repeated {
                 break if is_refused {
                     Effect::Refused(item)
                 } else {
@@ -145,7 +150,7 @@ impl World {
         effect
     }
 
-    async fn try_append(&self, node: u64, way: Way, key: usize, item: u64) -> Result<()> {
+    async fn try_append(&self, node: u64, way: WriteMethod, key: usize, item: u64) -> Result<()> {
         let dispatch = self
             .dispatch(node)
             .ok_or_else(|| Error::unavailable("it does not lead"))?;
@@ -186,7 +191,7 @@ impl World {
         Some(lists)
     }
 
-    /// Reads without a note in the history.
+    /// Reads all lists without recording the read in the history.
     pub(super) async fn read_at(&self, node: u64, may_be_stale: bool) -> Option<Lists> {
         let process = self.process(node);
         let state = self.session.get()?.clone();

@@ -28,7 +28,7 @@ use world::World;
 /// The virtual time after which a run is taken to hang.
 const RUN_MAX: Duration = Duration::from_secs(120);
 
-/// The error says which promise was broken.
+/// The result of a check. The error says which guarantee was violated.
 type Verdict<T = ()> = Result<T, String>;
 
 /// The result of a simulation.
@@ -82,7 +82,8 @@ where
         .expect("the simulation works")
 }
 
-/// A directory in memory if there is room, since waiting for a disk shows nothing here.
+/// Creates a temporary directory, in memory if there is space, since disk latency does not matter
+/// here.
 fn directory() -> tempfile::TempDir {
     let memory = std::path::Path::new("/dev/shm");
     let room = Runtime::real()

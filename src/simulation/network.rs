@@ -9,7 +9,7 @@ use pyql_base::runtime::scheduler::{Carrier, Pid};
 use pyql_log::{PendingAnswer, Transport};
 use tokio::sync::oneshot;
 
-use super::process::PROGRAM;
+use super::process::AGENT;
 use super::world::World;
 
 /// A call or an answer between two machines.
@@ -17,7 +17,7 @@ use super::world::World;
 pub(super) struct Message {
     pub(super) from: u64,
     pub(super) to: u64,
-    /// Whether it concerns the log; otherwise a replica.
+    /// Whether the message is for the log rather than for a replica.
     pub(super) is_log: bool,
     pub(super) is_answer: bool,
 }
@@ -31,7 +31,7 @@ impl Message {
 /// The current faults of the network.
 #[derive(Default)]
 pub(super) struct Network {
-    /// Each selects messages that are lost.
+    /// Predicates that select the messages to drop.
     pub(super) cuts: Vec<Box<dyn Fn(Message) -> bool + Send>>,
     pub(super) lost_percent: u64,
     pub(super) delayed_percent: u64,
@@ -49,15 +49,15 @@ pub(super) fn transport(world: &Arc<World>) -> Transport {
 /// Carries the calls to replicas.
 pub(super) fn carrier(world: &Arc<World>) -> Carrier {
     let world = Arc::downgrade(world);
-    Arc::new(move |place, bytes| {
-        let to = place
+    Arc::new(move |location, bytes| {
+        let to = location
             .strip_prefix("node ")
-            .map_or(PROGRAM, |id| id.parse().unwrap());
+            .map_or(AGENT, |id| id.parse().unwrap());
         call(&world, to, false, bytes)
     })
 }
 
-/// Sends a call, which travels on whatever becomes of its sender.
+/// Sends a call, which is delivered even if its sender crashes.
 fn call(world: &Weak<World>, to: u64, is_log: bool, bytes: Vec<u8>) -> PendingAnswer {
     let world = world.upgrade().expect("it outlives its processes");
     let message = Message {
@@ -85,12 +85,12 @@ async fn exchange(world: Arc<World>, call: Message, bytes: Vec<u8>) -> Option<Ve
     travel(&world, call).await?;
     let process = world.process(call.to);
     let node = process.node.get().cloned();
-    let program = process.program.get().cloned();
+    let agent = process.agent.get().cloned();
     let answer = process.run(async move {
         match node {
             Some(node) if call.is_log => node.parts().log.receive(&bytes).boxed().await,
             Some(node) => node.parts().host.receive(&bytes).boxed().await,
-            None => program?.receive(&bytes).boxed().await,
+            None => agent?.receive(&bytes).boxed().await,
         }
     });
     let answer = answer.await??;

@@ -1,4 +1,4 @@
-//! The simulated programs: a node without its front ends, and the program beside a database.
+//! The simulated processes: a node without its front ends, and an agent.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -7,11 +7,11 @@ use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::scheduler::Pid;
 use pyql_base::runtime::{Runtime, TaskSet};
 use pyql_dispatch::serving::Serving;
+use pyql_endpoint::agent::AgentReplica;
 use pyql_endpoint::embedded::found;
-use pyql_endpoint::program::Program;
 use pyql_endpoint::user_database::SqliteFile;
 use pyql_host::Host;
-use pyql_leader::cluster::{Space, TRANSACTION_BYTES, TransactionIds};
+use pyql_leader::cluster::{ScratchSpace, TRANSACTION_BYTES, TransactionIds};
 use pyql_log::{Log, LogConfig, Transport};
 use pyql_manager::NodeParts;
 use pyql_peer::Peers;
@@ -19,22 +19,22 @@ use pyql_types::id::NodeId;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-/// The machine of the program beside a database. Nodes run on the machines from 1 on.
-pub(super) const PROGRAM: u64 = 9;
+/// The machine of the agent beside a database. Nodes run on the machines from 1 on.
+pub(super) const AGENT: u64 = 9;
 
 /// The id of that database.
 pub(super) const DATABASE: Uuid = Uuid::from_u128(9);
 
 const GROUP: Uuid = Uuid::from_u128(1);
 
-/// One start of a program.
+/// One start of a node or an agent.
 pub(super) struct Process {
     pub(super) pid: Pid,
     pub(super) directory: PathBuf,
     pub(super) crashed: CancellationToken,
-    /// One of these two is set once it has started.
+    /// The node, once it has started. A process has either a node or an agent.
     pub(super) node: OnceLock<Arc<Serving>>,
-    pub(super) program: OnceLock<Arc<Program>>,
+    pub(super) agent: OnceLock<Arc<AgentReplica>>,
     tasks: TaskSet,
 }
 
@@ -46,7 +46,7 @@ impl Process {
             directory,
             crashed: CancellationToken::new(),
             node: OnceLock::new(),
-            program: OnceLock::new(),
+            agent: OnceLock::new(),
             tasks: TaskSet::new(&Runtime::current()),
         })
     }
@@ -66,13 +66,13 @@ impl Process {
         }
     }
 
-    pub(super) async fn start_program(self: Arc<Self>) {
+    pub(super) async fn start_agent(self: Arc<Self>) {
         let path = self.directory.join("replicas/user.db");
         if !path.exists() {
             std::fs::write(&path, []).unwrap();
         }
         let file = Box::new(SqliteFile::new(&path).unwrap());
-        let program = Program::start(
+        let agent = AgentReplica::start(
             &Runtime::current(),
             file,
             DATABASE,
@@ -80,8 +80,7 @@ impl Process {
             false,
         )
         .await;
-        self.program
-            .get_or_init(|| program.expect("the program starts"));
+        self.agent.get_or_init(|| agent.expect("the agent starts"));
     }
 
     /// Puts a node together as `Node::start` does. The first one founds the group.
@@ -102,12 +101,12 @@ impl Process {
         let serving = Serving::new(Arc::new(NodeParts {
             host: Host::start(&runtime, log.clone(), data.join("replicas"), &self.tasks),
             peers: Some(Peers::open(data, &runtime).expect("a certificate can be made")),
-            space: Arc::new(Space {
+            space: Arc::new(ScratchSpace {
                 directory: data.join("scratch"),
                 transaction_bytes: TRANSACTION_BYTES,
                 limits: Arc::new(NodeLimits::new(None, data)),
             }),
-            kept_log: Default::default(),
+            log_retention: Default::default(),
             metrics: Arc::default(),
             ids: Arc::new(TransactionIds::new(log.node(), log.boot())),
             shutdown: CancellationToken::new(),

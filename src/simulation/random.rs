@@ -4,10 +4,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use pyql_leader::replica::floor::Reach;
+use pyql_leader::replica::truncation::LogExtent;
 use tokio_util::sync::CancellationToken;
 
-use super::client::{KEYS, Way};
+use super::client::{KEYS, WriteMethod};
 use super::network::Network;
 use super::world::{HEAL_MAX, World};
 use super::{Verdict, chosen_seeds, simulate};
@@ -21,7 +21,7 @@ const TASKS: [&str; 8] = [
     "replica-writer",
     "deliver",
     "sequence",
-    "log-presence",
+    "log-liveness",
     "log-leadership",
     "follow elections",
     "prove leadership",
@@ -39,7 +39,7 @@ enum Fault {
     Split(u64),
     /// Only the link to this other machine is cut.
     Unlink(u64),
-    /// It can be called, but its own calls are lost; and the reverse.
+    /// The machine receives calls, but its own calls are lost.
     CannotCall,
     CannotBeCalled,
     LoseAnswers,
@@ -53,7 +53,8 @@ enum Fault {
     HandOver,
 }
 
-/// A run either compacts the log or lets replicas go back: both together may lose data by design.
+/// Chooses a fault. A run either compacts the log or reverts replicas to backups: both together
+/// may lose data by design.
 fn choose(world: &World, compacts: bool) -> Fault {
     use Fault::*;
     let other = world.any(&world.machines());
@@ -149,11 +150,11 @@ fn compact(world: &World, leader: u64) {
     let replicas = world.replicas(leader).unwrap();
     let compacted = async move {
         let end = replicas.log.state().applied;
-        let floor = replicas.floor(Reach {
+        let truncation_index = replicas.truncation_index(LogExtent {
             end,
             bytes_after: end,
         })?;
-        replicas.log.compact(floor).await.ok()
+        replicas.log.compact(truncation_index).await.ok()
     };
     world.spawn(async move {
         process.run(compacted).await;
@@ -165,11 +166,11 @@ async fn client(world: Arc<World>, writes: bool, stop: CancellationToken) {
     while !stop.is_cancelled() {
         if writes {
             let way = world.any(&[
-                Way::Point,
-                Way::Evaluated,
-                Way::Locked,
-                Way::Snapshot,
-                Way::Repeated,
+                WriteMethod::Point,
+                WriteMethod::Evaluated,
+                WriteMethod::Locked,
+                WriteMethod::Snapshot,
+                WriteMethod::Repeated,
             ]);
             let key = world.below(KEYS as u64) as usize;
             world.clone().append(world.leader().await, way, key).await;
@@ -182,7 +183,7 @@ async fn client(world: Arc<World>, writes: bool, stop: CancellationToken) {
 async fn faults_under_load(world: Arc<World>) -> Verdict {
     world.found(if world.chance(20) { 5 } else { 3 }).await?;
     if world.chance(25) {
-        world.add_program(world.chance(50)).await?;
+        world.add_agent(world.chance(50)).await?;
     }
     let stop = CancellationToken::new();
     let compacts = world.chance(50);

@@ -1,18 +1,18 @@
 //! A scenario for each [`Rule`]. It must pass with the rule, and show the flaw without it.
 
-mod voids;
+mod skips;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::runtime::{Rule, Task};
-use pyql_catalog::Place;
+use pyql_catalog::ReplicaLocation;
 use pyql_dispatch::Dispatch;
 use pyql_types::id::{Index, NodeId};
 
-use super::client::{Way, session, sql};
+use super::client::{WriteMethod, session, sql};
 use super::history::Effect;
-use super::process::PROGRAM;
+use super::process::AGENT;
 use super::world::World;
 use super::{Verdict, chosen_seeds, simulate};
 
@@ -50,7 +50,7 @@ fn require(holds: bool, flaw: &str) -> Verdict {
     holds.then_some(()).ok_or_else(|| flaw.to_owned())
 }
 
-fn begin_write(world: &Arc<World>, node: u64, way: Way) -> Task<Effect> {
+fn begin_write(world: &Arc<World>, node: u64, way: WriteMethod) -> Task<Effect> {
     world
         .runtime
         .spawn("client", world.clone().append(node, way, 0))
@@ -68,7 +68,7 @@ async fn write(world: &Arc<World>, node: u64) -> Verdict {
     world
         .until("a leader", || world.dispatch(node).is_some())
         .await?;
-    acknowledged(world, begin_write(world, node, Way::Point)).await
+    acknowledged(world, begin_write(world, node, WriteMethod::Point)).await
 }
 
 /// Tells a node a stable index, as sessions at the leader do.
@@ -137,7 +137,7 @@ fn a_replica_that_went_back_gets_no_lease() {
 fn a_stale_leader_grants_no_lease() {
     needs(Rule::FreshProof, "stale read", |world| async move {
         world.found(3).await?;
-        world.process(1).pid.hold(Some("log-presence"));
+        world.process(1).pid.hold(Some("log-liveness"));
         world.process(3).pid.hold(Some("log-elections"));
         world.cut(|it| it.touches(1));
         write(&world, 2).await?;
@@ -152,20 +152,20 @@ fn a_stale_leader_grants_no_lease() {
 /// The only replica applies a write, and its answers are lost until the leader gives the delivery up.
 async fn lose_the_only_answer(world: Arc<World>, restarts: bool) -> Verdict {
     world.found(3).await?;
-    world.add_program(false).await?;
+    world.add_agent(false).await?;
     write(&world, 1).await?;
     let before = world.definition(1).last_write;
     world.process(1).pid.hold(Some("deliver"));
-    let write = begin_write(&world, 1, Way::Point);
+    let write = begin_write(&world, 1, WriteMethod::Point);
     world
         .until("the entry", || world.definition(1).last_write > before)
         .await?;
     world.network.lock().resets = true;
-    world.cut(|it| it.from == PROGRAM);
+    world.cut(|it| it.from == AGENT);
     world.recover(1).await;
     world.sleep(500).await;
     if restarts {
-        world.crash(PROGRAM);
+        world.crash(AGENT);
     }
     world.calm().await;
     acknowledged(&world, write).await?;
@@ -195,7 +195,7 @@ fn it_is_also_repeated_after_a_restart_of_the_other_nodes() {
         |world| async move {
             world.found(3).await?;
             world.process(1).pid.hold(Some("deliver"));
-            let write = begin_write(&world, 1, Way::Point);
+            let write = begin_write(&world, 1, WriteMethod::Point);
             world.sleep(20).await;
             world.network.lock().resets = true;
             world.cut(|it| it.is_answer && !it.is_log);
@@ -219,7 +219,7 @@ fn it_is_also_repeated_after_a_restart_of_the_other_nodes() {
 }
 
 /// Node 1 logs a write and crashes before it delivers it. Node 2 will be elected.
-async fn crash_after_logging(world: &Arc<World>, way: Way) -> Verdict<Task<Effect>> {
+async fn crash_after_logging(world: &Arc<World>, way: WriteMethod) -> Verdict<Task<Effect>> {
     world.found(3).await?;
     world.process(1).pid.hold(Some("deliver"));
     world.process(3).pid.hold(Some("log-elections"));
@@ -231,8 +231,12 @@ async fn crash_after_logging(world: &Arc<World>, way: Way) -> Verdict<Task<Effec
 
 #[test]
 fn a_repeated_request_is_applied_once() {
-    needs(Rule::Receipt, "applied twice", |world| async move {
-        acknowledged(&world, crash_after_logging(&world, Way::Repeated).await?).await?;
+    needs(Rule::Idempotency, "applied twice", |world| async move {
+        acknowledged(
+            &world,
+            crash_after_logging(&world, WriteMethod::Repeated).await?,
+        )
+        .await?;
         world.judge().await
     });
 }
@@ -240,8 +244,8 @@ fn a_repeated_request_is_applied_once() {
 /// The replica of the new leader is late with the last write of the old one.
 #[test]
 fn a_new_leader_evaluates_after_the_writes_of_the_old_one() {
-    needs(Rule::Unclaimed, "lost", |world| async move {
-        let _logged = crash_after_logging(&world, Way::Point).await?;
+    needs(Rule::EvaluationIndex, "lost", |world| async move {
+        let _logged = crash_after_logging(&world, WriteMethod::Point).await?;
         world.process(2).pid.fail();
         let dispatch = world.dispatch(world.leader().await).unwrap();
         let clock = world.clone();
@@ -278,7 +282,7 @@ async fn forget_a_lease(world: Arc<World>, is_taken_out: bool) -> Verdict {
         let third = world
             .definition(1)
             .in_sync()
-            .find(|it| it.place == Place::Embedded(NodeId(3)))
+            .find(|it| it.location == ReplicaLocation::Embedded(NodeId(3)))
             .unwrap()
             .id;
         world.process(1).pid.enter(|| {
@@ -346,7 +350,7 @@ fn a_candidate_with_a_shorter_log_yields() {
         world.found(3).await?;
         world.process(2).pid.hold(Some("log-elections"));
         world.cut(|it| it.is_log && it.from == 1 && it.to == 3);
-        let _logged = begin_write(&world, 1, Way::Point);
+        let _logged = begin_write(&world, 1, WriteMethod::Point);
         world.sleep(50).await;
         world.network.lock().resets = true;
         world.crash(1);

@@ -12,7 +12,7 @@ use pyql_base::error::Result;
 use pyql_base::runtime::scheduler::Pid;
 use pyql_base::runtime::{Runtime, Sleep, TaskSet};
 use pyql_catalog::group::Version;
-use pyql_catalog::{Cluster, EngineKind, Place, Program, ReplicaState, UserKind};
+use pyql_catalog::{Agent, Cluster, EngineKind, ReplicaLocation, ReplicaState, UserKind};
 use pyql_dispatch::Dispatch;
 use pyql_dispatch::serving::Serving;
 use pyql_leader::replica::Replicas;
@@ -22,15 +22,16 @@ use pyql_session::SessionState;
 use pyql_types::id::NodeId;
 
 use super::Verdict;
-use super::client::{KEYS, Way, session, sql};
+use super::client::{KEYS, WriteMethod, session, sql};
 use super::history::{self, Effect, Operation};
 use super::network::{Message, Network, transport};
-use super::process::{DATABASE, PROGRAM, Process, copy_files};
+use super::process::{AGENT, DATABASE, Process, copy_files};
 
 /// The name of the user and of the data cluster.
 pub(super) const NAME: &str = "lists";
 
-/// The time that a group without faults has for anything. It gives up a lost call after 20 s.
+/// The time limit for any operation of a group without faults. A lost call is abandoned after 20
+/// s.
 pub(super) const HEAL_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct World {
@@ -117,7 +118,7 @@ impl World {
     pub(super) fn nodes(&self) -> Vec<u64> {
         self.machines()
             .into_iter()
-            .filter(|it| *it != PROGRAM)
+            .filter(|it| *it != AGENT)
             .collect()
     }
 
@@ -202,13 +203,14 @@ impl World {
         let process = Process::new(pid, directory);
         self.processes.lock().insert(machine, process.clone());
         let started = match machine {
-            PROGRAM => process.clone().start_program().boxed(),
+            AGENT => process.clone().start_agent().boxed(),
             _ => process.clone().start_node(transport(self)).boxed(),
         };
         process.run(started).await.expect("it starts");
     }
 
-    /// Stops a process for ever. The next one gets a copy of its files, which no destructor has touched.
+    /// Stops a process permanently. The next one gets a copy of its files, which no destructor has
+    /// touched.
     pub(super) fn crash(&self, machine: u64) {
         let process = self.process(machine);
         if !process.crashed.is_cancelled() {
@@ -322,13 +324,13 @@ impl World {
         .map(drop)
     }
 
-    /// Adds the replica of a program, beside those of the nodes or instead of them.
-    pub(super) async fn add_program(self: &Arc<Self>, embedded: bool) -> Verdict {
-        self.start(PROGRAM).await;
+    /// Adds the replica of an agent, beside those of the nodes or instead of them.
+    pub(super) async fn add_agent(self: &Arc<Self>, embedded: bool) -> Verdict {
+        self.start(AGENT).await;
         let dispatch = self.dispatch(1).unwrap();
         let cluster = self.definition(1).id;
-        let place = Place::Remote(Program {
-            address: "program:1".to_owned(),
+        let location = ReplicaLocation::Remote(Agent {
+            address: "agent:1".to_owned(),
             engine: EngineKind::Sqlite,
             token: String::new(),
         });
@@ -337,7 +339,7 @@ impl World {
             .agree(Command::AddReplica {
                 cluster,
                 endpoint: DATABASE,
-                place,
+                location,
             })
             .await
             .unwrap();
@@ -387,7 +389,8 @@ impl World {
         while self.runtime.now() < deadline {
             self.settled().await?;
             let leader = self.leader().await;
-            let Effect::Appended(_) = self.clone().append(leader, Way::Point, 0).await else {
+            let Effect::Appended(_) = self.clone().append(leader, WriteMethod::Point, 0).await
+            else {
                 continue;
             };
             let Some(lists) = self.read(leader).await else {
@@ -399,7 +402,7 @@ impl World {
             if let Some(loser) = cluster
                 .replicas
                 .values()
-                .find(|it| !it.lost_votes_at.is_empty())
+                .find(|it| !it.diverged_at.is_empty())
             {
                 return Err(format!("replicas have differed: {loser:?}"));
             }

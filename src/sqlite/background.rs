@@ -1,6 +1,6 @@
 //! Runs work on a replica's file that must not slow down reads and writes, such
 //! as hashing tables and copying. It runs at low priority and pauses between
-//! pieces.
+//! chunks.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ pub struct Background(Option<Arc<SlowThreads>>);
 
 impl Background {
     pub fn threads() -> Background {
-        Background(Some(Arc::new(SlowThreads::resting())))
+        Background(Some(Arc::new(SlowThreads::throttled())))
     }
 
     /// Runs jobs on the calling thread.
@@ -46,29 +46,29 @@ impl Background {
 
 /// Adds pauses between pieces of work, so that it takes only a share of the
 /// time.
-pub struct Pace {
+pub struct Throttle {
     /// The length of the pause as a multiple of the time worked.
-    rest: f64,
+    pause_factor: f64,
     began: Instant,
 }
 
 /// The maximum length of a pause. Longer ones would not help, because the other
 /// load changes quickly.
-const REST_MAX: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
 
-impl Pace {
+impl Throttle {
     /// For work that may use this share of one thread.
-    pub fn of_share(share: f64) -> Pace {
-        Pace {
-            rest: (1.0 - share) / share,
+    pub fn of_share(share: f64) -> Throttle {
+        Throttle {
+            pause_factor: (1.0 - share) / share,
             began: Instant::now(),
         }
     }
 
     /// Pauses after a piece of work.
-    pub fn rest(&mut self) {
+    pub fn throttle(&mut self) {
         let worked = self.began.elapsed();
-        std::thread::sleep(worked.mul_f64(self.rest).min(REST_MAX));
+        std::thread::sleep(worked.mul_f64(self.pause_factor).min(PAUSE_MAX));
         self.began = Instant::now();
     }
 }

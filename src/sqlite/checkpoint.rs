@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rusqlite::Connection;
 
-use super::watch::Watch;
+use super::watch::FileWatch;
 use super::{StorageError, file};
 
 /// The number of pages written to the log after which it is moved into the
@@ -30,7 +30,7 @@ pub fn run_early() {
     ARE_EARLY.get_or_init(|| ());
 }
 
-/// The number of pages at which a checkpoint begins that usually does so at `pages`.
+/// Returns the checkpoint threshold in pages: `pages`, or fewer after `run_early`.
 pub(super) fn threshold(pages: u64) -> u64 {
     #[cfg(any(test, feature = "testing"))]
     if cfg!(test) || ARE_EARLY.get().is_some() {
@@ -42,14 +42,14 @@ pub(super) fn threshold(pages: u64) -> u64 {
 /// A connection that is used only for checkpoints.
 pub struct Checkpointer {
     connection: Connection,
-    watch: Arc<Watch>,
+    watch: Arc<FileWatch>,
     /// The number of pages at the start of the log that are known to be in the
     /// file.
     moved_pages: u64,
 }
 
 impl Checkpointer {
-    pub fn open(path: &Path, watch: &Arc<Watch>) -> Result<Checkpointer, StorageError> {
+    pub fn open(path: &Path, watch: &Arc<FileWatch>) -> Result<Checkpointer, StorageError> {
         Ok(Checkpointer {
             connection: file::open_reader(path)?,
             watch: Arc::clone(watch),
@@ -78,8 +78,8 @@ impl Checkpointer {
         self.move_pages()
     }
 
-    /// The bytes by which the log is longer than usual. Right after a checkpoint, these are what
-    /// open snapshots keep from being moved into the file.
+    /// The bytes by which the log exceeds its usual size. Right after a checkpoint, open snapshots
+    /// are what retains them.
     pub fn retained_bytes(&self) -> u64 {
         let unmoved = self.watch.log_pages().saturating_sub(self.moved_pages);
         unmoved.saturating_sub(threshold(CHECKPOINT_PAGES)) * self.watch.frame_bytes

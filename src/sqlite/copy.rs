@@ -27,14 +27,14 @@ const SYNC_STEPS: u32 = 8;
 const COPY_SUFFIX: &str = ".copy-";
 
 /// Writes a copy of the file at its applied index to `target`, which must not
-/// exist. Its progress is passed to `tell`, which may pause: the
+/// exist. Its progress is passed to `on_progress`, which may pause: the
 /// rows copied and the total number of rows.
 pub fn copy_out(
     path: &Path,
     target: &Path,
-    tell: &dyn Fn(u64, u64),
+    on_progress: &dyn Fn(u64, u64),
 ) -> Result<(LogPosition, Arc<Schema>), StorageError> {
-    copy_from(&file::open_reader(path)?, target, tell)
+    copy_from(&file::open_reader(path)?, target, on_progress)
 }
 
 /// Like [`copy_out`], but copies from a connection that has no open
@@ -42,15 +42,15 @@ pub fn copy_out(
 pub(super) fn copy_from(
     source: &Connection,
     target: &Path,
-    tell: &dyn Fn(u64, u64),
+    on_progress: &dyn Fn(u64, u64),
 ) -> Result<(LogPosition, Arc<Schema>), StorageError> {
     let losses = wal_index::losses();
     source.execute_batch("BEGIN")?;
     // The first read opens the snapshot that is then copied.
-    let standing = position::load(source)?;
+    let log_position = position::load(source)?;
     let schema = stored_schema::load(source)?;
     let rows = count_rows(source, &schema)?;
-    tell(0, rows);
+    on_progress(0, rows);
     let mut copy = Connection::open(target)?;
     // The copy needs no journal, because it is used only once it is complete
     // and synced.
@@ -68,7 +68,7 @@ pub(super) fn copy_from(
             let progress = backup.progress();
             let pages = u64::try_from(progress.pagecount).unwrap_or(0).max(1);
             let left = u64::try_from(progress.remaining).unwrap_or(0);
-            tell(rows * pages.saturating_sub(left) / pages, rows);
+            on_progress(rows * pages.saturating_sub(left) / pages, rows);
             steps += 1;
             // Sync in small steps, because other files are synced to the same
             // disk.
@@ -84,8 +84,8 @@ pub(super) fn copy_from(
     }
     drop(copy);
     file.sync_all().map_err(io)?;
-    tell(rows, rows);
-    Ok((standing, schema))
+    on_progress(rows, rows);
+    Ok((log_position, schema))
 }
 
 pub(super) fn count_rows(source: &Connection, schema: &Schema) -> Result<u64, StorageError> {
@@ -122,8 +122,8 @@ pub fn remove_leftovers(path: &Path) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Removes a copy, with the files that reading it has created. What stays is removed at
-/// the next start.
+/// Removes a copy, with the files that reading it has created. Files that cannot be removed now
+/// are removed at the next start.
 pub fn discard(copy: &Path) {
     if let Err(error) = remove_log(copy).and_then(|()| remove(copy)) {
         tracing::warn!(%error, "a copy stays");

@@ -18,8 +18,8 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
 use pyql_existing::database::{
-    BATCHES, Batch, Database, Places, STATEMENT_LIMIT, Selected, between_names, stored_uuid,
-    too_slow, unreadable,
+    BATCHES, Database, RowBatch, STATEMENT_LIMIT, Selected, StatementSlots, between_names,
+    stored_uuid, too_slow, unreadable,
 };
 use pyql_existing::{Existing, unknown_type};
 use pyql_planner::pyql::Translation;
@@ -50,17 +50,17 @@ const CREATE_IDENTITY: &str = "CREATE TABLE IF NOT EXISTS _pyql_identity (id INT
 /// An SQLite file with a limited number of connections.
 pub struct SqliteDatabase {
     runtime: Runtime,
-    places: Places,
-    file: Arc<File>,
+    slots: StatementSlots,
+    file: Arc<FilePool>,
 }
 
-struct File {
+struct FilePool {
     path: PathBuf,
-    idle: Mutex<Vec<Opened>>,
+    idle: Mutex<Vec<FileConnection>>,
 }
 
 /// A connection, and the device and inode of the file that it has opened.
-struct Opened {
+struct FileConnection {
     connection: Connection,
     file: (u64, u64),
 }
@@ -77,8 +77,8 @@ impl SqliteDatabase {
         let name = name.to_owned();
         let database = SqliteDatabase {
             runtime: runtime.clone(),
-            places: Places::new(runtime),
-            file: Arc::new(File {
+            slots: StatementSlots::new(runtime),
+            file: Arc::new(FilePool {
                 path: path.to_owned(),
                 idle: Mutex::default(),
             }),
@@ -91,17 +91,17 @@ impl SqliteDatabase {
         &self,
         call: impl FnOnce(&Connection) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let place = self.places.take().await?;
+        let slot = self.slots.take().await?;
         let file = self.file.clone();
         let call = move || {
-            let _place = place;
+            let _slot = slot;
             file.with_connection(|| false, call)
         };
         self.runtime.blocking(call).await
     }
 }
 
-impl File {
+impl FilePool {
     /// Calls a function with a connection, which ends its statements after the
     /// time limit or when `is_cancelled`.
     fn with_connection<T>(
@@ -127,7 +127,7 @@ impl File {
 
     /// Returns an idle connection, or opens one. Connections to a file that is no
     /// longer at the path are closed.
-    fn open(&self) -> rusqlite::Result<Opened> {
+    fn open(&self) -> rusqlite::Result<FileConnection> {
         let current = file_id(&self.path);
         loop {
             let idle = self.idle.lock().pop();
@@ -150,7 +150,7 @@ impl File {
         connection.busy_timeout(BUSY_TIMEOUT)?;
         connection.pragma_update(None, "foreign_keys", true)?;
         let file = file_id(&self.path).unwrap_or_default();
-        Ok(Opened { connection, file })
+        Ok(FileConnection { connection, file })
     }
 }
 
@@ -196,12 +196,12 @@ impl Database for SqliteDatabase {
     }
 
     async fn select(&self, statement: Translation) -> Result<Selected> {
-        let place = self.places.take().await?;
+        let slot = self.slots.take().await?;
         let file = self.file.clone();
         let (types_sender, types) = tokio::sync::oneshot::channel();
         let (sender, rows) = mpsc::channel(BATCHES);
         let read = move || {
-            let _place = place;
+            let _slot = slot;
             let client = sender.clone();
             let sent = file.with_connection(
                 move || client.is_closed(),
@@ -251,10 +251,10 @@ fn send_rows(
     let mut rows = rows.map_err(|error| reported(&error))?;
     let _ = types_sender.send(types.clone());
     let deadline = tokio::time::Instant::now() + STATEMENT_LIMIT;
-    let mut batch = Batch::default();
+    let mut batch = RowBatch::default();
     while let Some(row) = rows.next().map_err(|error| reported(&error))? {
-        let places = types.iter().enumerate();
-        let values = places.map(|(place, ty)| Ok(received(row.get_ref(place)?, ty)));
+        let positions = types.iter().enumerate();
+        let values = positions.map(|(position, ty)| Ok(received(row.get_ref(position)?, ty)));
         let values = values.collect::<rusqlite::Result<Row>>();
         let full = batch.add(values.map_err(|error| reported(&error))?);
         full.map_or(Ok(()), |rows| send(rows, sender, deadline))?;
@@ -294,7 +294,8 @@ fn parameters(statement: &Translation) -> Result<Vec<rusqlite::types::Value>> {
         .collect()
 }
 
-/// SQLite converts the operands of LIKE itself, and has no default for ESCAPE.
+/// Adapts a statement to SQLite, which converts the operands of LIKE itself and has no default for
+/// ESCAPE.
 fn in_dialect(sql: &str) -> String {
     between_names(sql, |part| {
         let part = part.replace("public.", "main.").replace("::text", "");

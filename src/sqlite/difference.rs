@@ -7,31 +7,31 @@ use std::path::Path;
 
 use pyql_catalog::schema::Table;
 use pyql_executor::values;
-use pyql_types::difference::{Difference, Written};
+use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::encode::{encode_key, encode_row};
 use pyql_types::name::quote;
 use pyql_types::settings::{Io, Settings};
 use pyql_types::{Row, Value, text};
 use rusqlite::{Connection, ToSql};
 
-use super::background::Pace;
+use super::background::Throttle;
 use super::{StorageError, file, stored_row, stored_schema};
 
 /// The maximum number of stored differences of one replica, and the maximum
 /// size of their texts in bytes.
-const KEPT_MAX: usize = 1000;
-const KEPT_BYTES_MAX: usize = 4 << 20;
+const SAVED_ROWS_MAX: usize = 1000;
+const SAVED_BYTES_MAX: usize = 4 << 20;
 
 /// The share of one thread's time that the comparison uses, at low priority.
 const SHARE: f64 = 0.5;
 
 /// The number of rows that are compared between two pauses.
-const ROWS_PER_PIECE: u32 = 2048;
+const ROWS_PER_CHUNK: u32 = 2048;
 
 /// The result of a comparison.
 #[derive(Debug, Default)]
-pub struct Found {
-    pub kept: Vec<Difference>,
+pub struct DifferingRows {
+    pub rows: Vec<Difference>,
     /// The number of differences that are not stored.
     pub more: u64,
     bytes: usize,
@@ -42,19 +42,19 @@ pub struct Found {
 pub fn find(
     own: &Path,
     agreed: &Path,
-    written: &Written,
+    written: &ChangedKeys,
     noticed: i64,
-) -> Result<Found, StorageError> {
+) -> Result<DifferingRows, StorageError> {
     let own = file::open_reader(own)?;
     let agreed = file::open_reader(agreed)?;
     own.execute_batch("BEGIN")?;
     let own_schema = stored_schema::load(&own)?;
     let schema = stored_schema::load(&agreed)?;
-    let mut search = Search {
+    let mut search = DifferenceScan {
         written,
         noticed,
-        found: Found::default(),
-        pace: Pace::of_share(SHARE),
+        found: DifferingRows::default(),
+        pace: Throttle::of_share(SHARE),
         compared: 0,
     };
     for table in schema.tables.values() {
@@ -62,8 +62,8 @@ pub fn find(
             known.storage_name() == table.storage_name() && known.columns == table.columns
         });
         if same {
-            search.compare(table, &own, &agreed, Side::Own)?;
-            search.compare(table, &agreed, &own, Side::Agreed)?;
+            search.compare(table, &own, &agreed, ScannedFile::Own)?;
+            search.compare(table, &agreed, &own, ScannedFile::Agreed)?;
         }
     }
     Ok(search.found)
@@ -71,28 +71,28 @@ pub fn find(
 
 /// The file whose rows are read. The other file is searched for each of them.
 #[derive(Clone, Copy, PartialEq)]
-enum Side {
+enum ScannedFile {
     Own,
     Agreed,
 }
 
-struct Search<'a> {
-    written: &'a Written,
+struct DifferenceScan<'a> {
+    written: &'a ChangedKeys,
     noticed: i64,
-    found: Found,
-    pace: Pace,
+    found: DifferingRows,
+    pace: Throttle,
     compared: u32,
 }
 
-impl Search<'_> {
+impl DifferenceScan<'_> {
     fn compare(
         &mut self,
         table: &Table,
         one: &Connection,
         other: &Connection,
-        side: Side,
+        side: ScannedFile,
     ) -> Result<(), StorageError> {
-        let places = table.key_positions();
+        let positions = table.key_positions();
         let all = format!(
             "SELECT {} FROM {}",
             pyql_executor::layout::all_names(table),
@@ -100,28 +100,31 @@ impl Search<'_> {
         );
         let mut rows = one.prepare(&all)?;
         let names = pyql_executor::layout::names(table, &pyql_executor::layout::key_columns(table));
-        let marks = vec!["?"; places.len()].join(", ");
+        let marks = vec!["?"; positions.len()].join(", ");
         let mut lookup = other.prepare(&format!("{all} WHERE ({names}) = ({marks})"))?;
         let mut rows = rows.query([])?;
         while let Some(row) = rows.next()? {
             let row = read(row, table)?;
-            self.rest();
-            let key: Vec<Value> = places.iter().map(|place| row[*place].clone()).collect();
+            self.throttle();
+            let key: Vec<Value> = positions
+                .iter()
+                .map(|position| row[*position].clone())
+                .collect();
             let bound: Vec<_> = key.iter().map(values::encode).collect();
             let bound: Vec<&dyn ToSql> = bound.iter().map(|value| value as &dyn ToSql).collect();
             let mut hits = lookup.query(bound.as_slice())?;
             let counterpart = hits.next()?.map(|hit| read(hit, table)).transpose()?;
             let unlike = match (side, &counterpart) {
                 (_, None) => true,
-                (Side::Own, Some(other)) => encoded(&row) != encoded(other),
+                (ScannedFile::Own, Some(other)) => encoded(&row) != encoded(other),
                 // This difference was found when the rows of the other file
                 // were read.
-                (Side::Agreed, Some(_)) => false,
+                (ScannedFile::Agreed, Some(_)) => false,
             };
             if unlike && !self.written.has(table.id, &encode_key(&key)) {
                 let (held, agreed) = match side {
-                    Side::Own => (Some(&row), counterpart.as_ref()),
-                    Side::Agreed => (None, Some(&row)),
+                    ScannedFile::Own => (Some(&row), counterpart.as_ref()),
+                    ScannedFile::Agreed => (None, Some(&row)),
                 };
                 self.keep(table, held, agreed);
             }
@@ -135,12 +138,12 @@ impl Search<'_> {
         let agreed = agreed.map(printed);
         let bytes: usize = held.iter().chain(&agreed).map(String::len).sum();
         let found = &mut self.found;
-        if found.kept.len() >= KEPT_MAX || found.bytes + bytes > KEPT_BYTES_MAX {
+        if found.rows.len() >= SAVED_ROWS_MAX || found.bytes + bytes > SAVED_BYTES_MAX {
             found.more += 1;
             return;
         }
         found.bytes += bytes;
-        found.kept.push(Difference {
+        found.rows.push(Difference {
             noticed: self.noticed,
             table: table.flat_name().into_owned(),
             held,
@@ -148,10 +151,10 @@ impl Search<'_> {
         });
     }
 
-    fn rest(&mut self) {
+    fn throttle(&mut self) {
         self.compared += 1;
-        if self.compared.is_multiple_of(ROWS_PER_PIECE) {
-            self.pace.rest();
+        if self.compared.is_multiple_of(ROWS_PER_CHUNK) {
+            self.pace.throttle();
         }
     }
 }

@@ -11,7 +11,8 @@ mod token;
 
 use pyql_existing::expression::Dialect;
 use pyql_existing::{
-    Column, Constraint, ConstraintKind, Existing, Identity, Index, Table, expression, mending,
+    Column, Constraint, ConstraintKind, Existing, Identity, Index, Table, advice_with_statement,
+    expression,
 };
 use pyql_planner::pyql::RESERVED_PREFIX;
 use pyql_types::Type;
@@ -23,8 +24,8 @@ use super::StorageError;
 pub(super) use token::after_name;
 use token::{Token, tokens};
 
-/// What the names of tables begin with that were in the way of a replica's.
-pub(super) const KEPT: &str = "_pyql_kept_";
+/// The prefix that a user's table gets when a replica's table needs its name.
+pub(super) const KEPT_PREFIX: &str = "_pyql_kept_";
 
 /// SQLite's tables that hold the content of a virtual table.
 const SHADOW: &str = "shadow";
@@ -41,7 +42,7 @@ const SHADOW: &str = "shadow";
 pub fn read(connection: &Connection, schema: &str) -> Result<Existing, StorageError> {
     // A savepoint also works inside a transaction.
     connection.execute_batch("SAVEPOINT _pyql_existing")?;
-    let reader = Reader { connection, schema };
+    let reader = SchemaReader { connection, schema };
     let found = reader.read();
     let ended = connection.execute_batch("RELEASE _pyql_existing");
     let found = found?;
@@ -49,13 +50,13 @@ pub fn read(connection: &Connection, schema: &str) -> Result<Existing, StorageEr
     Ok(found)
 }
 
-struct Reader<'a> {
+struct SchemaReader<'a> {
     connection: &'a Connection,
     schema: &'a str,
 }
 
 /// A table as `pragma_table_list` describes it.
-struct Listed {
+struct TableListRow {
     name: String,
     kind: String,
     without_rowid: bool,
@@ -70,13 +71,13 @@ struct ListedIndex {
     partial: bool,
 }
 
-impl Reader<'_> {
+impl SchemaReader<'_> {
     fn read(&self) -> Result<Existing, StorageError> {
         let mut found = Existing::default();
         let sql = "SELECT name, type, wr FROM pragma_table_list WHERE schema = ?1 \
                    AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY name";
         let listed = self.rows(sql, params![self.schema], |row| {
-            Ok(Listed {
+            Ok(TableListRow {
                 name: row.get(0)?,
                 kind: row.get(1)?,
                 without_rowid: row.get(2)?,
@@ -106,7 +107,7 @@ impl Reader<'_> {
         Ok(found)
     }
 
-    fn table(&self, listed: &Listed, found: &mut Existing) -> Result<Table, StorageError> {
+    fn table(&self, listed: &TableListRow, found: &mut Existing) -> Result<Table, StorageError> {
         let name = &listed.name;
         let definition = tokens(&self.definition("table", name)?);
         refuse_clauses(&definition, name, found);
@@ -158,10 +159,10 @@ impl Reader<'_> {
         })?;
         let mut columns = Vec::new();
         let mut key = Vec::new();
-        for (mut column, place) in read {
+        for (mut column, position) in read {
             let object = format!("column {} of table {table}", column.name);
-            if place > 0 {
-                key.push((place, column.name.clone()));
+            if position > 0 {
+                key.push((position, column.name.clone()));
             }
             match &column.ty {
                 None => {
@@ -199,7 +200,7 @@ impl Reader<'_> {
         // The table exists only if some column is AUTOINCREMENT.
         let sql = "SELECT 1 FROM pragma_table_list WHERE schema = ?1 AND name = 'sqlite_sequence'";
         let counted = self.connection.prepare(sql)?.exists([self.schema])?;
-        let drawn: Option<i64> = if counted {
+        let allocated: Option<i64> = if counted {
             let sql = format!("SELECT seq FROM {schema}.sqlite_sequence WHERE name = ?1");
             let mut found = self.connection.prepare(&sql)?;
             found.query_row([table], |row| row.get(0)).optional()?
@@ -211,7 +212,7 @@ impl Reader<'_> {
             name,
             (table, column),
             Type::Int8,
-            last.max(drawn),
+            last.max(allocated),
         ))
     }
 
@@ -244,7 +245,10 @@ impl Reader<'_> {
                         found.refuse(
                             object,
                             reason,
-                            mending(advice, &format!("DROP INDEX {}", quote(&index.name))),
+                            advice_with_statement(
+                                advice,
+                                &format!("DROP INDEX {}", quote(&index.name)),
+                            ),
                         );
                     }
                     true => found.refuse(object, reason, "Replace it by an index over columns."),
@@ -268,10 +272,10 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// The table that has replaced a kept one, whose name may end with a number. Other
-    /// names are returned as they are.
+    /// Returns the name of the table that replaced a renamed one, by removing the prefix and a
+    /// trailing number. Other names are returned unchanged.
     fn successor(&self, table: String) -> Result<String, StorageError> {
-        let Some(name) = table.strip_prefix(KEPT) else {
+        let Some(name) = table.strip_prefix(KEPT_PREFIX) else {
             return Ok(table);
         };
         let sql = "SELECT name FROM pragma_table_list WHERE schema = ?2 \
@@ -341,7 +345,7 @@ impl Reader<'_> {
             }
             // The key refers to the primary key.
             None => {
-                let key = columns.iter().filter(|(_, place)| *place > 0);
+                let key = columns.iter().filter(|(_, position)| *position > 0);
                 key.map(|(name, _)| name.clone()).collect()
             }
         };

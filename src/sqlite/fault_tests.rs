@@ -1,5 +1,5 @@
 //! Tests in which every file operation fails once, in every possible way, while
-//! entries are prepared and applied and the log is moved into the file. The
+//! entries are applied, speculatively or not, and the log is moved into the file. The
 //! data at the end must be the same as without a failure.
 
 use std::ffi::c_int;
@@ -11,15 +11,15 @@ use pyql_catalog::schema::Table;
 use pyql_types::id::{Index, TableId, Term};
 use pyql_types::write::{Assigned, Assignment, Transaction, Write};
 use pyql_types::{Type, Value};
-use pyql_vfs::faults::Manner::{After, Before, Lasting, Torn};
-use pyql_vfs::faults::{Armed, Fault, Manner, Operation as On, arm};
+use pyql_vfs::faults::FailureMode::{After, Before, Lasting, Torn};
+use pyql_vfs::faults::{ArmedFault, FailureMode, Fault, Operation as On, arm};
 use rusqlite::ffi;
 
-use crate::apply::Entry;
+use crate::apply::ApplyEntry;
 use crate::checkpoint::Checkpointer;
 use crate::position::LogPosition;
 use crate::testing::numbered;
-use crate::writer::{Portion, Writer};
+use crate::writer::{ApplyBatch, Writer};
 use crate::{StorageError, hash, testing};
 
 const TABLE: TableId = TableId(16384);
@@ -75,8 +75,8 @@ fn transactions(entry: u64) -> Vec<Transaction> {
             key: vec![Value::Int(first as i64 + 1)],
         }],
     ];
-    let number = |(place, writes)| Transaction {
-        id: numbered(entry * 10 + place),
+    let number = |(position, writes)| Transaction {
+        id: numbered(entry * 10 + position),
         writes,
     };
     (0..).zip(writes).map(number).collect()
@@ -118,31 +118,31 @@ impl Subject {
             1 => testing::first_schema(&changes),
             _ => testing::batch(&transactions),
         };
-        let portion = Portion {
+        let batch = ApplyBatch {
             term: Term(1),
             after: Index(index - 1),
             upto: Index(index),
-            entries: vec![Entry {
+            entries: vec![ApplyEntry {
                 index: Index(index),
                 content,
                 skip: &[],
             }],
         };
         let writer = self.open()?;
-        // Every other entry is prepared first; half of these are then
+        // Every other entry is speculatively applied first; half of these are then
         // discarded.
         if index.is_multiple_of(2) {
-            writer.prepare(&portion)?;
+            writer.speculate(&batch)?;
         }
-        if index.is_multiple_of(4) && writer.has_prepared() {
-            return writer.commit_prepared(&mut |_| {}).map(drop);
+        if index.is_multiple_of(4) && writer.has_speculative() {
+            return writer.commit_speculative(&mut |_| {}).map(drop);
         }
-        writer.apply(&portion, &mut |_| {}).map(drop)
+        writer.apply(&batch, &mut |_| {}).map(drop)
     }
 
     /// Delivers all entries, with checkpoints in between. A lasting failure is
     /// deactivated after a few tries.
-    fn live(&mut self, armed: Option<&Armed>) -> Result<(LogPosition, hash::Sum), String> {
+    fn live(&mut self, armed: Option<&ArmedFault>) -> Result<(LogPosition, hash::HashSum), String> {
         for index in 1..=ENTRIES {
             for attempt in 0.. {
                 let Err(error) = self.deliver(index) else {
@@ -170,16 +170,21 @@ impl Subject {
         }
         armed.inspect(|armed| armed.disarm());
         let writer = self.open().map_err(|error| error.to_string())?;
-        let standing = writer.standing();
+        let log_position = writer.log_position();
         writer.check().map_err(|error| error.to_string())?;
         self.writer = None;
         self.checkpointer = None;
-        let stored = self.open().map_err(|error| error.to_string())?.standing();
-        if stored != standing {
-            return Err(format!("it stood at {standing:?}, the file at {stored:?}"));
+        let stored = self
+            .open()
+            .map_err(|error| error.to_string())?
+            .log_position();
+        if stored != log_position {
+            return Err(format!(
+                "it stood at {log_position:?}, the file at {stored:?}"
+            ));
         }
         intact(&self.path())?;
-        Ok((standing, hash::whole(&self.path(), TABLE)))
+        Ok((log_position, hash::whole(&self.path(), TABLE)))
     }
 }
 
@@ -194,7 +199,7 @@ fn intact(path: &Path) -> Result<(), String> {
 
 /// The operations that fail, with their error codes and the ways in which they
 /// fail.
-const CASES: [(On, &[c_int], &[Manner]); 9] = [
+const CASES: [(On, &[c_int], &[FailureMode]); 9] = [
     (On::Open, &[ffi::SQLITE_CANTOPEN], &[Before, Lasting]),
     (
         On::Read,
@@ -240,18 +245,18 @@ const CASES: [(On, &[c_int], &[Manner]); 9] = [
 ];
 
 /// The failures of one operation that are still to be tried.
-type Manners = (On, c_int, Manner);
+type Manners = (On, c_int, FailureMode);
 
 /// Only one in this many calls fails, each time others, unless `PYQL_TEST_ALL` is
 /// set.
 const STRIDE: usize = 10;
 
 #[test]
-fn any_fault_of_the_file_system_leaves_the_same_chain() {
+fn any_fault_of_the_file_system_leaves_the_same_checksum() {
     pyql_vfs::faults::register();
     let expected = Subject::new().live(None).unwrap();
     assert_eq!(expected.0.applied, Index(ENTRIES));
-    let of_case = |(operation, codes, manners): (On, &'static [c_int], &'static [Manner])| {
+    let of_case = |(operation, codes, manners): (On, &'static [c_int], &'static [FailureMode])| {
         let pairs = codes
             .iter()
             .flat_map(|code| manners.iter().map(|it| (*code, *it)));

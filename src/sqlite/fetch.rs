@@ -9,7 +9,7 @@ use std::sync::Arc;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_executor::layout::{all_names, key_columns, names};
 use pyql_executor::values;
-use pyql_types::fetch::{Condition, Found, Wanted, Which};
+use pyql_types::fetch::{Condition, FetchedRows, RowFilter, RowRequest};
 use pyql_types::id::TableId;
 use pyql_types::name::quote;
 use pyql_types::{Row, row_bytes};
@@ -22,32 +22,31 @@ use super::{StorageError, file, stored_row, stored_schema};
 /// The size of the rows that are returned at once, in bytes.
 const FOUND_BYTES: usize = 8 << 20;
 
-/// A table with at most this many rows is small.
+/// The maximum number of rows of a small table.
 const SMALL_ROWS: usize = 4096;
 
 /// An open snapshot of a file.
-pub struct Snapshot {
+pub struct FileSnapshot {
     connection: Connection,
-    pub standing: LogPosition,
+    pub log_position: LogPosition,
     pub schema: Arc<Schema>,
     /// The key of the last row that was read, if the last search has more.
     last: Option<Row>,
 }
 
-impl Snapshot {
-    pub fn open(path: &Path) -> Result<Snapshot, StorageError> {
+impl FileSnapshot {
+    pub fn open(path: &Path) -> Result<FileSnapshot, StorageError> {
         let connection = file::open_reader(path)?;
         connection.execute_batch("BEGIN")?;
-        Ok(Snapshot {
-            standing: position::load(&connection)?,
+        Ok(FileSnapshot {
+            log_position: position::load(&connection)?,
             schema: stored_schema::load(&connection)?,
             connection,
             last: None,
         })
     }
 
-    /// Whether a table is so small that one request for all rows is faster than many for
-    /// some.
+    /// Whether a table is so small that one request for all rows is faster than many for some.
     pub fn is_small(&self, table: TableId) -> Result<bool, StorageError> {
         let name = quote(&self.table(table)?.storage_name());
         let more = format!("SELECT EXISTS (SELECT 1 FROM {name} LIMIT 1 OFFSET {SMALL_ROWS})");
@@ -57,7 +56,7 @@ impl Snapshot {
 
     /// Reads rows, about [`FOUND_BYTES`] at a time. What is left in `wanted` can be read
     /// with the next call.
-    pub fn find(&mut self, wanted: &mut Vec<Wanted>) -> Result<Vec<Found>, StorageError> {
+    pub fn find(&mut self, wanted: &mut Vec<RowRequest>) -> Result<Vec<FetchedRows>, StorageError> {
         let mut found = Vec::new();
         let mut room = FOUND_BYTES;
         while room > 0
@@ -68,7 +67,7 @@ impl Snapshot {
             if is_complete {
                 wanted.pop();
             }
-            found.push(Found {
+            found.push(FetchedRows {
                 table: table.id,
                 rows,
             });
@@ -80,18 +79,18 @@ impl Snapshot {
     fn find_some(
         &mut self,
         table: &Table,
-        wanted: &mut Which,
+        wanted: &mut RowFilter,
         room: &mut usize,
     ) -> Result<(Vec<Row>, bool), StorageError> {
         let rows = match wanted {
             // The snapshot knows better where it has stopped.
-            Which::All { .. } => self.read(table, &[], room)?,
-            Which::Where(conditions) => self.read(table, conditions, room)?,
-            Which::With { places, values } => {
+            RowFilter::All { .. } => self.read(table, &[], room)?,
+            RowFilter::Where(conditions) => self.read(table, conditions, room)?,
+            RowFilter::With { positions, values } => {
                 let Some(next) = values.last() else {
                     return Ok((Vec::new(), true));
                 };
-                let rows = self.read(table, &Condition::all_equal(places, next), room)?;
+                let rows = self.read(table, &Condition::all_equal(positions, next), room)?;
                 if self.last.is_none() {
                     values.pop();
                 }
@@ -145,7 +144,7 @@ fn select(
     let key = names(table, &key_columns(table));
     let mut terms = Vec::with_capacity(conditions.len() + 1);
     for condition in conditions {
-        let column = table.columns.get(condition.place);
+        let column = table.columns.get(condition.position);
         let column = column.ok_or_else(|| StorageError::failed("a table without this column"))?;
         let operator = condition.comparison.operator();
         terms.push(format!("{} {operator} ?", quote(&column.storage_name())));

@@ -1,11 +1,11 @@
 //! Hashes rows of a table: the hash is the wrapping sum of the hashes of their
 //! canonical encodings, so that it does not depend on the engine or the order.
 //!
-//! A large table is hashed in pieces, in the order of its key. Each piece uses
+//! A large table is hashed in chunks, in the order of its key. Each chunk uses
 //! its own connection and snapshot, so that rows are read from the file and not
 //! from a cache, and no snapshot is held for long. Each row is also looked up
 //! in the table's indexes, because a damaged index could hide it from queries.
-//! With the last piece, the entries of the indexes are counted: an entry
+//! With the last chunk, the entries of the indexes are counted: an entry
 //! without a row could return a row that does not exist, or prevent a valid
 //! insert.
 
@@ -24,12 +24,12 @@ use rusqlite::{Connection, Rows, Statement, ToSql};
 use super::apply::SideLookup;
 use super::{StorageError, damage, file, position, stored_row, stored_schema};
 
-/// A piece ends when the canonical encodings of its rows have this many bytes.
-const PIECE_BYTES: usize = 4 << 20;
+/// A chunk ends when the canonical encodings of its rows have this many bytes.
+const CHUNK_BYTES: usize = 4 << 20;
 
 /// Rows of a table to hash.
 #[derive(Clone, Debug)]
-pub struct Piece {
+pub struct TableChunk {
     pub table: TableId,
     /// Starts after the row with this key; `None` starts with the first row.
     pub after: Option<Vec<Value>>,
@@ -39,7 +39,7 @@ pub struct Piece {
 
 /// The number of rows and their hash, at one index of the log.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Sum {
+pub struct HashSum {
     pub index: Index,
     pub rows: u64,
     pub hash: u128,
@@ -48,21 +48,21 @@ pub struct Sum {
 }
 
 /// Adds up the hashes of a table's rows, for all engines.
-pub struct Adder<'a> {
+pub struct RowHasher<'a> {
     table: &'a Table,
     limit: u64,
-    sum: Sum,
+    sum: HashSum,
     bytes: usize,
     encoded: Vec<u8>,
 }
 
-impl<'a> Adder<'a> {
-    /// Starts a piece of at most `limit` rows, in a snapshot at an index.
-    pub fn new(table: &'a Table, limit: u64, index: Index) -> Adder<'a> {
-        Adder {
+impl<'a> RowHasher<'a> {
+    /// Starts a chunk of at most `limit` rows, in a snapshot at an index.
+    pub fn new(table: &'a Table, limit: u64, index: Index) -> RowHasher<'a> {
+        RowHasher {
             table,
             limit,
-            sum: Sum {
+            sum: HashSum {
                 index,
                 rows: 0,
                 hash: 0,
@@ -73,7 +73,7 @@ impl<'a> Adder<'a> {
         }
     }
 
-    /// Adds the next row. Returns whether the piece has all of its rows.
+    /// Adds the next row. Returns whether the chunk has all of its rows.
     pub fn add(&mut self, row: &Row) -> bool {
         let sum = &mut self.sum;
         sum.rows += 1;
@@ -81,17 +81,17 @@ impl<'a> Adder<'a> {
         encode_row(row, &mut self.encoded);
         sum.hash = sum.hash.wrapping_add(encoded_row_hash(&self.encoded).0);
         self.bytes += self.encoded.len();
-        let is_full = sum.rows >= self.limit || self.bytes >= PIECE_BYTES;
+        let is_full = sum.rows >= self.limit || self.bytes >= CHUNK_BYTES;
         if is_full {
             sum.last = Some(key_of(self.table, row));
         }
         is_full
     }
 
-    /// The number of rows that would complete the piece if they were as large as those
+    /// The number of rows that would complete the chunk if they were as large as those
     /// so far.
     pub fn rows_left(&self) -> u64 {
-        let fitting = PIECE_BYTES as u64 * self.sum.rows / self.bytes.max(1) as u64;
+        let fitting = CHUNK_BYTES as u64 * self.sum.rows / self.bytes.max(1) as u64;
         fitting.min(self.limit).saturating_sub(self.sum.rows).max(1)
     }
 
@@ -101,7 +101,7 @@ impl<'a> Adder<'a> {
         self.sum.last.is_none()
     }
 
-    pub fn finish(self, entries: Option<Vec<i64>>) -> Sum {
+    pub fn finish(self, entries: Option<Vec<i64>>) -> HashSum {
         let mut sum = self.sum;
         if let Some(entries) = entries {
             let entries: Vec<u8> = entries.iter().flat_map(|it| it.to_le_bytes()).collect();
@@ -112,26 +112,26 @@ impl<'a> Adder<'a> {
 }
 
 /// A connection that is ready to open a snapshot.
-pub struct Waiting(Connection);
+pub struct HashConnection(Connection);
 
 /// A connection with an open snapshot.
-pub struct Pinned {
+pub struct HashSnapshot {
     connection: Connection,
     index: Index,
     /// The schema in the snapshot, if that need not be read from it.
     schema: Option<Arc<Schema>>,
 }
 
-impl Waiting {
-    pub fn open(path: &Path) -> Result<Waiting, StorageError> {
-        Ok(Waiting(file::open_reader(path)?))
+impl HashConnection {
+    pub fn open(path: &Path) -> Result<HashConnection, StorageError> {
+        Ok(HashConnection(file::open_reader(path)?))
     }
 
     /// Opens the snapshot. This is so fast that the writer can wait for it.
-    pub fn pin(self) -> Result<Pinned, StorageError> {
+    pub fn pin(self) -> Result<HashSnapshot, StorageError> {
         self.0.execute_batch("BEGIN")?;
         let index = position::applied(&self.0)?;
-        Ok(Pinned {
+        Ok(HashSnapshot {
             connection: self.0,
             index,
             schema: None,
@@ -139,14 +139,15 @@ impl Waiting {
     }
 }
 
-impl Pinned {
+impl HashSnapshot {
     pub fn index(&self) -> Index {
         self.index
     }
 
-    /// Tells the schema in the snapshot. Reading a large one takes longer than hashing a piece.
-    pub fn with_schema(self, schema: Option<Arc<Schema>>) -> Pinned {
-        Pinned { schema, ..self }
+    /// Supplies the snapshot's schema, because reading a large one takes longer than hashing a
+    /// chunk.
+    pub fn with_schema(self, schema: Option<Arc<Schema>>) -> HashSnapshot {
+        HashSnapshot { schema, ..self }
     }
 
     fn stored_schema(&self) -> Result<Arc<Schema>, StorageError> {
@@ -157,25 +158,25 @@ impl Pinned {
         })
     }
 
-    /// Hashes a piece. `None` if there is no such table.
-    pub fn sum(&self, piece: &Piece) -> Result<Option<Sum>, StorageError> {
+    /// Hashes a chunk. `None` if there is no such table.
+    pub fn sum(&self, chunk: &TableChunk) -> Result<Option<HashSum>, StorageError> {
         let known = self.schema.clone();
         let schema = known.map_or_else(|| self.stored_schema(), Ok)?;
-        let Some(table) = schema.table(piece.table) else {
+        let Some(table) = schema.table(chunk.table) else {
             return Ok(None);
         };
-        let limit = i64::try_from(piece.limit).unwrap_or(i64::MAX);
+        let limit = i64::try_from(chunk.limit).unwrap_or(i64::MAX);
         let mut statement = self
             .connection
-            .prepare(&select(table, piece))
+            .prepare(&select(table, chunk))
             .map_err(damage)?;
-        let key = piece.after.iter().flatten().map(values::encode);
+        let key = chunk.after.iter().flatten().map(values::encode);
         let mut bound: Vec<Box<dyn ToSql + '_>> = Vec::new();
         bound.extend(key.map(|value| Box::new(value) as Box<dyn ToSql>));
         bound.push(Box::new(limit));
         let bound: Vec<&dyn ToSql> = bound.iter().map(|value| &**value).collect();
         let rows = statement.query(bound.as_slice()).map_err(damage)?;
-        let adder = self.add_up(rows, (table, &schema), piece.limit)?;
+        let adder = self.add_up(rows, (table, &schema), chunk.limit)?;
         let entries = adder.needs_entries().then(|| self.count_entries(table));
         Ok(Some(adder.finish(entries.transpose()?)))
     }
@@ -185,8 +186,8 @@ impl Pinned {
         mut rows: Rows<'_>,
         (table, schema): (&'a Arc<Table>, &Arc<Schema>),
         limit: u64,
-    ) -> Result<Adder<'a>, StorageError> {
-        let mut adder = Adder::new(table, limit, self.index);
+    ) -> Result<RowHasher<'a>, StorageError> {
+        let mut adder = RowHasher::new(table, limit, self.index);
         let mut lookups = self.lookups(table)?;
         let mut sides = SideLookup::all(&self.connection, table, schema)?;
         while let Some(row) = rows.next().map_err(damage)? {
@@ -208,7 +209,7 @@ impl Pinned {
     }
 }
 
-impl Pinned {
+impl HashSnapshot {
     /// Counts the entries of a table's indexes. An index over plain columns
     /// must have exactly one entry for each row. The numbers of entries in the
     /// side tables are returned.
@@ -249,20 +250,20 @@ impl Pinned {
     }
 
     /// Prepares a lookup for each index over plain columns.
-    fn lookups<'a>(&'a self, table: &'a Table) -> Result<Vec<Lookup<'a>>, StorageError> {
+    fn lookups<'a>(&'a self, table: &'a Table) -> Result<Vec<IndexLookup<'a>>, StorageError> {
         let mut lookups = Vec::new();
         for index in table.built_indexes() {
-            let place = |part: &IndexColumn| match &part.key {
+            let position = |part: &IndexColumn| match &part.key {
                 IndexKey::Column(id) => table.columns.iter().position(|it| it.id == *id),
                 IndexKey::Expression(..) => None,
             };
-            let places: Option<Vec<usize>> = index.columns.iter().map(place).collect();
-            let Some(mut places) = places else {
+            let positions: Option<Vec<usize>> = index.columns.iter().map(position).collect();
+            let Some(mut positions) = positions else {
                 continue;
             };
-            places.extend(table.key_positions());
-            let conditions = places.iter().enumerate().map(|(number, place)| {
-                let name = pyql_types::name::quote(&table.columns[*place].storage_name());
+            positions.extend(table.key_positions());
+            let conditions = positions.iter().enumerate().map(|(number, position)| {
+                let name = pyql_types::name::quote(&table.columns[*position].storage_name());
                 format!("{name} IS ?{}", number + 1)
             });
             let conditions: Vec<String> = conditions.collect();
@@ -272,9 +273,9 @@ impl Pinned {
                 pyql_types::name::quote(&table.storage_name()),
                 conditions.join(" AND ")
             );
-            lookups.push(Lookup {
+            lookups.push(IndexLookup {
                 statement: self.connection.prepare(&sql).map_err(damage)?,
-                places,
+                positions,
                 table,
             });
         }
@@ -283,16 +284,19 @@ impl Pinned {
 }
 
 /// Looks up rows with an index only.
-struct Lookup<'c> {
+struct IndexLookup<'c> {
     statement: Statement<'c>,
     /// The positions of the index's columns, followed by those of the key.
-    places: Vec<usize>,
+    positions: Vec<usize>,
     table: &'c Table,
 }
 
-impl Lookup<'_> {
+impl IndexLookup<'_> {
     fn find(&mut self, row: &Row) -> Result<(), StorageError> {
-        let values = self.places.iter().filter_map(|place| row.get(*place));
+        let values = self
+            .positions
+            .iter()
+            .filter_map(|position| row.get(*position));
         let bound: Vec<_> = values.map(values::encode).collect();
         let bound: Vec<&dyn ToSql> = bound.iter().map(|value| value as &dyn ToSql).collect();
         if self.statement.exists(bound.as_slice()).map_err(damage)? {
@@ -309,11 +313,13 @@ fn lacks_a_row(table: &Table) -> StorageError {
 
 /// The values of a row's primary key.
 pub fn key_of(table: &Table, row: &Row) -> Row {
-    let places = table.key_positions().into_iter();
-    places.filter_map(|place| row.get(place).cloned()).collect()
+    let positions = table.key_positions().into_iter();
+    positions
+        .filter_map(|position| row.get(position).cloned())
+        .collect()
 }
 
-pub(super) fn select(table: &Table, piece: &Piece) -> String {
+pub(super) fn select(table: &Table, chunk: &TableChunk) -> String {
     let key = pyql_executor::layout::key_columns(table);
     let names = pyql_executor::layout::names(table, &key);
     let mut sql = format!(
@@ -321,7 +327,7 @@ pub(super) fn select(table: &Table, piece: &Piece) -> String {
         pyql_executor::layout::all_names(table),
         pyql_types::name::quote(&table.storage_name())
     );
-    if let Some(after) = &piece.after {
+    if let Some(after) = &chunk.after {
         let marks = vec!["?"; after.len()].join(", ");
         sql.push_str(&format!(" WHERE ({names}) > ({marks})"));
     }
@@ -337,13 +343,13 @@ mod tests;
 
 /// Hashes all rows of a table.
 #[cfg(test)]
-pub(super) fn whole(path: &Path, table: TableId) -> Sum {
-    let pinned = Waiting::open(path).and_then(Waiting::pin);
-    let piece = Piece {
+pub(super) fn whole(path: &Path, table: TableId) -> HashSum {
+    let pinned = HashConnection::open(path).and_then(HashConnection::pin);
+    let chunk = TableChunk {
         table,
         after: None,
         limit: u64::MAX,
     };
-    let sum = pinned.and_then(|pinned| pinned.sum(&piece));
+    let sum = pinned.and_then(|pinned| pinned.sum(&chunk));
     sum.expect("it is readable").expect("the table is there")
 }

@@ -5,7 +5,7 @@
 //! loses only commits after the durable index. pyql's own data are in tables
 //! whose names begin with `_pyql_`.
 //!
-//! The engine handles entries, rows and chain hashes. Leases, incarnations and
+//! The engine handles entries, rows and running checksums. Leases, incarnations and
 //! stable indexes are handled by the endpoint, and queries by the executor.
 
 pub mod apply;
@@ -54,7 +54,7 @@ pub enum StorageError {
     Unreadable(String),
     #[error("{0}")]
     Failed(String),
-    /// Another program holds a lock, which this schema change needs, or other work.
+    /// Another program holds a lock that this schema change, or other work, needs.
     #[error("{message}")]
     Locked {
         message: String,
@@ -131,9 +131,9 @@ pub fn describe(error: &rusqlite::Error) -> String {
 /// Reads a table's row from a query that selects all of its columns in order.
 pub fn stored_row(row: &rusqlite::Row<'_>, table: &Table) -> pyql_base::error::Result<Row> {
     let mut found = Row::with_capacity(table.columns.len());
-    for (place, column) in table.columns.iter().enumerate() {
+    for (position, column) in table.columns.iter().enumerate() {
         let stored = row
-            .get_ref(place)
+            .get_ref(position)
             .map_err(|error| Error::internal(describe(&error)))?;
         found.push(values::decode(stored, &column.ty)?);
     }

@@ -1,5 +1,5 @@
 //! Stores the replication state of a replica in its own database: the position
-//! in the log, the chain hash, the schema and the latest outcomes.
+//! in the log, the running checksum, the schema and the latest outcomes.
 //!
 //! All of it is changed in the transaction that changes the rows.
 
@@ -10,7 +10,7 @@ use pyql_types::write::Outcome;
 use rusqlite::{Connection, OptionalExtension, params};
 
 use super::StorageError;
-use super::apply::Database;
+use super::apply::ApplyConnection;
 
 /// The number of log indexes for which outcomes are stored. This is far more
 /// than needed, because only one delivery at a time can have an unknown result.
@@ -52,8 +52,8 @@ pub struct LogPosition {
     pub applied: Index,
     pub term: Term,
     /// A hash over the outcomes of all applied entries; see
-    /// `apply::chain_after`.
-    pub chain: u128,
+    /// `apply::checksum_after`.
+    pub checksum: u128,
     pub schema: SchemaVersion,
 }
 
@@ -127,31 +127,34 @@ pub fn applied(connection: &Connection) -> rusqlite::Result<Index> {
 }
 
 pub fn load(connection: &Connection) -> Result<LogPosition, StorageError> {
-    let standing = connection.query_row(
+    let log_position = connection.query_row(
         "SELECT applied, term, chain, schema_version FROM _pyql_position WHERE id = 0",
         [],
         |row| {
-            let chain: [u8; 16] = row.get(2)?;
+            let checksum: [u8; 16] = row.get(2)?;
             Ok(LogPosition {
                 applied: Index(row.get::<_, i64>(0)? as u64),
                 term: Term(row.get::<_, i64>(1)? as u64),
-                chain: u128::from_be_bytes(chain),
+                checksum: u128::from_be_bytes(checksum),
                 schema: SchemaVersion(row.get::<_, i64>(3)? as u64),
             })
         },
     )?;
-    Ok(standing)
+    Ok(log_position)
 }
 
-pub(super) fn store(database: &Database, standing: &LogPosition) -> rusqlite::Result<()> {
+pub(super) fn store(
+    database: &ApplyConnection,
+    log_position: &LogPosition,
+) -> rusqlite::Result<()> {
     database.execute(
         "UPDATE _pyql_position SET applied = ?1, term = ?2, chain = ?3, schema_version = ?4 \
          WHERE id = 0",
         params![
-            signed(standing.applied.0),
-            signed(standing.term.0),
-            standing.chain.to_be_bytes(),
-            signed(standing.schema.0),
+            signed(log_position.applied.0),
+            signed(log_position.term.0),
+            log_position.checksum.to_be_bytes(),
+            signed(log_position.schema.0),
         ],
     )?;
     Ok(())
@@ -159,7 +162,7 @@ pub(super) fn store(database: &Database, standing: &LogPosition) -> rusqlite::Re
 
 /// Stores the outcomes of one entry.
 pub(super) fn store_outcomes(
-    database: &Database,
+    database: &ApplyConnection,
     index: Index,
     outcomes: &[Outcome],
 ) -> Result<(), StorageError> {
@@ -172,7 +175,7 @@ pub(super) fn store_outcomes(
 
 /// Deletes outcomes that are no longer needed, at intervals.
 pub(super) fn forget_outcomes(
-    database: &Database,
+    database: &ApplyConnection,
     before: Index,
     upto: Index,
 ) -> Result<(), StorageError> {

@@ -12,13 +12,13 @@ use pyql_catalog::schema::Schema;
 use pyql_executor::layout::{create_index, create_table, key_columns};
 use pyql_executor::read::{Reader, SlowReads};
 use pyql_executor::values;
-use pyql_types::fetch::{Found, Outdated};
+use pyql_types::fetch::{FetchedRows, OutdatedRows};
 use pyql_types::id::{Index, TableId, Term};
 use pyql_types::name::quote;
 use pyql_vfs::gather;
 use rusqlite::{Connection, params_from_iter};
 
-use super::apply::Database;
+use super::apply::ApplyConnection;
 use super::file::beside;
 use super::position::{self, LogPosition};
 use super::{StorageError, file};
@@ -36,22 +36,22 @@ const PAGE_BYTES: u64 = 4096;
 pub struct RowCache {
     path: PathBuf,
     reader: Reader,
-    writer: Mutex<Writer>,
+    writer: Mutex<CacheWriter>,
 }
 
-struct Writer {
-    database: Database,
-    /// The tables after the open change.
+struct CacheWriter {
+    database: ApplyConnection,
+    /// The schema including the uncommitted change.
     schema: Arc<Schema>,
-    /// The tables after the last committed change.
+    /// The schema after the last committed change.
     committed: Arc<Schema>,
     /// The number of the last change that was begun.
-    last: Changing,
+    last: CacheChange,
 }
 
-/// A change of the rows that has begun.
+/// The handle of an uncommitted change of the row cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Changing(u64);
+pub struct CacheChange(u64);
 
 impl RowCache {
     /// Creates a file without tables. `name` must not be in use in the directory.
@@ -64,11 +64,11 @@ impl RowCache {
         let cache = RowCache {
             reader: Reader::new(path.clone(), slow),
             path,
-            writer: Mutex::new(Writer {
-                database: Database::new(connection),
+            writer: Mutex::new(CacheWriter {
+                database: ApplyConnection::new(connection),
                 committed: schema.clone(),
                 schema,
-                last: Changing(0),
+                last: CacheChange(0),
             }),
         };
         let writer = cache.writer.lock();
@@ -90,7 +90,7 @@ impl RowCache {
     /// Begins to change rows. Queries see the changes after [`RowCache::commit`].
     /// A change that was begun before and not committed is undone, and its later
     /// calls fail.
-    pub fn begin(&self) -> Result<Changing, StorageError> {
+    pub fn begin(&self) -> Result<CacheChange, StorageError> {
         let mut writer = self.writer.lock();
         if writer.database.in_transaction() {
             writer.database.run("ROLLBACK")?;
@@ -103,7 +103,7 @@ impl RowCache {
 
     /// Creates, replaces and drops tables, so that they are those of a schema. Only the
     /// rows of tables that stay as they are remain.
-    pub fn alter(&self, changing: Changing, schema: &Arc<Schema>) -> Result<(), StorageError> {
+    pub fn alter(&self, changing: CacheChange, schema: &Arc<Schema>) -> Result<(), StorageError> {
         let mut writer = self.writer.lock();
         let before = writer.of(changing)?.schema.clone();
         let differs = |id: &TableId| before.tables.get(id) != schema.tables.get(id);
@@ -128,9 +128,9 @@ impl RowCache {
     /// of the file in bytes.
     pub fn change(
         &self,
-        changing: Changing,
-        outdated: &[Outdated],
-        found: &[Found],
+        changing: CacheChange,
+        outdated: &[OutdatedRows],
+        found: &[FetchedRows],
     ) -> Result<u64, StorageError> {
         let writer = self.writer.lock();
         let writer = writer.of(changing)?;
@@ -148,24 +148,24 @@ impl RowCache {
     }
 
     /// Makes the changes visible, as the state after the entry `applied`.
-    pub fn commit(&self, changing: Changing, applied: Index) -> Result<(), StorageError> {
+    pub fn commit(&self, changing: CacheChange, applied: Index) -> Result<(), StorageError> {
         let mut writer = self.writer.lock();
         let open = writer.of(changing)?;
-        let standing = LogPosition {
+        let log_position = LogPosition {
             applied,
             term: Term(0),
-            chain: 0,
+            checksum: 0,
             schema: open.schema.version,
         };
-        position::store(&open.database, &standing)?;
+        position::store(&open.database, &log_position)?;
         open.database.execute("COMMIT", [])?;
         writer.committed = writer.schema.clone();
         Ok(())
     }
 }
 
-impl Writer {
-    fn of(&self, changing: Changing) -> Result<&Writer, StorageError> {
+impl CacheWriter {
+    fn of(&self, changing: CacheChange) -> Result<&CacheWriter, StorageError> {
         if changing == self.last && self.database.in_transaction() {
             Ok(self)
         } else {
@@ -173,7 +173,7 @@ impl Writer {
         }
     }
 
-    fn delete(&self, outdated: &Outdated) -> Result<(), StorageError> {
+    fn delete(&self, outdated: &OutdatedRows) -> Result<(), StorageError> {
         // Tables that were dropped have no rows.
         let Some(table) = self.schema.table(outdated.table) else {
             return Ok(());
@@ -195,7 +195,7 @@ impl Writer {
         Ok(())
     }
 
-    fn insert(&self, found: &Found) -> Result<(), StorageError> {
+    fn insert(&self, found: &FetchedRows) -> Result<(), StorageError> {
         let table = self.schema.table(found.table);
         let table =
             table.ok_or_else(|| StorageError::failed(format!("no table {}", found.table)))?;

@@ -28,7 +28,7 @@ use rusqlite::{Connection, params_from_iter};
 
 use super::file::beside;
 
-pub use layout::Layout;
+pub use layout::ScratchLayout;
 
 /// The page cache of the connection that writes, in KiB.
 const WRITER_CACHE_KIB: i64 = 16_384;
@@ -42,7 +42,7 @@ const READERS_IDLE: usize = 4;
 /// The number of rows that a view returns at a time.
 const VIEW_ROWS: usize = 256;
 
-/// The size in bytes from which on a view returns no further rows at a time.
+/// The size in bytes at which a view ends a page of rows.
 const VIEW_BYTES: usize = 4 << 20;
 
 /// The number of prepared statements that are cached.
@@ -52,33 +52,33 @@ const STATEMENT_CACHE: usize = 256;
 /// found.
 const EXTENSION: &str = "scratch";
 
-/// The written rows of one transaction.
+/// A temporary file with the written rows of one transaction.
 pub struct Scratch {
-    file: Arc<File>,
+    file: Arc<ScratchFile>,
     /// Only the transaction uses this connection. The lock is needed because
     /// `Scratch` must be `Sync`.
     writer: Mutex<Connection>,
     /// Whether a database transaction is open, whose changes views cannot see
     /// yet.
     dirty: bool,
-    tables: BTreeMap<TableId, Arc<Layout>>,
+    tables: BTreeMap<TableId, Arc<ScratchLayout>>,
     /// Layouts that were replaced, with the step in which that happened.
-    replaced: Vec<(usize, Arc<Layout>)>,
+    replaced: Vec<(usize, Arc<ScratchLayout>)>,
     /// The number of layouts created so far, which makes their names unique.
     layouts: i64,
 }
 
 /// A version of a row in a scratch file.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Version {
+pub struct ScratchVersion {
     /// `None` if the row was deleted.
     pub row: Option<Row>,
-    /// The number of the change that wrote it.
+    /// The number of the change that wrote this version.
     pub number: u64,
 }
 
 /// The file, which is deleted with its last user.
-struct File {
+struct ScratchFile {
     path: PathBuf,
     readers: Mutex<Vec<Connection>>,
 }
@@ -92,10 +92,10 @@ impl Scratch {
         let writer = connect(&path, WRITER_CACHE_KIB).map_err(broken)?;
         let setup = writer.execute_batch(
             "PRAGMA journal_mode = WAL;
-             CREATE TABLE uniques (claim BLOB, place INTEGER, key BLOB,
-                 PRIMARY KEY (claim, place, key)) WITHOUT ROWID;",
+             CREATE TABLE uniques (lock BLOB, table_number INTEGER, key BLOB,
+                 PRIMARY KEY (lock, table_number, key)) WITHOUT ROWID;",
         );
-        let file = Arc::new(File {
+        let file = Arc::new(ScratchFile {
             path,
             readers: Mutex::default(),
         });
@@ -132,7 +132,7 @@ impl Scratch {
         }
         self.begin()?;
         self.layouts += 1;
-        let layout = Layout::new(table, self.layouts);
+        let layout = ScratchLayout::new(table, self.layouts);
         self.writer
             .lock()
             .execute_batch(&layout.create(searched))
@@ -148,7 +148,7 @@ impl Scratch {
         table: &Arc<Table>,
         searched: &[Vec<usize>],
         step: usize,
-    ) -> Result<Arc<Layout>> {
+    ) -> Result<Arc<ScratchLayout>> {
         let old = self.layout(table.id)?;
         self.tables.remove(&table.id);
         self.replaced.push((step, old.clone()));
@@ -160,7 +160,7 @@ impl Scratch {
     /// after a key. `live` excludes deleted rows.
     pub fn versions(
         &self,
-        layout: &Layout,
+        layout: &ScratchLayout,
         after: Option<&[Value]>,
         live: bool,
     ) -> Result<Vec<(Vec<Value>, Option<Row>)>> {
@@ -170,8 +170,8 @@ impl Scratch {
         let key = layout.names(layout.key.iter().copied());
         let mut conditions = vec![if live { "_pyql_live" } else { "1" }.to_owned()];
         if let Some(after) = after {
-            let places: Vec<String> = (1..=after.len()).map(|n| format!("?{n}")).collect();
-            conditions.push(format!("({key}) > ({})", places.join(", ")));
+            let placeholders: Vec<String> = (1..=after.len()).map(|n| format!("?{n}")).collect();
+            conditions.push(format!("({key}) > ({})", placeholders.join(", ")));
         }
         let sql = format!(
             "SELECT {columns}, _pyql_live, _pyql_number FROM {latest} WHERE {} \
@@ -195,7 +195,7 @@ impl Scratch {
     }
 
     /// The latest version of a row, if it was written in this transaction.
-    pub fn get(&self, table: TableId, key: &[Value]) -> Result<Option<Version>> {
+    pub fn get(&self, table: TableId, key: &[Value]) -> Result<Option<ScratchVersion>> {
         let layout = self.layout(table)?;
         let writer = self.writer.lock();
         let mut statement = writer.prepare_cached(&layout.get).map_err(broken)?;
@@ -305,29 +305,29 @@ impl Scratch {
     }
 
     /// Records that the row with this key may have the unique value that
-    /// `claim` identifies.
-    pub fn note_unique(&mut self, claim: u128, table: TableId, key: &[Value]) -> Result<()> {
+    /// `lock` identifies.
+    pub fn note_unique(&mut self, lock: u128, table: TableId, key: &[Value]) -> Result<()> {
         self.begin()?;
         let mut bytes = Vec::with_capacity(16);
         encode::encode_row(key, &mut bytes);
-        let place = self.layout(table)?.number;
-        let sql = "INSERT OR IGNORE INTO uniques (claim, place, key) VALUES (?1, ?2, ?3)";
+        let table_number = self.layout(table)?.number;
+        let sql = "INSERT OR IGNORE INTO uniques (lock, table_number, key) VALUES (?1, ?2, ?3)";
         let writer = self.writer.lock();
         let mut statement = writer.prepare_cached(sql).map_err(broken)?;
         statement
-            .execute((&claim.to_be_bytes()[..], place, &bytes))
+            .execute((&lock.to_be_bytes()[..], table_number, &bytes))
             .map_err(broken)?;
         Ok(())
     }
 
     /// The keys that were recorded for a unique value. Some of these rows may
     /// no longer have it.
-    pub fn noted(&self, claim: u128, table: TableId) -> Result<Vec<Vec<Value>>> {
-        let place = self.layout(table)?.number;
-        let sql = "SELECT key FROM uniques WHERE claim = ?1 AND place = ?2";
+    pub fn noted(&self, lock: u128, table: TableId) -> Result<Vec<Vec<Value>>> {
+        let table_number = self.layout(table)?.number;
+        let sql = "SELECT key FROM uniques WHERE lock = ?1 AND table_number = ?2";
         let writer = self.writer.lock();
         let mut statement = writer.prepare_cached(sql).map_err(broken)?;
-        let keys = statement.query_map((&claim.to_be_bytes()[..], place), |row| {
+        let keys = statement.query_map((&lock.to_be_bytes()[..], table_number), |row| {
             row.get::<_, Vec<u8>>(0)
         });
         let keys: rusqlite::Result<Vec<Vec<u8>>> = keys.map_err(broken)?.collect();
@@ -380,7 +380,7 @@ impl Scratch {
         Ok(())
     }
 
-    fn layout(&self, table: TableId) -> Result<Arc<Layout>> {
+    fn layout(&self, table: TableId) -> Result<Arc<ScratchLayout>> {
         let layout = self.tables.get(&table).cloned();
         layout.ok_or_else(|| Error::internal(format!("no scratch rows of table {table}")))
     }
@@ -388,8 +388,8 @@ impl Scratch {
 
 /// The state of a scratch file after one change.
 struct ScratchView {
-    file: Arc<File>,
-    tables: BTreeMap<TableId, Arc<Layout>>,
+    file: Arc<ScratchFile>,
+    tables: BTreeMap<TableId, Arc<ScratchLayout>>,
     number: u64,
 }
 
@@ -423,7 +423,7 @@ impl SpilledRows for ScratchView {
     }
 }
 
-impl File {
+impl ScratchFile {
     fn read<T>(&self, body: impl FnOnce(&Connection) -> Result<T>) -> Result<T> {
         let idle = self.readers.lock().pop();
         let connection = match idle {
@@ -439,7 +439,7 @@ impl File {
     }
 }
 
-impl Drop for File {
+impl Drop for ScratchFile {
     fn drop(&mut self) {
         self.readers.lock().clear();
         for end in ["", "-wal", "-shm"] {

@@ -10,10 +10,11 @@ use pyql_catalog::schema::Schema;
 use rusqlite::Connection;
 
 use super::StorageError;
-use super::apply::Database;
+use super::apply::ApplyConnection;
 use super::position::{pack, unpack};
 
-/// The changes of one entry may be kept for each so many tables of the schema.
+/// The number of tables in the schema for which the changes of one more entry may be stored
+/// incrementally.
 const TABLES_PER_ENTRY: usize = 32;
 
 /// The maximum number of entries whose changes are kept, since readers apply all of them.
@@ -34,15 +35,16 @@ pub(super) fn load(connection: &Connection) -> Result<Arc<Schema>, StorageError>
 }
 
 /// Stores the whole schema.
-pub(super) fn store(database: &Database, schema: &Schema) -> Result<(), StorageError> {
+pub(super) fn store(database: &ApplyConnection, schema: &Schema) -> Result<(), StorageError> {
     database.execute("UPDATE _pyql_schema SET content = ?1", [pack(schema)?])?;
     database.execute("DELETE FROM _pyql_schema_changes", [])?;
     Ok(())
 }
 
-/// Stores the schema `after`, which these steps of one entry have made of the stored one.
+/// Stores the schema `after`, which results from applying these steps of one entry to the stored
+/// schema.
 pub(super) fn store_changed(
-    database: &Database,
+    database: &ApplyConnection,
     steps: &[&[SchemaChange]],
     after: &Schema,
 ) -> Result<(), StorageError> {
@@ -68,7 +70,7 @@ mod tests {
     #[test]
     fn a_schema_is_loaded_and_copied_with_its_changes() {
         let directory = tempfile::tempdir().unwrap();
-        let database = Database::new(Connection::open_in_memory().unwrap());
+        let database = ApplyConnection::new(Connection::open_in_memory().unwrap());
         let connection = database.connection();
         position::prepare(connection, Index(0), false).unwrap();
         let count_changes = |connection: &Connection| -> i64 {

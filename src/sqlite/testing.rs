@@ -5,7 +5,7 @@ pub(crate) use pyql_executor::testing::table_of;
 use pyql_types::id::{Boot, NodeId, SchemaVersion, TransactionId};
 use pyql_types::write::Transaction;
 
-use super::apply::Content;
+use super::apply::ApplyContent;
 
 /// The id of the transaction with this number.
 pub(crate) fn numbered(number: u64) -> TransactionId {
@@ -17,23 +17,23 @@ pub(crate) fn numbered(number: u64) -> TransactionId {
 }
 
 /// The first entry of a new file, which creates tables.
-pub(crate) fn first_schema(changes: &[SchemaChange]) -> Content<'_> {
-    Content::Schema {
+pub(crate) fn first_schema(changes: &[SchemaChange]) -> ApplyContent<'_> {
+    ApplyContent::Schema {
         id: numbered(1),
         before: SchemaVersion(0),
         changes,
         writes: &[],
         then: &[],
         reverted: false,
-        pieces: None,
+        chunks: None,
     }
 }
 
 /// An entry with transactions that use the schema of [`first_schema`].
-pub(crate) fn batch(transactions: &[Transaction]) -> Content<'_> {
-    Content::Transactions {
+pub(crate) fn batch(transactions: &[Transaction]) -> ApplyContent<'_> {
+    ApplyContent::Transactions {
         schema: SchemaVersion(1),
         transactions,
-        pieces: None,
+        chunks: None,
     }
 }

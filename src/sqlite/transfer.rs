@@ -13,8 +13,8 @@ use pyql_types::id::Index;
 use pyql_types::{Row, row_bytes};
 use rusqlite::{Connection, params, params_from_iter};
 
-use super::apply::{Database, fill_side_table};
-use super::hash::{Piece, key_of, select};
+use super::apply::{ApplyConnection, fill_side_table};
+use super::hash::{TableChunk, key_of, select};
 use super::position::{self, LogPosition};
 use super::writer::PAGE_BYTES;
 use super::{StorageError, file, stored_row, stored_schema};
@@ -26,19 +26,19 @@ pub const READ_BYTES: usize = 256 << 10;
 const INSERT_VALUES: usize = 128;
 
 /// Writes a copy of the replica in a user's file, without the user's own tables, to
-/// `target`, which must not exist. Its progress is passed to `tell`: the rows copied
+/// `target`, which must not exist. Its progress is passed to `on_progress`: the rows copied
 /// and the total number of rows.
 pub fn copy_out(
     path: &Path,
     target: &Path,
-    tell: &dyn Fn(u64, u64),
+    on_progress: &dyn Fn(u64, u64),
 ) -> Result<(LogPosition, Arc<Schema>), StorageError> {
-    let source = Source::open(path)?;
-    let standing = (source.standing, Arc::clone(&source.schema));
-    rebuild(source, target, None, tell).map(|()| standing)
+    let source = TransferSource::open(path)?;
+    let log_position = (source.log_position, Arc::clone(&source.schema));
+    rebuild(source, target, None, on_progress).map(|()| log_position)
 }
 
-/// What a copy may take if no node has seen its rows before.
+/// The resource limits for building a copy from rows that no node has validated.
 pub struct CopyBounds {
     /// The maximum size of the new file with its indexes.
     pub bytes_max: u64,
@@ -48,13 +48,13 @@ pub struct CopyBounds {
 
 /// Writes the rows and outcomes of a source to a new file, and builds its indexes.
 pub(super) fn rebuild(
-    mut source: Source,
+    mut source: TransferSource,
     target: &Path,
     bounds: Option<CopyBounds>,
-    tell: &dyn Fn(u64, u64),
+    on_progress: &dyn Fn(u64, u64),
 ) -> Result<(), StorageError> {
     let schema = Arc::clone(&source.schema);
-    let mut builder = Builder::create(target, &source.standing, &schema)?;
+    let mut builder = CopyBuilder::create(target, &source.log_position, &schema)?;
     if let Some(CopyBounds { bytes_max, limits }) = bounds {
         let pages = (bytes_max / PAGE_BYTES as u64).clamp(1, i32::MAX as u64);
         let connection = builder.database.connection();
@@ -71,7 +71,7 @@ pub(super) fn rebuild(
             after = Some(key_of(table, last));
             builder.add(table, &page)?;
             rows += page.len() as u64;
-            tell(rows, of_rows);
+            on_progress(rows, of_rows);
         }
     }
     let mut after = Index(0);
@@ -89,19 +89,19 @@ pub(super) fn rebuild(
 }
 
 /// A file that is being filled with the rows of another replica.
-pub struct Builder {
-    database: Database,
+pub struct CopyBuilder {
+    database: ApplyConnection,
     schema: Arc<Schema>,
     limits: Option<Limits>,
 }
 
-impl Builder {
+impl CopyBuilder {
     /// Creates the file, which must not exist, with empty tables.
     pub fn create(
         path: &Path,
-        standing: &LogPosition,
+        log_position: &LogPosition,
         schema: &Arc<Schema>,
-    ) -> Result<Builder, StorageError> {
+    ) -> Result<CopyBuilder, StorageError> {
         let connection = Connection::open(path)?;
         // The file needs no journal, because it is used only once it is
         // complete.
@@ -110,15 +110,15 @@ impl Builder {
              PRAGMA synchronous = OFF; PRAGMA foreign_keys = OFF;"
         ))?;
         collations::register(&connection)?;
-        position::prepare(&connection, standing.applied, false)?;
+        position::prepare(&connection, log_position.applied, false)?;
         connection.execute_batch("BEGIN")?;
-        let database = Database::new(connection);
-        position::store(&database, standing)?;
+        let database = ApplyConnection::new(connection);
+        position::store(&database, log_position)?;
         stored_schema::store(&database, schema)?;
         for table in schema.tables.values() {
             database.run(&create_table(table, schema, &table.storage_name(), None))?;
         }
-        Ok(Builder {
+        Ok(CopyBuilder {
             database,
             schema: Arc::clone(schema),
             limits: None,
@@ -169,18 +169,18 @@ impl Builder {
 }
 
 /// A snapshot of a replica's file.
-pub struct Source {
+pub struct TransferSource {
     pub(super) connection: Connection,
-    pub standing: LogPosition,
+    pub log_position: LogPosition,
     pub schema: Arc<Schema>,
 }
 
-impl Source {
-    pub fn open(path: &Path) -> Result<Source, StorageError> {
+impl TransferSource {
+    pub fn open(path: &Path) -> Result<TransferSource, StorageError> {
         let connection = file::open_reader(path)?;
         connection.execute_batch("BEGIN")?;
-        Ok(Source {
-            standing: position::load(&connection)?,
+        Ok(TransferSource {
+            log_position: position::load(&connection)?,
             schema: stored_schema::load(&connection)?,
             connection,
         })
@@ -189,13 +189,13 @@ impl Source {
     /// Reads the next rows of a table, in the order of their keys, after the
     /// row with the key `after`. There are none at the end.
     pub fn rows(&mut self, table: &Table, after: Option<Row>) -> Result<Vec<Row>, StorageError> {
-        let piece = Piece {
+        let chunk = TableChunk {
             table: table.id,
             after,
             limit: u64::MAX,
         };
-        let mut statement = self.connection.prepare_cached(&select(table, &piece))?;
-        let after = piece.after.iter().flatten().map(values::encode);
+        let mut statement = self.connection.prepare_cached(&select(table, &chunk))?;
+        let after = chunk.after.iter().flatten().map(values::encode);
         let limit = rusqlite::types::ToSqlOutput::from(i64::MAX);
         let mut rows = statement.query(params_from_iter(after.chain([limit])))?;
         let mut read = Vec::new();

@@ -1,12 +1,12 @@
-//! Takes the rows out of a replica's file that the program beside a joined database has sent.
+//! Extracts the rows from a replica's file that an agent has sent.
 //!
-//! Any owner of a data cluster may run such a program, so the file may be forged. It never becomes
+//! Any owner of a data cluster may run such an agent, so the file may be forged. It never becomes
 //! a replica of a node: its rows are read as values of the types that the catalog gives their
 //! columns, and written to a new file. The precautions are those of
 //! <https://sqlite.org/security.html>.
 //!
-//! Not handled: the rows may be other ones than clients have written. That concerns only the
-//! data cluster of the program's owner.
+//! Not handled: the rows may differ from those that clients wrote. That concerns only the data
+//! cluster of the agent's owner.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use rusqlite::config::DbConfig;
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, OpenFlags};
 
-use super::transfer::{CopyBounds, Source, rebuild};
+use super::transfer::{CopyBounds, TransferSource, rebuild};
 use super::{StorageError, position};
 
 /// The maximum size of a stored row. Arrays are stored as hexadecimal text, so this is a multiple
@@ -33,13 +33,13 @@ const DEFINITION_BYTES_MAX: i32 = 1 << 20;
 const STEPS_PER_DEFINITION: usize = 100;
 const OWN_TABLES_MAX: usize = 100;
 
-/// Finds what would compute rows or values while the file is read.
+/// The query that finds schema objects which would compute rows or values while the file is read.
 const COMPUTED: &str = "SELECT EXISTS (
     SELECT 1 FROM sqlite_schema WHERE type NOT IN ('table', 'index') OR coalesce(rootpage, 0) = 0)";
 const GENERATED: &str = "SELECT EXISTS (
     SELECT 1 FROM sqlite_schema s, pragma_table_xinfo(s.name) c WHERE s.type = 'table' AND c.hidden)";
 
-/// The largest record, apart from the stored schema, which is not read.
+/// The query for the size of the largest record, apart from the stored schema, which is not read.
 const LARGEST_RECORD: &str = "SELECT coalesce(max(mx_payload), 0) FROM dbstat WHERE name NOT IN ('_pyql_schema', '_pyql_schema_changes')";
 
 /// Writes the contents of the file `received` to `target`, which must not exist. Fails unless it is
@@ -53,13 +53,13 @@ pub fn rewrite(
 ) -> Result<(), StorageError> {
     let connection = open(received, schema)?;
     check_structure(&connection)?;
-    let standing = position::load(&connection)?;
-    if standing.applied != applied || standing.schema != schema.version {
+    let log_position = position::load(&connection)?;
+    if log_position.applied != applied || log_position.schema != schema.version {
         return Err(StorageError::failed("it has another position"));
     }
-    let source = Source {
+    let source = TransferSource {
         connection,
-        standing,
+        log_position,
         schema: schema.clone(),
     };
     rebuild(source, target, Some(bounds), &|_, _| {})
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
     use crate::position::LogPosition;
     use crate::testing;
-    use crate::transfer::Builder;
+    use crate::transfer::CopyBuilder;
 
     /// Rewrites a file with one row after `forgery` has run on it. Returns the new file's rows.
     fn rewritten(forgery: &str) -> Result<u64, StorageError> {
@@ -130,12 +130,12 @@ mod tests {
         let table = testing::table_of(16384, "t", &[("id", Type::Int8), ("n", Type::Int8)]);
         let created = [SchemaChange::CreateTable(Table::clone(&table))];
         let schema = Arc::new(Schema::empty().apply(&created).unwrap());
-        let standing = LogPosition {
+        let log_position = LogPosition {
             applied: Index(7),
             schema: schema.version,
             ..LogPosition::default()
         };
-        let mut builder = Builder::create(&received, &standing, &schema).unwrap();
+        let mut builder = CopyBuilder::create(&received, &log_position, &schema).unwrap();
         builder.add(&table, &[vec![Value::Int(1), Value::Int(2)]])?;
         builder.finish()?;
         let forger = Connection::open(&received).unwrap();
@@ -146,7 +146,7 @@ mod tests {
             limits: Default::default(),
         };
         rewrite(&received, &target, &schema, Index(7), bounds)?;
-        let source = Source::open(&target)?;
+        let source = TransferSource::open(&target)?;
         assert_eq!(source.schema, schema);
         let others = "SELECT count(*) FROM sqlite_schema WHERE name = 'other'";
         let others: i64 = source.connection.query_row(others, [], |row| row.get(0))?;

@@ -3,7 +3,7 @@
 //!
 //! Only our writer commits, and only our checkpoints write to the main file.
 //! All other changes are therefore made by others. Checkpoints run through
-//! [`Watch::checkpoint`], which records the new state of the files.
+//! [`FileWatch::checkpoint`], which records the new state of the files.
 //!
 //! Not detected: changes that preserve the size and modification time of the
 //! file. The table hashes detect them.
@@ -26,7 +26,7 @@ use super::file::beside;
 const FRAME_HEADER_BYTES: u64 = 24;
 
 /// The last known state of the file and its write-ahead log.
-pub struct Watch {
+pub struct FileWatch {
     database: PathBuf,
     log: PathBuf,
     /// The number of pages in the write-ahead log after the writer's last
@@ -36,14 +36,14 @@ pub struct Watch {
     cut_requested: AtomicBool,
     /// The size of each page in the log, including its header.
     pub(super) frame_bytes: u64,
-    seen: Mutex<Seen>,
+    seen: Mutex<ObservedFiles>,
     /// The connections whose snapshots end before a commit or checkpoint.
     readers: OnceLock<Arc<Connections>>,
 }
 
-struct Seen {
-    database: Option<Mark>,
-    log: Option<Mark>,
+struct ObservedFiles {
+    database: Option<FileStamp>,
+    log: Option<FileStamp>,
     /// `None` if the next version that is read must be accepted.
     data_version: Option<i64>,
     /// The value of [`wal_index::losses`] at that time. When an index is
@@ -54,25 +54,25 @@ struct Seen {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Mark {
+struct FileStamp {
     device: u64,
     inode: u64,
     size: u64,
     modified: (i64, i64),
 }
 
-impl Mark {
-    fn of(path: &Path) -> Result<Option<Mark>, StorageError> {
+impl FileStamp {
+    fn of(path: &Path) -> Result<Option<FileStamp>, StorageError> {
         match std::fs::metadata(path) {
-            Ok(metadata) => Ok(Some(Mark::from(&metadata))),
+            Ok(metadata) => Ok(Some(FileStamp::from(&metadata))),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(StorageError::failed(format!("stat: {error}"))),
         }
     }
 
-    /// Like [`Mark::of`], but without the time if possible. After it was asked for that, Linux
+    /// Like [`FileStamp::of`], but without the time if possible. Once the time was queried, Linux
     /// records the exact time of the next write, which makes this write slower.
-    fn without_time(path: &Path) -> Result<Option<Mark>, StorageError> {
+    fn without_time(path: &Path) -> Result<Option<FileStamp>, StorageError> {
         #[cfg(all(target_os = "linux", target_env = "gnu"))]
         if let Ok(name) = std::ffi::CString::new(path.as_os_str().as_encoded_bytes()) {
             let wanted = libc::STATX_INO | libc::STATX_SIZE;
@@ -83,7 +83,7 @@ impl Mark {
                 (code, found)
             };
             if code == 0 && found.stx_mask & wanted == wanted {
-                return Ok(Some(Mark {
+                return Ok(Some(FileStamp {
                     device: libc::makedev(found.stx_dev_major, found.stx_dev_minor),
                     inode: found.stx_ino,
                     size: found.stx_size,
@@ -91,17 +91,17 @@ impl Mark {
                 }));
             }
         }
-        Mark::of(path)
+        FileStamp::of(path)
     }
 
-    fn same_file(&self, other: &Mark) -> bool {
+    fn same_file(&self, other: &FileStamp) -> bool {
         self.device == other.device && self.inode == other.inode
     }
 }
 
-impl From<&Metadata> for Mark {
-    fn from(metadata: &Metadata) -> Mark {
-        Mark {
+impl From<&Metadata> for FileStamp {
+    fn from(metadata: &Metadata) -> FileStamp {
+        FileStamp {
             device: metadata.dev(),
             inode: metadata.ino(),
             size: metadata.size(),
@@ -110,21 +110,21 @@ impl From<&Metadata> for Mark {
     }
 }
 
-impl Watch {
+impl FileWatch {
     /// Records the current state of the files. The connection must have read
     /// something before, so that the write-ahead log exists.
-    pub fn start(database: &Path, connection: &Connection) -> Result<Watch, StorageError> {
+    pub fn start(database: &Path, connection: &Connection) -> Result<FileWatch, StorageError> {
         let log = beside(database, "-wal");
         let losses = wal_index::losses();
         let page: i64 = connection.query_row("PRAGMA page_size", [], |row| row.get(0))?;
-        let seen = Seen {
-            database: Mark::of(database)?,
-            log: Mark::of(&log)?,
+        let seen = ObservedFiles {
+            database: FileStamp::of(database)?,
+            log: FileStamp::of(&log)?,
             data_version: Some(data_version(connection)?),
             losses,
             checkpointing: false,
         };
-        Ok(Watch {
+        Ok(FileWatch {
             database: database.to_owned(),
             log,
             log_pages: AtomicU64::new(0),
@@ -172,8 +172,8 @@ impl Watch {
         self.has_cut_request() && self.cut_requested.swap(false, Ordering::Relaxed)
     }
 
-    /// The lowest size of the write-ahead log that contains all of its pages.
-    fn log_bytes(&self, known: &Mark) -> u64 {
+    /// The minimum size of the write-ahead log that contains all of its pages.
+    fn log_bytes(&self, known: &FileStamp) -> u64 {
         match self.log_pages() {
             // Nothing was committed since the file was opened or the log was
             // truncated.
@@ -202,7 +202,7 @@ impl Watch {
         };
         let mut seen = self.seen.lock();
         seen.checkpointing = false;
-        match Mark::of(&self.database) {
+        match FileStamp::of(&self.database) {
             // If another file was put at the path meanwhile, it is not
             // accepted, so that the next check reports it.
             Ok(Some(found)) if seen.database.is_some_and(|known| known.same_file(&found)) => {
@@ -211,7 +211,7 @@ impl Watch {
             _ => {}
         }
         // The checkpoint may have truncated the log.
-        match Mark::of(&self.log) {
+        match FileStamp::of(&self.log) {
             Ok(Some(found)) if seen.log.is_some_and(|known| known.same_file(&found)) => {
                 seen.log = Some(found);
             }
@@ -223,7 +223,7 @@ impl Watch {
     /// Whether the file at the path is still the one that was opened.
     pub fn is_in_place(&self) -> bool {
         let seen = self.seen.lock();
-        match (seen.database, Mark::of(&self.database)) {
+        match (seen.database, FileStamp::of(&self.database)) {
             (Some(known), Ok(Some(found))) => found.same_file(&known) && found.size >= known.size,
             _ => false,
         }
@@ -236,7 +236,7 @@ impl Watch {
         self.check_commits(connection)
     }
 
-    /// The part of [`Watch::check`] that finds commits of other programs.
+    /// The part of [`FileWatch::check`] that finds commits of other programs.
     pub(super) fn check_commits(&self, connection: &Connection) -> Result<(), StorageError> {
         let mut seen = self.seen.lock();
         let found = data_version(connection)?;
@@ -260,8 +260,8 @@ impl Watch {
         self.seen.lock().data_version = data_version(connection).ok();
     }
 
-    fn check_files(&self, seen: &mut Seen) -> Result<(), StorageError> {
-        let Some(found) = Mark::of(&self.database)? else {
+    fn check_files(&self, seen: &mut ObservedFiles) -> Result<(), StorageError> {
+        let Some(found) = FileStamp::of(&self.database)? else {
             return tampered("the file was deleted");
         };
         if let Some(known) = seen.database {
@@ -275,7 +275,7 @@ impl Watch {
                 return tampered("the file was written to");
             }
         }
-        let log = Mark::without_time(&self.log)?;
+        let log = FileStamp::without_time(&self.log)?;
         match (seen.log, log) {
             (Some(_), None) => return tampered("the write-ahead log was deleted"),
             (Some(known), Some(found)) if !found.same_file(&known) => {

@@ -5,7 +5,7 @@
 //! have a transaction of their own. After a failure, the transaction is rolled
 //! back and the position is read from the file again.
 
-mod prepared;
+mod speculative;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,10 +21,12 @@ use rusqlite::config::DbConfig;
 use rusqlite::hooks::Wal;
 use rusqlite::{Connection, OpenFlags};
 
-use super::apply::{self, Broken, Content, Database, Entry, SchemaWork, Tables};
+use super::apply::{
+    self, ApplyConnection, ApplyContent, ApplyEntry, ApplyError, SchemaWork, StoredTables,
+};
 use super::checkpoint::{CUT_WAIT, threshold};
 use super::position::{self, LogPosition};
-use super::watch::Watch;
+use super::watch::FileWatch;
 use super::{StorageError, copy, file, stored_schema, user_file};
 
 /// The number of prepared statements that are cached: a few for each table of a
@@ -55,21 +57,21 @@ const MAX_LOG_PAGES: u64 = 32_768;
 /// A replica's file, opened for writing.
 pub struct Writer {
     path: PathBuf,
-    database: Database,
-    watch: Arc<Watch>,
-    standing: LogPosition,
+    database: ApplyConnection,
+    watch: Arc<FileWatch>,
+    log_position: LogPosition,
     schema: Arc<Schema>,
-    tables: Tables,
+    tables: StoredTables,
     /// Whether foreign keys are enforced; `None` if that is not known.
     checks_foreign_keys: Option<bool>,
-    /// Prepared entries, whose database transaction is still open.
-    prepared: Option<Run>,
+    /// Speculatively applied entries, whose database transaction is still open.
+    speculative: Option<UncommittedEntries>,
     /// A counter that grows while this writer works.
     work: Option<Arc<AtomicU64>>,
 }
 
 /// Entries that were executed in a database transaction that is still open.
-struct Run {
+struct UncommittedEntries {
     /// The position after the transaction.
     after: LogPosition,
     /// The new schema, if the entries change it.
@@ -81,15 +83,15 @@ struct Run {
     losses: u64,
 }
 
-/// Entries to apply.
-pub struct Portion<'a> {
+/// The log entries after `after` and up to `upto`, which a replica applies in one call.
+pub struct ApplyBatch<'a> {
     pub term: Term,
     pub after: Index,
     pub upto: Index,
-    pub entries: Vec<Entry<'a>>,
+    pub entries: Vec<ApplyEntry<'a>>,
 }
 
-impl Portion<'_> {
+impl ApplyBatch<'_> {
     /// Whether the indexes of the entries ascend and are after `after` and up
     /// to `upto`.
     pub fn is_in_order(&self) -> bool {
@@ -106,7 +108,7 @@ impl Portion<'_> {
 }
 
 /// The tables and the schema that a transaction is about to change.
-pub struct Change<'a> {
+pub struct PendingChange<'a> {
     /// For each changed table, the last entry that changes it.
     pub tables: &'a BTreeMap<TableId, Index>,
     /// The entry that changes the schema.
@@ -114,7 +116,7 @@ pub struct Change<'a> {
 }
 
 /// Called with a change before it becomes visible.
-pub type Announce<'a> = &'a mut dyn FnMut(&Change<'_>);
+pub type Announce<'a> = &'a mut dyn FnMut(&PendingChange<'_>);
 
 impl Writer {
     /// Opens the file. If there is none, creates it with `born` as its applied
@@ -141,13 +143,14 @@ impl Writer {
         is_users: bool,
     ) -> Result<Writer, StorageError> {
         position::prepare(&connection, born, is_users)?;
-        let standing = position::load(&connection)?;
+        let log_position = position::load(&connection)?;
         let schema = stored_schema::load(&connection)?;
-        // Another program may have dropped the triggers. A file that lacks a table must open, to be repaired.
+        // Another program may have dropped the triggers. A file that lacks a table must open, to
+        // be repaired.
         if is_users && let Err(error) = user_file::guard::install(&connection, &schema) {
             tracing::warn!(%error, "writes of other programs are not refused until the next repair");
         }
-        let watch = Arc::new(Watch::start(path, &connection)?);
+        let watch = Arc::new(FileWatch::start(path, &connection)?);
         let told = Arc::clone(&watch);
         connection.wal_hook(Some(move |_: &mut Wal, pages| {
             told.committed(u64::try_from(pages).unwrap_or(0));
@@ -155,13 +158,13 @@ impl Writer {
         }))?;
         Ok(Writer {
             path: path.to_owned(),
-            database: Database::of_file(connection, is_users),
+            database: ApplyConnection::of_file(connection, is_users),
             watch,
-            standing,
-            tables: Tables::new(Arc::clone(&schema)),
+            log_position,
+            tables: StoredTables::new(Arc::clone(&schema)),
             schema,
             checks_foreign_keys: None,
-            prepared: None,
+            speculative: None,
             work: None,
         })
     }
@@ -170,15 +173,15 @@ impl Writer {
         &self.path
     }
 
-    pub fn standing(&self) -> LogPosition {
-        self.standing
+    pub fn log_position(&self) -> LogPosition {
+        self.log_position
     }
 
     pub fn schema(&self) -> &Arc<Schema> {
         &self.schema
     }
 
-    pub fn watch(&self) -> &Arc<Watch> {
+    pub fn watch(&self) -> &Arc<FileWatch> {
         &self.watch
     }
 
@@ -198,7 +201,9 @@ impl Writer {
     fn check_file(&self) -> Result<(), StorageError> {
         self.watch.check(self.database.connection())?;
         let found = position::load(self.database.connection())?;
-        if found.applied != self.standing.applied || found.chain != self.standing.chain {
+        if found.applied != self.log_position.applied
+            || found.checksum != self.log_position.checksum
+        {
             return Err(StorageError::Tampered(
                 "the position in the file moved".to_owned(),
             ));
@@ -210,11 +215,11 @@ impl Writer {
     /// applied before, returns the stored outcomes.
     pub fn apply(
         &mut self,
-        portion: &Portion<'_>,
+        batch: &ApplyBatch<'_>,
         announce: Announce<'_>,
     ) -> Result<Vec<Outcome>, StorageError> {
         self.count();
-        let done = self.apply_portion(portion, announce);
+        let done = self.apply_batch(batch, announce);
         self.noting_failure(done)
     }
 
@@ -224,39 +229,39 @@ impl Writer {
         }
     }
 
-    fn apply_portion(
+    fn apply_batch(
         &mut self,
-        portion: &Portion<'_>,
+        batch: &ApplyBatch<'_>,
         announce: Announce<'_>,
     ) -> Result<Vec<Outcome>, StorageError> {
         self.watch.check(self.database.connection())?;
-        let applied = self.standing.applied;
-        if portion.after > applied {
+        let applied = self.log_position.applied;
+        if batch.after > applied {
             return Err(StorageError::WrongPosition);
         }
-        if !portion.is_in_order() {
+        if !batch.is_in_order() {
             return Err(StorageError::failed("entries out of their order"));
         }
-        let known = portion
+        let known = batch
             .entries
             .partition_point(|entry| entry.index <= applied);
-        let (repeated, new) = portion.entries.split_at(known);
-        if !portion.entries.is_empty() || portion.upto > applied {
+        let (repeated, new) = batch.entries.split_at(known);
+        if !batch.entries.is_empty() || batch.upto > applied {
             self.discard()?;
         }
         let mut outcomes = self.repeat(repeated)?;
-        if portion.upto <= applied {
+        if batch.upto <= applied {
             return Ok(outcomes);
         }
         let mut rest = new;
         loop {
             let (run, later) = rest.split_at(run_length(rest));
             let upto = if later.is_empty() {
-                portion.upto
+                batch.upto
             } else {
-                run.last().map_or(portion.upto, |entry| entry.index)
+                run.last().map_or(batch.upto, |entry| entry.index)
             };
-            match self.run(run, upto, portion.term, announce) {
+            match self.run(run, upto, batch.term, announce) {
                 Ok(more) => outcomes.extend(more),
                 Err(error) => {
                     self.settle_after_failure()?;
@@ -271,7 +276,7 @@ impl Writer {
     }
 
     /// The stored outcomes of entries that were applied before.
-    fn repeat(&self, entries: &[Entry<'_>]) -> Result<Vec<Outcome>, StorageError> {
+    fn repeat(&self, entries: &[ApplyEntry<'_>]) -> Result<Vec<Outcome>, StorageError> {
         let mut outcomes = Vec::new();
         for entry in entries {
             let stored = position::load_outcomes(self.database.connection(), entry.index)?;
@@ -282,24 +287,24 @@ impl Writer {
 
     fn run(
         &mut self,
-        entries: &[Entry<'_>],
+        entries: &[ApplyEntry<'_>],
         upto: Index,
         term: Term,
         announce: Announce<'_>,
     ) -> Result<Vec<Outcome>, StorageError> {
-        let run = self.carry_out(entries, upto, term)?;
+        let run = self.execute_entries(entries, upto, term)?;
         self.commit(run, announce)
     }
 
     /// Executes entries in one database transaction and leaves it open.
-    fn carry_out(
+    fn execute_entries(
         &mut self,
-        entries: &[Entry<'_>],
+        entries: &[ApplyEntry<'_>],
         upto: Index,
         term: Term,
-    ) -> Result<Run, StorageError> {
-        debug_assert!(!self.has_prepared(), "one run is open at a time");
-        let applied = self.standing.applied;
+    ) -> Result<UncommittedEntries, StorageError> {
+        debug_assert!(!self.has_speculative(), "one run is open at a time");
+        let applied = self.log_position.applied;
         debug_assert!(
             entries
                 .iter()
@@ -307,54 +312,55 @@ impl Writer {
             "an entry is applied once, and the position covers it"
         );
         match self.try_carry_out(entries, upto, term, false) {
-            Err(Broken::NeedsSavepoints) => {
+            Err(ApplyError::NeedsSavepoints) => {
                 self.roll_back()?;
                 match self.try_carry_out(entries, upto, term, true) {
                     Ok(run) => Ok(run),
-                    Err(Broken::Failed(error)) => Err(error),
-                    Err(Broken::NeedsSavepoints) => Err(StorageError::failed(
+                    Err(ApplyError::Failed(error)) => Err(error),
+                    Err(ApplyError::NeedsSavepoints) => Err(StorageError::failed(
                         "a savepoint did not undo a transaction",
                     )),
                 }
             }
             Ok(run) => Ok(run),
-            Err(Broken::Failed(error)) => Err(error),
+            Err(ApplyError::Failed(error)) => Err(error),
         }
     }
 
     fn try_carry_out(
         &mut self,
-        entries: &[Entry<'_>],
+        entries: &[ApplyEntry<'_>],
         upto: Index,
         term: Term,
         savepoints: bool,
-    ) -> Result<Run, Broken> {
-        let alters = entries.iter().any(Entry::is_schema);
+    ) -> Result<UncommittedEntries, ApplyError> {
+        let alters = entries.iter().any(ApplyEntry::is_schema);
         self.check_foreign_keys(!alters)?;
         let losses = wal_index::losses();
         self.database.execute("BEGIN IMMEDIATE", [])?;
         let mut after = LogPosition {
             applied: upto,
-            term: term.max(self.standing.term),
-            ..self.standing
+            term: term.max(self.log_position.term),
+            ..self.log_position
         };
         let mut schema = Arc::clone(&self.schema);
         let mut outcomes = Vec::new();
         let mut changed = BTreeMap::new();
         for entry in entries {
             let done = self.entry(entry, &mut schema, &mut changed, savepoints)?;
-            after.chain = apply::chain_after(after.chain, &done);
-            position::store_outcomes(&self.database, entry.index, &done).map_err(Broken::Failed)?;
+            after.checksum = apply::checksum_after(after.checksum, &done);
+            position::store_outcomes(&self.database, entry.index, &done)
+                .map_err(ApplyError::Failed)?;
             outcomes.extend(done);
         }
-        position::forget_outcomes(&self.database, self.standing.applied, upto)
-            .map_err(Broken::Failed)?;
+        position::forget_outcomes(&self.database, self.log_position.applied, upto)
+            .map_err(ApplyError::Failed)?;
         after.schema = schema.version;
         position::store(&self.database, &after)?;
         entries
             .iter()
             .for_each(|entry| entry.note_tables(&mut changed));
-        Ok(Run {
+        Ok(UncommittedEntries {
             after,
             schema: alters.then_some(schema),
             changed,
@@ -363,17 +369,22 @@ impl Writer {
         })
     }
 
-    fn commit(&mut self, run: Run, announce: Announce<'_>) -> Result<Vec<Outcome>, StorageError> {
+    fn commit(
+        &mut self,
+        run: UncommittedEntries,
+        announce: Announce<'_>,
+    ) -> Result<Vec<Outcome>, StorageError> {
         if wal_index::losses() != run.losses {
             let lost = "the index of its write-ahead log was truncated";
             return Err(StorageError::failed(lost));
         }
         debug_assert!(
-            self.standing.applied <= run.after.applied && self.standing.term <= run.after.term,
+            self.log_position.applied <= run.after.applied
+                && self.log_position.term <= run.after.term,
             "a commit never moves the position back"
         );
         let alters = run.schema.is_some();
-        announce(&Change {
+        announce(&PendingChange {
             tables: &run.changed,
             schema: alters.then_some(run.after.applied),
         });
@@ -384,12 +395,12 @@ impl Writer {
         if wal_index::losses() != run.losses {
             wal_index::rebuild();
         }
-        self.standing = run.after;
+        self.log_position = run.after;
         if let Some(schema) = run.schema {
             self.take_schema(schema);
         }
         debug_assert_eq!(
-            self.standing.schema, self.schema.version,
+            self.log_position.schema, self.schema.version,
             "the position names the schema in use"
         );
         Ok(run.outcomes)
@@ -418,20 +429,20 @@ impl Writer {
 
     fn entry(
         &mut self,
-        entry: &Entry<'_>,
+        entry: &ApplyEntry<'_>,
         schema: &mut Arc<Schema>,
         changed: &mut BTreeMap<TableId, Index>,
         savepoints: bool,
-    ) -> Result<Vec<Outcome>, Broken> {
+    ) -> Result<Vec<Outcome>, ApplyError> {
         match entry.content {
-            Content::Transactions {
+            ApplyContent::Transactions {
                 schema: version, ..
             } => {
                 self.expect_version(version)?;
                 let tables = &mut self.tables;
                 apply::transactions(&self.database, tables, entry, changed, savepoints)
             }
-            Content::Schema {
+            ApplyContent::Schema {
                 before,
                 reverted: true,
                 ..
@@ -440,33 +451,35 @@ impl Writer {
                 let mut after = Schema::clone(schema);
                 after.version.0 += 2;
                 *schema = Arc::new(after);
-                stored_schema::store(&self.database, schema).map_err(Broken::Failed)?;
+                stored_schema::store(&self.database, schema).map_err(ApplyError::Failed)?;
                 Ok(Vec::new())
             }
-            Content::Schema { id, .. } if entry.skip.contains(&id) => Ok(Vec::new()),
-            Content::Schema {
+            ApplyContent::Schema { id, .. } if entry.skip.contains(&id) => Ok(Vec::new()),
+            ApplyContent::Schema {
                 id,
                 before,
                 changes,
                 writes,
                 then,
                 reverted: false,
-                pieces,
+                chunks,
             } => {
                 self.expect_version(before)?;
                 let failed = |error| match error {
-                    StorageError::Failed(message) => Broken::Failed(StorageError::Transaction {
-                        index: entry.index,
-                        transaction: id,
-                        message,
-                    }),
-                    other => Broken::Failed(other),
+                    StorageError::Failed(message) => {
+                        ApplyError::Failed(StorageError::Transaction {
+                            index: entry.index,
+                            transaction: id,
+                            message,
+                        })
+                    }
+                    other => ApplyError::Failed(other),
                 };
                 let work = SchemaWork {
                     changes,
                     writes,
                     then,
-                    pieces,
+                    chunks,
                 };
                 if self.database.is_users() {
                     let connection = self.database.connection();
@@ -489,11 +502,11 @@ impl Writer {
         }
     }
 
-    fn expect_version(&self, version: SchemaVersion) -> Result<(), Broken> {
+    fn expect_version(&self, version: SchemaVersion) -> Result<(), ApplyError> {
         if version == self.schema.version {
             return Ok(());
         }
-        Err(Broken::Failed(StorageError::failed(format!(
+        Err(ApplyError::Failed(StorageError::failed(format!(
             "an entry for schema {version}, the replica has {}",
             self.schema.version
         ))))
@@ -501,7 +514,7 @@ impl Writer {
 
     fn take_schema(&mut self, schema: Arc<Schema>) {
         self.database.connection().flush_prepared_statement_cache();
-        self.tables = Tables::new(Arc::clone(&schema));
+        self.tables = StoredTables::new(Arc::clone(&schema));
         self.schema = schema;
     }
 
@@ -519,8 +532,8 @@ impl Writer {
     /// all.
     fn settle_after_failure(&mut self) -> Result<(), StorageError> {
         self.roll_back()?;
-        self.standing = position::load(self.database.connection())?;
-        if self.standing.schema != self.schema.version {
+        self.log_position = position::load(self.database.connection())?;
+        if self.log_position.schema != self.schema.version {
             let schema = stored_schema::load(self.database.connection())?;
             self.take_schema(schema);
         }
@@ -549,7 +562,7 @@ impl Writer {
     /// checkpoint if it is very long. The separate checkpoints may not keep up
     /// with a busy writer.
     pub fn bound_log(&self) -> Result<(), StorageError> {
-        if self.has_prepared() {
+        if self.has_speculative() {
             return Ok(());
         }
         if self.watch.take_cut_request() {
@@ -590,10 +603,10 @@ impl Writer {
         copy::copy_from(self.database.connection(), target, &|_, _| {}).map(drop)
     }
 
-    /// Notes that a user's file has the rows of this data cluster. Fails if it has
-    /// those of another one.
-    pub fn claim(&self, cluster: ClusterId) -> Result<(), StorageError> {
-        user_file::claim(self.database.connection(), cluster)
+    /// Records that a user's file has the rows of this data cluster. Fails if it has those of
+    /// another one.
+    pub fn assign_cluster(&self, cluster: ClusterId) -> Result<(), StorageError> {
+        user_file::assign_cluster(self.database.connection(), cluster)
     }
 
     /// Changes the tables of a user's file by other means than log entries.
@@ -611,23 +624,22 @@ impl Writer {
         changed
     }
 
-    /// Sets the chain hash to a random value that no other replica has, so that
-    /// this one is copied from the others. This is needed because another
-    /// program may have changed any row.
+    /// Sets the checksum to a random value that no other replica has, so that this one is copied
+    /// from the others. This is needed because another program may have changed any row.
     pub fn distrust(&mut self, random: u128) -> Result<(), StorageError> {
         self.discard()?;
-        let mut standing = position::load(self.database.connection())?;
-        standing.chain = random;
-        position::store(&self.database, &standing)?;
-        self.standing = standing;
+        let mut log_position = position::load(self.database.connection())?;
+        log_position.checksum = random;
+        position::store(&self.database, &log_position)?;
+        self.log_position = log_position;
         Ok(())
     }
 }
 
 /// The number of entries that can be applied in one database transaction. A
 /// schema change needs its own.
-fn run_length(entries: &[Entry<'_>]) -> usize {
-    match entries.iter().position(Entry::is_schema) {
+fn run_length(entries: &[ApplyEntry<'_>]) -> usize {
+    match entries.iter().position(ApplyEntry::is_schema) {
         Some(0) => 1,
         Some(others) => others,
         None => entries.len(),
@@ -635,7 +647,7 @@ fn run_length(entries: &[Entry<'_>]) -> usize {
 }
 
 /// Opens a connection that can write. Automatic checkpoints are off, because
-/// they must run through [`Watch::checkpoint`].
+/// they must run through [`FileWatch::checkpoint`].
 fn connect(path: &Path) -> Result<Connection, StorageError> {
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE
         | OpenFlags::SQLITE_OPEN_CREATE

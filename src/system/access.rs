@@ -22,7 +22,7 @@ impl CatalogView {
         roles::oid(self.owning(self.schema.owner_of(oid)))
     }
 
-    /// A list of grants on an object, with the role that owns it in its place.
+    /// Returns the grants on an object with [`Role::Owner`] replaced by the owning role.
     pub(crate) fn resolved(&self, oid: u32, grants: &Grants) -> Grants {
         grants.replacing(Role::Owner, self.owning(self.schema.owner_of(oid)))
     }
@@ -45,7 +45,7 @@ impl CatalogView {
     }
 }
 
-/// The items of a list without [`Role::Owner`].
+/// Converts grants to an `aclitem` array. They must not contain [`Role::Owner`].
 pub(crate) fn items(view: &CatalogView, grants: &Grants) -> Value {
     let name = |role| match role {
         Role::Public => String::new(),
@@ -65,7 +65,7 @@ pub(crate) fn items(view: &CatalogView, grants: &Grants) -> Value {
     list(Type::Text, grants.0.iter().map(item))
 }
 
-/// `datacl`. It is never NULL, which would mean that everybody can connect.
+/// The `datacl` of a data cluster. It is never NULL, which would mean that everybody can connect.
 pub(crate) fn database(view: &CatalogView, cluster: &Cluster) -> Value {
     let sharers = std::iter::once(&cluster.owner).chain(&cluster.access);
     let sharers = sharers.map(|it| (it, &Privileges::OF_DATABASE));
@@ -88,13 +88,13 @@ pub(crate) fn system_database(view: &CatalogView) -> Value {
 
 /// `relacl`, `nspacl` or `proacl`. NULL stands for the default privileges.
 pub(crate) fn object(view: &CatalogView, oid: u32) -> Value {
-    let grants = view.schema.rights_of(oid).grants.as_ref();
+    let grants = view.schema.privileges_of(oid).grants.as_ref();
     grants.map_or(Value::Null, |it| items(view, &view.resolved(oid, it)))
 }
 
-/// `attacl`.
+/// The `attacl` of a column.
 pub(crate) fn column(view: &CatalogView, table: &Table, column: ColumnId) -> Value {
-    let grants = view.schema.rights_of(table.id.0).columns.get(&column);
+    let grants = view.schema.privileges_of(table.id.0).columns.get(&column);
     grants.map_or(Value::Null, |it| {
         items(view, &view.resolved(table.id.0, it))
     })

@@ -8,7 +8,7 @@ use pyql_catalog::schema::Namespace;
 use pyql_types::Type;
 
 use super::pg_type;
-use super::relation::{Relation, Rows, Source, table};
+use super::relation::{Relation, RowsFn, SparseRows, table};
 
 /// Parses descriptions of relations: a line `name oid kind`, then indented
 /// lines of `column type`, where `!` after the type means NOT NULL. Relations
@@ -16,9 +16,9 @@ use super::relation::{Relation, Rows, Source, table};
 pub(crate) fn described(
     text: &str,
     namespace: Namespace,
-    sources: &[(&str, Source)],
+    sources: &[(&str, RowsFn)],
 ) -> Vec<Relation> {
-    let mut headings: Vec<Heading<'_>> = Vec::new();
+    let mut headings: Vec<PartialRelation<'_>> = Vec::new();
     for line in text.lines() {
         if let Some(columns) = line.strip_prefix("  ") {
             let heading = headings.last_mut().expect("columns follow a name");
@@ -32,7 +32,7 @@ pub(crate) fn described(
         let [name, oid, kind] = words.as_slice() else {
             unreachable!("the descriptions are constant: {line}")
         };
-        headings.push(Heading {
+        headings.push(PartialRelation {
             name,
             oid: oid.parse().expect("an oid is a number"),
             kind: if *kind == "v" { 'v' } else { 'r' },
@@ -41,9 +41,9 @@ pub(crate) fn described(
     }
     let source = |name: &str| {
         let found = sources.iter().find(|(source, _)| *source == name);
-        found.map_or((|_| Rows::NONE) as Source, |(_, source)| *source)
+        found.map_or((|_| SparseRows::NONE) as RowsFn, |(_, source)| *source)
     };
-    let relation = |heading: Heading<'_>| Relation {
+    let relation = |heading: PartialRelation<'_>| Relation {
         source: source(heading.name),
         kind: heading.kind,
         table: table(heading.oid, namespace, heading.name, heading.columns),
@@ -52,7 +52,7 @@ pub(crate) fn described(
 }
 
 /// A relation whose columns are still being read.
-struct Heading<'a> {
+struct PartialRelation<'a> {
     name: &'a str,
     oid: u32,
     kind: char,

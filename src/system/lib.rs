@@ -10,8 +10,8 @@
 //! It never reads the rows of a replica.
 
 mod access;
+mod connection_cache;
 mod description;
-mod filled;
 mod information_schema;
 mod inline;
 mod object;
@@ -39,7 +39,7 @@ use pyql_catalog::{Catalog, Cluster, User, UserKind};
 use pyql_expression::context::Context;
 use pyql_expression::effects::AdvisoryLock;
 use pyql_expression::expression::Expression;
-use pyql_expression::function::{names, shown};
+use pyql_expression::function::{deparse_stored, names};
 use pyql_expression::{stored, visit};
 use pyql_planner::bind::Binding;
 use pyql_types::difference::Difference;
@@ -52,24 +52,24 @@ pub use work::SessionView;
 
 /// A setting of the session as `pg_settings` shows it.
 #[derive(Clone, Debug, Default)]
-pub struct Setting {
+pub struct SettingView {
     pub name: &'static str,
-    /// Without its unit, as are the others.
+    /// The current value. Like the other values here, it has no unit.
     pub value: String,
     pub unit: Option<&'static str>,
     pub description: &'static str,
     /// `bool`, `enum`, `integer`, `real` or `string`.
     pub ty: &'static str,
-    /// The words that an `enum` takes.
+    /// The allowed values of an `enum`.
     pub words: &'static [&'static str],
-    /// The least and the largest number.
+    /// The minimum and maximum of a numeric setting.
     pub range: Option<[String; 2]>,
     pub default: &'static str,
-    /// What RESET goes back to.
+    /// The value that RESET restores.
     pub reset: String,
     /// Where the value comes from, as in PostgreSQL.
     pub source: &'static str,
-    /// It cannot be set.
+    /// Whether the setting is read-only.
     pub is_fixed: bool,
 }
 
@@ -100,7 +100,7 @@ pub struct CursorView {
 /// The objects of the session that runs a query.
 #[derive(Clone, Debug, Default)]
 pub struct SessionObjects {
-    pub settings: Vec<Setting>,
+    pub settings: Vec<SettingView>,
     pub prepared: Vec<PreparedView>,
     pub cursors: Vec<CursorView>,
 }
@@ -124,26 +124,26 @@ pub struct CatalogView {
     pub system_tables: Arc<[SystemTable]>,
     pub user: Arc<User>,
     pub context: Arc<Context>,
-    pub live: Box<dyn Live>,
+    pub live: Box<dyn LiveState>,
     pub session: Arc<SessionObjects>,
 }
 
-/// What changes all the time, as one session may see it. It is collected only when a relation
-/// asks, since that takes time and may delay writes.
-pub trait Live: Send + Sync {
+/// The runtime state that a session may see, such as sessions, locks and statistics. It is
+/// collected only on demand, since that takes time and may delay writes.
+pub trait LiveState: Send + Sync {
     fn nodes(&self) -> BTreeMap<NodeId, NodeView>;
     /// The value of a limit for the data clusters of an owner, and how much of it they use.
     fn usage(&self, limit: Limit, owner: UserId) -> (Option<u64>, u64);
     fn quorum(&self) -> work::QuorumView;
     fn jobs(&self) -> Vec<work::JobView>;
     fn replicas(&self) -> Vec<ReplicaView>;
-    /// Differing rows of replicas that were outvoted.
+    /// Differing rows of replicas that diverged.
     fn differences(&self) -> Vec<(ReplicaId, Difference)>;
     fn sessions(&self) -> Vec<SessionView>;
     fn transactions(&self) -> Vec<work::TransactionView>;
     fn locks(&self) -> BTreeSet<LockView>;
     fn prepared(&self) -> Vec<Arc<PreparedTransaction>>;
-    /// `None` if the data cluster is not served.
+    /// The counters of a data cluster; `None` if it is not served.
     fn database(&self, cluster: ClusterId) -> Option<statistics::DatabaseCounts>;
     fn statements(&self) -> Vec<statistics::StatementCounts>;
     /// The number of rows of a table; `None` if this node has no replica.
@@ -151,7 +151,7 @@ pub trait Live: Send + Sync {
 }
 
 impl CatalogView {
-    /// Whether the user may see something, and so may the authors of the running stored code.
+    /// Whether `may` holds for the user and for the authors of all stored code that is running.
     fn may(&self, may: impl Fn(&User) -> bool) -> bool {
         may(&self.user) && self.context.calling.authors.all(&self.catalog.users, may)
     }
@@ -192,8 +192,8 @@ impl CatalogView {
     }
 
     /// Returns a stored expression over a table as `pg_get_expr` does.
-    fn shown(&self, sql: &StoredSql, table: &Table) -> String {
-        shown::definition(sql, Some(table), &self.context, false).text
+    fn deparse(&self, sql: &StoredSql, table: &Table) -> String {
+        deparse_stored::definition(sql, Some(table), &self.context, false).text
     }
 
     /// Returns the value of a column of type `pg_node_tree`, which is canonical text here.
@@ -213,11 +213,11 @@ impl CatalogView {
         }
     }
 
-    /// Returns the query of a view as `pg_get_viewdef` does. The system's own have none.
+    /// Returns the query of a view as `pg_get_viewdef` does. System views have none.
     fn query_of(&self, heading: &Table) -> Value {
         let view = self.schema.views.get(&heading.id);
         view.map_or(Value::Null, |it| {
-            Value::text(shown::view_query(it, &self.context, false, 0))
+            Value::text(deparse_stored::view_query(it, &self.context, false, 0))
         })
     }
 
@@ -243,11 +243,13 @@ fn used_columns(table: &Table, sql: &StoredSql) -> Vec<ColumnId> {
 
 /// The columns that a bound expression uses, also within a whole row, in the order of its table.
 fn columns_in(expression: &Expression, table: &Table) -> Vec<ColumnId> {
-    let mut places = BTreeSet::new();
-    visit::columns(expression, &mut |_, place| {
-        places.insert(place);
+    let mut positions = BTreeSet::new();
+    visit::columns(expression, &mut |_, position| {
+        positions.insert(position);
     });
-    let columns = places.iter().filter_map(|place| table.columns.get(*place));
+    let columns = positions
+        .iter()
+        .filter_map(|position| table.columns.get(*position));
     columns.map(|it| it.id).collect()
 }
 
@@ -255,14 +257,14 @@ fn columns_in(expression: &Expression, table: &Table) -> Vec<ColumnId> {
 #[derive(Clone, Debug)]
 pub struct NodeView {
     pub state: &'static str,
-    /// The number of log entries that it lacks.
+    /// The number of log entries by which the node lags.
     pub behind: Option<u64>,
 }
 
 /// One replica as `pyql.replicas` shows it.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaView {
-    /// `None` while a database brings its tables.
+    /// `None` while the tables of a database are being imported.
     pub id: Option<ReplicaId>,
     /// The name of its data cluster.
     pub cluster: String,
@@ -280,9 +282,9 @@ pub struct ReplicaView {
     pub rows_per_second: Option<f64>,
     pub seconds_left: Option<f64>,
     pub reason: Option<String>,
-    /// The host and port of the node or program that serves it.
+    /// The host and port of the node or agent that serves it.
     pub address: String,
-    /// For how long it may still answer strong reads.
+    /// The remaining time of the replica's lease for strong reads.
     pub lease_seconds: Option<f64>,
 }
 

@@ -16,14 +16,14 @@ use super::CatalogView;
 
 /// A table or system relation as the catalogs show it.
 #[derive(Clone, Copy)]
-pub(crate) struct Shown<'a> {
+pub(crate) struct CatalogRelation<'a> {
     pub table: &'a Table,
     /// `pg_class.relkind`: `r`, `v` or `m`.
     pub kind: char,
     pub owner: u32,
 }
 
-impl Shown<'_> {
+impl CatalogRelation<'_> {
     pub(crate) fn oid(&self) -> u32 {
         self.table.id.0
     }
@@ -42,8 +42,8 @@ impl Shown<'_> {
 }
 
 /// The tables of the data cluster, followed by the system relations.
-pub(crate) fn relations(view: &CatalogView) -> impl Iterator<Item = Shown<'_>> {
-    let system = view.system_tables.iter().map(|relation| Shown {
+pub(crate) fn relations(view: &CatalogView) -> impl Iterator<Item = CatalogRelation<'_>> {
+    let system = view.system_tables.iter().map(|relation| CatalogRelation {
         table: &relation.table,
         kind: relation.kind,
         owner: SYSTEM_ROLE,
@@ -52,12 +52,12 @@ pub(crate) fn relations(view: &CatalogView) -> impl Iterator<Item = Shown<'_>> {
 }
 
 /// The tables and views of the data cluster.
-pub(crate) fn tables(view: &CatalogView) -> impl Iterator<Item = Shown<'_>> {
+pub(crate) fn tables(view: &CatalogView) -> impl Iterator<Item = CatalogRelation<'_>> {
     let tables = view
         .schema
         .visible_tables()
         .chain(view.schema.view_headings());
-    tables.map(move |table| Shown {
+    tables.map(move |table| CatalogRelation {
         table,
         kind: match view.schema.views.get(&table.id) {
             Some(it) if it.is_materialized() => 'm',
@@ -73,11 +73,11 @@ pub(crate) fn sequences(schema: &Schema) -> impl Iterator<Item = &Sequence> {
     let sequences = schema.sequences.values();
     sequences
         .map(|sequence| &**sequence)
-        .filter(|sequence| !sequence.hidden && !schema.is_arriving(sequence.id.0))
+        .filter(|sequence| !sequence.hidden && !schema.is_importing(sequence.id.0))
 }
 
 /// An index as the catalogs show it; the index of the primary key too.
-pub(crate) struct ShownIndex<'a> {
+pub(crate) struct CatalogIndex<'a> {
     pub id: ObjectId,
     pub name: &'a str,
     pub primary: bool,
@@ -95,8 +95,8 @@ pub(crate) struct ShownIndex<'a> {
 }
 
 /// The indexes of a table; that of the primary key is first.
-pub(crate) fn indexes(table: &Table) -> Vec<ShownIndex<'_>> {
-    let mut shown = Vec::new();
+pub(crate) fn indexes(table: &Table) -> Vec<CatalogIndex<'_>> {
+    let mut indexes = Vec::new();
     if let PrimaryKey::Declared {
         id,
         name,
@@ -109,7 +109,7 @@ pub(crate) fn indexes(table: &Table) -> Vec<ShownIndex<'_>> {
             descending: false,
             nulls_first: false,
         };
-        shown.push(ShownIndex {
+        indexes.push(CatalogIndex {
             id: *id,
             name,
             primary: true,
@@ -124,7 +124,7 @@ pub(crate) fn indexes(table: &Table) -> Vec<ShownIndex<'_>> {
             definition: None,
         });
     }
-    shown.extend(table.indexes.iter().map(|index| ShownIndex {
+    indexes.extend(table.indexes.iter().map(|index| CatalogIndex {
         id: index.id,
         name: &index.name,
         primary: index.options.primary,
@@ -138,10 +138,10 @@ pub(crate) fn indexes(table: &Table) -> Vec<ShownIndex<'_>> {
         predicate: index.predicate.as_ref(),
         definition: Some(index),
     }));
-    shown
+    indexes
 }
 
-impl ShownIndex<'_> {
+impl CatalogIndex<'_> {
     pub(crate) fn is_exclusion(&self) -> bool {
         self.definition.is_some_and(Index::is_exclusion)
     }
@@ -223,7 +223,10 @@ fn expression_name(text: &str) -> String {
 }
 
 /// The unique index that a foreign key refers to.
-pub(crate) fn referenced_index<'a>(schema: &'a Schema, key: &ForeignKey) -> Option<ShownIndex<'a>> {
+pub(crate) fn referenced_index<'a>(
+    schema: &'a Schema,
+    key: &ForeignKey,
+) -> Option<CatalogIndex<'a>> {
     let parent = schema.table(key.parent)?;
     let mut wanted = key.parent_columns.clone();
     wanted.sort_unstable();

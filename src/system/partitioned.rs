@@ -14,7 +14,7 @@ use super::value::{int, letter, oid, optional};
 /// The names of columns with their values.
 type Differences = Vec<(&'static str, Value)>;
 
-/// Changes complete rows of a system relation. Each begins with the oid of what it describes.
+/// Adjusts the rows of a system relation for partitioning. Each row must begin with an oid.
 pub(super) fn amend(schema: &Schema, relation: &Table, rows: &mut [Row]) {
     let differences: fn(&Schema, &Table, ObjectId, &Row) -> Differences =
         match relation.name.as_str() {
@@ -54,14 +54,14 @@ pub(super) fn amend(schema: &Schema, relation: &Table, rows: &mut [Row]) {
             continue;
         };
         for (name, value) in differences(schema, table, *id, row) {
-            if let Some((place, _)) = relation.column_named(name) {
-                row[place] = value;
+            if let Some((position, _)) = relation.column_named(name) {
+                row[position] = value;
             }
         }
     }
 }
 
-/// The oid of the object of the parent for which one of a partition stands.
+/// The oid of the parent table's object from which an object of a partition is derived.
 fn origin(schema: &Schema, table: TableId, object: ObjectId) -> Option<u32> {
     schema.object_lineage(table, object).nth(1).map(|it| it.1.0)
 }

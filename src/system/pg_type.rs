@@ -13,12 +13,12 @@ use pyql_types::{Row, Type, Value};
 
 use super::CatalogView;
 use super::object::{self, SYSTEM_ROLE};
-use super::relation::Rows;
+use super::relation::SparseRows;
 use super::value::{letter, oid};
 
 /// The description of a type: one line of `types.txt`.
 #[derive(Clone, Copy)]
-pub(crate) struct Described {
+pub(crate) struct TypeDescription {
     pub oid: u32,
     pub name: &'static str,
     pub length: i64,
@@ -36,25 +36,25 @@ pub(crate) struct Described {
     pub(crate) functions: [u32; 8],
 }
 
-static TYPES: LazyLock<Vec<Described>> = LazyLock::new(|| {
+static TYPES: LazyLock<Vec<TypeDescription>> = LazyLock::new(|| {
     let lines = include_str!("columns/types.txt").lines();
     let read = |line| read(line).unwrap_or_else(|| unreachable!("the list is constant: {line}"));
     lines.map(read).collect()
 });
 
-fn read(line: &'static str) -> Option<Described> {
+fn read(line: &'static str) -> Option<TypeDescription> {
     let words: Vec<&'static str> = line.split(' ').collect();
-    let letter = |place: usize| words.get(place)?.chars().next();
-    let number = |place: usize| words.get(place)?.parse::<u32>().ok();
+    let letter = |position: usize| words.get(position)?.chars().next();
+    let number = |position: usize| words.get(position)?.parse::<u32>().ok();
     let mut functions = [0; 8];
-    for (place, function) in functions.iter_mut().enumerate() {
+    for (position, function) in functions.iter_mut().enumerate() {
         // Functions that the system does not have are 0.
-        *function = oids::named(words.get(12 + place)?)
+        *function = oids::named(words.get(12 + position)?)
             .first()
             .copied()
             .unwrap_or(0);
     }
-    Some(Described {
+    Some(TypeDescription {
         oid: number(0)?,
         name: words.get(1)?,
         length: words.get(2)?.parse().ok()?,
@@ -80,7 +80,7 @@ pub(crate) fn plain() -> impl Iterator<Item = Type> {
 }
 
 /// The description of a type.
-pub(crate) fn described(ty: &Type) -> Described {
+pub(crate) fn described(ty: &Type) -> TypeDescription {
     let oid = ty.oid();
     let Some(shape) = ty.element().shape() else {
         return *TYPES.iter().find(|it| it.oid == oid).unwrap_or(&TYPES[0]);
@@ -89,7 +89,7 @@ pub(crate) fn described(ty: &Type) -> Described {
     let like = match (ty, shape) {
         (Type::Array(element), _) => {
             let element = described(element);
-            Described {
+            TypeDescription {
                 element: element.oid,
                 align: if element.align == 'd' { 'd' } else { 'i' },
                 collation: element.collation,
@@ -99,13 +99,13 @@ pub(crate) fn described(ty: &Type) -> Described {
         (_, Shape::Enum(_)) => {
             let mut like = described(&Type::Int4);
             like.functions[1..5].copy_from_slice(&ENUM_FUNCTIONS);
-            Described {
+            TypeDescription {
                 kind: 'e',
                 category: 'E',
                 ..like
             }
         }
-        (_, Shape::Composite { .. }) => Described {
+        (_, Shape::Composite { .. }) => TypeDescription {
             kind: 'c',
             category: 'C',
             ..described(&Type::Record)
@@ -113,7 +113,7 @@ pub(crate) fn described(ty: &Type) -> Described {
         (_, Shape::Domain(over)) => {
             let like = described(over);
             let [_, _, output, _, send, _, _, analyze] = like.functions;
-            Described {
+            TypeDescription {
                 kind: 'd',
                 element: 0,
                 functions: [0, DOMAIN_IN, output, DOMAIN_RECEIVE, send, 0, 0, analyze],
@@ -121,13 +121,13 @@ pub(crate) fn described(ty: &Type) -> Described {
             }
         }
         (_, Shape::Citext) => described(&Type::Text),
-        (_, Shape::Hstore) => Described {
+        (_, Shape::Hstore) => TypeDescription {
             category: 'U',
             collation: 0,
             ..described(&Type::Text)
         },
     };
-    Described {
+    TypeDescription {
         oid,
         array: ty.array_oid(),
         preferred: false,
@@ -174,9 +174,9 @@ const COLUMNS: &[&str] = &[
     "typdefault",
 ];
 
-pub(crate) fn types(view: &CatalogView) -> Rows {
+pub(crate) fn types(view: &CatalogView) -> SparseRows {
     let namespace = oid(Namespace::PgCatalog.oid());
-    let row = |described: &Described| {
+    let row = |described: &TypeDescription| {
         let mut functions = described.functions.iter().map(|function| oid(*function));
         let mut row = vec![
             oid(described.oid),
@@ -230,16 +230,16 @@ pub(crate) fn types(view: &CatalogView) -> Rows {
             definition(user, view),
         );
     }
-    for shown in object::tables(view) {
-        if let Some(ty) = shown.table.row_type() {
+    for relation in object::tables(view) {
+        if let Some(ty) = relation.table.row_type() {
             add(
                 ty,
-                (shown.table.namespace, shown.owner),
-                vec![Value::Int(-1), oid(shown.oid())],
+                (relation.table.namespace, relation.owner),
+                vec![Value::Int(-1), oid(relation.oid())],
             );
         }
     }
-    Rows::new(COLUMNS, rows)
+    SparseRows::new(COLUMNS, rows)
 }
 
 /// The columns from `typtypmod` on for a defined type.
@@ -251,7 +251,7 @@ fn definition(user: &UserType, view: &CatalogView) -> Row {
     let shown = user
         .default
         .as_ref()
-        .map(|it| view.shown(it, &user.value_table()));
+        .map(|it| view.deparse(it, &user.value_table()));
     vec![
         Value::Int(over.map_or(-1, Type::modifier).into()),
         oid(user.relation().unwrap_or(0)),

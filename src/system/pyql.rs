@@ -8,7 +8,7 @@ use pyql_types::difference::Difference;
 use pyql_types::id::ReplicaId;
 use pyql_types::{Row, Type, Value};
 
-use super::relation::{Relation, Rows};
+use super::relation::{Relation, SparseRows};
 use super::value::{int, list, oid, optional};
 use super::{CatalogView, object};
 
@@ -59,7 +59,7 @@ fn of_catalog() -> Vec<Relation> {
                 ("behind", Type::Int8),
                 ("version", Type::Text),
             ],
-            |view| Rows::new(&[], nodes(view)),
+            |view| SparseRows::new(&[], nodes(view)),
         ),
         relation(
             9002,
@@ -73,10 +73,10 @@ fn of_catalog() -> Vec<Relation> {
                 ("in_sync", Type::Int8),
                 ("access", Type::Array(Box::new(Type::Text))),
             ],
-            |view| Rows::new(&[], clusters(view)),
+            |view| SparseRows::new(&[], clusters(view)),
         ),
         relation(9003, "replicas", REPLICAS.to_vec(), |view| {
-            Rows::new(&[], replicas(view))
+            SparseRows::new(&[], replicas(view))
         }),
         relation(
             9005,
@@ -88,7 +88,7 @@ fn of_catalog() -> Vec<Relation> {
                 ("held", Type::Text),
                 ("agreed", Type::Text),
             ],
-            |view| Rows::new(&[], differences(view)),
+            |view| SparseRows::new(&[], differences(view)),
         ),
         relation(
             9006,
@@ -100,7 +100,7 @@ fn of_catalog() -> Vec<Relation> {
                 ("log_cnt", Type::Int8),
                 ("is_called", Type::Bool),
             ],
-            |view| Rows::new(&[], sequences(view)),
+            |view| SparseRows::new(&[], sequences(view)),
         ),
         relation(
             9004,
@@ -111,7 +111,7 @@ fn of_catalog() -> Vec<Relation> {
                 ("email", Type::Text),
                 ("kind", Type::Text),
             ],
-            |view| Rows::new(&[], users(view)),
+            |view| SparseRows::new(&[], users(view)),
         ),
     ]
 }
@@ -120,14 +120,16 @@ fn of_catalog() -> Vec<Relation> {
 /// reads this relation.
 fn sequences(view: &CatalogView) -> Vec<Row> {
     let row = |sequence: &Sequence| {
-        let counter = view.cluster.counters.get(&sequence.id);
+        let sequence_value = view.cluster.sequence_values.get(&sequence.id);
         vec![
             oid(sequence.id.0),
             Value::text(sequence.name.as_str()),
-            Value::Int(counter.map_or(sequence.start, |counter| counter.last_value)),
+            Value::Int(
+                sequence_value.map_or(sequence.start, |sequence_value| sequence_value.last_value),
+            ),
             // No values are prefetched.
             Value::Int(0),
-            Value::Bool(counter.is_some_and(|counter| counter.is_called)),
+            Value::Bool(sequence_value.is_some_and(|sequence_value| sequence_value.is_called)),
         ]
     };
     let all = object::sequences(&view.schema);
@@ -205,7 +207,7 @@ fn replicas(view: &CatalogView) -> Vec<Row> {
     view.live.replicas().iter().map(row).collect()
 }
 
-/// The differing rows of replicas that were outvoted, with the rows that the
+/// The differing rows of replicas that diverged, with the rows that the
 /// other replicas have.
 fn differences(view: &CatalogView) -> Vec<Row> {
     let row = |(replica, difference): &(ReplicaId, Difference)| {

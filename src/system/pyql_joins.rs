@@ -1,12 +1,12 @@
 //! The relations of the schema `pyql` with the rules and tokens for joins.
 
-use pyql_auth::rights::is_admin;
+use pyql_auth::account::is_admin;
 use pyql_catalog::schema::Namespace;
 use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::{Row, Type, Value};
 
 use super::CatalogView;
-use super::relation::{Relation, Rows};
+use super::relation::{Relation, SparseRows};
 use super::value::{list, optional};
 
 pub(super) fn relations() -> [Relation; 2] {
@@ -21,19 +21,19 @@ pub(super) fn relations() -> [Relation; 2] {
     ];
     [
         Relation::new(9030, Namespace::Pyql, "join_rules", &rule_columns, |view| {
-            Rows::new(&[], vec![rules(view)])
+            SparseRows::new(&[], vec![rules(view)])
         }),
         Relation::new(
             9031,
             Namespace::Pyql,
             "join_tokens",
             &token_columns,
-            |view| Rows::new(&[], tokens(view)),
+            |view| SparseRows::new(&[], tokens(view)),
         ),
     ]
 }
 
-/// NULL stands for all. A user who is no admin sees no other user.
+/// The rules for joins, in which NULL means no restriction. Only admins see other users.
 fn rules(view: &CatalogView) -> Row {
     let joins = &view.catalog.joins;
     let users = joins.users.as_ref().map(|ids| {

@@ -1,13 +1,13 @@
-//! `pyql.limits`: what users may make the nodes keep, and how much of it they use.
+//! `pyql.limits`: the quotas of users and their current usage.
 
-use pyql_auth::rights::is_admin;
+use pyql_auth::account::is_admin;
 use pyql_catalog::budget::Limit;
 use pyql_catalog::schema::Namespace;
 use pyql_catalog::{User, UserKind};
 use pyql_types::{Type, Value};
 
 use super::CatalogView;
-use super::relation::{Relation, Rows};
+use super::relation::{Relation, SparseRows};
 use super::value::{int, optional};
 
 pub(super) fn relation() -> Relation {
@@ -21,7 +21,7 @@ pub(super) fn relation() -> Relation {
 }
 
 /// The limits of the user; for an admin those of all users and of the group.
-fn limits(view: &CatalogView) -> Rows {
+fn limits(view: &CatalogView) -> SparseRows {
     let row = |limit: Limit, owner: Option<&User>| {
         let (value, used) = view.live.usage(limit, owner.unwrap_or(&view.user).id);
         vec![
@@ -43,5 +43,5 @@ fn limits(view: &CatalogView) -> Rows {
             rows.push(row(limit, None));
         }
     }
-    Rows::new(&[], rows)
+    SparseRows::new(&[], rows)
 }

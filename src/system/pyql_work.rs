@@ -5,7 +5,7 @@ use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::{Type, Value};
 
 use super::CatalogView;
-use super::relation::{Relation, Rows};
+use super::relation::{Relation, SparseRows};
 use super::value::{int, list, optional};
 use super::work::{JobView, TransactionView};
 
@@ -51,7 +51,7 @@ pub(super) fn relations() -> [Relation; 3] {
     ]
 }
 
-fn quorum(view: &CatalogView) -> Rows {
+fn quorum(view: &CatalogView) -> SparseRows {
     let quorum = view.live.quorum();
     let mut row = vec![quorum.leader.map_or(Value::Null, |it| int(it.0))];
     row.extend(
@@ -64,15 +64,15 @@ fn quorum(view: &CatalogView) -> Rows {
         ]
         .map(int),
     );
-    Rows::new(&[], vec![row])
+    SparseRows::new(&[], vec![row])
 }
 
-/// As in `pg_stat_activity`, only admins see who the clients of other users are.
-fn transactions(view: &CatalogView) -> Rows {
+/// `pyql.transactions`. As in `pg_stat_activity`, only admins see the clients of other users.
+fn transactions(view: &CatalogView) -> SparseRows {
     let is_admin = view.is_admin();
     let row = |open: TransactionView| {
         let client = open.client.as_ref();
-        let shown = client.filter(|it| is_admin || it.user == view.user.name);
+        let visible = client.filter(|it| is_admin || it.user == view.user.name);
         vec![
             optional(
                 view.catalog
@@ -80,9 +80,9 @@ fn transactions(view: &CatalogView) -> Rows {
                     .map(|it| it.name.as_str()),
             ),
             int(open.session),
-            shown.map_or(Value::Null, |it| int(it.id)),
-            optional(shown.map(|it| it.user.as_str())),
-            optional(shown.map(|it| it.application.as_str())),
+            visible.map_or(Value::Null, |it| int(it.id)),
+            optional(visible.map(|it| it.user.as_str())),
+            optional(visible.map(|it| it.application.as_str())),
             Value::text(if open.waits_for.is_some() {
                 "waiting"
             } else {
@@ -96,10 +96,10 @@ fn transactions(view: &CatalogView) -> Rows {
             list(Type::Int8, open.blocked_by.into_iter().map(int)),
         ]
     };
-    Rows::new(&[], view.live.transactions().into_iter().map(row).collect())
+    SparseRows::new(&[], view.live.transactions().into_iter().map(row).collect())
 }
 
-fn jobs(view: &CatalogView) -> Rows {
+fn jobs(view: &CatalogView) -> SparseRows {
     let row = |job: &JobView| {
         vec![
             Value::text(job.kind),
@@ -116,7 +116,7 @@ fn jobs(view: &CatalogView) -> Rows {
         ]
     };
     let is_shown = |job: &&JobView| job.cluster.is_some() || view.is_admin();
-    Rows::new(
+    SparseRows::new(
         &[],
         view.live.jobs().iter().filter(is_shown).map(row).collect(),
     )

@@ -13,21 +13,21 @@ use pyql_expression::context::Context;
 use pyql_expression::query::Query;
 use pyql_types::{Row, Value};
 
-use super::filled::{self, Filled, Kept};
+use super::connection_cache::{self, CachedConnection, ConnectionCache};
 use super::relation::Relation;
 use super::{CatalogView, SystemTable, registry};
 
 /// SQLite instructions between two checks of the statement's limits.
 const STEPS_PER_TICK: i32 = 1_000;
 
-/// The work that so many instructions count as.
+/// The units of work that [`STEPS_PER_TICK`] instructions count as.
 const UNITS_PER_TICK: usize = 8_000;
 
 /// The system's relations.
 pub struct System {
     schema: Arc<Schema>,
     tables: Arc<[SystemTable]>,
-    filled: Filled,
+    connection_cache: ConnectionCache,
 }
 
 impl Default for System {
@@ -50,7 +50,7 @@ impl System {
         System {
             schema: Arc::new(schema),
             tables,
-            filled: Filled::default(),
+            connection_cache: ConnectionCache::default(),
         }
     }
 
@@ -72,12 +72,12 @@ impl System {
         parameters: &Arc<[Value]>,
         context: &Arc<Context>,
     ) -> Result<Vec<Row>> {
-        let mut kept = match self.filled.take(view) {
-            Some(kept) => kept,
+        let mut cached = match self.connection_cache.take(view) {
+            Some(cached) => cached,
             None => {
                 let connection = rusqlite::Connection::open_in_memory().map_err(failed)?;
                 query::prepare_connection(&connection).map_err(failed)?;
-                Kept::new(connection, view)
+                CachedConnection::new(connection, view)
             }
         };
         let mut volatile = Vec::new();
@@ -86,7 +86,7 @@ impl System {
             let Some(relation) = registry::find(id) else {
                 continue;
             };
-            if kept.relations.contains(&id) {
+            if cached.relations.contains(&id) {
                 continue;
             }
             let rows = relation.rows(view);
@@ -95,20 +95,23 @@ impl System {
             if is_complete.is_err() {
                 break;
             }
-            fill(&kept.connection, relation, rows).map_err(failed)?;
-            if filled::is_cacheable(relation) {
-                kept.relations.insert(id);
+            fill(&cached.connection, relation, rows).map_err(failed)?;
+            if connection_cache::is_cacheable(relation) {
+                cached.relations.insert(id);
             } else {
                 volatile.push(relation);
             }
         }
-        let rows = is_complete.and_then(|()| run(&mut kept.connection, query, parameters, context));
+        let rows =
+            is_complete.and_then(|()| run(&mut cached.connection, query, parameters, context));
         for relation in volatile {
             let name = dialect::stored_name(&relation.table);
-            let dropped = kept.connection.execute_batch(&format!("DROP TABLE {name}"));
+            let dropped = cached
+                .connection
+                .execute_batch(&format!("DROP TABLE {name}"));
             dropped.map_err(failed)?;
         }
-        self.filled.put(kept);
+        self.connection_cache.put(cached);
         rows
     }
 }
@@ -169,8 +172,8 @@ fn fill(
     // Insert all rows in one transaction; otherwise each insert would be one.
     connection.execute_batch(&format!("CREATE TABLE {name} ({})", columns.join(", ")))?;
     let transaction = connection.unchecked_transaction()?;
-    let places = vec!["?"; table.columns.len()].join(", ");
-    let mut insert = connection.prepare(&format!("INSERT INTO {name} VALUES ({places})"))?;
+    let placeholders = vec!["?"; table.columns.len()].join(", ");
+    let mut insert = connection.prepare(&format!("INSERT INTO {name} VALUES ({placeholders})"))?;
     for row in rows {
         insert.execute(rusqlite::params_from_iter(row.iter().map(values::encode)))?;
     }

@@ -12,27 +12,27 @@ pub(crate) struct Relation {
     pub table: Table,
     /// `pg_class.relkind`: `r`, or `v` where PostgreSQL has a view.
     pub kind: char,
-    pub source: Source,
+    pub source: RowsFn,
 }
 
 /// Computes the rows of a relation.
-pub(crate) type Source = fn(&CatalogView) -> Rows;
+pub(crate) type RowsFn = fn(&CatalogView) -> SparseRows;
 
 /// Rows with values for some of the columns. The others are NULL or, if the
 /// column is NOT NULL, the zero value of their type.
-pub(crate) struct Rows {
+pub(crate) struct SparseRows {
     pub columns: &'static [&'static str],
     pub rows: Vec<Row>,
 }
 
-impl Rows {
-    pub(crate) const NONE: Rows = Rows {
+impl SparseRows {
+    pub(crate) const NONE: SparseRows = SparseRows {
         columns: &[],
         rows: Vec::new(),
     };
 
-    pub(crate) fn new(columns: &'static [&'static str], rows: Vec<Row>) -> Rows {
-        Rows { columns, rows }
+    pub(crate) fn new(columns: &'static [&'static str], rows: Vec<Row>) -> SparseRows {
+        SparseRows { columns, rows }
     }
 }
 
@@ -43,7 +43,7 @@ impl Relation {
         namespace: Namespace,
         name: &str,
         columns: &[(&str, Type)],
-        source: Source,
+        source: RowsFn,
     ) -> Relation {
         let columns = columns.iter().map(|(name, ty)| (*name, ty.clone(), false));
         Relation {
@@ -55,19 +55,19 @@ impl Relation {
 
     /// The rows with all columns.
     pub(crate) fn rows(&self, view: &CatalogView) -> Vec<Row> {
-        let Rows { columns, rows } = (self.source)(view);
+        let SparseRows { columns, rows } = (self.source)(view);
         if columns.is_empty() {
             return rows;
         }
         let filler: Row = self.table.columns.iter().map(default_value).collect();
-        let places: Vec<usize> = columns
+        let positions: Vec<usize> = columns
             .iter()
-            .filter_map(|name| self.table.column_named(name).map(|(place, _)| place))
+            .filter_map(|name| self.table.column_named(name).map(|(position, _)| position))
             .collect();
         let widen = |narrow: Row| {
             let mut row = filler.clone();
-            for (place, value) in places.iter().zip(narrow) {
-                row[*place] = value;
+            for (position, value) in positions.iter().zip(narrow) {
+                row[*position] = value;
             }
             row
         };
@@ -98,9 +98,9 @@ pub(crate) fn table(
     columns: Vec<(&str, Type, bool)>,
 ) -> Table {
     let next_column = columns.len() as u16 + 1;
-    let column = |(place, (name, ty, not_null)): (usize, (&str, Type, bool))| Column {
+    let column = |(position, (name, ty, not_null)): (usize, (&str, Type, bool))| Column {
         not_null,
-        ..Column::new(ColumnId(place as u16 + 1), name, ty)
+        ..Column::new(ColumnId(position as u16 + 1), name, ty)
     };
     Table {
         id: TableId(oid),

@@ -1,4 +1,4 @@
-//! What the leader has counted, as plain data for the `pg_stat` relations.
+//! The leader's counters, as plain data for the `pg_stat` relations.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -54,7 +54,7 @@ pub(crate) fn oid_vector(values: impl IntoIterator<Item = u32>) -> Value {
     vector(Type::Oid, values.into_iter().map(i64::from))
 }
 
-/// Subscripts of vectors start at 0.
+/// An int2vector or oidvector, whose subscripts start at 0.
 fn vector(element: Type, values: impl IntoIterator<Item = i64>) -> Value {
     let values: Vec<Value> = values.into_iter().map(Value::Int).collect();
     let dimensions = vec![(i32::try_from(values.len()).unwrap_or(i32::MAX), 0)];

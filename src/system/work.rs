@@ -30,18 +30,18 @@ pub struct SessionView {
     /// The oid of its data cluster.
     pub database: u32,
     pub application: String,
-    /// The number by which the claims of its data cluster know it.
+    /// The session's id in the lock table of its data cluster.
     pub owner: u64,
     /// When its transaction block began, in microseconds since 2000-01-01 UTC.
     pub began: Option<i64>,
     pub state: &'static str,
-    pub client: Client,
+    pub client: ClientInfo,
     pub activity: Activity,
 }
 
 /// The connection of a client.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize, serde::Deserialize)]
-pub struct Client {
+pub struct ClientInfo {
     pub address: Option<SocketAddr>,
     /// The address to which it has connected.
     pub server: Option<SocketAddr>,
@@ -55,7 +55,8 @@ pub struct Activity {
     /// The beginning of the running or last statement, and its time.
     pub statement: String,
     pub statement_at: Option<i64>,
-    /// The running statement, if that is shown only in part. It is for the session itself.
+    /// The full text of the running statement if `statement` is truncated. Only the session
+    /// itself sees it.
     #[serde(skip)]
     pub whole: Option<Arc<str>>,
     /// When the session last became active or idle.
@@ -67,8 +68,8 @@ pub struct Activity {
 
 /// What a transaction waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Awaited {
-    /// With the name of the mode.
+pub enum WaitTarget {
+    /// A table lock, with the name of the requested mode.
     Table(TableId, &'static str),
     Advisory,
     Schema,
@@ -78,7 +79,7 @@ pub enum Awaited {
 /// A session that has an open transaction, holds locks or waits for one.
 pub struct TransactionView {
     pub cluster: ClusterId,
-    /// Its number within the data cluster.
+    /// The session's id in the lock table of its data cluster.
     pub session: u64,
     /// `None` for a REST request or a join.
     pub client: Option<SessionView>,
@@ -86,9 +87,9 @@ pub struct TransactionView {
     pub seconds: Option<f64>,
     pub locks: u64,
     pub tables: Vec<String>,
-    /// The same with the name of each mode.
+    /// The locked tables, each with the name of the lock mode.
     pub table_locks: Vec<(TableId, &'static str)>,
-    pub awaited: Option<Awaited>,
+    pub awaited: Option<WaitTarget>,
     pub waits_for: Option<String>,
     pub waiting_seconds: Option<f64>,
     pub blocked_by: Vec<u64>,

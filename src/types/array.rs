@@ -104,11 +104,11 @@ pub fn element<'a>(array: &'a Array, subscripts: &[i64]) -> Option<&'a Value> {
     }
     let mut offset = 0_usize;
     for ((length, lower), subscript) in array.dimensions.iter().zip(subscripts) {
-        let place = subscript.checked_sub(i64::from(*lower))?;
-        if !(0..i64::from(*length)).contains(&place) {
+        let position = subscript.checked_sub(i64::from(*lower))?;
+        if !(0..i64::from(*length)).contains(&position) {
             return None;
         }
-        offset = offset * *length as usize + place as usize;
+        offset = offset * *length as usize + position as usize;
     }
     array.values.get(offset)
 }
@@ -154,8 +154,8 @@ fn collect(array: &Array, taken: &[(usize, usize)], offset: usize, values: &mut 
         .iter()
         .map(|(length, _)| *length as usize)
         .product();
-    for place in *start..start + count {
-        collect(array, deeper, offset + place * stride, values);
+    for position in *start..start + count {
+        collect(array, deeper, offset + position * stride, values);
     }
 }
 

@@ -233,13 +233,13 @@ fn send_hstore(text: &str, out: &mut Vec<u8>) {
 fn send_record(values: &[Value], ty: &Type, out: &mut Vec<u8>) {
     put_i32(values.len(), out);
     let declared = ty.parts();
-    for (place, value) in values.iter().enumerate() {
-        let ty = match (ty.field(place), value) {
+    for (position, value) in values.iter().enumerate() {
+        let ty = match (ty.field(position), value) {
             (Some((_, ty)), _) => ty.clone(),
             (None, Value::Null) => Type::Text,
             (None, other) => text::natural_type(other),
         };
-        let oid = declared.get(place).map_or(ty.oid(), |it| it.oid());
+        let oid = declared.get(position).map_or(ty.oid(), |it| it.oid());
         out.extend_from_slice(&oid.to_be_bytes());
         send_sized(value, &ty, out);
     }
@@ -396,7 +396,7 @@ fn receive_numeric(input: &mut &[u8]) -> Result<Numeric> {
     Numeric::finite(exact, scale)
 }
 
-/// Reads an integer that has so many digits in base [`BASE`].
+/// Reads an integer that has `length` digits in base [`BASE`].
 fn receive_digits(input: &mut &[u8], length: u16) -> Result<BigInt> {
     let mut number = BigInt::ZERO;
     let mut left = u32::from(length);
@@ -480,7 +480,7 @@ fn send_numeric(number: &Numeric, out: &mut Vec<u8>) {
     }
 }
 
-/// The format counts the offset westwards.
+/// Reads a timetz. The binary format counts its offset west of UTC.
 fn receive_timetz(input: &mut &[u8]) -> Result<Timetz> {
     let time = i64::from_be_bytes(take(input)?);
     Timetz::new(time, i32::from_be_bytes(take(input)?).saturating_neg())

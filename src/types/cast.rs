@@ -284,18 +284,18 @@ fn interval_to(interval: &Interval, to: &Type) -> Option<Value> {
 }
 
 fn jsonb_to(text: &str, to: &Type) -> Result<Option<Value>> {
-    use json::navigate::{Kind, kind};
+    use json::navigate::{JsonKind, kind};
     let kind = kind(text);
     match (to, kind) {
         (Type::Json, _) => Ok(Some(Value::Json(text.into()))),
-        (Type::Bool, Kind::Bool) => Ok(Some(Value::Bool(text == "true"))),
-        (Type::Numeric(_), Kind::Number) => Ok(Some(Value::Numeric(Numeric::parse(text)?))),
-        (Type::Int2 | Type::Int4 | Type::Int8 | Type::Float4 | Type::Float8, Kind::Number) => {
+        (Type::Bool, JsonKind::Bool) => Ok(Some(Value::Bool(text == "true"))),
+        (Type::Numeric(_), JsonKind::Number) => Ok(Some(Value::Numeric(Numeric::parse(text)?))),
+        (Type::Int2 | Type::Int4 | Type::Int8 | Type::Float4 | Type::Float8, JsonKind::Number) => {
             numeric_to(&Numeric::parse(text)?, to)
         }
         _ if *to == Type::Bool || to.is_number() => {
             let kind = match kind {
-                Kind::Number => "numeric",
+                JsonKind::Number => "numeric",
                 other => other.name(),
             };
             Err(Error::new(
@@ -318,7 +318,7 @@ fn record_to(
         return Ok(None);
     };
     let pairs = values.iter().zip(fields.iter()).enumerate();
-    let values = pairs.map(|(place, (value, (_, to)))| match from.field(place) {
+    let values = pairs.map(|(position, (value, (_, to)))| match from.field(position) {
         Some((_, from)) => cast(value, from, to, explicit, io),
         None => cast(value, &text::natural_type(value), to, explicit, io),
     });

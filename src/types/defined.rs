@@ -41,7 +41,7 @@ impl Type {
         matches!(self.shape(), Some(Shape::Citext))
     }
 
-    /// Whether it belongs to an extension, which has the same name.
+    /// Whether this is the type of an extension, such as citext or hstore.
     pub fn is_of_extension(&self) -> bool {
         self.is_citext() || self.is_hstore()
     }
@@ -198,7 +198,7 @@ impl Defined {
     /// Reads a value of an enum or of the type of an extension.
     pub(super) fn word(&self, text: &str) -> Result<Value> {
         match self.position(text) {
-            Some(place) => Ok(Value::Enum(Arc::clone(&self.labels()[place].value))),
+            Some(position) => Ok(Value::Enum(Arc::clone(&self.labels()[position].value))),
             None if self.shape == Shape::Hstore => Ok(Hstore::parse(text)?.to_value()),
             None if self.shape == Shape::Citext => Ok(Value::Citext(text.into())),
             None => {

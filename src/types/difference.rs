@@ -1,4 +1,4 @@
-//! Rows in which a replica that was outvoted differs from the majority, kept
+//! Rows in which a divergent replica differs from the majority, saved
 //! for the operator.
 
 use std::collections::{HashMap, HashSet};
@@ -23,7 +23,7 @@ pub struct Difference {
 /// Rows written after the replica stopped applying entries. That the replica
 /// lacks these writes is not a difference.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Written {
+pub struct ChangedKeys {
     /// The written rows are unknown: any row may have been written.
     pub everything: bool,
     /// The encoded keys of the written rows by table; `None` if any row of the
@@ -31,7 +31,7 @@ pub struct Written {
     pub tables: HashMap<TableId, Option<HashSet<Vec<u8>>>>,
 }
 
-impl Written {
+impl ChangedKeys {
     pub fn has(&self, table: TableId, key: &[u8]) -> bool {
         self.everything
             || match self.tables.get(&table) {

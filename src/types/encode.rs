@@ -1,5 +1,5 @@
 //! The canonical encoding of values and rows, used for the log, the row hashes,
-//! the chain and the table hashes. It is the same for all engines.
+//! the running checksum and the table hashes. It is the same for all engines.
 //!
 //! A row is the version byte, the number of values, and the values. A value is
 //! a tag byte and its content. Integers have variable length (seven bits per
@@ -215,8 +215,7 @@ fn put_numeric(value: &Numeric, out: &mut Vec<u8>) {
     }
 }
 
-/// The modifier of the element type is left out, since it does not affect the
-/// value.
+/// Appends an array, without the modifier of its element type, which does not affect the value.
 fn put_array(array: &Array, element: fn(&Value, &mut Vec<u8>), out: &mut Vec<u8>) {
     out.push(tag::ARRAY);
     put_unsigned(u64::from(array.element.encoded_element().oid()), out);

@@ -9,26 +9,25 @@ use super::encode::encode_key;
 use super::id::TableId;
 use super::{Row, Value};
 
-/// Rows of a table that are asked for.
+/// A request for rows of one table.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Wanted {
+pub struct RowRequest {
     pub table: TableId,
-    pub rows: Which,
+    pub rows: RowFilter,
     /// Whether all rows may be returned instead, if the table is small.
     pub or_all: bool,
 }
 
-impl Wanted {
-    /// Adds these rows to a request. A look-up of few values joins one in the same
-    /// columns.
-    pub fn merge_into(self, request: &mut Vec<Wanted>) {
+impl RowRequest {
+    /// Adds this request to a list. A small lookup is merged into one on the same columns.
+    pub fn merge_into(self, request: &mut Vec<RowRequest>) {
         for other in request.iter_mut().filter(|it| it.table == self.table) {
-            if let Which::With { places, values } = &self.rows
-                && let Which::With {
-                    places: same,
+            if let RowFilter::With { positions, values } = &self.rows
+                && let RowFilter::With {
+                    positions: same,
                     values: known,
                 } = &mut other.rows
-                && places == same
+                && positions == same
             {
                 let mut seen: HashSet<_> = known.iter().map(|it| encode_key(it)).collect();
                 known.extend(
@@ -45,13 +44,13 @@ impl Wanted {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Which {
+pub enum RowFilter {
     /// All rows in the order of their keys, after the one with the key `after`.
     All { after: Option<Row> },
     /// The rows that have one of these lists of values in the columns at these
     /// positions.
     With {
-        places: Vec<usize>,
+        positions: Vec<usize>,
         values: Vec<Row>,
     },
     /// The rows that satisfy all of these conditions.
@@ -61,7 +60,7 @@ pub enum Which {
 /// A comparison of the column at a position with a value that is not NULL.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Condition {
-    pub place: usize,
+    pub position: usize,
     pub comparison: Comparison,
     pub value: Value,
 }
@@ -123,10 +122,10 @@ impl Comparison {
 
 impl Condition {
     /// The conditions that the columns at these positions have these values.
-    pub fn all_equal(places: &[usize], values: &[Value]) -> Vec<Condition> {
-        let pairs = places.iter().zip(values);
-        let equal = pairs.map(|(place, value)| Condition {
-            place: *place,
+    pub fn all_equal(positions: &[usize], values: &[Value]) -> Vec<Condition> {
+        let pairs = positions.iter().zip(values);
+        let equal = pairs.map(|(position, value)| Condition {
+            position: *position,
             comparison: Comparison::Equal,
             value: value.clone(),
         });
@@ -135,7 +134,7 @@ impl Condition {
 
     /// Whether a row satisfies the condition.
     pub fn holds(&self, row: &Row) -> bool {
-        let found = &row[self.place];
+        let found = &row[self.position];
         !found.is_null() && self.comparison.holds(found, &self.value)
     }
 
@@ -152,24 +151,24 @@ impl Condition {
             (GreaterOrEqual, Greater) => Greater,
             _ => return false,
         };
-        self.place == other.place && together.holds(&self.value, &other.value)
+        self.position == other.position && together.holds(&self.value, &other.value)
     }
 }
 
-/// Rows of a table that were found. Some may come twice.
+/// The rows fetched from one table, possibly with duplicates.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Found {
+pub struct FetchedRows {
     pub table: TableId,
     pub rows: Vec<Row>,
 }
 
-/// Rows of a table that are no longer valid.
+/// Fetched rows of one table that later writes have invalidated.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Outdated {
+pub struct OutdatedRows {
     pub table: TableId,
-    /// Whether all rows are.
+    /// Whether all rows of the table are outdated.
     pub all: bool,
-    /// The keys of the others.
+    /// The keys of the outdated rows, unless `all` is set.
     pub keys: Vec<Row>,
 }
 
@@ -191,7 +190,7 @@ mod tests {
         let values = || [2, 4, 6].map(Value::Int);
         let with = |comparison| {
             values().map(|value| Condition {
-                place: 0,
+                position: 0,
                 comparison,
                 value,
             })

@@ -36,7 +36,7 @@ pub(crate) fn write_f64(value: f64, extra_digits: i8, out: &mut String) {
     }
     if extra_digits > 0 {
         let bits = value.to_bits();
-        let parts = Parts::new(
+        let parts = BinaryFloat::new(
             bits & ((1 << 52) - 1),
             (bits >> 52) as i32 & 0x7ff,
             52,
@@ -59,7 +59,7 @@ pub(crate) fn write_f32(value: f32, extra_digits: i8, out: &mut String) {
     }
     if extra_digits > 0 {
         let bits = u64::from(value.to_bits());
-        let parts = Parts::new(bits & ((1 << 23) - 1), (bits >> 23) as i32 & 0xff, 23, 127);
+        let parts = BinaryFloat::new(bits & ((1 << 23) - 1), (bits >> 23) as i32 & 0xff, 23, 127);
         let shortest = parts.shortest(format!("{value:e}"), FLOAT4_DIGITS, |digits| {
             format!("{value:.*e}", digits - 1)
         });
@@ -70,7 +70,7 @@ pub(crate) fn write_f32(value: f32, extra_digits: i8, out: &mut String) {
 }
 
 /// A float's magnitude as `mantissa * 2^exponent`.
-struct Parts {
+struct BinaryFloat {
     mantissa: u64,
     exponent: i32,
     /// Whether the value is a power of two: the next smaller float is then half
@@ -78,10 +78,10 @@ struct Parts {
     is_power: bool,
 }
 
-impl Parts {
-    fn new(fraction: u64, biased_exponent: i32, fraction_bits: i32, bias: i32) -> Parts {
+impl BinaryFloat {
+    fn new(fraction: u64, biased_exponent: i32, fraction_bits: i32, bias: i32) -> BinaryFloat {
         let is_normal = biased_exponent > 0;
-        Parts {
+        BinaryFloat {
             mantissa: fraction | u64::from(is_normal) << fraction_bits,
             exponent: biased_exponent.max(1) - bias - fraction_bits,
             is_power: fraction == 0 && biased_exponent > 1,

@@ -11,10 +11,10 @@ use pyql_base::limits::{check_value, sorted, spend};
 use super::ty::{Defined, Shape};
 use super::{Type, Value};
 
-/// The type has the same oid in all data clusters, so that signatures can name it.
+/// The type's oid. It is the same in all data clusters, so that signatures can name it.
 pub const OID: u32 = 16_380;
 
-/// Stored expressions use it without a schema, wherever the extension is.
+/// The type's name. Stored expressions use it unqualified, whatever the extension's schema.
 pub const NAME: &str = "hstore";
 
 /// A key and its value, which may be NULL.
@@ -39,7 +39,7 @@ impl Type {
 }
 
 impl Hstore {
-    /// Of pairs with the same key, the first one stays.
+    /// Creates a value from pairs. Of pairs with the same key, the first is used.
     pub fn new(pairs: Vec<Pair>) -> Result<Hstore> {
         let mut pairs = sorted(pairs, |a, b| rank(&a.0).cmp(&rank(&b.0)))?;
         pairs.dedup_by(|later, earlier| later.0 == earlier.0);
@@ -48,15 +48,19 @@ impl Hstore {
 
     pub fn parse(text: &str) -> Result<Hstore> {
         check_value(text.len())?;
-        Hstore::new(Reader::new(text).pairs(spend)?)
+        Hstore::new(HstoreReader::new(text).pairs(spend)?)
     }
 
     /// Reads a value for its output, which must be complete even if the statement has ended.
     pub(super) fn of_value(text: &str) -> Hstore {
-        Hstore(Reader::new(text).pairs(|_| Ok(())).unwrap_or_default())
+        Hstore(
+            HstoreReader::new(text)
+                .pairs(|_| Ok(()))
+                .unwrap_or_default(),
+        )
     }
 
-    /// From keys and values in turn, or from rows of two.
+    /// Converts an array of alternating keys and values, or a two-dimensional array of pairs.
     pub fn of_array(array: &super::Array) -> Result<Hstore> {
         let message = match array.dimensions[..] {
             [(length, _)] if length % 2 == 1 => "array must have even number of elements",
@@ -107,14 +111,14 @@ fn rank(key: &str) -> (usize, &str) {
     (key.len(), key)
 }
 
-struct Reader<'a> {
+struct HstoreReader<'a> {
     bytes: usize,
     rest: Peekable<Chars<'a>>,
 }
 
-impl<'a> Reader<'a> {
-    fn new(text: &'a str) -> Reader<'a> {
-        Reader {
+impl<'a> HstoreReader<'a> {
+    fn new(text: &'a str) -> HstoreReader<'a> {
+        HstoreReader {
             bytes: text.len(),
             rest: text.chars().peekable(),
         }
@@ -180,8 +184,8 @@ impl<'a> Reader<'a> {
             .ok_or_else(|| self.unexpected())
     }
 
-    /// The words are those of PostgreSQL 15. Its state is XX000, which here would mean that a
-    /// replica has failed.
+    /// A syntax error with PostgreSQL 15's message, but not its SQLSTATE XX000, which here
+    /// would mean that a replica has failed.
     fn unexpected(&mut self) -> Error {
         let position = self.bytes - self.rest.clone().map(char::len_utf8).sum::<usize>();
         let message = match self.rest.peek() {

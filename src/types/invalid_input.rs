@@ -101,7 +101,7 @@ const SEEDS: &[&str] = &[
     "<a b='&lt;'><!-- c --></a>",
 ];
 
-const PIECES: &[&str] = &[
+const FRAGMENTS: &[&str] = &[
     "0",
     "9",
     "99999999999999999999",
@@ -154,12 +154,12 @@ fn damaged(seed: &str, random: &mut Random) -> String {
     let mut characters: Vec<char> = seed.chars().collect();
     for _ in 0..=random.below(3) {
         let at = random.below(characters.len() + 1);
-        let piece = PIECES[random.below(PIECES.len())];
+        let fragment = FRAGMENTS[random.below(FRAGMENTS.len())];
         match random.below(4) {
-            0 => drop(characters.splice(at..at, piece.chars())),
+            0 => drop(characters.splice(at..at, fragment.chars())),
             1 => characters.truncate(at),
             2 if at < characters.len() => drop(characters.remove(at)),
-            3 if at < characters.len() => drop(characters.splice(at..=at, piece.chars())),
+            3 if at < characters.len() => drop(characters.splice(at..=at, fragment.chars())),
             _ => characters.extend_from_within(at..),
         }
     }

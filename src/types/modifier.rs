@@ -76,7 +76,7 @@ pub fn fit_text(text: &str, to: &Type, explicit: bool) -> Result<Value> {
     }))
 }
 
-/// Fails with 22008 if the result is past the last timestamp.
+/// Rounds a timestamp to a precision. Fails with 22008 if the result is out of range.
 fn round_timestamp(time: i64, digits: u8) -> Result<i64> {
     if is_infinite(time) {
         Ok(time)

@@ -15,8 +15,8 @@ pub(super) const MAXIMUM_DEPTH: usize = 32;
 /// Quotes up to this depth are not counted. They grow a text at most fourfold.
 const UNCOUNTED_DEPTH: usize = 2;
 
-/// Quotes and padding may add so many bytes to the text of a value, and this multiple of its size.
-/// Work on values is judged by their size, so more could occupy a thread that others need.
+/// The bytes that quotes and padding may add to the text of a value, besides a multiple of its
+/// size. Work is estimated from the size of values, so more could block a shared thread.
 const ADDED_BYTES_MAX: usize = 4 << 20;
 const ADDED_FACTOR_MAX: usize = 8;
 
@@ -25,18 +25,18 @@ const PART_BYTES: usize = 8;
 
 /// The approximate size of a text in bytes.
 #[derive(Default)]
-struct Size {
+struct TextSize {
     own: usize,
     /// What quotes and padding add.
     added: usize,
 }
 
-/// Returns a value that was just made. Fails with 54000 if it is too deep or too large for a
+/// Checks a new array or record. Fails with 54000 if it is too deep or too large for a
 /// replica or a client, and with 53200 if the statement has no memory for its text.
 #[inline]
 pub fn checked(value: Value, ty: &Type) -> Result<Value> {
     if matches!(value, Value::Array(_) | Value::Record(_)) {
-        let mut size = Size::default();
+        let mut size = TextSize::default();
         size.add(&value, Some(ty), 0)?;
         if size.added > ADDED_BYTES_MAX + ADDED_FACTOR_MAX * size.own {
             return Err(too_large());
@@ -46,7 +46,7 @@ pub fn checked(value: Value, ty: &Type) -> Result<Value> {
     Ok(value)
 }
 
-impl Size {
+impl TextSize {
     /// Adds a part at some depth.
     fn add(&mut self, value: &Value, ty: Option<&Type>, depth: usize) -> Result<()> {
         let quoted = |text: &str| 2 + text.bytes().filter(|it| b"\"\\".contains(it)).count();
@@ -77,10 +77,10 @@ impl Size {
         if depth > MAXIMUM_DEPTH || self.own + self.added >= MAXIMUM_BYTES {
             return Err(too_large());
         }
-        parts.iter().enumerate().try_for_each(|(place, part)| {
+        parts.iter().enumerate().try_for_each(|(position, part)| {
             let ty = match value {
                 Value::Array(array) => Some(ty.map_or(&array.element, |it| array.element_in(it))),
-                _ => ty.and_then(|it| it.field(place)).map(|(_, ty)| ty),
+                _ => ty.and_then(|it| it.field(position)).map(|(_, ty)| ty),
             };
             self.add(part, ty, depth + 1)
         })

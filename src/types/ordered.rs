@@ -64,7 +64,7 @@ fn put_integer(number: i64, out: &mut Vec<u8>) {
     out.extend((number ^ i64::MIN).to_be_bytes());
 }
 
-/// Texts have no zero bytes.
+/// Appends a text and a terminating zero byte, which texts never contain.
 fn put_text(text: &str, out: &mut Vec<u8>) {
     out.extend(text.as_bytes());
     out.push(0);
@@ -79,7 +79,7 @@ fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// A list sorts after its prefixes, and NULL after all values.
+/// Appends a list so that it sorts after its prefixes, and NULL after all values.
 fn put_list(values: &[Value], out: &mut Vec<u8>) {
     for value in values {
         out.push(1 + u8::from(value.is_null()));
@@ -88,8 +88,8 @@ fn put_list(values: &[Value], out: &mut Vec<u8>) {
     out.push(0);
 }
 
-/// A class, the place of the first digit, and pairs of digits. The last two are inverted in
-/// negative numbers.
+/// Appends a numeric: its class, the position of its first digit, and pairs of digits. Position
+/// and digits are inverted in negative numbers.
 fn put_numeric(number: &Numeric, out: &mut Vec<u8>) {
     let (digits, scale) = match number {
         Numeric::NegativeInfinity => return out.push(0),

@@ -29,14 +29,14 @@ pub struct Overlay {
 /// A snapshot of temporary tables. Later writes do not change it.
 pub trait TemporaryRows: Send + Sync + fmt::Debug {
     /// Returns at least the rows that satisfy a search.
-    fn rows(&self, table: TableId, search: Search) -> Result<FoundRows>;
+    fn rows(&self, table: TableId, search: RowSearch) -> Result<FoundRows>;
 }
 
 pub type FoundRows = Box<dyn Iterator<Item = Result<Row>> + Send>;
 
 /// Conditions on columns, by their positions. No value is NULL.
 #[derive(Default)]
-pub struct Search {
+pub struct RowSearch {
     pub equal: Vec<(usize, Value)>,
     pub at_least: Vec<(usize, Value)>,
     pub at_most: Vec<(usize, Value)>,

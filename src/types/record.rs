@@ -13,8 +13,8 @@ pub(super) fn split(literal: &str, count: usize) -> Result<Vec<Option<String>>> 
         return Err(malformed("Missing left parenthesis."));
     }
     let mut fields = Vec::with_capacity(count);
-    for place in 0..count {
-        if place > 0 && rest.next() != Some(',') {
+    for position in 0..count {
+        if position > 0 && rest.next() != Some(',') {
             return Err(malformed("Too few columns."));
         }
         let mut field = None::<String>;

@@ -17,7 +17,7 @@ pub struct Settings {
     pub bytea_hex: bool,
     /// `client_encoding`, which only the front end applies.
     pub encoding: Encoding,
-    /// The schemas in which names are looked for that say none.
+    /// The schemas in which unqualified names are looked up.
     pub search_path: Vec<String>,
     /// `default_text_search_config`.
     pub text_search: Configuration,

@@ -12,7 +12,7 @@ const OVERHEAD_BYTES: usize = 128;
 /// What a transaction tells other sessions.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Signal {
-    /// All advisory locks that a session has from now on, but for those of its transaction.
+    /// The complete set of a session's session-level advisory locks, replacing the earlier one.
     Locks {
         session: u64,
         process: i32,
@@ -31,7 +31,7 @@ pub struct HeldLock {
     pub count: u64,
 }
 
-/// The place of a transaction in the order of notifications: the opening of its leader, and a
+/// The position of a transaction in the order of notifications: its leader's fencing index, and a
 /// number that grows under that leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Turn(pub Index, pub u64);
@@ -55,7 +55,7 @@ impl Signal {
 }
 
 impl Notification {
-    /// The memory that it takes.
+    /// The approximate memory usage in bytes.
     pub fn bytes(&self) -> usize {
         OVERHEAD_BYTES + self.channel.len() + self.payload.len()
     }

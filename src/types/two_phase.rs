@@ -18,35 +18,36 @@ pub struct PreparedTransaction {
     /// In microseconds since 2000-01-01 UTC.
     pub prepared_at: i64,
     pub writes: Vec<Write>,
-    /// Its claims, with the bit of each mode.
-    pub claims: Vec<(u128, u16)>,
-    /// The approximate size of all this.
+    /// Its locks, with the bit of each mode.
+    pub locks: Vec<(u128, u16)>,
+    /// The approximate size of the prepared transaction in bytes.
     pub bytes: usize,
     /// The estimated bytes that its commit adds to a replica.
     #[serde(default)]
     pub growth: u64,
 }
 
-/// What a transaction in the log does to a prepared one.
+/// The step of a two-phase commit that a transaction in the log performs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Phase {
-    pub step: Step,
-    /// All replicas had applied the log up to here, so no transaction before is voided any more.
+pub struct TwoPhaseRecord {
+    pub step: TwoPhaseStep,
+    /// All replicas had applied the log up to here, so no earlier transaction can be skipped.
     pub stable: Index,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Step {
+pub enum TwoPhaseStep {
     Prepare(Arc<PreparedTransaction>),
-    /// Ends the one with this name. For a commit, the same transaction has its writes.
+    /// Commits or rolls back the prepared transaction with this name. For a commit, the writes
+    /// are in the same transaction of the log.
     Finish(String),
 }
 
-impl Phase {
+impl TwoPhaseRecord {
     pub fn bytes(&self) -> usize {
         match &self.step {
-            Step::Prepare(prepared) => prepared.bytes,
-            Step::Finish(name) => name.len(),
+            TwoPhaseStep::Prepare(prepared) => prepared.bytes,
+            TwoPhaseStep::Finish(name) => name.len(),
         }
     }
 }

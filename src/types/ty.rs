@@ -62,7 +62,7 @@ pub enum Type {
     Void,
     /// A type that the data cluster defines.
     Defined(Arc<Defined>),
-    /// Can be stored, and has the same modifier as `Time`.
+    /// `time with time zone`, with the same modifier as `Time`.
     Timetz(Option<u8>),
     /// One of the types of [`super::packed`], with the length of bit(n) or varbit(n).
     Packed(Kind, Option<u32>),
@@ -76,7 +76,7 @@ pub enum Type {
 /// and print its values.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Defined {
-    /// The next oid is that of its array type, and the one after it that of its relation.
+    /// The type's oid. Its array type has `oid + 1`, and its relation `oid + 2`.
     pub oid: u32,
     pub name: String,
     /// Its name in stored expressions, quoted and qualified as necessary.
@@ -90,7 +90,7 @@ pub enum Shape {
     Enum(Vec<Label>),
     Composite {
         fields: Arc<[(String, Type)]>,
-        /// One for each field.
+        /// The attribute of each field.
         attributes: Vec<Attribute>,
     },
     /// A domain over this type. It occurs only in declarations: values and expressions have
@@ -450,8 +450,8 @@ impl Type {
     }
 
     /// The name and type of a row value's field, if known.
-    pub fn field(&self, place: usize) -> Option<&(String, Type)> {
-        self.fields()?.get(place)
+    pub fn field(&self, position: usize) -> Option<&(String, Type)> {
+        self.fields()?.get(position)
     }
 
     /// Whether all values take the same few bytes.

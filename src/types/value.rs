@@ -59,7 +59,7 @@ pub enum Value {
 /// An array value: PostgreSQL's dimensions, lower bounds and elements in row-major order.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Array {
-    /// After encoding it is only approximate; see [`Array::element_in`].
+    /// The element type. After encoding it is only approximate; see [`Array::element_in`].
     #[serde(serialize_with = "serialize_element")]
     pub element: Type,
     /// (length, lower bound) of each dimension; empty for the empty array.
@@ -176,11 +176,11 @@ impl Array {
     pub fn unpadded(&self) -> Cow<'_, Array> {
         let mut array = Cow::Borrowed(self);
         if matches!(self.element, Type::Char(_)) {
-            for (place, value) in self.values.iter().enumerate() {
+            for (position, value) in self.values.iter().enumerate() {
                 if let Value::Text(text) = value
                     && text.ends_with(' ')
                 {
-                    array.to_mut().values[place] = Value::text(text.trim_end_matches(' '));
+                    array.to_mut().values[position] = Value::text(text.trim_end_matches(' '));
                 }
             }
         }

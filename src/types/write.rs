@@ -125,7 +125,7 @@ pub struct Applied {
 
 /// The error of a transaction that failed because of its data and changed
 /// nothing. `message` and the fields after it are for the client; only `state`
-/// enters the chain.
+/// enters the running checksum.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Failure {
     pub state: [u8; 5],

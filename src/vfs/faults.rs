@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use rusqlite::ffi::{self, sqlite3_int64};
 
-use super::vfs::{self, Below, Buffer, FileLayer, Io, Opening};
+use super::vfs::{self, Buffer, FileLayer, Io, OpenAction, UnderlyingFile};
 
 /// Operations that can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,10 +28,10 @@ pub enum Operation {
 
 /// How an operation fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Manner {
-    /// It has no effect.
+pub enum FailureMode {
+    /// The operation fails without any effect.
     Before,
-    /// It has its full effect.
+    /// The operation fails after it has taken full effect.
     After,
     /// Half of the bytes are written.
     Torn,
@@ -46,40 +46,40 @@ pub struct Fault {
     /// which begin with it.
     pub path: String,
     pub operation: Operation,
-    /// The number of operations that succeed before.
+    /// The number of operations that succeed before the failure.
     pub after: usize,
     pub code: c_int,
-    pub manner: Manner,
+    pub manner: FailureMode,
 }
 
-struct Plan {
+struct FaultPlan {
     number: usize,
     fault: Fault,
     left: usize,
     hits: usize,
 }
 
-static PLANS: Mutex<Vec<Plan>> = Mutex::new(Vec::new());
+static PLANS: Mutex<Vec<FaultPlan>> = Mutex::new(Vec::new());
 static ARMED: AtomicUsize = AtomicUsize::new(0);
 static NUMBERS: AtomicUsize = AtomicUsize::new(0);
 
 /// Keeps a failure active until dropped.
-pub struct Armed(usize);
+pub struct ArmedFault(usize);
 
-pub fn arm(fault: Fault) -> Armed {
+pub fn arm(fault: Fault) -> ArmedFault {
     let number = NUMBERS.fetch_add(1, Ordering::Relaxed);
     let left = fault.after;
-    PLANS.lock().push(Plan {
+    PLANS.lock().push(FaultPlan {
         number,
         fault,
         left,
         hits: 0,
     });
     ARMED.fetch_add(1, Ordering::SeqCst);
-    Armed(number)
+    ArmedFault(number)
 }
 
-impl Armed {
+impl ArmedFault {
     /// The number of operations that have failed.
     pub fn hits(&self) -> usize {
         let plans = PLANS.lock();
@@ -88,7 +88,7 @@ impl Armed {
     }
 }
 
-impl Armed {
+impl ArmedFault {
     /// Deactivates the failure.
     pub fn disarm(&self) {
         let mut plans = PLANS.lock();
@@ -98,14 +98,14 @@ impl Armed {
     }
 }
 
-impl Drop for Armed {
+impl Drop for ArmedFault {
     fn drop(&mut self) {
         PLANS.lock().retain(|plan| plan.number != self.0);
         ARMED.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
-fn strike(path: &str, operation: Operation) -> Option<(c_int, Manner)> {
+fn strike(path: &str, operation: Operation) -> Option<(c_int, FailureMode)> {
     if ARMED.load(Ordering::SeqCst) == 0 {
         return None;
     }
@@ -117,7 +117,7 @@ fn strike(path: &str, operation: Operation) -> Option<(c_int, Manner)> {
         plan.left -= 1;
         return None;
     }
-    if plan.hits > 0 && plan.fault.manner != Manner::Lasting {
+    if plan.hits > 0 && plan.fault.manner != FailureMode::Lasting {
         return None;
     }
     plan.hits += 1;
@@ -142,33 +142,33 @@ impl Injected {
     fn run<T>(&self, operation: Operation, run: impl FnOnce() -> Io<T>) -> Io<T> {
         match strike(&self.path, operation) {
             None => run(),
-            Some((code, Manner::After)) => run().and(Err(code)),
+            Some((code, FailureMode::After)) => run().and(Err(code)),
             Some((code, _)) => Err(code),
         }
     }
 }
 
 impl FileLayer for Injected {
-    fn open(path: Option<&CStr>, _flags: c_int) -> Opening<Injected> {
+    fn open(path: Option<&CStr>, _flags: c_int) -> OpenAction<Injected> {
         let path = path.map_or_else(String::new, |path| path.to_string_lossy().into_owned());
         match strike(&path, Operation::Open) {
-            Some((code, _)) => Opening::Fail(code),
-            None => Opening::Layered(Injected { path }),
+            Some((code, _)) => OpenAction::Fail(code),
+            None => OpenAction::Layered(Injected { path }),
         }
     }
 
-    fn read(&mut self, below: Below<'_>, buffer: Buffer<'_>, offset: sqlite3_int64) -> Io {
+    fn read(&mut self, below: UnderlyingFile<'_>, buffer: Buffer<'_>, offset: sqlite3_int64) -> Io {
         self.run(Operation::Read, || below.read(buffer, offset))
     }
 
-    fn write(&mut self, below: Below<'_>, bytes: &[u8], offset: sqlite3_int64) -> Io {
+    fn write(&mut self, below: UnderlyingFile<'_>, bytes: &[u8], offset: sqlite3_int64) -> Io {
         let Some((code, manner)) = strike(&self.path, Operation::Write) else {
             return below.write(bytes, offset);
         };
         let written = match manner {
-            Manner::Before | Manner::Lasting => 0,
-            Manner::After => bytes.len(),
-            Manner::Torn => bytes.len() / 2,
+            FailureMode::Before | FailureMode::Lasting => 0,
+            FailureMode::After => bytes.len(),
+            FailureMode::Torn => bytes.len() / 2,
         };
         if written > 0 {
             let _ = below.write(&bytes[..written], offset);
@@ -176,23 +176,23 @@ impl FileLayer for Injected {
         Err(code)
     }
 
-    fn truncate(&mut self, below: Below<'_>, size: sqlite3_int64) -> Io {
+    fn truncate(&mut self, below: UnderlyingFile<'_>, size: sqlite3_int64) -> Io {
         self.run(Operation::Truncate, || below.truncate(size))
     }
 
-    fn sync(&mut self, below: Below<'_>, flags: c_int) -> Io {
+    fn sync(&mut self, below: UnderlyingFile<'_>, flags: c_int) -> Io {
         self.run(Operation::Sync, || below.sync(flags))
     }
 
-    fn size(&mut self, below: Below<'_>) -> Io<sqlite3_int64> {
+    fn size(&mut self, below: UnderlyingFile<'_>) -> Io<sqlite3_int64> {
         self.run(Operation::Size, || below.size())
     }
 
-    fn lock(&mut self, below: Below<'_>, level: c_int) -> Io {
+    fn lock(&mut self, below: UnderlyingFile<'_>, level: c_int) -> Io {
         self.run(Operation::Lock, || below.lock(level))
     }
 
-    fn unlock(&mut self, below: Below<'_>, level: c_int) -> Io {
+    fn unlock(&mut self, below: UnderlyingFile<'_>, level: c_int) -> Io {
         self.run(Operation::Unlock, || below.unlock(level))
     }
 
@@ -200,7 +200,7 @@ impl FileLayer for Injected {
         self.run(Operation::ShmMap, || Ok(()))
     }
 
-    /// Unlocking does not fail, because SQLite ignores its result.
+    /// Injects a failure into locking. Unlocking does not fail, because SQLite ignores its result.
     fn before_shm_lock(&mut self, flags: c_int) -> Io {
         match flags & ffi::SQLITE_SHM_UNLOCK {
             0 => self.run(Operation::ShmLock, || Ok(())),

@@ -21,7 +21,7 @@ use std::sync::OnceLock;
 
 use rusqlite::ffi::{self, sqlite3_int64};
 
-use super::vfs::{self, Below, Buffer, FileLayer, Io, Opening};
+use super::vfs::{self, Buffer, FileLayer, Io, OpenAction, UnderlyingFile};
 
 /// The name of the VFS for opening a connection.
 pub const NAME: &CStr = c"pyql-gather";
@@ -54,12 +54,12 @@ fn make() -> Result<(), String> {
     super::wal_index::protect()?;
     #[cfg(any(test, feature = "testing"))]
     super::faults::register();
-    vfs::register::<Gathered>(NAME, false)
+    vfs::register::<WalBuffer>(NAME, false)
 }
 
 /// Buffered bytes, to be written to the file at `start`.
 #[derive(Default)]
-struct Gathered {
+struct WalBuffer {
     start: sqlite3_int64,
     bytes: Vec<u8>,
     /// The size of the file when it was last measured. After a `stat`, Linux records
@@ -67,7 +67,7 @@ struct Gathered {
     known_size: sqlite3_int64,
 }
 
-impl Gathered {
+impl WalBuffer {
     fn end(&self) -> sqlite3_int64 {
         self.start.saturating_add(self.bytes.len() as sqlite3_int64)
     }
@@ -78,7 +78,7 @@ impl Gathered {
 
     /// Writes the buffered bytes. If that fails they are discarded, because the
     /// error also ends the transaction.
-    fn flush(&mut self, below: Below<'_>) -> Io {
+    fn flush(&mut self, below: UnderlyingFile<'_>) -> Io {
         let mut written = Ok(());
         for chunk in self.bytes.chunks(CALL_MAX) {
             written = below.write(chunk, self.start);
@@ -94,7 +94,7 @@ impl Gathered {
     /// Fills the file with zeros after the bytes that were just written. This
     /// connection is the only writer. Errors are ignored, because the next
     /// commit tries it again.
-    fn fill_ahead(&mut self, below: Below<'_>) {
+    fn fill_ahead(&mut self, below: UnderlyingFile<'_>) {
         static ZEROS: [u8; CALL_MAX] = [0; CALL_MAX];
         let written = self.end();
         if written < self.known_size {
@@ -112,26 +112,26 @@ impl Gathered {
     }
 }
 
-impl FileLayer for Gathered {
-    fn open(_path: Option<&CStr>, flags: c_int) -> Opening<Gathered> {
+impl FileLayer for WalBuffer {
+    fn open(_path: Option<&CStr>, flags: c_int) -> OpenAction<WalBuffer> {
         match flags & ffi::SQLITE_OPEN_WAL {
-            0 => Opening::Plain,
-            _ => Opening::Layered(Gathered::default()),
+            0 => OpenAction::Plain,
+            _ => OpenAction::Layered(WalBuffer::default()),
         }
     }
 
-    fn close(&mut self, below: Below<'_>) -> Io {
+    fn close(&mut self, below: UnderlyingFile<'_>) -> Io {
         self.flush(below)
     }
 
-    fn read(&mut self, below: Below<'_>, buffer: Buffer<'_>, offset: sqlite3_int64) -> Io {
+    fn read(&mut self, below: UnderlyingFile<'_>, buffer: Buffer<'_>, offset: sqlite3_int64) -> Io {
         if offset < self.end() && offset + buffer.length() > self.start {
             self.flush(below)?;
         }
         below.read(buffer, offset)
     }
 
-    fn write(&mut self, below: Below<'_>, bytes: &[u8], offset: sqlite3_int64) -> Io {
+    fn write(&mut self, below: UnderlyingFile<'_>, bytes: &[u8], offset: sqlite3_int64) -> Io {
         super::work::note();
         if offset == 0 {
             // The log begins again, and another connection may have truncated it.
@@ -148,13 +148,13 @@ impl FileLayer for Gathered {
         Ok(())
     }
 
-    fn truncate(&mut self, below: Below<'_>, size: sqlite3_int64) -> Io {
+    fn truncate(&mut self, below: UnderlyingFile<'_>, size: sqlite3_int64) -> Io {
         self.flush(below)?;
         self.known_size = 0;
         below.truncate(size)
     }
 
-    fn sync(&mut self, below: Below<'_>, flags: c_int) -> Io {
+    fn sync(&mut self, below: UnderlyingFile<'_>, flags: c_int) -> Io {
         let commits = !self.bytes.is_empty();
         self.flush(below)?;
         if flags & SYNC_KIND != ffi::SQLITE_SYNC_FULL {
@@ -166,7 +166,7 @@ impl FileLayer for Gathered {
         below.sync(flags)
     }
 
-    fn size(&mut self, below: Below<'_>) -> Io<sqlite3_int64> {
+    fn size(&mut self, below: UnderlyingFile<'_>) -> Io<sqlite3_int64> {
         self.flush(below)?;
         below.size()
     }

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use foldhash::fast::RandomState;
 use rusqlite::ffi::sqlite3_int64;
 
-use super::vfs::{Below, Buffer, Io};
+use super::vfs::{Buffer, Io, UnderlyingFile};
 
 /// The number of bytes that a scan reads at once.
 const WINDOW_BYTES: usize = 64 << 10;
@@ -21,7 +21,7 @@ const WINDOW_BYTES: usize = 64 << 10;
 /// The size of a block, which the operating system reads anyway.
 const BLOCK_BYTES: usize = 4 << 10;
 
-/// A scan is a run of so many reads, each a little after the one before.
+/// The number of nearly sequential reads that count as a scan.
 const SCAN_READS: u32 = 8;
 const SCAN_GAP: sqlite3_int64 = 8 << 10;
 
@@ -32,15 +32,15 @@ const SCATTERED_READS: u32 = 1024;
 const KEPT_BYTES_MAX: usize = 64 << 20;
 const PART_OF_STATEMENT: usize = 16;
 
-/// A query that has read this part of the file in scattered pages should scan instead. That
-/// takes at most a few times as long as it has already run.
+/// A query should switch to a scan once its scattered reads exceed the file size divided by this.
+/// The scan takes at most a few times as long as the query has already run.
 const SEARCHED_PART: sqlite3_int64 = 8;
 
 thread_local! {
     static CURRENT: RefCell<Option<Buffers>> = const { RefCell::new(None) };
 }
 
-/// While this exists, the first file that this thread reads is read ahead.
+/// A guard that enables read-ahead for the first file that this thread reads.
 pub struct ReadAhead(());
 
 impl ReadAhead {
@@ -64,7 +64,8 @@ pub fn should_scan() -> bool {
     CURRENT.with_borrow(|it| it.as_ref().is_some_and(|it| it.should_scan))
 }
 
-/// Sets the bytes in scattered pages after which the query of this thread has searched enough.
+/// Sets the number of bytes of scattered reads after which this thread's query should switch to a
+/// scan.
 pub fn limit_searches(bytes: Option<u64>) {
     CURRENT.with_borrow_mut(|buffers| {
         if let Some(buffers) = buffers {
@@ -79,24 +80,25 @@ pub fn has_searched_enough() -> bool {
 
 /// Identifies an open database file and its current snapshot.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Version {
+pub struct FileVersion {
     file: u64,
     snapshot: u64,
 }
 
-impl Version {
-    pub(super) fn of_new_file() -> Version {
+impl FileVersion {
+    pub(super) fn of_new_file() -> FileVersion {
         static FILES: AtomicU64 = AtomicU64::new(0);
         let file = FILES.fetch_add(1, Ordering::Relaxed);
-        Version { file, snapshot: 0 }
+        FileVersion { file, snapshot: 0 }
     }
 
-    /// Must be called before the connection may get another snapshot.
+    /// Invalidates the bytes that were read ahead. Must be called before the connection may get
+    /// another snapshot.
     pub(super) fn advance(&mut self) {
         self.snapshot += 1;
     }
 
-    pub fn read(self, below: Below<'_>, buffer: Buffer<'_>, offset: sqlite3_int64) -> Io {
+    pub fn read(self, below: UnderlyingFile<'_>, buffer: Buffer<'_>, offset: sqlite3_int64) -> Io {
         CURRENT.with_borrow_mut(|buffers| {
             let buffers = buffers.as_mut();
             let length = buffer.length() as usize;
@@ -110,7 +112,7 @@ impl Version {
 
 #[derive(Default)]
 struct Buffers {
-    version: Option<Version>,
+    version: Option<FileVersion>,
     last_offset: sqlite3_int64,
     /// The number of reads of the current run.
     run: u32,
@@ -120,7 +122,7 @@ struct Buffers {
     has_searched_enough: bool,
     window: Vec<u8>,
     window_start: sqlite3_int64,
-    /// By their offsets.
+    /// The cached blocks by offset.
     blocks: HashMap<sqlite3_int64, Vec<u8>, RandomState>,
     blocks_max: usize,
 }
@@ -129,8 +131,8 @@ impl Buffers {
     /// The bytes of a page. `None` if it is to be read as usual, which also reports errors.
     fn find(
         &mut self,
-        version: Version,
-        below: Below<'_>,
+        version: FileVersion,
+        below: UnderlyingFile<'_>,
         offset: sqlite3_int64,
         length: usize,
     ) -> Option<&[u8]> {
@@ -164,7 +166,7 @@ impl Buffers {
         self.window.get(range(self.window_start)?)
     }
 
-    fn count_scattered(&mut self, below: Below<'_>, length: usize) {
+    fn count_scattered(&mut self, below: UnderlyingFile<'_>, length: usize) {
         self.scattered = self.scattered.saturating_add(1);
         if self.scattered.is_multiple_of(SCATTERED_READS) {
             let bytes = sqlite3_int64::from(self.scattered) * length as sqlite3_int64;
@@ -174,7 +176,7 @@ impl Buffers {
         }
     }
 
-    fn block(&mut self, below: Below<'_>, start: sqlite3_int64) -> Option<&Vec<u8>> {
+    fn block(&mut self, below: UnderlyingFile<'_>, start: sqlite3_int64) -> Option<&Vec<u8>> {
         let has_room = self.blocks.len() < self.blocks_max;
         if self.scattered > SCATTERED_READS && has_room && !self.blocks.contains_key(&start) {
             let mut block = vec![0; BLOCK_BYTES];

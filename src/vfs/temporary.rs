@@ -12,8 +12,8 @@ use std::sync::OnceLock;
 use pyql_base::limits::{TemporaryFile, scope};
 use rusqlite::ffi::{self, sqlite3_int64};
 
-use super::read_ahead::Version;
-use super::vfs::{self, Below, Buffer, FileLayer, Io, Opening};
+use super::read_ahead::FileVersion;
+use super::vfs::{self, Buffer, FileLayer, Io, OpenAction, UnderlyingFile};
 
 const NAME: &CStr = c"pyql-temporary";
 
@@ -38,28 +38,28 @@ fn make() -> Result<(), String> {
 
 enum ReaderFile {
     Temporary(TemporaryFile),
-    Database(Version),
+    Database(FileVersion),
 }
 
 impl FileLayer for ReaderFile {
-    fn open(path: Option<&CStr>, flags: c_int) -> Opening<ReaderFile> {
-        Opening::Layered(match (path, scope::limits()) {
+    fn open(path: Option<&CStr>, flags: c_int) -> OpenAction<ReaderFile> {
+        OpenAction::Layered(match (path, scope::limits()) {
             (None, Some(limits)) => ReaderFile::Temporary(TemporaryFile::new(&limits)),
             (Some(_), _) if flags & ffi::SQLITE_OPEN_MAIN_DB != 0 => {
-                ReaderFile::Database(Version::of_new_file())
+                ReaderFile::Database(FileVersion::of_new_file())
             }
-            _ => return Opening::Plain,
+            _ => return OpenAction::Plain,
         })
     }
 
-    fn read(&mut self, below: Below<'_>, buffer: Buffer<'_>, offset: sqlite3_int64) -> Io {
+    fn read(&mut self, below: UnderlyingFile<'_>, buffer: Buffer<'_>, offset: sqlite3_int64) -> Io {
         match self {
             ReaderFile::Temporary(_) => below.read(buffer, offset),
             ReaderFile::Database(version) => version.read(below, buffer, offset),
         }
     }
 
-    fn write(&mut self, below: Below<'_>, bytes: &[u8], offset: sqlite3_int64) -> Io {
+    fn write(&mut self, below: UnderlyingFile<'_>, bytes: &[u8], offset: sqlite3_int64) -> Io {
         let end = offset.saturating_add(bytes.len() as sqlite3_int64);
         let end = u64::try_from(end).unwrap_or(0);
         match self {
@@ -75,7 +75,7 @@ impl FileLayer for ReaderFile {
         below.write(bytes, offset)
     }
 
-    fn truncate(&mut self, below: Below<'_>, size: sqlite3_int64) -> Io {
+    fn truncate(&mut self, below: UnderlyingFile<'_>, size: sqlite3_int64) -> Io {
         below.truncate(size)?;
         let size = u64::try_from(size).unwrap_or(0);
         if let ReaderFile::Temporary(file) = self
@@ -87,12 +87,12 @@ impl FileLayer for ReaderFile {
         Ok(())
     }
 
-    fn lock(&mut self, below: Below<'_>, level: c_int) -> Io {
+    fn lock(&mut self, below: UnderlyingFile<'_>, level: c_int) -> Io {
         self.before_shm_lock(level)?;
         below.lock(level)
     }
 
-    /// Every snapshot begins with a lock.
+    /// Invalidates the bytes that were read ahead, since every new snapshot begins with this lock.
     fn before_shm_lock(&mut self, _: c_int) -> Io {
         if let ReaderFile::Database(version) = self {
             version.advance();

@@ -21,38 +21,38 @@ pub(crate) type Io<T = ()> = Result<T, c_int>;
 /// underlying file's operations. By default they are passed on unchanged.
 pub(crate) trait FileLayer: Sized + 'static {
     /// Called before a file is opened. `path` is `None` for a temporary file.
-    fn open(path: Option<&CStr>, flags: c_int) -> Opening<Self>;
+    fn open(path: Option<&CStr>, flags: c_int) -> OpenAction<Self>;
 
     /// Called before the underlying file is closed, which happens in any case.
-    fn close(&mut self, _below: Below<'_>) -> Io {
+    fn close(&mut self, _below: UnderlyingFile<'_>) -> Io {
         Ok(())
     }
 
-    fn read(&mut self, below: Below<'_>, buffer: Buffer<'_>, offset: sqlite3_int64) -> Io {
+    fn read(&mut self, below: UnderlyingFile<'_>, buffer: Buffer<'_>, offset: sqlite3_int64) -> Io {
         below.read(buffer, offset)
     }
 
-    fn write(&mut self, below: Below<'_>, bytes: &[u8], offset: sqlite3_int64) -> Io {
+    fn write(&mut self, below: UnderlyingFile<'_>, bytes: &[u8], offset: sqlite3_int64) -> Io {
         below.write(bytes, offset)
     }
 
-    fn truncate(&mut self, below: Below<'_>, size: sqlite3_int64) -> Io {
+    fn truncate(&mut self, below: UnderlyingFile<'_>, size: sqlite3_int64) -> Io {
         below.truncate(size)
     }
 
-    fn sync(&mut self, below: Below<'_>, flags: c_int) -> Io {
+    fn sync(&mut self, below: UnderlyingFile<'_>, flags: c_int) -> Io {
         below.sync(flags)
     }
 
-    fn size(&mut self, below: Below<'_>) -> Io<sqlite3_int64> {
+    fn size(&mut self, below: UnderlyingFile<'_>) -> Io<sqlite3_int64> {
         below.size()
     }
 
-    fn lock(&mut self, below: Below<'_>, level: c_int) -> Io {
+    fn lock(&mut self, below: UnderlyingFile<'_>, level: c_int) -> Io {
         below.lock(level)
     }
 
-    fn unlock(&mut self, below: Below<'_>, level: c_int) -> Io {
+    fn unlock(&mut self, below: UnderlyingFile<'_>, level: c_int) -> Io {
         below.unlock(level)
     }
 
@@ -68,12 +68,12 @@ pub(crate) trait FileLayer: Sized + 'static {
 }
 
 /// How a layer opens a file.
-pub(crate) enum Opening<T> {
-    /// With this layer.
+pub(crate) enum OpenAction<T> {
+    /// Opens the file with this layer.
     Layered(T),
-    /// With the underlying VFS only.
+    /// Opens the file with the underlying VFS only.
     Plain,
-    /// Not at all, with this result code.
+    /// Fails with this result code.
     #[cfg_attr(
         not(any(test, feature = "testing")),
         expect(dead_code, reason = "only tests inject failures")
@@ -115,7 +115,7 @@ impl<'a> Buffer<'a> {
 
 /// The underlying file of a layer's file.
 #[derive(Clone, Copy)]
-pub struct Below<'a> {
+pub struct UnderlyingFile<'a> {
     file: *mut sqlite3_file,
     owner: PhantomData<&'a ()>,
 }
@@ -123,7 +123,7 @@ pub struct Below<'a> {
 /// Calls a method of an underlying file.
 macro_rules! call {
     ($below:expr, $method:ident $(, $argument:expr)*) => {
-        // SAFETY: the file is open as long as `Below` exists. The underlying
+        // SAFETY: the file is open as long as `UnderlyingFile` exists. The underlying
         // VFS has set its methods.
         match unsafe { (*$below.file).pMethods.as_ref() }.and_then(|methods| methods.$method) {
             Some(method) => unsafe { method($below.file $(, $argument)*) },
@@ -132,7 +132,7 @@ macro_rules! call {
     };
 }
 
-impl Below<'_> {
+impl UnderlyingFile<'_> {
     pub fn read(self, buffer: Buffer<'_>, offset: sqlite3_int64) -> Io {
         result(call!(self, xRead, buffer.bytes, buffer.length, offset))
     }
@@ -165,7 +165,7 @@ impl Below<'_> {
     }
 }
 
-impl Below<'_> {
+impl UnderlyingFile<'_> {
     /// Closes the file, which must not be used afterwards.
     unsafe fn close(self) -> Io {
         result(call!(self, xClose))
@@ -243,16 +243,16 @@ impl<T: FileLayer> Layered<T> {
 }
 
 /// The underlying file of a layer's file.
-unsafe fn below<'a>(file: *mut sqlite3_file) -> Below<'a> {
+unsafe fn below<'a>(file: *mut sqlite3_file) -> UnderlyingFile<'a> {
     // SAFETY: it follows the head of this file; `szOsFile` has room for both.
     let file = unsafe { file.cast::<u8>().add(HEAD).cast() };
-    Below {
+    UnderlyingFile {
         file,
         owner: PhantomData,
     }
 }
 
-unsafe fn parts<'a, T: FileLayer>(file: *mut sqlite3_file) -> (&'a mut T, Below<'a>) {
+unsafe fn parts<'a, T: FileLayer>(file: *mut sqlite3_file) -> (&'a mut T, UnderlyingFile<'a>) {
     // SAFETY: `open` has created the layer, and only `close` drops it.
     unsafe { (&mut *(*file.cast::<Layered<T>>()).layer, below(file)) }
 }
@@ -273,9 +273,9 @@ unsafe extern "C" fn open<T: FileLayer>(
         };
         let path = (!name.is_null()).then(|| CStr::from_ptr(name));
         let layer = match T::open(path, flags) {
-            Opening::Layered(layer) => layer,
-            Opening::Plain => return open_real(real, name, file, flags, out),
-            Opening::Fail(code) => return code,
+            OpenAction::Layered(layer) => layer,
+            OpenAction::Plain => return open_real(real, name, file, flags, out),
+            OpenAction::Fail(code) => return code,
         };
         let below = below(file);
         (*below.file).pMethods = std::ptr::null();

@@ -38,7 +38,7 @@ const RESERVED: usize = 1;
 
 /// A part of an index file that is mapped into memory.
 struct Region {
-    /// 0 if this entry is free.
+    /// The address of the mapping; 0 if this entry is free.
     address: AtomicUsize,
     length: AtomicUsize,
     file: AtomicI32,
@@ -108,11 +108,11 @@ impl Region {
     /// the header differ, and reads it again.
     fn invalidate(&self) {
         let header = self.address.load(Ordering::Acquire) as *mut u8;
-        for place in 0..HEADER_BYTES {
+        for offset in 0..HEADER_BYTES {
             // SAFETY: the region is mapped for writing and longer than the
             // header, and SQLite expects concurrent changes whenever it reads
             // it.
-            unsafe { header.add(place).write_volatile(0) };
+            unsafe { header.add(offset).write_volatile(0) };
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::endpoints::network::found;
-use crate::endpoints::{Engine, Place, answer, becomes, check, run};
+use crate::endpoints::{Engine, Testbed, answer, becomes, check, run};
 use crate::replicas::Told;
 
 /// Without `PYQL_TEST_ALL`, one of so many steps is tried. The seed chooses which.
@@ -30,9 +30,9 @@ fn migration(step: u64) -> String {
 }
 
 pub(crate) async fn killed_at_each_step(seed: u64) -> Vec<String> {
-    let place = Place::with(Engine::Mysql).await;
-    let proxied = found(&place, "steps", false).await;
-    let client = place.client("steps").await;
+    let testbed = Testbed::with(Engine::Mysql).await;
+    let proxied = found(&testbed, "steps", false).await;
+    let client = testbed.client("steps").await;
     run(&client, TABLES).await;
     let stride = if std::env::var_os("PYQL_TEST_ALL").is_some() {
         1
@@ -52,7 +52,7 @@ pub(crate) async fn killed_at_each_step(seed: u64) -> Vec<String> {
             if reached.await.is_ok() {
                 // Before, in or after the statement.
                 std::thread::sleep(Duration::from_micros(500 << ((seed / STRIDE + step) % 6)));
-                place.mysql().crash();
+                testbed.mysql().crash();
             }
         };
         let ((told, is_last), ()) = tokio::join!(commit, kill);
@@ -84,12 +84,12 @@ pub(crate) async fn killed_at_each_step(seed: u64) -> Vec<String> {
         )
         .await;
         let tables = ["idle", "converted", "even", "odd", "made", "marks"];
-        wrong.extend(place.differences("steps", &tables).await);
+        wrong.extend(testbed.differences("steps", &tables).await);
         if is_last || !wrong.is_empty() {
             break;
         }
     }
-    let spare = place.mysql().run("steps", "SHOW TABLES LIKE '%spare%'");
+    let spare = testbed.mysql().run("steps", "SHOW TABLES LIKE '%spare%'");
     wrong.extend((!spare.is_empty()).then(|| format!("tables are left: {spare}")));
     wrong
 }

@@ -1,7 +1,7 @@
 //! A MariaDB leaves its data cluster, and is an ordinary database again.
 
-use super::super::{Engine, Place, answer, check, run, said};
-use crate::standalone::{Program, USER};
+use super::super::{Engine, Testbed, answer, check, run, said};
+use crate::standalone::{Agent, USER};
 
 const TABLES: &str = r#"
 CREATE TYPE size AS ENUM ('s', 'l');
@@ -82,20 +82,20 @@ const USES: [(&str, &str); 19] = [
 const STEPS_MAX: u32 = 100;
 
 pub(crate) async fn leave_and_return() -> Result<Vec<String>, String> {
-    let place = Place::with(Engine::Mysql).await;
+    let testbed = Testbed::with(Engine::Mysql).await;
     let mut wrong = Vec::new();
-    let program = place
+    let agent = testbed
         .join_new(Engine::Mysql, "company", "first", &[])
         .await?;
-    let client = place.client("first").await;
-    place.is_in_sync("first").await?;
+    let client = testbed.client("first").await;
+    testbed.is_in_sync("first").await?;
     run(&client, TABLES).await;
     check(&client, &MIXED_KEYS, &mut wrong).await;
     let rows = answer(&client, ALL_ROWS).await;
-    drop(program);
-    let reader = Program::start(
-        &place.mysql().url("company"),
-        &place.directory.path().join("reader"),
+    drop(agent);
+    let reader = Agent::start(
+        &testbed.mysql().url("company"),
+        &testbed.directory.path().join("reader"),
         &USER,
     );
     wrong.extend(reader.check_all(READS).await);
@@ -106,9 +106,9 @@ pub(crate) async fn leave_and_return() -> Result<Vec<String>, String> {
         ("first", "--replace"),
         ("second", "--action=init"),
     ] {
-        let mut program = place.join_as("company", cluster, &[flag]).await?;
-        place.is_in_sync(cluster).await?;
-        let client = place.client(cluster).await;
+        let mut agent = testbed.join_as("company", cluster, &[flag]).await?;
+        testbed.is_in_sync(cluster).await?;
+        let client = testbed.client(cluster).await;
         check(&client, &[(ALL_ROWS, &rows)], &mut wrong).await;
         let endpoint = answer(
             &client,
@@ -116,30 +116,30 @@ pub(crate) async fn leave_and_return() -> Result<Vec<String>, String> {
         )
         .await;
         run(&client, &format!("CALL pyql.remove('{endpoint}')")).await;
-        program.says("the tables are ordinary ones").await?;
-        assert!(!said(&program.log).contains("pyql_range_id"));
+        agent.says("the tables are ordinary ones").await?;
+        assert!(!said(&agent.log).contains("pyql_range_id"));
         if cluster == "first" {
             for logged in [
                 "check regular",
                 "\"later\"",
                 "column until becomes LONGTEXT",
             ] {
-                program.says(logged).await?;
+                agent.says(logged).await?;
             }
         }
         wrong.extend(
             USES.iter()
-                .filter_map(|(sql, expected)| differs(&place, "company", sql, expected)),
+                .filter_map(|(sql, expected)| differs(&testbed, "company", sql, expected)),
         );
     }
-    wrong.extend(interrupted(&place).await?);
-    wrong.extend(super::limits::are_hidden(&place).await);
+    wrong.extend(interrupted(&testbed).await?);
+    wrong.extend(super::limits::are_hidden(&testbed).await);
     Ok(wrong)
 }
 
 /// Runs statements in the database, without committing them.
-fn differs(place: &Place, database: &str, sql: &str, expected: &str) -> Option<String> {
-    match place.mysql().rows(database, &format!("BEGIN; {sql}")) {
+fn differs(testbed: &Testbed, database: &str, sql: &str, expected: &str) -> Option<String> {
+    match testbed.mysql().rows(database, &format!("BEGIN; {sql}")) {
         Ok(rows) if rows.concat().join(" ") == expected => None,
         Err(error)
             if expected
@@ -153,24 +153,24 @@ fn differs(place: &Place, database: &str, sql: &str, expected: &str) -> Option<S
 }
 
 /// The server cuts `--release` off after one change, then after two, and so on.
-async fn interrupted(place: &Place) -> Result<Vec<String>, String> {
-    let server = place.mysql();
+async fn interrupted(testbed: &Testbed) -> Result<Vec<String>, String> {
+    let server = testbed.mysql();
     let mut wrong = Vec::new();
-    let program = place.join_new(Engine::Mysql, "cut", "cut", &[]).await?;
-    place.is_in_sync("cut").await?;
+    let agent = testbed.join_new(Engine::Mysql, "cut", "cut", &[]).await?;
+    testbed.is_in_sync("cut").await?;
     let tables = "CREATE TABLE t (id serial PRIMARY KEY); CREATE TABLE u (t int REFERENCES t);
         INSERT INTO t VALUES (7); INSERT INTO u VALUES (7)";
-    run(&place.client("cut").await, tables).await;
-    drop(program);
+    run(&testbed.client("cut").await, tables).await;
+    drop(agent);
     for steps in 1..=STEPS_MAX {
         server.run("cut", &format!("CREATE USER u{steps}@'127.0.0.1' WITH MAX_UPDATES_PER_HOUR {steps}; GRANT ALL ON cut.* TO u{steps}@'127.0.0.1'"));
         let url = server.url("cut").replace("root", &format!("u{steps}"));
-        let has_left = place
+        let has_left = testbed
             .serve(&url, "cut", &["--release"])
             .says("is ready")
             .await
             .is_ok();
-        wrong.extend(differs(place, "cut", "SELECT id, t FROM t, u", "7 7"));
+        wrong.extend(differs(testbed, "cut", "SELECT id, t FROM t, u", "7 7"));
         if has_left {
             break;
         }
@@ -180,7 +180,7 @@ async fn interrupted(place: &Place) -> Result<Vec<String>, String> {
         server.run("cut", TRACES).contains("_pyql_spare_"),
         "the last try was cut off, too"
     );
-    place
+    testbed
         .serve(&server.url("cut"), "cut", &["--release"])
         .says("is ready")
         .await?;
@@ -191,7 +191,7 @@ async fn interrupted(place: &Place) -> Result<Vec<String>, String> {
     ];
     wrong.extend(
         uses.iter()
-            .filter_map(|(sql, expected)| differs(place, "cut", sql, expected)),
+            .filter_map(|(sql, expected)| differs(testbed, "cut", sql, expected)),
     );
     Ok(wrong)
 }

@@ -3,7 +3,7 @@
 use tokio_postgres::Client;
 
 use super::super::alone::consists_of;
-use super::super::{Place, check, run, said};
+use super::super::{Testbed, check, run, said};
 
 /// The user may not create triggers, and tables in memory have little room.
 const SETUP: &str = "CREATE USER plain@'127.0.0.1'; GRANT ALL ON tight.* TO plain@'127.0.0.1';
@@ -13,14 +13,14 @@ const SETUP: &str = "CREATE USER plain@'127.0.0.1'; GRANT ALL ON tight.* TO plai
 const TAKE_ROOM: &str = "SET max_heap_table_size = 16777216;
     ALTER TABLE weights MODIFY _pyql_exact varbinary(1) INVISIBLE, ENGINE = MEMORY";
 
-pub(super) async fn are_hidden(place: &Place) -> Vec<String> {
-    let server = place.mysql();
+pub(super) async fn are_hidden(testbed: &Testbed) -> Vec<String> {
+    let server = testbed.mysql();
     server.create("tight", SETUP);
     let url = server.url("tight").replace("root", "plain");
     let flags = ["--no-embedded", "--allow-unguarded"];
-    let joined = place.join_at(&url, "tight", "tight", &flags).await;
-    let mut program = joined.expect("it can join");
-    let client = place.client("tight").await;
+    let joined = testbed.join_at(&url, "tight", "tight", &flags).await;
+    let mut agent = joined.expect("it can join");
+    let client = testbed.client("tight").await;
     consists_of(&client, "mysql in_sync").await;
     let mut wrong = unusual_names(&client).await;
 
@@ -33,14 +33,14 @@ pub(super) async fn are_hidden(place: &Place) -> Vec<String> {
 
     server.run("tight", TAKE_ROOM);
     run(&client, "CREATE UNIQUE INDEX ON weights (n)").await;
-    wrong.extend(program.says("new indexes are left out").await.err());
+    wrong.extend(agent.says("new indexes are left out").await.err());
     let uses = [
         ("SELECT id FROM weights WHERE n = 7", "7"),
         ("INSERT INTO weights VALUES (0, 7)", "23505"),
     ];
     check(&client, &uses, &mut wrong).await;
     assert_eq!(
-        said(&program.log).matches("without triggers, only").count(),
+        said(&agent.log).matches("without triggers, only").count(),
         1
     );
     wrong

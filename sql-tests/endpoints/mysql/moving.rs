@@ -11,49 +11,51 @@ use tokio_postgres::Client;
 use crate::endpoints::alone::consists_of;
 use crate::endpoints::faults::{Load, MYSQL_TABLES};
 use crate::endpoints::objects::{psql, same};
-use crate::endpoints::{Engine, Place, answer, run};
+use crate::endpoints::{Engine, Testbed, answer, run};
 
 pub(crate) async fn move_and_return() -> Vec<String> {
     walk().await.unwrap_or_else(|error| vec![error])
 }
 
 async fn walk() -> Result<Vec<String>, String> {
-    let place = Place::with(Engine::Mysql).await;
-    create_stores(&place).await;
-    let _mariadb = place.join("store", &["--action", "init"]).await?;
-    place.is_in_sync("store").await?;
-    let client = place.client("store").await;
-    let load = Load::start(&place, "store", 0).await;
-    let _postgres = place
+    let testbed = Testbed::with(Engine::Mysql).await;
+    create_stores(&testbed).await;
+    let _mariadb = testbed.join("store", &["--action", "init"]).await?;
+    testbed.is_in_sync("store").await?;
+    let client = testbed.client("store").await;
+    let load = Load::start(&testbed, "store", 0).await;
+    let _postgres = testbed
         .join_new(Engine::Postgres, "store", "store", &[])
         .await?;
     consists_of(&client, "sqlite in_sync mysql in_sync postgres in_sync").await;
     let ids = answer(&client, "SELECT id FROM pyql.replicas").await;
-    let script = place.directory.path().join("use.sql");
+    let script = testbed.directory.path().join("use.sql");
     for id in ids.split(' ') {
-        place.is_in_sync("store").await?;
-        compare(&place, &script, &format!("SET pyql.replica = {id};"))?;
+        testbed.is_in_sync("store").await?;
+        compare(&testbed, &script, &format!("SET pyql.replica = {id};"))?;
     }
     remove(&client, "mysql").await;
     run(&client, "CALL pyql.set_embedded(false)").await;
     consists_of(&client, "postgres in_sync").await;
-    compare(&place, &script, "")?;
-    let _again = place.join_new(Engine::Mysql, "again", "store", &[]).await?;
+    compare(&testbed, &script, "")?;
+    let _again = testbed
+        .join_new(Engine::Mysql, "again", "store", &[])
+        .await?;
     consists_of(&client, "postgres in_sync mysql in_sync").await;
     remove(&client, "postgres").await;
     consists_of(&client, "mysql in_sync").await;
-    compare(&place, &script, "")?;
+    compare(&testbed, &script, "")?;
     Ok(load.end_unharmed(&client, "moving").await)
 }
 
 /// Loads the store into MariaDB, and into a PostgreSQL that has nothing to do with pyql.
-async fn create_stores(place: &Place) {
+async fn create_stores(testbed: &Testbed) {
     let script = match std::env::var_os("CHINOOK") {
         Some(path) => std::fs::read_to_string(path).expect("CHINOOK names a file"),
         None => include_str!("store.sql").to_owned(),
     };
     let script = &script[script.find("CREATE TABLE").expect("it has tables")..];
-    place.mysql().create(
+    testbed.mysql().create(
         "store",
         &format!("SET sql_mode = NO_BACKSLASH_ESCAPES;\n{script}{MYSQL_TABLES}"),
     );
@@ -66,7 +68,7 @@ async fn create_stores(place: &Place) {
     let script = words.iter().fold(script.to_owned(), |script, (from, to)| {
         script.replace(from, to)
     });
-    place
+    testbed
         .create(
             "reference",
             &format!("CREATE USER admin SUPERUSER; {script}"),
@@ -75,14 +77,14 @@ async fn create_stores(place: &Place) {
 }
 
 /// Queries and changes both stores through psql.
-fn compare(place: &Place, script: &Path, settings: &str) -> Result<(), String> {
+fn compare(testbed: &Testbed, script: &Path, settings: &str) -> Result<(), String> {
     std::fs::write(script, format!("{settings}\n{}", include_str!("use.sql")))
         .expect("it can be written");
     same(
-        place,
+        testbed,
         settings,
-        &psql(place.port(), "reference", script),
-        &psql(place.node.pg, "store", script),
+        &psql(testbed.port(), "reference", script),
+        &psql(testbed.node.pg, "store", script),
     )
 }
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Place, client, run};
+use super::{Testbed, client, run};
 use crate::drivers;
 use crate::nodes::PASSWORD;
 
@@ -67,17 +67,17 @@ const OWN: &[&str] = &[
 ];
 
 /// Starts both servers with an empty database.
-async fn start() -> Place {
-    let place = Place::start().await;
-    let theirs = place.database("postgres").await;
+async fn start() -> Testbed {
+    let testbed = Testbed::start().await;
+    let theirs = testbed.database("postgres").await;
     run(&theirs, "CREATE USER admin SUPERUSER").await;
     run(&theirs, &format!("CREATE DATABASE {DATABASE} OWNER admin")).await;
     run(
-        &place.client("pyql").await,
+        &testbed.client("pyql").await,
         &format!("CREATE DATABASE {DATABASE}"),
     )
     .await;
-    place
+    testbed
 }
 
 /// The rows that each command prints, without the name of the owner of built-in objects.
@@ -106,13 +106,13 @@ fn rows<'a>(port: u16, commands: impl Iterator<Item = &'a str>) -> Vec<BTreeSet<
 }
 
 pub(crate) async fn listings_match() -> Vec<String> {
-    let place = start().await;
+    let testbed = start().await;
     let mut wrong = Vec::new();
     let uncomment = "psql -Xq -f sql-tests/catalog/no_comments.sql";
-    assert_eq!(client(place.port(), DATABASE, uncomment), "");
+    assert_eq!(client(testbed.port(), DATABASE, uncomment), "");
     let [ours, theirs] =
-        [place.node.pg, place.port()].map(|port| rows(port, SUBSETS.iter().map(|it| it.0)));
-    let own = rows(place.node.pg, OWN.iter().copied());
+        [testbed.node.pg, testbed.port()].map(|port| rows(port, SUBSETS.iter().map(|it| it.0)));
+    let own = rows(testbed.node.pg, OWN.iter().copied());
     assert_eq!(
         [ours.len(), theirs.len(), own.len()],
         [SUBSETS.len(), SUBSETS.len(), OWN.len()]
@@ -134,8 +134,8 @@ pub(crate) async fn listings_match() -> Vec<String> {
 }
 
 pub(crate) async fn pgadmin_works() -> Result<(), String> {
-    let place = start().await;
-    let ports = [place.node.pg, place.port()];
+    let testbed = start().await;
+    let ports = [testbed.node.pg, testbed.port()];
     for port in ports {
         let printed = client(
             port,

@@ -32,7 +32,7 @@ use super::format::{DAMAGED, damaged};
 
 use types::{check_name, check_user_type, expect};
 
-/// The ids of stored objects are less than this.
+/// The exclusive upper bound for the ids of stored objects.
 pub(super) const IDS_END: u32 = 1 << 28;
 
 /// Returns the schema as a restore creates it. Fails with XX001 if no statements could have
@@ -63,7 +63,7 @@ fn check(given: &Schema, system: &Arc<Schema>) -> Result<Arc<Schema>> {
     tables::check(&schema)?;
     check_storable(&schema, schema.tables.keys().copied())?;
     check_routines(&schema)?;
-    check_rights(&schema)?;
+    check_privileges(&schema)?;
     check_view_order(&schema)?;
     let schema = Arc::new(with_resolved_names(schema)?);
     let context = Arc::new(Context {
@@ -131,7 +131,7 @@ fn check_ids(schema: &Schema) -> Result<()> {
     ids.extend(schema.triggers.values().flatten().map(|it| it.id.0));
     ids.extend(
         schema
-            .rights
+            .privileges
             .values()
             .flat_map(|it| &it.policies)
             .map(|it| it.id.0),
@@ -218,10 +218,10 @@ fn check_routines(schema: &Schema) -> Result<()> {
     Ok(())
 }
 
-fn check_rights(schema: &Schema) -> Result<()> {
+fn check_privileges(schema: &Schema) -> Result<()> {
     let of_defaults = schema.default_grants.values().filter_map(|it| it.owner);
     let mut owners = schema
-        .rights
+        .privileges
         .values()
         .filter_map(|it| it.owner)
         .chain(of_defaults);

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use pyql_base::error::Result;
-use pyql_catalog::partition::{Bound, KeyPart, Limit, PartitionKey, Strategy};
+use pyql_catalog::partition::{Bound, KeyPart, PartitionKey, RangeDatum, Strategy};
 use pyql_catalog::schema::{Index, IndexKey, PrimaryKey, Schema, Sequence, Table};
 use pyql_types::encode::row_hash;
 use pyql_types::id::ColumnId;
@@ -75,7 +75,7 @@ fn check_columns(table: &Table, schema: &Schema) -> Result<()> {
     )?;
     let mut ids = HashSet::new();
     let mut names = HashSet::new();
-    for (place, column) in table.columns.iter().enumerate() {
+    for (position, column) in table.columns.iter().enumerate() {
         check_name(&column.name)?;
         let is_key = matches!(table.key, PrimaryKey::Hidden { column: id, .. } if id == column.id);
         let mut identity = column.identity.iter();
@@ -83,7 +83,7 @@ fn check_columns(table: &Table, schema: &Schema) -> Result<()> {
             && names.insert(&column.name)
             && column.id.0 < table.next_column
             && column.hidden == is_key
-            && (!is_key || place + 1 == table.columns.len() && column.ty == Type::Int8)
+            && (!is_key || position + 1 == table.columns.len() && column.ty == Type::Int8)
             && identity.all(|it| schema.sequences.contains_key(&it.sequence))
             && is_valid(&column.ty, schema)
             && is_valid(column.declared(), schema)
@@ -189,10 +189,10 @@ fn key_types<'a>(
 }
 
 fn is_bound(bound: &Bound, strategy: Strategy, types: &[&Type]) -> bool {
-    let are_limits = |limits: &[Limit]| {
+    let are_limits = |limits: &[RangeDatum]| {
         let mut pairs = limits.iter().zip(types);
         limits.len() == types.len()
-            && pairs.all(|(it, ty)| !matches!(it, Limit::Value(value) if !has_type(value, ty)))
+            && pairs.all(|(it, ty)| !matches!(it, RangeDatum::Value(value) if !has_type(value, ty)))
     };
     match (bound, strategy, types) {
         (Bound::Default, Strategy::List | Strategy::Range, _) => true,
@@ -205,7 +205,7 @@ fn is_bound(bound: &Bound, strategy: Strategy, types: &[&Type]) -> bool {
     }
 }
 
-/// Whether a value is one that its text stands for.
+/// Whether a value equals the result of parsing its own text.
 fn has_type(value: &Value, ty: &Type) -> bool {
     let read = text::input(&text::to_text(value, ty, Io::stored()), ty, Io::stored());
     read.is_ok_and(|it| row_hash(&[it]) == row_hash(std::slice::from_ref(value)))

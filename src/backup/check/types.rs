@@ -18,7 +18,7 @@ const NAME_BYTES_MAX: usize = 63;
 /// The maximum length of `varchar` and `char`.
 const CHARACTERS_MAX: u32 = 10_485_760;
 
-/// Fails with a sentence about an object unless something holds.
+/// Fails with a message about an object unless a condition holds.
 pub(super) fn expect(holds: bool, name: &str, otherwise: &str) -> Result<()> {
     if holds {
         Ok(())

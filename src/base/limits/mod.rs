@@ -13,10 +13,10 @@
 //! Not handled: a single call of a library function, such as a search in a text
 //! of a gigabyte, is not interrupted.
 
-mod kept;
 pub(crate) mod machine;
 pub mod memory;
 pub mod network;
+mod reservation;
 pub mod scope;
 mod sort;
 
@@ -28,10 +28,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 
 use crate::error::{Error, Result, SqlState};
-use crate::runtime::{Instant, apart};
+use crate::runtime::{Instant, offload};
 
-pub use kept::Kept;
-pub use scope::{Stop, append, check_allocation, check_value, push, spend};
+pub use reservation::Reservation;
+pub use scope::{StopCondition, append, check_allocation, check_value, push, spend};
 pub use sort::sorted;
 
 /// The memory that every statement may use, which includes SQLite's page cache.
@@ -60,9 +60,9 @@ pub const KIB: u64 = 1024;
 /// worker threads.
 const LARGE_BYTES: usize = 1 << 20;
 
-/// Runs work on so many bytes, outside the runtime's worker threads if they are
-/// many. Frontends use it to read and write large values of a user.
-pub fn apart_if_large<T: Send>(
+/// Runs `work`, on a dedicated thread if `bytes` is at least 1 MiB. Front ends use it to read
+/// and write large values without blocking the runtime's worker threads.
+pub fn offload_if_large<T: Send>(
     user: &str,
     bytes: usize,
     work: impl FnOnce() -> T + Send,
@@ -70,7 +70,7 @@ pub fn apart_if_large<T: Send>(
     if bytes < LARGE_BYTES {
         Ok(work())
     } else {
-        apart(&Arc::from(user), work).map_err(not_started)
+        offload(&Arc::from(user), work).map_err(not_started)
     }
 }
 
@@ -95,7 +95,7 @@ pub struct NodeLimits {
     /// The maximum size of the temporary files of all sessions, in bytes.
     temporary_bytes: u64,
     temporary_used: AtomicU64,
-    kept: Mutex<KeptByAll>,
+    reserved: Mutex<ReservedByAll>,
 }
 
 impl NodeLimits {
@@ -115,12 +115,11 @@ impl NodeLimits {
             log_statement: "none".to_owned(),
             temporary_bytes: free / TEMPORARY_PART * 2,
             temporary_used: AtomicU64::new(0),
-            kept: Mutex::default(),
+            reserved: Mutex::default(),
         }
     }
 
-    /// Fails if the process would exceed its limit by allocating so many more
-    /// bytes.
+    /// Fails if allocating `more` bytes would exceed the memory limit of the process.
     pub fn check_available(&self, more: usize) -> Result<()> {
         if memory::of_process().saturating_add(more) > self.process_bytes {
             Err(out_of_memory(
@@ -133,19 +132,19 @@ impl NodeLimits {
     }
 }
 
-/// The memory that all sessions keep, in bytes.
+/// The total of the [`Reservation`]s of all sessions, in bytes.
 #[derive(Debug, Default)]
-struct KeptByAll {
+struct ReservedByAll {
     all: usize,
-    /// Users who keep nothing are removed.
+    /// The total of each user. Users without reservations have no entry.
     by_user: HashMap<Arc<str>, usize>,
 }
 
-/// The memory that one session keeps, in bytes.
+/// The total of the [`Reservation`]s of one session, in bytes.
 #[derive(Debug, Default)]
-struct KeptBySession {
+struct ReservedBySession {
     bytes: usize,
-    /// The part that is included in [`KeptByAll`].
+    /// The part that is included in [`ReservedByAll`].
     counted: usize,
 }
 
@@ -160,7 +159,7 @@ pub struct Limits {
     statement_bytes: AtomicUsize,
     temporary_bytes: AtomicU64,
     temporary_used: AtomicU64,
-    kept: Mutex<KeptBySession>,
+    reserved: Mutex<ReservedBySession>,
     /// The number of times that the limits may be checked during one piece of
     /// work, which bounds its length on machines of any speed.
     checks_max: usize,
@@ -182,7 +181,7 @@ impl Default for Limits {
             statement_bytes: AtomicUsize::new(usize::MAX),
             temporary_bytes: AtomicU64::new(u64::MAX),
             temporary_used: AtomicU64::new(0),
-            kept: Mutex::default(),
+            reserved: Mutex::default(),
             checks_max: usize::MAX,
         }
     }
@@ -209,7 +208,7 @@ impl Limits {
         Limits::new(node.clone(), || false)
     }
 
-    /// The same limits for the work of a user.
+    /// Returns these limits, with their work and memory charged to `user`.
     pub fn of_user(self, user: &str) -> Limits {
         Limits {
             user: Arc::from(user),
@@ -230,7 +229,7 @@ impl Limits {
         }
     }
 
-    /// The limits for computing a unique key of so many parts at once.
+    /// The limits for computing all `parts` of a unique key at once.
     pub fn for_key_of(&self, parts: usize) -> Limits {
         let of_part = self.for_keys();
         Limits {
@@ -263,8 +262,8 @@ impl Limits {
         self.statement_bytes.load(Ordering::Relaxed)
     }
 
-    /// Fails if a statement may not collect rows of so many bytes in memory.
-    pub fn check_gathered(&self, bytes: usize) -> Result<()> {
+    /// Fails if rows that a statement has collected in memory exceed its memory limit.
+    pub fn check_collected(&self, bytes: usize) -> Result<()> {
         self.check_memory(bytes, 0)
     }
 
@@ -292,7 +291,7 @@ impl Limits {
         }
     }
 
-    /// Fails with 53400 if so many rows of a recursive query would not fit into the session's
+    /// Fails with 53400 if `rows` rows of a recursive query would not fit into the session's
     /// temporary files. This also ends an endless recursion whose rows are not stored.
     pub fn check_recursion(&self, rows: u64) -> Result<()> {
         let limit = self.temporary_bytes.load(Ordering::Relaxed);

@@ -1,11 +1,11 @@
-//! The time that long messages get before they count as lost.
+//! Time-outs for sending large messages.
 
 use std::time::Duration;
 
-/// The rate of the slowest network that is waited for, in bytes a second.
+/// The lowest throughput that time-outs allow for, in bytes per second.
 const SLOWEST_NETWORK: f64 = 65_536.0;
 
-/// The time that so many bytes may need in addition to that of a short message.
+/// The time by which a time-out is extended for a message of this size.
 pub fn transfer_max(bytes: usize) -> Duration {
     Duration::from_secs_f64(bytes as f64 / SLOWEST_NETWORK)
 }

@@ -12,12 +12,12 @@ use std::sync::Arc;
 
 use super::{LARGE_BYTES, Limits, memory, not_started};
 use crate::error::{Error, Result, SqlState};
-use crate::runtime::{Instant, apart};
+use crate::runtime::{Instant, offload};
 
 /// The number of units between two checks of cancel requests, time and memory.
 /// A unit is a byte or a step that a function processes, which takes some
 /// nanoseconds.
-const UNITS_PER_LOOK: usize = 1 << 19;
+const UNITS_PER_CHECK: usize = 1 << 19;
 
 /// The budget of short work: less than about a millisecond.
 pub const BRIEF_UNITS: usize = 1 << 18;
@@ -43,36 +43,36 @@ thread_local! {
     /// The size of the rows that were created since the last call of
     /// [`hand_over_rows`], in bytes.
     static ROW_BYTES: Cell<isize> = const { Cell::new(0) };
-    static CURRENT: RefCell<Option<Scope>> = const { RefCell::new(None) };
+    static CURRENT: RefCell<Option<WorkScope>> = const { RefCell::new(None) };
 }
 
-struct Scope {
-    kind: Kind,
+struct WorkScope {
+    kind: ScopeKind,
     /// The bytes that the thread had allocated when the work began.
     bytes_before: isize,
     /// The error with which the work must end, if it must.
     ended: Option<Error>,
 }
 
-enum Kind {
+enum ScopeKind {
     /// Work on a thread that other tasks wait for.
     Brief,
-    Long(Allowance),
+    Long(LongWorkLimits),
 }
 
 /// Returns whether the work must stop.
-pub type Stop = Box<dyn Fn() -> bool + Send>;
+pub type StopCondition = Box<dyn Fn() -> bool + Send>;
 
 /// The limits of work that may take long, and a condition that stops it.
-struct Allowance {
+struct LongWorkLimits {
     limits: Arc<Limits>,
     /// Checked in addition to the session's own cancel requests.
-    stop: Option<Stop>,
+    stop: Option<StopCondition>,
     /// The number of checks so far.
     checks: Cell<usize>,
 }
 
-impl Allowance {
+impl LongWorkLimits {
     /// Fails if the work must stop or may not hold `held` bytes, of which
     /// `more` are not allocated yet.
     fn check(&self, held: usize, more: usize) -> Result<()> {
@@ -107,13 +107,13 @@ impl Limits {
     /// Applies these limits to the work of the current thread until the result
     /// is dropped. `stop` can end the work in addition to the session's cancel
     /// requests.
-    pub fn enter(self: &Arc<Limits>, stop: Option<Stop>) -> Entered {
-        let allowance = Allowance {
+    pub fn enter(self: &Arc<Limits>, stop: Option<StopCondition>) -> ScopeGuard {
+        let allowance = LongWorkLimits {
             limits: self.clone(),
             stop,
             checks: Cell::new(0),
         };
-        enter_scope(Kind::Long(allowance), UNITS_PER_LOOK)
+        enter_scope(ScopeKind::Long(allowance), UNITS_PER_CHECK)
     }
 
     /// Runs work for a statement: on this thread if it is short, otherwise
@@ -123,8 +123,8 @@ impl Limits {
         self.run_on(0, work)
     }
 
-    /// Like [`Limits::run`], for work on so many bytes. Much work does not begin
-    /// on this thread.
+    /// Like [`Limits::run`], for an input of known size. Work on a large input goes to a
+    /// dedicated thread at once.
     pub fn run_on<T: Send>(
         self: &Arc<Limits>,
         bytes: usize,
@@ -143,7 +143,7 @@ impl Limits {
         self.run_long(&work)
     }
 
-    /// Runs work that cannot be started again on a thread of its own.
+    /// Runs work on a dedicated thread from the start, for work that cannot be restarted.
     pub fn run_long<T: Send>(
         self: &Arc<Limits>,
         work: impl FnOnce() -> Result<T> + Send,
@@ -156,15 +156,15 @@ impl Limits {
                 None => done,
             }
         };
-        apart(&self.user, long).map_err(not_started)?
+        offload(&self.user, long).map_err(not_started)?
     }
 }
 
 /// Keeps a scope as the current scope of its thread until dropped.
-pub struct Entered {
-    outer: Option<Scope>,
+pub struct ScopeGuard {
+    outer: Option<WorkScope>,
     units: usize,
-    /// Prevents it from being sent to another thread.
+    /// Makes the guard `!Send`.
     thread: PhantomData<*const ()>,
 }
 
@@ -173,27 +173,26 @@ pub fn is_entered() -> bool {
     CURRENT.with_borrow(Option::is_some)
 }
 
-/// Begins work with a budget of so many units, on a thread that other tasks
-/// wait for.
-pub fn enter_brief(units: usize) -> Entered {
-    enter_scope(Kind::Brief, units)
+/// Begins work with a budget of `units`, on a thread that other tasks wait for.
+pub fn enter_brief(units: usize) -> ScopeGuard {
+    enter_scope(ScopeKind::Brief, units)
 }
 
-fn enter_scope(kind: Kind, units: usize) -> Entered {
+fn enter_scope(kind: ScopeKind, units: usize) -> ScopeGuard {
     ROW_BYTES.set(0);
-    let scope = Scope {
+    let scope = WorkScope {
         kind,
         bytes_before: memory::of_thread(),
         ended: None,
     };
-    Entered {
+    ScopeGuard {
         outer: CURRENT.replace(Some(scope)),
         units: UNITS.replace(units),
         thread: PhantomData,
     }
 }
 
-impl Entered {
+impl ScopeGuard {
     /// The error with which the work had to end, if it had to. Check it before
     /// using the result, since a function may have treated the error as an
     /// error in its input.
@@ -207,11 +206,11 @@ impl Entered {
     }
 }
 
-impl Drop for Entered {
+impl Drop for ScopeGuard {
     fn drop(&mut self) {
         UNITS.set(self.units);
         let scope = CURRENT.replace(self.outer.take());
-        if scope.is_some_and(|scope| matches!(scope.kind, Kind::Long(_))) {
+        if scope.is_some_and(|scope| matches!(scope.kind, ScopeKind::Long(_))) {
             memory::report();
         }
     }
@@ -236,7 +235,7 @@ pub fn spend(units: usize) -> Result<()> {
     check_limits(0)
 }
 
-/// Checks whether a value of so many bytes may be created, and counts the work
+/// Checks whether a value of this size may be created, and counts the work
 /// of writing it.
 #[inline]
 pub fn check_allocation(bytes: usize) -> Result<()> {
@@ -256,7 +255,7 @@ pub fn check() -> Result<()> {
     }
 }
 
-/// Checks whether a function may return a text or bytea of so many bytes. The
+/// Checks whether a function may return a text or bytea of this size. The
 /// function writes it to a buffer, which is then copied to shared memory.
 #[inline]
 pub fn check_value(bytes: usize) -> Result<()> {
@@ -280,8 +279,8 @@ pub fn end(error: Error) {
 /// The limits of the current work, if it may take long.
 pub fn limits() -> Option<Arc<Limits>> {
     CURRENT.with_borrow(|scope| match &scope.as_ref()?.kind {
-        Kind::Brief => None,
-        Kind::Long(allowance) => Some(allowance.limits.clone()),
+        ScopeKind::Brief => None,
+        ScopeKind::Long(allowance) => Some(allowance.limits.clone()),
     })
 }
 
@@ -307,14 +306,14 @@ pub fn push<T>(list: &mut Vec<T>, item: T) -> Result<()> {
     Ok(())
 }
 
-/// Whether SQLite may allocate so many bytes. Above the statement's limit, its
+/// Whether SQLite may allocate `bytes`. Above the statement's limit, its
 /// work ends at the next check; above twice the limit, the allocation fails.
 pub fn may_allocate(bytes: usize) -> bool {
     if COUNTS_ALLOCATIONS.get() && spend(ALLOCATION_UNITS).is_err() {
         return false;
     }
     // Short work allocates little and is not limited here.
-    let is_long = |scope: &Scope| matches!(scope.kind, Kind::Long(_));
+    let is_long = |scope: &WorkScope| matches!(scope.kind, ScopeKind::Long(_));
     let asks = CURRENT.with(|current| match current.try_borrow() {
         Ok(scope) => scope.as_ref().is_some_and(is_long),
         Err(_) => false,
@@ -360,9 +359,9 @@ fn check_limits(bytes: usize) -> Result<()> {
         };
         if scope.ended.is_none() {
             scope.ended = match &scope.kind {
-                Kind::Brief if bytes > 0 && bytes <= BRIEF_BYTES => None,
-                Kind::Brief => Some(Error::new(TOO_LONG, "brief work takes too long")),
-                Kind::Long(allowance) => {
+                ScopeKind::Brief if bytes > 0 && bytes <= BRIEF_BYTES => None,
+                ScopeKind::Brief => Some(Error::new(TOO_LONG, "brief work takes too long")),
+                ScopeKind::Long(allowance) => {
                     let checked = allowance.check(held(scope).saturating_add(bytes), bytes);
                     checked.err()
                 }
@@ -374,9 +373,9 @@ fn check_limits(bytes: usize) -> Result<()> {
                 UNITS.set(0);
                 Err(error.clone())
             }
-            (None, Kind::Brief) => Ok(()),
-            (None, Kind::Long(_)) => {
-                UNITS.set(UNITS_PER_LOOK);
+            (None, ScopeKind::Brief) => Ok(()),
+            (None, ScopeKind::Long(_)) => {
+                UNITS.set(UNITS_PER_CHECK);
                 Ok(())
             }
         }
@@ -388,7 +387,7 @@ fn allocate_within(bytes: usize) -> bool {
         let Some(scope) = current else {
             return true;
         };
-        let Kind::Long(allowance) = &scope.kind else {
+        let ScopeKind::Long(allowance) = &scope.kind else {
             return true;
         };
         let wanted = held(scope).saturating_add(bytes);
@@ -403,6 +402,6 @@ fn allocate_within(bytes: usize) -> bool {
 }
 
 /// The bytes that the thread has allocated since the work began.
-fn held(scope: &Scope) -> usize {
+fn held(scope: &WorkScope) -> usize {
     usize::try_from(memory::of_thread() - scope.bytes_before).unwrap_or(0)
 }

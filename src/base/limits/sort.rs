@@ -5,9 +5,8 @@ use std::cmp::Ordering;
 use super::spend;
 use crate::error::Result;
 
-/// The number of rows that the standard library sorts. It accepts any comparison
-/// for so few; for more it may panic if the order is inconsistent, as it is when
-/// a limit ends a comparison.
+/// The length of the runs that the standard library sorts. With longer ones it may panic if
+/// the order is inconsistent, as it is when a limit interrupts a comparison.
 const RUN_ROWS: usize = 20;
 
 /// Sorts rows. The sort is stable.

@@ -22,7 +22,7 @@ pub use error::MsgpackError;
 /// The maximum nesting of arrays, maps and variants in data that a node has written.
 const DEPTH_MAX: usize = 4096;
 
-/// The maximum nesting in data that anybody may have written. A level of composite types takes
+/// The maximum nesting in untrusted data. A level of composite types takes
 /// about eight.
 const UNTRUSTED_DEPTH_MAX: usize = 1024;
 
@@ -45,7 +45,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, MsgpackError> {
     T::deserialize(&mut Decoder::new(bytes, DEPTH_MAX, &|| true))
 }
 
-/// Decodes a value that anybody may have written.
+/// Decodes a value from untrusted bytes.
 ///
 /// One byte can become dozens in memory, so `has_memory` is asked every few KiB whether to go on.
 pub fn decode_untrusted<T: DeserializeOwned>(

@@ -69,7 +69,7 @@ impl<'a> ItemReader<'a> {
         rest.is_some()
     }
 
-    /// Passes over one value with all that it contains.
+    /// Skips one value, including its nested values.
     pub(super) fn skip(&mut self) -> Result<(), MsgpackError> {
         let mut pending: usize = 1;
         while pending > 0 {

@@ -1,4 +1,4 @@
-//! The decoder beside that of `rmp_serde`, and on hostile bytes.
+//! Compares the decoder with that of `rmp_serde`, and runs it on malicious input.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

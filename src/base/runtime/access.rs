@@ -1,4 +1,4 @@
-//! Who may read what this process keeps: its own user alone.
+//! File permissions that restrict this process's data to its own user.
 //!
 //! The log holds the key that signs tokens, and replicas hold everybody's
 //! rows. So new files get no permissions for others, and a directory or a key
@@ -14,21 +14,21 @@ use super::Disk;
 /// The permissions of group and others.
 const OTHERS: u32 = 0o077;
 
-/// What a data directory must not allow: its group may list and enter it.
+/// The permission bits that a data directory must not have. Its group may list and enter it.
 const DIRECTORY_REFUSED: u32 = 0o027;
 
-/// What a private key must not allow if it belongs to root, as keys that
-/// several services share do: their group may read it.
+/// The permission bits that a private key owned by root must not have. Its group may read it,
+/// so that several services can share the key.
 const ROOT_KEY_REFUSED: u32 = 0o037;
 
-/// Why a directory or file is no place for secrets.
+/// The reason why a directory or file is not safe for secrets.
 #[derive(Debug)]
 pub enum Unprotected {
     /// It belongs to another user.
     Owner,
-    /// Others than its owner have access.
+    /// Users other than its owner have access.
     Permissions,
-    /// It cannot be looked at, made or changed.
+    /// Inspecting, creating or changing it has failed.
     Failed(io::Error),
 }
 
@@ -39,14 +39,14 @@ impl From<io::Error> for Unprotected {
 }
 
 impl Disk {
-    /// Takes the permissions of group and others from every file and directory
-    /// that this process makes from here on, SQLite's included.
+    /// Sets the umask so that new files and directories, including SQLite's, have no
+    /// permissions for group and others.
     pub fn keep_new_files_private(&self) {
         // SAFETY: only sets a number of this process.
         unsafe { libc::umask(OTHERS as libc::mode_t) };
     }
 
-    /// Makes a directory for secrets, or checks one that is there. An empty one
+    /// Creates a directory for secrets, or checks an existing one. An empty one
     /// gets the right permissions.
     pub fn private_directory(&self, path: &Path) -> Result<(), Unprotected> {
         if !path.exists() {
@@ -68,7 +68,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Takes the permissions of group and others from all that lies in a
+    /// Removes the permissions of group and others from the contents of a
     /// directory: files that were copied there may be readable for all.
     pub fn protect_files(&self, directory: &Path) -> io::Result<()> {
         for entry in fs::read_dir(directory)? {

@@ -1,5 +1,5 @@
-//! The file operations of the log and the replicas. Those that say so are
-//! durable.
+//! The file operations of the log and the replicas. An operation is durable only if its
+//! documentation says so.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -53,7 +53,7 @@ impl Disk {
         Ok(part)
     }
 
-    /// Writes a part of a file, which is created by the first one. Not durable.
+    /// Writes bytes at an offset of a file, which the first write creates. Not durable.
     pub fn write_part(&self, path: &Path, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut file = File::options()
             .create(offset == 0)
@@ -103,7 +103,7 @@ impl Disk {
         self.space(path).map(|[free, _]| free)
     }
 
-    /// The free space and the size of that file system.
+    /// The free and the total bytes of the file system that contains a path.
     pub fn space(&self, path: &Path) -> Option<[u64; 2]> {
         let path = std::ffi::CString::new(path.as_os_str().as_bytes()).ok()?;
         // SAFETY: the struct consists of integers, for which zero is valid.
@@ -132,7 +132,7 @@ impl Disk {
         })
     }
 
-    /// Makes writes past that limit fail, instead of ending the process.
+    /// Makes writes beyond `ulimit -f` fail instead of terminating the process.
     pub fn fail_at_size_limit(&self) {
         // SAFETY: the signal is ignored, so no handler of ours runs.
         unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };

@@ -75,7 +75,7 @@ pub(super) fn real_now() -> Instant {
     Instant::since_start(since_boot().saturating_sub(start))
 }
 
-/// Reads a clock that goes on while the machine sleeps, so that no lease outlasts a sleep.
+/// Reads a clock that keeps running while the machine is suspended, so that leases expire.
 fn since_boot() -> Duration {
     #[cfg(target_os = "linux")]
     const CLOCK: libc::clockid_t = libc::CLOCK_BOOTTIME;

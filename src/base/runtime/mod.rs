@@ -13,9 +13,9 @@
 //! independently of the seed; code that runs in simulations must use `biased`.
 
 mod access;
-mod apart;
 mod disk;
 mod instant;
+mod offload;
 mod pause;
 #[cfg(any(test, feature = "testing"))]
 mod rule;
@@ -36,9 +36,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rand::RngCore;
 
 pub use access::Unprotected;
-pub use apart::{apart, lower_priority};
 pub use disk::{DirectoryLock, Disk, FileLock};
 pub use instant::Instant;
+pub use offload::{lower_priority, offload};
 pub use pause::idle_pause;
 #[cfg(any(test, feature = "testing"))]
 pub use rule::Rule;
@@ -50,16 +50,15 @@ pub use threads::Threads;
 pub use time::{Elapsed, Sleep, Timeout};
 pub use worker::{Next, Worker};
 
-/// The maximum number of threads for short blocking calls. Each call of [`apart()`]
+/// The maximum number of threads for short blocking calls. Each call of [`offload()`]
 /// needs one more.
 const BLOCKING_THREADS: usize = 64;
 
-/// The time for blocking calls to return when all work is done. The lookup of a host name cannot
-/// be cancelled.
+/// How long shutdown waits for blocking calls, such as DNS lookups, which cannot be cancelled.
 const BLOCKED_MAX: Duration = Duration::from_secs(2);
 
-/// The maximum number of concurrent calls of [`apart()`]. Each takes two threads.
-const APART_MAX: usize = 512;
+/// The maximum number of concurrent calls of [`offload()`]. Each takes two threads.
+const OFFLOADED_MAX: usize = 512;
 
 /// The stack size of threads that plan or run statements. Deeply nested
 /// statements must reach the limits for nesting before the end of the stack.
@@ -71,10 +70,10 @@ const SMALL_STACK_BYTES: usize = 2 << 20;
 
 /// The clock, randomness, threads and disk of a process. Cheap to clone.
 #[derive(Clone)]
-pub struct Runtime(Source);
+pub struct Runtime(RuntimeKind);
 
 #[derive(Clone)]
-enum Source {
+enum RuntimeKind {
     Real,
     Simulated(Arc<Simulation>),
 }
@@ -82,35 +81,35 @@ enum Source {
 impl Runtime {
     /// The clock, randomness, threads and disk of this machine.
     pub fn real() -> Runtime {
-        Runtime(Source::Real)
+        Runtime(RuntimeKind::Real)
     }
 
     /// A simulation that runs in the same way whenever the seed is the same.
     /// Futures that use it must run in its [`Runtime::block_on`].
     pub fn simulated(seed: u64) -> Runtime {
-        Runtime(Source::Simulated(Arc::new(Simulation::new(seed))))
+        Runtime(RuntimeKind::Simulated(Arc::new(Simulation::new(seed))))
     }
 
     /// The runtime of this thread: the simulation that runs on it, else the real one.
     pub fn current() -> Runtime {
         CURRENT.with_borrow(|current| match current {
-            Some(simulation) => Runtime(Source::Simulated(simulation.clone())),
+            Some(simulation) => Runtime(RuntimeKind::Simulated(simulation.clone())),
             None => Runtime::real(),
         })
     }
 
     pub fn is_simulated(&self) -> bool {
-        matches!(self.0, Source::Simulated(_))
+        matches!(self.0, RuntimeKind::Simulated(_))
     }
 
     /// Runs a future and the tasks that it spawns, on all cores unless
     /// simulated.
     pub fn block_on<F: Future>(&self, future: F) -> std::io::Result<F::Output> {
         match &self.0 {
-            Source::Real => {
+            RuntimeKind::Real => {
                 let runtime = tokio::runtime::Builder::new_multi_thread()
                     .enable_all()
-                    .max_blocking_threads(BLOCKING_THREADS + APART_MAX)
+                    .max_blocking_threads(BLOCKING_THREADS + OFFLOADED_MAX)
                     .thread_name("pyql")
                     .thread_stack_size(STACK_BYTES)
                     .build()?;
@@ -118,26 +117,26 @@ impl Runtime {
                 runtime.shutdown_timeout(BLOCKED_MAX);
                 Ok(output)
             }
-            Source::Simulated(simulation) => simulated::block_on(simulation, future),
+            RuntimeKind::Simulated(simulation) => simulated::block_on(simulation, future),
         }
     }
 
     /// The monotonic clock.
     pub fn now(&self) -> Instant {
         match &self.0 {
-            Source::Real => instant::real_now(),
-            Source::Simulated(simulation) => simulation.now(),
+            RuntimeKind::Real => instant::real_now(),
+            RuntimeKind::Simulated(simulation) => simulation.now(),
         }
     }
 
     /// The wall clock: microseconds since 1970-01-01 UTC.
     pub fn unix_micros(&self) -> i64 {
         match &self.0 {
-            Source::Real => match SystemTime::now().duration_since(UNIX_EPOCH) {
+            RuntimeKind::Real => match SystemTime::now().duration_since(UNIX_EPOCH) {
                 Ok(since) => i64::try_from(since.as_micros()).unwrap_or(i64::MAX),
                 Err(_) => 0,
             },
-            Source::Simulated(simulation) => simulation.unix_micros(),
+            RuntimeKind::Simulated(simulation) => simulation.unix_micros(),
         }
     }
 
@@ -147,8 +146,8 @@ impl Runtime {
 
     pub fn sleep_until(&self, deadline: Instant) -> Sleep {
         match &self.0 {
-            Source::Real => Sleep::real(deadline),
-            Source::Simulated(simulation) => Sleep::simulated(simulation.clone(), deadline),
+            RuntimeKind::Real => Sleep::real(deadline),
+            RuntimeKind::Simulated(simulation) => Sleep::simulated(simulation.clone(), deadline),
         }
     }
 
@@ -169,8 +168,8 @@ impl Runtime {
 
     pub fn random_u64(&self) -> u64 {
         match &self.0 {
-            Source::Real => rand::rng().next_u64(),
-            Source::Simulated(simulation) => simulation.random(|rng| rng.next_u64()),
+            RuntimeKind::Real => rand::rng().next_u64(),
+            RuntimeKind::Simulated(simulation) => simulation.random(|rng| rng.next_u64()),
         }
     }
 
@@ -178,8 +177,8 @@ impl Runtime {
     /// (in a simulation, from the seed).
     pub fn random_bytes(&self, bytes: &mut [u8]) {
         match &self.0 {
-            Source::Real => rand::rng().fill_bytes(bytes),
-            Source::Simulated(simulation) => simulation.random(|rng| rng.fill_bytes(bytes)),
+            RuntimeKind::Real => rand::rng().fill_bytes(bytes),
+            RuntimeKind::Simulated(simulation) => simulation.random(|rng| rng.fill_bytes(bytes)),
         }
     }
 
@@ -208,8 +207,8 @@ impl Runtime {
         F::Output: Send + 'static,
     {
         match &self.0 {
-            Source::Simulated(_) => Task::spawn(name, future),
-            Source::Real => Task::spawn_on_thread(name, future),
+            RuntimeKind::Simulated(_) => Task::spawn(name, future),
+            RuntimeKind::Real => Task::spawn_on_thread(name, future),
         }
     }
 
@@ -220,8 +219,8 @@ impl Runtime {
         T: Send + 'static,
     {
         match &self.0 {
-            Source::Simulated(_) => call(),
-            Source::Real => match tokio::task::spawn_blocking(call).await {
+            RuntimeKind::Simulated(_) => call(),
+            RuntimeKind::Real => match tokio::task::spawn_blocking(call).await {
                 Ok(value) => value,
                 Err(error) => std::panic::resume_unwind(error.into_panic()),
             },
@@ -257,8 +256,8 @@ impl Runtime {
         F: FnMut(Vec<J>) -> Next + Send + 'static,
     {
         match &self.0 {
-            Source::Real => Worker::thread(stack_bytes, name, run),
-            Source::Simulated(_) => Ok(Worker::inline(self, name, run)),
+            RuntimeKind::Real => Worker::thread(stack_bytes, name, run),
+            RuntimeKind::Simulated(_) => Ok(Worker::inline(self, name, run)),
         }
     }
 
@@ -270,8 +269,8 @@ impl Runtime {
 impl std::fmt::Debug for Runtime {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self.0 {
-            Source::Real => "Runtime::Real",
-            Source::Simulated(_) => "Runtime::Simulated",
+            RuntimeKind::Real => "Runtime::Real",
+            RuntimeKind::Simulated(_) => "Runtime::Simulated",
         })
     }
 }

@@ -1,11 +1,12 @@
-//! Switches with which the simulation shows that a rule is needed. They exist only in unit tests.
+//! Test-only switches that disable a rule of the protocol, so that the simulation can show that
+//! the rule is needed.
 
 use std::cell::Cell;
 
-/// A rule that guards against a flaw.
+/// A rule of the replication protocol that a test can disable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// An entry has no effect once a later opening than its own is applied.
+    /// An entry has no effect once a later fencing entry than its own is applied.
     Fence,
     /// A lease is valid only for the incarnation that it was granted to.
     Incarnation,
@@ -13,29 +14,29 @@ pub enum Rule {
     FreshProof,
     /// A delivery whose outcomes nobody has reported is repeated.
     Repeat,
-    /// That also holds if the replica has restarted since.
+    /// A delivery with unreported outcomes is repeated even after the replica has restarted.
     RepeatAfterRestart,
     /// A request id that is in the log is not applied again.
-    Receipt,
-    /// A node applies a delivery with the voids that the leader knew.
-    Voids,
+    Idempotency,
+    /// A node applies a delivery with the skip commands that the leader knew.
+    Skips,
     /// A replica refuses a delivery that a later one has overtaken.
     Attempt,
     /// A replica that catches up gets no entry before those in sync have applied it.
     CatchUpLimit,
-    /// A replica that has stopped between a voided entry and its void is copied.
-    VoidSpan,
+    /// A replica that has stopped between a skipped entry and its skip command is copied.
+    SkipSpan,
     /// A replica that the others have passed ignores their stable index.
     Passed,
     /// A new leader waits for the leases of replicas that its predecessor took out.
     EarlierLease,
-    /// It also waits for its predecessor's leases when it takes a replica out itself.
+    /// A new leader waits for its predecessor's leases before it takes a replica out of sync.
     EarlierProofs,
-    /// Votes tell when the voter last supported a leader.
+    /// A Raft vote says when the voter last acknowledged a leader.
     SupportInVotes,
     /// Writes are evaluated on a replica that has the entries of earlier leaders.
-    Unclaimed,
-    /// A candidate that has met a longer log lets that node win.
+    EvaluationIndex,
+    /// A candidate that learns of a node with a longer log lets that node win the election.
     Yield,
 }
 
@@ -44,7 +45,7 @@ thread_local! {
 }
 
 impl Rule {
-    /// Takes the rule out for this thread.
+    /// Disables the rule on this thread.
     pub fn switch_off(self) {
         OFF.set(Some(self));
     }

@@ -26,10 +26,10 @@ pub struct Pid {
     pub start: u64,
 }
 
-type Answer = BoxFuture<'static, io::Result<Vec<u8>>>;
+type CallFuture = BoxFuture<'static, io::Result<Vec<u8>>>;
 
-/// Carries a call to the replica at a place.
-pub type Carrier = Arc<dyn Fn(&str, Vec<u8>) -> Answer + Send + Sync>;
+/// The simulated network: sends a call to the replica at an address and returns the response.
+pub type Carrier = Arc<dyn Fn(&str, Vec<u8>) -> CallFuture + Send + Sync>;
 
 #[derive(Default)]
 struct Scheduler {
@@ -37,7 +37,7 @@ struct Scheduler {
     tasks: BTreeMap<u64, (Pid, &'static str, Waker)>,
     last_id: u64,
     ready: BTreeSet<u64>,
-    /// Tasks that are ready but held.
+    /// Tasks that are ready but suspended by [`Pid::hold`].
     waiting: BTreeSet<u64>,
     turn: Option<u64>,
     current: Pid,
@@ -48,7 +48,7 @@ struct Scheduler {
     summary: Summary,
 }
 
-/// What has run so far.
+/// A summary of the steps that the scheduler has run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     pub steps: u64,
@@ -94,12 +94,12 @@ impl Pid {
         result
     }
 
-    /// Stops its tasks and workers with this name, or all of them.
+    /// Suspends the process's tasks and workers with this name, or all of them.
     pub fn hold(self, name: Option<&'static str>) {
         with(|it| it.held.insert((self, name)));
     }
 
-    /// Lets its databases fail at every transaction.
+    /// Makes every transaction in the process's databases fail.
     pub fn fail(self) {
         with(|it| it.failing.insert(self));
     }
@@ -121,8 +121,8 @@ impl Pid {
 impl Scheduler {
     fn pick(&mut self) -> Option<Waker> {
         while self.turn.is_none() && !self.ready.is_empty() {
-            let place = self.random.as_mut()?.random_range(0..self.ready.len());
-            let id = *self.ready.iter().nth(place)?;
+            let position = self.random.as_mut()?.random_range(0..self.ready.len());
+            let id = *self.ready.iter().nth(position)?;
             self.ready.remove(&id);
             let (pid, name, _) = self.tasks[&id];
             if self.held.contains(&(pid, None)) || self.held.contains(&(pid, Some(name))) {

@@ -15,7 +15,7 @@ use super::{Instant, Next, Runtime, Worker};
 /// A job that takes longer than this on the sender's thread is slow.
 const BRIEF_MAX: Duration = Duration::from_millis(2);
 
-/// The pause after a slow job, as a multiple of its time, and at most.
+/// How long senders run no jobs after a slow one, as a multiple of that job's duration.
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
@@ -27,10 +27,10 @@ const PAUSE_FORGIVEN: Duration = Duration::from_millis(2500);
 pub struct SharedWorker<S, J> {
     runtime: Runtime,
     worker: Worker<J>,
-    shared: Arc<Shared<S>>,
+    shared: Arc<WorkerState<S>>,
 }
 
-struct Shared<S> {
+struct WorkerState<S> {
     /// The state, and the time from which senders may use it. `None` after the end or a panic.
     state: Mutex<Option<(S, Instant)>>,
     /// The number of jobs that the worker's thread has yet to begin.
@@ -38,9 +38,9 @@ struct Shared<S> {
 }
 
 /// Drops the state when the worker's thread ends.
-struct Owner<S>(Arc<Shared<S>>);
+struct StateGuard<S>(Arc<WorkerState<S>>);
 
-impl<S> Drop for Owner<S> {
+impl<S> Drop for StateGuard<S> {
     fn drop(&mut self) {
         self.0.state.lock().take();
     }
@@ -54,13 +54,13 @@ impl<S: Send + 'static, J: Send + 'static> SharedWorker<S, J> {
         state: S,
         mut run: impl FnMut(&mut S, Vec<J>) -> Next + Send + 'static,
     ) -> std::io::Result<SharedWorker<S, J>> {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(WorkerState {
             state: Mutex::new(Some((state, runtime.now() - PAUSE_FORGIVEN))),
             queued: AtomicUsize::new(0),
         });
-        let owner = Owner(shared.clone());
+        let owner = StateGuard(shared.clone());
         let worker = runtime.evaluating_worker(name, move |jobs: Vec<J>| {
-            let Owner(shared) = &owner;
+            let StateGuard(shared) = &owner;
             let mut state = shared.state.lock();
             shared.queued.fetch_sub(jobs.len(), Ordering::SeqCst);
             state.as_mut().map_or(Next::Job, |(it, _)| run(it, jobs))

@@ -1,7 +1,7 @@
-//! Divides a limited number of places between users.
+//! Divides a limited number of slots between users.
 //!
-//! A user may take at most as many places as are free. So one user gets half of
-//! them, and there is always a place for another one.
+//! A user may take at most as many slots as are free. So one user gets half of
+//! them, and there is always a slot for another one.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -9,30 +9,30 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// Places for the work of users, which `K` identifies.
+/// Slots for the work of users, which `K` identifies.
 pub struct Shares<K> {
-    places: usize,
+    slots: usize,
     taken: Mutex<HashMap<K, usize>>,
 }
 
-/// A place that is taken until this is dropped.
+/// A slot that is taken until this is dropped.
 pub struct Share<K: Hash + Eq> {
     shares: Arc<Shares<K>>,
     user: K,
 }
 
 impl<K: Hash + Eq + Clone> Shares<K> {
-    pub fn new(places: usize) -> Arc<Shares<K>> {
+    pub fn new(slots: usize) -> Arc<Shares<K>> {
         Arc::new(Shares {
-            places,
+            slots,
             taken: Mutex::new(HashMap::new()),
         })
     }
 
-    /// Takes a place. `None` if the user already has as many as are free.
+    /// Takes a slot. `None` if the user already has as many as are free.
     pub fn take(self: &Arc<Self>, user: &K) -> Option<Share<K>> {
         let mut taken = self.taken.lock();
-        let free = self.places.saturating_sub(taken.values().sum());
+        let free = self.slots.saturating_sub(taken.values().sum());
         let own = taken.get(user).copied().unwrap_or(0);
         if own >= free {
             return None;
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_leaves_places_for_others() {
+    fn a_user_leaves_slots_for_others() {
         let shares = Shares::new(8);
         let mut first: Vec<_> = std::iter::from_fn(|| shares.take(&"a")).collect();
         assert_eq!(first.len(), 4);

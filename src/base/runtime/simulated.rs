@@ -28,10 +28,10 @@ thread_local! {
 }
 
 pub(super) struct Simulation {
-    world: Mutex<World>,
+    world: Mutex<SimulationState>,
 }
 
-struct World {
+struct SimulationState {
     elapsed: Duration,
     timers: BTreeMap<TimerKey, Waker>,
     next_timer: u64,
@@ -41,7 +41,7 @@ struct World {
 impl Simulation {
     pub(super) fn new(seed: u64) -> Simulation {
         Simulation {
-            world: Mutex::new(World {
+            world: Mutex::new(SimulationState {
                 elapsed: Duration::ZERO,
                 timers: BTreeMap::new(),
                 next_timer: 0,
@@ -120,7 +120,7 @@ pub(super) fn block_on<F: Future>(
             idle.advance();
         })
         .build()?;
-    let _entered = Entered::enter(simulation);
+    let _entered = SimulationGuard::enter(simulation);
     // Declared after the guard and so dropped before it: destructors of tasks
     // still see the simulation.
     let runtime = runtime;
@@ -128,15 +128,15 @@ pub(super) fn block_on<F: Future>(
 }
 
 /// Sets the simulation as the runtime of this thread until it is dropped.
-struct Entered(Option<Arc<Simulation>>);
+struct SimulationGuard(Option<Arc<Simulation>>);
 
-impl Entered {
-    fn enter(simulation: &Arc<Simulation>) -> Entered {
-        Entered(CURRENT.replace(Some(simulation.clone())))
+impl SimulationGuard {
+    fn enter(simulation: &Arc<Simulation>) -> SimulationGuard {
+        SimulationGuard(CURRENT.replace(Some(simulation.clone())))
     }
 }
 
-impl Drop for Entered {
+impl Drop for SimulationGuard {
     fn drop(&mut self) {
         CURRENT.set(self.0.take());
     }

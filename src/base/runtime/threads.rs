@@ -1,4 +1,4 @@
-//! Which threads run a task.
+//! The choice of the thread pool that runs a task.
 //!
 //! Statements may occupy all threads of the main runtime for a moment. The nodes
 //! of a group would then take this one for dead, so their calls have threads of
@@ -15,12 +15,12 @@ use super::Task;
 /// The number of threads for the calls of other nodes.
 const NODE_THREADS: usize = 2;
 
-/// Some threads that run tasks.
+/// A handle to a thread pool that runs tasks.
 #[derive(Clone)]
 pub struct Threads(Handle);
 
 impl Threads {
-    /// The threads of the task that calls this.
+    /// The thread pool of the calling task.
     pub fn current() -> Threads {
         Threads(Handle::current())
     }

@@ -25,10 +25,10 @@ pub enum Next {
 /// A handle to the queue. When it is dropped, the worker finishes the queued
 /// jobs and ends.
 pub struct Worker<J> {
-    queue: Mutex<Queue<J>>,
+    queue: Mutex<JobQueue<J>>,
 }
 
-enum Queue<J> {
+enum JobQueue<J> {
     Thread(mpsc::Sender<J>, JoinHandle<()>),
     Inline(tokio::sync::mpsc::UnboundedSender<J>, Task<()>),
     Closed,
@@ -45,7 +45,7 @@ impl<J: Send + 'static> Worker<J> {
             .stack_size(stack_bytes)
             .spawn(move || work(&receiver, run))?;
         Ok(Worker {
-            queue: Mutex::new(Queue::Thread(sender, thread)),
+            queue: Mutex::new(JobQueue::Thread(sender, thread)),
         })
     }
 
@@ -71,16 +71,16 @@ impl<J: Send + 'static> Worker<J> {
             }
         });
         Worker {
-            queue: Mutex::new(Queue::Inline(sender, task)),
+            queue: Mutex::new(JobQueue::Inline(sender, task)),
         }
     }
 
     /// Queues a job; returns it if the worker has ended.
     pub fn send(&self, job: J) -> Result<(), J> {
         match &*self.queue.lock() {
-            Queue::Thread(sender, _) => sender.send(job).map_err(|error| error.0),
-            Queue::Inline(sender, _) => sender.send(job).map_err(|error| error.0),
-            Queue::Closed => Err(job),
+            JobQueue::Thread(sender, _) => sender.send(job).map_err(|error| error.0),
+            JobQueue::Inline(sender, _) => sender.send(job).map_err(|error| error.0),
+            JobQueue::Closed => Err(job),
         }
     }
 
@@ -88,27 +88,27 @@ impl<J: Send + 'static> Worker<J> {
     /// no thread. It does not include waiting, such as for a disk.
     pub fn busy_time(&self) -> Option<Duration> {
         match &*self.queue.lock() {
-            Queue::Thread(_, thread) => processor_time(thread),
-            Queue::Inline(..) | Queue::Closed => None,
+            JobQueue::Thread(_, thread) => processor_time(thread),
+            JobQueue::Inline(..) | JobQueue::Closed => None,
         }
     }
 
     /// Stops accepting jobs and waits until the queued ones are done.
     pub async fn close(&self, runtime: &Runtime) {
-        let queue = std::mem::replace(&mut *self.queue.lock(), Queue::Closed);
+        let queue = std::mem::replace(&mut *self.queue.lock(), JobQueue::Closed);
         match queue {
-            Queue::Thread(sender, thread) => {
+            JobQueue::Thread(sender, thread) => {
                 drop(sender);
                 let joined = runtime.blocking(move || thread.join()).await;
                 if joined.is_err() {
                     tracing::error!("a worker thread panicked");
                 }
             }
-            Queue::Inline(sender, task) => {
+            JobQueue::Inline(sender, task) => {
                 drop(sender);
                 let _ = task.await;
             }
-            Queue::Closed => {}
+            JobQueue::Closed => {}
         }
     }
 }

@@ -22,9 +22,9 @@ use super::{TlsError, read_certificates};
 /// The certificates that a client trusts.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Roots {
-    /// Those of the operating system.
+    /// The root certificates of the operating system.
     System,
-    /// Those in a PEM file.
+    /// The certificates in a PEM file.
     File(PathBuf),
 }
 
@@ -47,11 +47,11 @@ impl Roots {
 /// What a client requires of the certificate of a server.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Verification {
-    /// Nothing. This protects only against those who cannot alter the traffic.
+    /// Any certificate is accepted, which protects only against passive eavesdropping.
     None,
-    /// One of these roots has issued it.
+    /// The certificate must be issued by one of these roots.
     Issuer(Roots),
-    /// One of these roots has issued it for the host that the client has called.
+    /// The certificate must be issued by one of these roots, and match the host name.
     IssuerAndHost(Roots),
 }
 
@@ -219,7 +219,7 @@ fn check_host(certificate: &CertificateDer<'_>, host: &ServerName<'_>) -> Result
     .into())
 }
 
-/// Whether a common name means a host. A leading `*` stands for one label.
+/// Whether a common name matches a host. A leading `*` stands for one label.
 fn is_name_of(name: &str, host: &ServerName<'_>) -> bool {
     let text = host.to_str();
     match (name.strip_prefix("*."), host) {

@@ -25,7 +25,8 @@ static BARS: LazyLock<MultiProgress> = LazyLock::new(|| {
 
 pub(super) struct Meter {
     runtime: Runtime,
-    /// Has the name of the phase as its prefix. It disappears when it is dropped.
+    /// The progress bar, with the name of the phase as its prefix. It disappears when it is
+    /// dropped.
     bar: ProgressBar,
     logged: Instant,
 }
@@ -39,7 +40,7 @@ impl Meter {
         }
     }
 
-    /// `total` is 0 if it is not known.
+    /// Updates the progress. `total` is 0 if it is not known.
     pub(super) fn show(&mut self, phase: &str, (done, total): (u64, u64), unit: &str) {
         let bar = &self.bar;
         let is_new_phase = phase != bar.prefix() || done < bar.position();
@@ -99,7 +100,7 @@ pub(super) fn say(text: &str) {
     }
 }
 
-/// Keeps the texts of a backup from controlling the terminal.
+/// Neutralizes control characters, so that the texts of a backup cannot control the terminal.
 pub(super) fn plain(text: &str) -> String {
     text.replace(char::is_control, " ")
 }

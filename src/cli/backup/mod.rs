@@ -1,7 +1,7 @@
 //! The commands `pyql backup` and `pyql restore`.
 //!
-//! They move the parts of a backup between a node ([`node`]) and a place ([`store`]). Only
-//! they know that place and its credentials.
+//! They move the parts of a backup between a node ([`node`]) and a store ([`store`]). Only
+//! they know that store and its credentials.
 
 mod meter;
 mod node;
@@ -26,12 +26,12 @@ use super::times::duration;
 
 use meter::{plain, say};
 use node::NodeFlags;
-use parts::Parts;
+use parts::PartSource;
 pub(super) use restore::Restore;
 use s3::S3Flags;
-use shelf::Stored;
-use store::{STANDARD, Store};
-use take::Taking;
+use shelf::StoredBackup;
+use store::{BackupStore, STANDARD};
+use take::BackupRun;
 use transport::wrong;
 
 const EXAMPLES: &str = "\
@@ -51,12 +51,12 @@ pub(super) struct Backup {
     cluster: Option<String>,
     /// A directory, s3://BUCKET/PREFIX, or - for standard output. An unfinished backup there
     /// is resumed
-    #[arg(long, required = true, value_name = "PLACE")]
+    #[arg(long, required = true, value_name = "STORE")]
     to: Option<String>,
     /// Goes on making backups at this interval, such as 6h or 1d
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     every: Option<Duration>,
-    /// After a backup, deletes all but so many of the data cluster's backups in that place
+    /// After a backup, deletes all but so many of the data cluster's backups in that store
     #[arg(long, value_name = "NUMBER")]
     keep: Option<NonZeroUsize>,
     #[command(flatten)]
@@ -67,14 +67,14 @@ pub(super) struct Backup {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Lists the backups in a place.
+    /// Lists the backups in a store.
     #[command(after_help = "Examples:\n  pyql backup list --from backups")]
-    List(Place),
+    List(StoreFlags),
     /// Reads backups completely, and checks their checksums, definitions and values.
     #[command(after_help = "Examples:\n  pyql backup verify --from backups")]
     Verify {
         #[command(flatten)]
-        place: Place,
+        store_flags: StoreFlags,
         /// Only the backup with this name
         #[arg(long, value_name = "NAME")]
         backup: Option<String>,
@@ -82,9 +82,9 @@ enum Action {
 }
 
 #[derive(Args)]
-struct Place {
+struct StoreFlags {
     /// A directory or s3://BUCKET/PREFIX; to verify also - for standard input
-    #[arg(long, value_name = "PLACE")]
+    #[arg(long, value_name = "STORE")]
     from: String,
     #[command(flatten)]
     s3: S3Flags,
@@ -93,15 +93,18 @@ struct Place {
 impl Backup {
     pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
         match self.action {
-            Some(Action::List(place)) => return list(&place, &runtime).await,
-            Some(Action::Verify { place, backup }) => {
-                return verify(&place, backup.as_deref(), &runtime).await;
+            Some(Action::List(store_flags)) => return list(&store_flags, &runtime).await,
+            Some(Action::Verify {
+                store_flags,
+                backup,
+            }) => {
+                return verify(&store_flags, backup.as_deref(), &runtime).await;
             }
             None => {}
         }
         let cluster = self.cluster.unwrap_or_default();
         let to = self.to.unwrap_or_default();
-        let taking = Taking {
+        let taking = BackupRun {
             node: self.node.connect(&runtime)?,
             cluster,
             keep: self.keep,
@@ -117,7 +120,7 @@ impl Backup {
             // It has nothing to reload, since it reads --tls-ca for each connection.
             super::tls::Hangups::catch()?;
         }
-        let store = Store::open(&to, &self.s3, &runtime)?;
+        let store = BackupStore::open(&to, &self.s3, &runtime)?;
         match self.every {
             Some(interval) => taking.repeat(&store, interval).await,
             None => taking.write_to(&store).await,
@@ -125,8 +128,13 @@ impl Backup {
     }
 }
 
-async fn list(place: &Place, runtime: &Runtime) -> Result<()> {
-    let all = shelf::list(&Store::open_existing(&place.from, &place.s3, runtime)?).await?;
+async fn list(store_flags: &StoreFlags, runtime: &Runtime) -> Result<()> {
+    let all = shelf::list(&BackupStore::open_existing(
+        &store_flags.from,
+        &store_flags.s3,
+        runtime,
+    )?)
+    .await?;
     let heading = ["backup", "data cluster", "moment", "index", "rows", "state"];
     let mut lines = vec![heading.map(str::to_owned)];
     lines.extend(all.iter().map(line));
@@ -151,7 +159,7 @@ async fn list(place: &Place, runtime: &Runtime) -> Result<()> {
     Ok(())
 }
 
-fn line(stored: &Stored) -> [String; 6] {
+fn line(stored: &StoredBackup) -> [String; 6] {
     let mut line = <[String; 6]>::default();
     let state = match &stored.head {
         Ok((_, head)) => {
@@ -172,22 +180,25 @@ fn line(stored: &Stored) -> [String; 6] {
     line
 }
 
-/// Unfinished backups are only checked if they are named.
-async fn verify(place: &Place, name: Option<&str>, runtime: &Runtime) -> Result<()> {
-    if place.from == STANDARD {
-        let rows = Parts::of_input().verify(runtime).await?;
+/// Verifies the backups in a store. Unfinished ones are only checked if they are named.
+async fn verify(store_flags: &StoreFlags, name: Option<&str>, runtime: &Runtime) -> Result<()> {
+    if store_flags.from == STANDARD {
+        let rows = PartSource::of_input().verify(runtime).await?;
         print(&format!("intact, {rows} rows\n"));
         return Ok(());
     }
-    let store = Store::open_existing(&place.from, &place.s3, runtime)?;
+    let store = BackupStore::open_existing(&store_flags.from, &store_flags.s3, runtime)?;
     let mut all = shelf::list(&store).await?;
     all.retain(|it| name.map_or(it.is_complete || it.head.is_err(), |name| name == it.name()));
     if all.is_empty() {
-        return Err(wrong(format!("there is no such backup in {}", place.from)));
+        return Err(wrong(format!(
+            "there is no such backup in {}",
+            store_flags.from
+        )));
     }
     let mut damaged = 0;
     for stored in &all {
-        match Parts::of(&store, &stored.folder).verify(runtime).await {
+        match PartSource::of(&store, &stored.folder).verify(runtime).await {
             Ok(rows) => print(&format!("{}: intact, {rows} rows\n", plain(stored.name()))),
             Err(error) if error.state() == DAMAGED => {
                 say(&format!("{}: {}", stored.name(), error.message()));

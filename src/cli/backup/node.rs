@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use pyql_backup::message::{Failure, Progress, Request, State};
+use pyql_backup::message::{JobFailure, JobProgress, JobRequest, JobStatus};
 use pyql_base::error::{Error, Kind, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_peer::joining::reason;
@@ -26,7 +26,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(200);
 const RETRIES_MAX: Duration = Duration::from_secs(60);
 
-/// The shortest and the longest pause between two questions for the progress.
+/// The shortest and the longest pause between two polls of the progress.
 const POLL_MIN: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_millis(200);
 
@@ -49,7 +49,7 @@ pub(super) struct NodeFlags {
     trust: ClientFlags,
 }
 
-pub(super) struct Node {
+pub(super) struct BackupClient {
     pub(super) runtime: Runtime,
     nodes: Nodes,
     login: (String, String),
@@ -59,8 +59,8 @@ pub(super) struct Node {
 }
 
 impl NodeFlags {
-    pub(super) fn connect(self, runtime: &Runtime) -> Result<Node> {
-        Ok(Node {
+    pub(super) fn connect(self, runtime: &Runtime) -> Result<BackupClient> {
+        Ok(BackupClient {
             runtime: runtime.clone(),
             nodes: Nodes::new(&self.url, self.trust.roots()?, runtime)?,
             login: self.login.required()?,
@@ -70,8 +70,8 @@ impl NodeFlags {
     }
 }
 
-impl Node {
-    pub(super) async fn begin(&self, job: Uuid, request: &Request) -> Result<()> {
+impl BackupClient {
+    pub(super) async fn begin(&self, job: Uuid, request: &JobRequest) -> Result<()> {
         let body =
             serde_json::to_vec(request).map_err(|error| Error::internal(error.to_string()))?;
         self.call(Method::PUT, &job.to_string(), body.into())
@@ -79,7 +79,7 @@ impl Node {
             .map(drop)
     }
 
-    pub(super) async fn progress(&self, job: Uuid) -> Result<Progress> {
+    pub(super) async fn progress(&self, job: Uuid) -> Result<JobProgress> {
         let answer = self
             .call(Method::GET, &job.to_string(), Bytes::new())
             .await?;
@@ -89,11 +89,11 @@ impl Node {
     }
 
     /// Shows the progress of a job until it waits or has ended.
-    pub(super) async fn follow(&self, job: Uuid, meter: &mut Meter) -> Result<Progress> {
+    pub(super) async fn follow(&self, job: Uuid, meter: &mut Meter) -> Result<JobProgress> {
         let mut pause = POLL_MIN;
         loop {
             let progress = self.progress(job).await?;
-            if progress.state != State::Working {
+            if progress.state != JobStatus::Working {
                 return Ok(progress);
             }
             meter.show(
@@ -176,7 +176,7 @@ impl Node {
         if status.is_success() {
             return Ok(body);
         }
-        if let Ok(failure) = serde_json::from_slice::<Failure>(&body) {
+        if let Ok(failure) = serde_json::from_slice::<JobFailure>(&body) {
             return Err(failure.into());
         }
         let reason = reason(&String::from_utf8_lossy(&body)).unwrap_or(format!("status {status}"));

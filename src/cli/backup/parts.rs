@@ -1,41 +1,42 @@
-//! Reads the parts of a backup from a place or from standard input.
+//! Reads the parts of a backup from a store or from standard input.
 
 use std::io::{ErrorKind, Read};
 
-use pyql_backup::format::{HEADER_BYTES, Header, Part, cut_off, damaged};
-use pyql_backup::reader::Reader;
+use pyql_backup::format::{BackupPart, HEADER_BYTES, Header, cut_off, damaged};
+use pyql_backup::reader::BackupReader;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_system::System;
 
 use super::meter::Meter;
 use super::shelf::{END, numbered};
-use super::store::Store;
+use super::store::BackupStore;
 
-pub(super) enum Parts<'a> {
-    /// A place and a folder.
-    Stored(&'a Store, &'a str),
-    /// With the number of parts that were read.
+pub(super) enum PartSource<'a> {
+    /// A store and a folder.
+    Stored(&'a BackupStore, &'a str),
+    /// Standard input, with the number of parts that were read.
     Input(u32),
 }
 
-impl<'a> Parts<'a> {
-    pub(super) fn of(store: &'a Store, folder: &'a str) -> Parts<'a> {
-        Parts::Stored(store, folder)
+impl<'a> PartSource<'a> {
+    pub(super) fn of(store: &'a BackupStore, folder: &'a str) -> PartSource<'a> {
+        PartSource::Stored(store, folder)
     }
 
-    pub(super) fn of_input() -> Parts<'a> {
-        Parts::Input(0)
+    pub(super) fn of_input() -> PartSource<'a> {
+        PartSource::Input(0)
     }
 
     /// Reads a part and checks its checksum. Standard input can only go forward.
     pub(super) async fn read(&mut self, number: u32) -> Result<(Header, Vec<u8>)> {
         let bytes = match self {
-            Parts::Stored(store, folder) => match store.read(folder, &numbered(number)).await? {
+            PartSource::Stored(store, folder) => match store.read(folder, &numbered(number)).await?
+            {
                 Some(bytes) => bytes,
                 None => store.read(folder, END).await?.ok_or_else(cut_off)?,
             },
-            Parts::Input(count) => loop {
+            PartSource::Input(count) => loop {
                 let bytes = next_of_input()?;
                 *count += 1;
                 if *count > number {
@@ -43,7 +44,7 @@ impl<'a> Parts<'a> {
                 }
             },
         };
-        match Part::open(&bytes)?.header {
+        match BackupPart::open(&bytes)?.header {
             header if header.number == number => Ok((header, bytes)),
             _ => Err(damaged(format!("part {number} is missing"))),
         }
@@ -53,13 +54,13 @@ impl<'a> Parts<'a> {
     pub(super) async fn verify(mut self, runtime: &Runtime) -> Result<u64> {
         let system = System::new().schema().clone();
         let mut meter = Meter::new(runtime);
-        let mut reader = Reader::new(&Part::open(&self.read(0).await?.1)?, system)?;
+        let mut reader = BackupReader::new(&BackupPart::open(&self.read(0).await?.1)?, system)?;
         while !reader.is_complete() {
             let (_, bytes) = self.read(reader.last.number + 1).await?;
             // That thread has the stack that nested definitions need.
             let read = move || {
                 reader
-                    .read(&Part::open(&bytes)?, &mut |_, _| Ok(()))
+                    .read(&BackupPart::open(&bytes)?, &mut |_, _| Ok(()))
                     .map(|()| reader)
             };
             reader = runtime.blocking(read).await?;

@@ -1,20 +1,20 @@
 //! The command `pyql restore`.
 
 use clap::Args;
-use pyql_backup::format::{Kind, Part, shown_time};
+use pyql_backup::format::{BackupPart, PartKind, shown_time};
 use pyql_backup::message;
-use pyql_backup::message::{NO_JOB, Progress, Request, State};
+use pyql_backup::message::{JobProgress, JobRequest, JobStatus, NO_JOB};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::meter::{Meter, plain, say};
-use super::node::{ATTEMPTS_MAX, Node, NodeFlags, is_unanswered};
-use super::parts::Parts;
+use super::node::{ATTEMPTS_MAX, BackupClient, NodeFlags, is_unanswered};
+use super::parts::PartSource;
 use super::s3::S3Flags;
 use super::shelf;
-use super::store::{STANDARD, Store};
+use super::store::{BackupStore, STANDARD};
 use crate::times::moment;
 
 const EXAMPLES: &str = "\
@@ -27,7 +27,7 @@ Examples:
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Restore {
     /// A directory, s3://BUCKET/PREFIX, or - for standard input
-    #[arg(long, value_name = "PLACE")]
+    #[arg(long, value_name = "STORE")]
     from: String,
     /// The name of the backup; without it the last complete one
     #[arg(long, value_name = "NAME")]
@@ -63,14 +63,14 @@ impl Restore {
         };
         let restored = async {
             if self.from == STANDARD {
-                return restore(&node, Parts::of_input(), &request).await;
+                return restore(&node, PartSource::of_input(), &request).await;
             }
-            let store = Store::open_existing(&self.from, &self.s3, &runtime)?;
+            let store = BackupStore::open_existing(&self.from, &self.s3, &runtime)?;
             let all = shelf::list(&store).await?;
             let chosen = shelf::choose(all, self.backup.as_deref(), &request.cluster, request.at)?;
             let mut attempts = 1;
             loop {
-                match restore(&node, Parts::of(&store, &chosen.folder), &request).await {
+                match restore(&node, PartSource::of(&store, &chosen.folder), &request).await {
                     Err(error) if error.state() == NO_JOB && attempts < ATTEMPTS_MAX => {
                         say("the leader has changed; the restore begins again");
                         attempts += 1;
@@ -83,9 +83,13 @@ impl Restore {
     }
 }
 
-async fn restore(node: &Node, mut parts: Parts<'_>, restore: &message::Restore) -> Result<()> {
+async fn restore(
+    node: &BackupClient,
+    mut parts: PartSource<'_>,
+    restore: &message::Restore,
+) -> Result<()> {
     let (header, first) = parts.read(0).await?;
-    let head = Part::open(&first)?.head()?;
+    let head = BackupPart::open(&first)?.head()?;
     let mut meter = Meter::new(&node.runtime);
     say(&format!(
         "restoring {}/{} as of {}",
@@ -97,7 +101,8 @@ async fn restore(node: &Node, mut parts: Parts<'_>, restore: &message::Restore) 
     let job = Uuid::from_u128(xxh3_128(
         format!("{} {restore:?}", header.backup).as_bytes(),
     ));
-    node.begin(job, &Request::Restore(restore.clone())).await?;
+    node.begin(job, &JobRequest::Restore(restore.clone()))
+        .await?;
     let mut progress = node.follow(job, &mut meter).await.map_err(unless_unknown)?;
     if progress.is_waiting() {
         let mut next = match progress.parts {
@@ -121,7 +126,7 @@ async fn restore(node: &Node, mut parts: Parts<'_>, restore: &message::Restore) 
                 return Err(error);
             }
             meter.show("sending", (header.rows, head.rows), "rows");
-            if header.kind == Kind::End {
+            if header.kind == PartKind::End {
                 break;
             }
             next = parts.read(header.number + 1).await?;
@@ -139,8 +144,8 @@ async fn restore(node: &Node, mut parts: Parts<'_>, restore: &message::Restore) 
     Ok(())
 }
 
-async fn report(node: &Node, job: Uuid, progress: Progress) -> Result<()> {
-    if progress.state == State::Ended {
+async fn report(node: &BackupClient, job: Uuid, progress: JobProgress) -> Result<()> {
+    if progress.state == JobStatus::Ended {
         node.end(job).await;
     }
     progress
@@ -150,7 +155,8 @@ async fn report(node: &Node, job: Uuid, progress: Progress) -> Result<()> {
     progress.failure.map_or(Ok(()), |it| Err(it.into()))
 }
 
-/// A leader that is lost while it finishes may have logged the last entry.
+/// Marks an error as having an unknown outcome if the leader was lost while finishing, since it
+/// may have logged the last entry.
 fn unless_unknown(error: Error) -> Error {
     if error.state() != NO_JOB && !is_unanswered(&error) {
         return error;

@@ -57,16 +57,16 @@ pub(super) struct S3Flags {
 pub(super) struct S3 {
     bucket: Bucket,
     credentials: Credentials,
-    /// Empty, or with a slash at the end.
+    /// The prefix of all keys: empty, or ending with a slash.
     prefix: String,
     client: Client,
     runtime: Runtime,
 }
 
 impl S3 {
-    /// `place` is `BUCKET` or `BUCKET/PREFIX`.
-    pub(super) fn open(place: &str, flags: &S3Flags, runtime: &Runtime) -> Result<S3> {
-        let (name, prefix) = place.split_once('/').unwrap_or((place, ""));
+    /// Opens a bucket. `location` is `BUCKET` or `BUCKET/PREFIX`.
+    pub(super) fn open(location: &str, flags: &S3Flags, runtime: &Runtime) -> Result<S3> {
+        let (name, prefix) = location.split_once('/').unwrap_or((location, ""));
         let is_plain = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
         if name.is_empty() || !name.chars().all(is_plain) {
             return Err(wrong("expected s3://BUCKET/PREFIX, without credentials"));

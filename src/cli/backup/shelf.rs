@@ -1,4 +1,4 @@
-//! The backups in a place: their names, which to restore, and which to delete.
+//! The backups in a store: their names, which to restore, and which to delete.
 //!
 //! The files of a backup are named by the numbers of their parts, except for the last, which
 //! shows that it is complete. In the order of their names they are the backup as a stream.
@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
-use pyql_backup::format::{DAMAGED, Head, Header, Kind, Part, cut_off, shown_time};
+use pyql_backup::format::{BackupPart, DAMAGED, Head, Header, PartKind, cut_off, shown_time};
 use pyql_base::error::{Error, Result};
 use uuid::Uuid;
 
 use super::meter::say;
-use super::store::Store;
+use super::store::BackupStore;
 use super::transport::wrong;
 
 /// The file of the last part.
@@ -20,16 +20,16 @@ pub(super) const END: &str = "end";
 /// The maximum number of characters of a data cluster's name in that of a folder.
 const NAME_CHARACTERS_MAX: usize = 63;
 
-/// A backup in a place.
-pub(super) struct Stored {
-    /// Empty if the place is the folder of one backup.
+/// A backup in a store.
+pub(super) struct StoredBackup {
+    /// The backup's folder; empty if the store is itself the folder of one backup.
     pub(super) folder: String,
-    /// Its id and head, or why they cannot be read.
+    /// The backup's id and head, or why they cannot be read.
     pub(super) head: Result<(Uuid, Head)>,
     pub(super) is_complete: bool,
 }
 
-impl Stored {
+impl StoredBackup {
     pub(super) fn name(&self) -> &str {
         if self.folder.is_empty() {
             "."
@@ -42,7 +42,7 @@ impl Stored {
         self.head.as_ref().ok().map(|it| &it.1)
     }
 
-    /// Whether it is of a data cluster that had this name: `name` or `owner/name`.
+    /// Whether the backup is of a data cluster that had this name: `name` or `owner/name`.
     pub(super) fn is_of(&self, cluster: &str) -> bool {
         self.head().is_some_and(|it| match cluster.split_once('/') {
             Some((owner, name)) => it.owner == owner && it.name == name,
@@ -57,7 +57,7 @@ pub(super) fn numbered(number: u32) -> String {
 
 pub(super) fn file_of(header: &Header) -> String {
     match header.kind {
-        Kind::End => END.to_owned(),
+        PartKind::End => END.to_owned(),
         _ => numbered(header.number),
     }
 }
@@ -76,7 +76,7 @@ pub(super) fn folder_of(id: Uuid, head: &Head) -> String {
 }
 
 /// Returns the backups, the oldest first.
-pub(super) async fn list(store: &Store) -> Result<Vec<Stored>> {
+pub(super) async fn list(store: &BackupStore) -> Result<Vec<StoredBackup>> {
     let mut all = Vec::new();
     for folder in [String::new()]
         .into_iter()
@@ -93,10 +93,10 @@ pub(super) async fn list(store: &Store) -> Result<Vec<Stored>> {
         let is_complete = !matches!(store.read(&folder, END).await, Ok(None));
         if first.is_some() || is_complete && !folder.is_empty() {
             let head = first.unwrap_or_else(|| Err(cut_off())).and_then(|bytes| {
-                let part = Part::open(&bytes)?;
+                let part = BackupPart::open(&bytes)?;
                 Ok((part.header.backup, part.head()?))
             });
-            all.push(Stored {
+            all.push(StoredBackup {
                 folder,
                 head,
                 is_complete,
@@ -108,7 +108,7 @@ pub(super) async fn list(store: &Store) -> Result<Vec<Stored>> {
 }
 
 /// The number of the first part that a folder lacks.
-pub(super) async fn first_missing(store: &Store, folder: &str) -> Result<u32> {
+pub(super) async fn first_missing(store: &BackupStore, folder: &str) -> Result<u32> {
     let files = BTreeSet::from_iter(store.list(folder, false).await?);
     Ok((0..u32::MAX)
         .take_while(|it| files.contains(&numbered(*it)))
@@ -118,11 +118,11 @@ pub(super) async fn first_missing(store: &Store, folder: &str) -> Result<u32> {
 /// Chooses the backup with a name, or else the last complete one up to a moment. If there
 /// are backups of several data clusters, only those of `cluster` count.
 pub(super) fn choose(
-    mut all: Vec<Stored>,
+    mut all: Vec<StoredBackup>,
     name: Option<&str>,
     cluster: &str,
     at: Option<i64>,
-) -> Result<Stored> {
+) -> Result<StoredBackup> {
     if let Some(name) = name.or(matches!(&all[..], [only] if only.is_complete).then_some("")) {
         let found = all
             .into_iter()
@@ -141,10 +141,10 @@ pub(super) fn choose(
         return Err(Error::new(DAMAGED, message));
     }
     all.retain(|it| it.is_complete);
-    let sources = |all: &[Stored]| {
+    let sources = |all: &[StoredBackup]| {
         BTreeSet::from_iter(
             all.iter()
-                .filter_map(Stored::head)
+                .filter_map(StoredBackup::head)
                 .map(|it| (&it.owner, &it.name)),
         )
         .len()
@@ -173,7 +173,7 @@ pub(super) fn choose(
 
 /// Deletes the backups of a data cluster that are older than a new one, except for the last
 /// complete ones. With the new one, `keep` of them stay.
-pub(super) async fn thin_out(store: &Store, new: &Head, keep: NonZeroUsize) -> Result<()> {
+pub(super) async fn prune(store: &BackupStore, new: &Head, keep: NonZeroUsize) -> Result<()> {
     let is_older = |it: &Head| {
         (it.group, it.cluster) == (new.group, new.cluster)
             && (it.index, it.time) < (new.index, new.time)

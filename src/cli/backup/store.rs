@@ -1,4 +1,4 @@
-//! A place for backups: a directory, or a prefix in S3. It has a folder for each backup.
+//! A store for backups: a directory, or a prefix in S3. It has a folder for each backup.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -10,44 +10,48 @@ use pyql_base::runtime::Runtime;
 use super::s3::{S3, S3Flags};
 use super::transport::wrong;
 
-/// The place that stands for standard input or output.
+/// The store that stands for standard input or output.
 pub(super) const STANDARD: &str = "-";
 
-pub(super) enum Store {
+pub(super) enum BackupStore {
     Directory(PathBuf, Runtime),
     S3(Box<S3>),
 }
 
-impl Store {
-    pub(super) fn open(place: &str, flags: &S3Flags, runtime: &Runtime) -> Result<Store> {
-        match place.split_once("://") {
-            Some(("s3", rest)) => Ok(Store::S3(Box::new(S3::open(rest, flags, runtime)?))),
-            None if std::path::Path::new(place).is_file() => {
-                let error = wrong(format!("{place} is a file, not a directory"));
+impl BackupStore {
+    pub(super) fn open(location: &str, flags: &S3Flags, runtime: &Runtime) -> Result<BackupStore> {
+        match location.split_once("://") {
+            Some(("s3", rest)) => Ok(BackupStore::S3(Box::new(S3::open(rest, flags, runtime)?))),
+            None if std::path::Path::new(location).is_file() => {
+                let error = wrong(format!("{location} is a file, not a directory"));
                 Err(error.hint("To read a stream, use --from - < FILE."))
             }
-            None if !place.is_empty() && place != STANDARD => {
-                Ok(Store::Directory(place.into(), runtime.clone()))
+            None if !location.is_empty() && location != STANDARD => {
+                Ok(BackupStore::Directory(location.into(), runtime.clone()))
             }
             _ => Err(wrong("expected a directory or s3://BUCKET/PREFIX")),
         }
     }
 
-    /// Opens a place from which backups are to be read.
-    pub(super) fn open_existing(place: &str, flags: &S3Flags, runtime: &Runtime) -> Result<Store> {
-        match Store::open(place, flags, runtime)? {
-            Store::Directory(path, _) if !runtime.disk().exists(&path) => {
-                Err(wrong(format!("the directory {place} does not exist")))
+    /// Opens a store from which backups are to be read.
+    pub(super) fn open_existing(
+        location: &str,
+        flags: &S3Flags,
+        runtime: &Runtime,
+    ) -> Result<BackupStore> {
+        match BackupStore::open(location, flags, runtime)? {
+            BackupStore::Directory(path, _) if !runtime.disk().exists(&path) => {
+                Err(wrong(format!("the directory {location} does not exist")))
             }
             store => Ok(store),
         }
     }
 
-    /// The names in a folder, or with an empty name in the place itself: of folders, or of files.
+    /// The names in a folder, or with an empty name in the store itself: of folders, or of files.
     pub(super) async fn list(&self, folder: &str, folders: bool) -> Result<Vec<String>> {
         let path = match self {
-            Store::Directory(root, _) => root.join(folder),
-            Store::S3(s3) => return s3.list(folder, folders).await,
+            BackupStore::Directory(root, _) => root.join(folder),
+            BackupStore::S3(s3) => return s3.list(folder, folders).await,
         };
         let entries = match std::fs::read_dir(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -60,11 +64,11 @@ impl Store {
             .collect())
     }
 
-    /// `None` if there is no such file.
+    /// Reads a file; `None` if it does not exist.
     pub(super) async fn read(&self, folder: &str, file: &str) -> Result<Option<Vec<u8>>> {
         let (path, disk) = match self {
-            Store::Directory(root, runtime) => (root.join(folder).join(file), runtime.disk()),
-            Store::S3(s3) => return s3.read(folder, file).await,
+            BackupStore::Directory(root, runtime) => (root.join(folder).join(file), runtime.disk()),
+            BackupStore::S3(s3) => return s3.read(folder, file).await,
         };
         if disk
             .length(&path)
@@ -81,8 +85,8 @@ impl Store {
     /// Writes a file completely and durably, or not at all.
     pub(super) async fn write(&self, folder: &str, file: &str, bytes: Vec<u8>) -> Result<()> {
         let (folder, disk) = match self {
-            Store::Directory(root, runtime) => (root.join(folder), runtime.disk()),
-            Store::S3(s3) => return s3.write(folder, file, bytes).await,
+            BackupStore::Directory(root, runtime) => (root.join(folder), runtime.disk()),
+            BackupStore::S3(s3) => return s3.write(folder, file, bytes).await,
         };
         if !disk.exists(&folder) {
             let made = disk
@@ -99,17 +103,17 @@ impl Store {
     pub(super) async fn delete(&self, folder: &str, files: &[String]) -> Result<()> {
         for file in files {
             match self {
-                Store::Directory(root, runtime) => {
+                BackupStore::Directory(root, runtime) => {
                     let path = root.join(folder).join(file);
                     runtime
                         .disk()
                         .remove(&path)
                         .map_err(|error| failed(&path, &error))?;
                 }
-                Store::S3(s3) => s3.delete(folder, file).await?,
+                BackupStore::S3(s3) => s3.delete(folder, file).await?,
             }
         }
-        if let Store::Directory(root, _) = self {
+        if let BackupStore::Directory(root, _) = self {
             let _ = std::fs::remove_dir(root.join(folder));
         }
         Ok(())

@@ -5,40 +5,40 @@ use std::num::NonZeroUsize;
 use std::pin::pin;
 use std::time::Duration;
 
-use pyql_backup::format::{Head, Header, Kind, Part, damaged, shown_time};
-use pyql_backup::message::{NO_JOB, Progress, Request};
+use pyql_backup::format::{BackupPart, Head, Header, PartKind, damaged, shown_time};
+use pyql_backup::message::{JobProgress, JobRequest, NO_JOB};
 use pyql_base::error::{Error, Result, SqlState};
 use uuid::Uuid;
 
 use super::meter::{Meter, say};
-use super::node::{ATTEMPTS_MAX, Node};
+use super::node::{ATTEMPTS_MAX, BackupClient};
 use super::shelf::{self, END, file_of, first_missing, folder_of};
-use super::store::Store;
+use super::store::BackupStore;
 use super::transport::wrong;
 use crate::run::{print, wait_for_signal};
 
 /// The pause after a scheduled backup that has failed, unless the interval is shorter.
 const RETRY: Duration = Duration::from_secs(60);
 
-pub(super) struct Taking {
-    pub(super) node: Node,
+pub(super) struct BackupRun {
+    pub(super) node: BackupClient,
     pub(super) cluster: String,
     pub(super) keep: Option<NonZeroUsize>,
 }
 
 /// A backup of which the leader has a copy.
-struct Begun {
+struct StartedBackup {
     id: Uuid,
     head: Head,
     is_restorable: bool,
 }
 
-impl Begun {
+impl StartedBackup {
     /// Shows the leader's warnings. It has some only if the backup cannot be restored.
-    fn new(id: Uuid, head: Head, progress: &Progress) -> Begun {
+    fn new(id: Uuid, head: Head, progress: &JobProgress) -> StartedBackup {
         let notes = &progress.notes;
         notes.iter().for_each(|it| say(&format!("warning: {it}")));
-        Begun {
+        StartedBackup {
             id,
             head,
             is_restorable: notes.is_empty(),
@@ -46,13 +46,13 @@ impl Begun {
     }
 }
 
-impl Taking {
+impl BackupRun {
     /// Writes a backup to standard output.
     pub(super) async fn write_output(&self) -> Result<()> {
         if std::io::stdout().is_terminal() {
             return Err(wrong("a backup is not written to a terminal"));
         }
-        let Begun {
+        let StartedBackup {
             id,
             head,
             is_restorable,
@@ -71,13 +71,14 @@ impl Taking {
         expect_restorable(is_restorable)
     }
 
-    /// Writes a backup to a place, and prints its name.
-    pub(super) async fn write_to(&self, store: &Store) -> Result<()> {
-        expect_restorable(self.write_and_thin_out(store).await?)
+    /// Writes a backup to a store, and prints its name.
+    pub(super) async fn write_to(&self, store: &BackupStore) -> Result<()> {
+        expect_restorable(self.write_and_prune(store).await?)
     }
 
-    /// Returns whether the backup can be restored. If not, it replaces no other.
-    async fn write_and_thin_out(&self, store: &Store) -> Result<bool> {
+    /// Writes a backup and deletes older ones. Returns whether the backup can be restored. If not,
+    /// it replaces no other.
+    async fn write_and_prune(&self, store: &BackupStore) -> Result<bool> {
         let mut attempts = 1;
         let (folder, head, is_restorable) = loop {
             match self.attempt(store).await {
@@ -91,14 +92,14 @@ impl Taking {
         say(&summary(&head));
         print(&format!("{folder}\n"));
         if let Some(keep) = self.keep.filter(|_| is_restorable) {
-            shelf::thin_out(store, &head, keep).await?;
+            shelf::prune(store, &head, keep).await?;
         }
         Ok(is_restorable)
     }
 
     /// Writes backups until a signal comes. The first is due an interval after the last one
-    /// in the place.
-    pub(super) async fn repeat(&self, store: &Store, interval: Duration) -> Result<()> {
+    /// in the store.
+    pub(super) async fn repeat(&self, store: &BackupStore, interval: Duration) -> Result<()> {
         let runtime = &self.node.runtime;
         let all = shelf::list(store).await?;
         // A wrong password is to be noticed now, and not when the first backup is due.
@@ -120,7 +121,7 @@ impl Taking {
             let round = async {
                 runtime.sleep(pause).await;
                 let began = runtime.now();
-                self.write_and_thin_out(store)
+                self.write_and_prune(store)
                     .await
                     .map(|_| runtime.now().since(began))
             };
@@ -139,9 +140,9 @@ impl Taking {
         }
     }
 
-    async fn attempt(&self, store: &Store) -> Result<(String, Head, bool)> {
+    async fn attempt(&self, store: &BackupStore) -> Result<(String, Head, bool)> {
         let (
-            Begun {
+            StartedBackup {
                 id,
                 head,
                 is_restorable,
@@ -181,9 +182,9 @@ impl Taking {
         Ok((folder, head, is_restorable))
     }
 
-    /// The last backup of the data cluster in a place, if it is unfinished and the leader
+    /// The last backup of the data cluster in a store, if it is unfinished and the leader
     /// still has its copy.
-    async fn resumable(&self, store: &Store) -> Result<Option<(Begun, String)>> {
+    async fn resumable(&self, store: &BackupStore) -> Result<Option<(StartedBackup, String)>> {
         let last = shelf::list(store)
             .await?
             .into_iter()
@@ -196,7 +197,7 @@ impl Taking {
         };
         match self.node.progress(id).await {
             Ok(it) if it.is_waiting() && it.request == self.request() => {
-                Ok(Some((Begun::new(id, head, &it), folder)))
+                Ok(Some((StartedBackup::new(id, head, &it), folder)))
             }
             Err(error) if error.state() != NO_JOB => Err(error),
             _ => {
@@ -208,14 +209,14 @@ impl Taking {
         }
     }
 
-    fn request(&self) -> Request {
-        Request::Backup {
+    fn request(&self) -> JobRequest {
+        JobRequest::Backup {
             cluster: self.cluster.clone(),
         }
     }
 
     /// Lets the leader copy the data cluster.
-    async fn begin(&self) -> Result<Begun> {
+    async fn begin(&self) -> Result<StartedBackup> {
         let node = &self.node;
         let id = self.node.runtime.random_uuid();
         node.begin(id, &self.request()).await?;
@@ -224,8 +225,8 @@ impl Taking {
             node.end(id).await;
             return Err(failure.into());
         }
-        let head = Part::open(&node.read_part(id, 0).await?)?.head()?;
-        Ok(Begun::new(id, head, &progress))
+        let head = BackupPart::open(&node.read_part(id, 0).await?)?.head()?;
+        Ok(StartedBackup::new(id, head, &progress))
     }
 
     /// Passes on the parts from a number on. The leader reads each while the last is written.
@@ -238,11 +239,11 @@ impl Taking {
         let mut meter = Meter::new(&self.node.runtime);
         let mut part = self.node.read_part(id, number).await?;
         loop {
-            let header = Part::open(&part)?.header;
+            let header = BackupPart::open(&part)?.header;
             if (header.backup, header.number) != (id, number) {
                 return Err(damaged("the node has sent another part"));
             }
-            if header.kind == Kind::End {
+            if header.kind == PartKind::End {
                 return write(&header, part).await;
             }
             number += 1;

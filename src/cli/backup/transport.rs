@@ -1,4 +1,4 @@
-//! What the calls to nodes and to S3 have in common.
+//! HTTP helpers that the calls to nodes and to S3 share.
 
 use pyql_backup::format::{PART_BYTES_MAX, damaged};
 use pyql_base::error::{Error, Result, SqlState};

@@ -8,11 +8,12 @@ use serde::de::DeserializeOwned;
 
 use super::findings::{Finding, Severity, report};
 use super::machines;
-use super::replicas::{self, Status};
+use super::replicas::{self, StatusReport};
 use crate::ask::Nodes;
 use crate::run::print;
 
-/// Fails if no node answers, or if something needs attention.
+/// Checks the group and prints the report. Fails if no node answers, or if something needs
+/// attention.
 pub(super) async fn examine(
     nodes: &Nodes,
     login: &(String, String),
@@ -35,14 +36,14 @@ pub(super) async fn examine(
         ("versions", machines::versions(&checkup)),
         ("certificates", machines::certificates(&checkup)),
     ];
-    if !checkup.programs.is_empty() {
+    if !checkup.agents.is_empty() {
         checks.insert(1, ("endpoints", machines::endpoints(&checkup)));
     }
     // The rest may take a while.
     print(&report(&checks));
     let printed = checks.len();
     let of_leader = if machines::has_leader(&checkup) {
-        ask::<Status>(nodes, "/pyql/status", login).await
+        ask::<StatusReport>(nodes, "/pyql/status", login).await
     } else {
         Err(Error::unavailable("there is no leader"))
     };

@@ -1,40 +1,41 @@
-//! The checks of the nodes and of the programs beside databases: whether they answer, their
+//! The checks of the nodes and of the agents beside databases: whether they answer, their
 //! clocks, disks, versions and certificates.
 
 use std::collections::BTreeMap;
 
 use pyql_catalog::group::Version;
-use pyql_frontend_http::checkup::{Checkup, Examined, ExaminedProgram, Vitals};
+use pyql_frontend_http::checkup::{Checkup, ExaminedAgent, ExaminedNode, Vitals};
 
 use super::findings::{Finding, or_ok};
 
-/// Times are in microseconds.
+/// One second in microseconds, the unit of all times here.
 const SECOND: i64 = 1_000_000;
 const DAY: i64 = 86_400 * SECOND;
 
 /// The tolerated difference between two clocks.
 const SKEW_MAX: i64 = SECOND;
 
-/// A disk should have so many bytes free, and so many percent of its size unless that is plenty.
+/// The minimum free space of a disk in bytes. A percentage of its size is required, too, unless
+/// that is plenty.
 const FREE_BYTES_MIN: u64 = 1 << 30;
 const FREE_PERCENT_MIN: u64 = 10;
 const PLENTY_BYTES: u64 = 100 << 30;
 
-/// A certificate should be renewed so many days before it ends.
+/// The number of days before its expiry at which a certificate should be renewed.
 const RENEWAL_DAYS: i64 = 30;
 
-/// The nodes that have told about themselves.
-fn told(checkup: &Checkup) -> impl Iterator<Item = (u64, &Vitals)> {
+/// The nodes that have reported their vitals.
+fn reporting_nodes(checkup: &Checkup) -> impl Iterator<Item = (u64, &Vitals)> {
     let nodes = checkup.nodes.iter();
     nodes.filter_map(|it| Some((it.id, it.vitals.as_ref()?)))
 }
 
-fn name_of(program: &ExaminedProgram) -> String {
-    format!("pyql rest at {}", program.address)
+fn name_of(agent: &ExaminedAgent) -> String {
+    format!("pyql rest at {}", agent.address)
 }
 
 pub(super) fn has_leader(checkup: &Checkup) -> bool {
-    told(checkup).any(|(_, it)| it.in_quorum)
+    reporting_nodes(checkup).any(|(_, it)| it.in_quorum)
 }
 
 pub(super) fn nodes(checkup: &Checkup) -> Vec<Finding> {
@@ -62,7 +63,7 @@ pub(super) fn nodes(checkup: &Checkup) -> Vec<Finding> {
     or_ok(findings, fine)
 }
 
-fn node(node: &Examined, has_leader: bool) -> Option<Finding> {
+fn node(node: &ExaminedNode, has_leader: bool) -> Option<Finding> {
     let says = |what| format!("node {} at {} {what}", node.id, node.address);
     Some(match &node.vitals {
         None if !node.answers && !has_leader => Finding::problem(
@@ -100,25 +101,25 @@ fn node(node: &Examined, has_leader: bool) -> Option<Finding> {
 pub(super) fn endpoints(checkup: &Checkup) -> Vec<Finding> {
     const ADVICE: &str =
         "Start it, or its database. Until then its clock, disk and version are not checked.";
-    let findings = checkup.programs.iter().filter_map(|it| {
+    let findings = checkup.agents.iter().filter_map(|it| {
         let text = format!("{}: {}", name_of(it), it.failure.as_ref()?);
         Some(Finding::warning(text, ADVICE))
     });
-    let count = checkup.programs.len();
+    let count = checkup.agents.len();
     or_ok(findings.collect(), format!("{count} of {count} answer"))
 }
 
-/// `own` is the clock of this machine, in the terms of [`Examined::clock`]. The clocks that differ
-/// from the most others are taken to be wrong.
+/// `own` is the clock of this machine, in the terms of [`ExaminedNode::clock`]. The clocks that
+/// differ from the most others are taken to be wrong.
 pub(super) fn clocks(checkup: &Checkup, own: [i64; 2]) -> Vec<Finding> {
     let nodes = checkup.nodes.iter();
     let nodes = nodes.filter_map(|it| Some((format!("node {}", it.id), it.clock?)));
-    let programs = checkup
-        .programs
+    let agents = checkup
+        .agents
         .iter()
         .filter_map(|it| Some((name_of(it), it.clock?)));
     let clocks: Vec<_> = nodes
-        .chain(programs)
+        .chain(agents)
         .chain([("this machine".to_owned(), own)])
         .collect();
     // How far a clock is certainly ahead of each other one, or behind it.
@@ -155,10 +156,11 @@ pub(super) fn clocks(checkup: &Checkup, own: [i64; 2]) -> Vec<Finding> {
 
 pub(super) fn disks(checkup: &Checkup) -> Vec<Finding> {
     const ADVICE: &str = "Free space on the disk of its --data, or enlarge it.";
-    let nodes = told(checkup).map(|(id, it)| (format!("node {id}"), it.disk, it.refuses_writes));
-    let programs = checkup.programs.iter();
-    let programs = programs.filter_map(|it| Some((name_of(it), it.machine.as_ref()?.disk, false)));
-    let all: Vec<_> = nodes.chain(programs).collect();
+    let nodes =
+        reporting_nodes(checkup).map(|(id, it)| (format!("node {id}"), it.disk, it.refuses_writes));
+    let agents = checkup.agents.iter();
+    let agents = agents.filter_map(|it| Some((name_of(it), it.machine.as_ref()?.disk, false)));
+    let all: Vec<_> = nodes.chain(agents).collect();
     let findings = all.iter().filter_map(|(name, disk, refuses_writes)| {
         if *refuses_writes {
             let text = format!("the disk of {name} is too full for writes");
@@ -201,23 +203,20 @@ pub(super) fn versions(checkup: &Checkup) -> Vec<Finding> {
     let text = versions.collect::<Vec<_>>().join("; ");
     let advice = "Finish the upgrade, one node at a time. New features wait for the last one.";
     let mixed = (nodes_by_version.len() > 1).then(|| Finding::warning(text.clone(), advice));
-    let others = checkup.programs.iter().filter_map(|program| {
-        let Version { release, format } = &program.machine.as_ref()?.version;
+    let others = checkup.agents.iter().filter_map(|agent| {
+        let Version { release, format } = &agent.machine.as_ref()?.version;
         let is_usual = nodes_by_version.contains_key(&(*format, release.as_str()));
-        let text = format!(
-            "{} has version {release}, unlike the nodes",
-            name_of(program)
-        );
+        let text = format!("{} has version {release}, unlike the nodes", name_of(agent));
         (!is_usual).then(|| Finding::warning(text, "Restart it with the version of the nodes."))
     });
     or_ok(mixed.into_iter().chain(others).collect(), text)
 }
 
-/// Checks those for clients. The nodes know each other by keys that do not end.
+/// Checks the certificates for clients. Nodes authenticate each other by keys that do not expire.
 pub(super) fn certificates(checkup: &Checkup) -> Vec<Finding> {
     const ADVICE: &str = "Renew the files of --tls-cert and --tls-key, and send the node SIGHUP.";
     let left = || {
-        told(checkup)
+        reporting_nodes(checkup)
             .filter_map(|(id, it)| Some((id, it.certificate_ends?.saturating_sub(checkup.time))))
     };
     let findings = left().filter_map(|(id, left)| {
@@ -239,14 +238,14 @@ pub(super) fn certificates(checkup: &Checkup) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use pyql_endpoint::message::Machine;
+    use pyql_endpoint::message::AgentInfo;
 
     use super::*;
     use crate::doctor::findings::Severity;
 
     /// Three healthy nodes, of which the last one is changed.
-    fn group(change: impl FnOnce(&mut Examined, &mut Vitals)) -> Checkup {
-        let node = |id| Examined {
+    fn group(change: impl FnOnce(&mut ExaminedNode, &mut Vitals)) -> Checkup {
+        let node = |id| ExaminedNode {
             id,
             address: format!("n{id}:8080"),
             is_voter: true,
@@ -268,7 +267,7 @@ mod tests {
         Checkup {
             time: 0,
             nodes,
-            programs: Vec::new(),
+            agents: Vec::new(),
         }
     }
 
@@ -285,7 +284,7 @@ mod tests {
 
     #[test]
     fn each_fault_has_one_finding() {
-        let check = |change: fn(&mut Examined, &mut Vitals), expected: &str| {
+        let check = |change: fn(&mut ExaminedNode, &mut Vitals), expected: &str| {
             let found = found(&group(change), [0, 0]);
             let is_expected = found.starts_with(expected) && found.lines().count() == 1;
             assert!(is_expected, "{found}, not {expected}");
@@ -329,15 +328,15 @@ mod tests {
     }
 
     #[test]
-    fn programs_beside_databases_are_checked() {
+    fn agents_beside_databases_are_checked() {
         let mut checkup = group(|_, _| {});
-        let program = |address: &str, machine, clock| ExaminedProgram {
+        let agent = |address: &str, machine, clock| ExaminedAgent {
             address: address.to_owned(),
             failure: address.starts_with('c').then(|| "no answer".to_owned()),
             machine,
             clock,
         };
-        let neglected = Machine {
+        let neglected = AgentInfo {
             version: Version::current(),
             time: 0,
             disk: Some([5 << 20, 1 << 30]),
@@ -345,10 +344,10 @@ mod tests {
         let mut outdated = neglected.clone();
         outdated.version.release = "0.0.1".to_owned();
         outdated.disk = None;
-        checkup.programs = vec![
-            program("a:1", Some(neglected), Some([9 * SECOND; 2])),
-            program("b:1", Some(outdated), None),
-            program("c:1", None, None),
+        checkup.agents = vec![
+            agent("a:1", Some(neglected), Some([9 * SECOND; 2])),
+            agent("b:1", Some(outdated), None),
+            agent("c:1", None, None),
         ];
         let expected = "\
 Warning: pyql rest at c:1: no answer

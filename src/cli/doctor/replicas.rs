@@ -4,19 +4,19 @@ use serde::Deserialize;
 
 use super::findings::{Finding, or_ok};
 
-/// A transaction should not be open for longer, in seconds.
+/// The number of seconds after which an open transaction is reported.
 const TRANSACTION_SECONDS_MAX: f64 = 300.0;
 
 /// The parts of the answer to `GET /pyql/status` that are checked.
 #[derive(Deserialize)]
-pub(super) struct Status {
-    replicas: Vec<Replica>,
-    transactions: Vec<Transaction>,
+pub(super) struct StatusReport {
+    replicas: Vec<ReplicaReport>,
+    transactions: Vec<TransactionReport>,
 }
 
 #[derive(Deserialize)]
-struct Replica {
-    /// `None` while its database brings tables.
+struct ReplicaReport {
+    /// `None` while the tables of its database are being imported.
     id: Option<u64>,
     cluster: String,
     address: String,
@@ -28,20 +28,20 @@ struct Replica {
 }
 
 #[derive(Deserialize)]
-struct Transaction {
+struct TransactionReport {
     cluster: Option<String>,
     pid: Option<i64>,
     state: String,
     seconds: Option<f64>,
 }
 
-pub(super) fn replicas(status: &Status) -> Vec<Finding> {
+pub(super) fn replicas(status: &StatusReport) -> Vec<Finding> {
     let count = status.replicas.len();
     let findings = status.replicas.iter().filter_map(replica).collect();
     or_ok(findings, format!("{count} of {count} in sync"))
 }
 
-fn replica(replica: &Replica) -> Option<Finding> {
+fn replica(replica: &ReplicaReport) -> Option<Finding> {
     const WAIT: &str = "Nothing to do but wait; `pyql status --watch` shows the progress.";
     let cluster = &replica.cluster;
     let address = &replica.address;
@@ -65,7 +65,7 @@ fn replica(replica: &Replica) -> Option<Finding> {
             text,
             "Let it join again, which resumes, or remove it; see docs/databases.md.",
         ),
-        (_, "barred") => Finding::problem(
+        (_, "quarantined") => Finding::problem(
             text,
             "It has differed three times. Read pyql.differences, remove the cause, and request its \
              repair; see docs/replicas.md.",
@@ -82,7 +82,7 @@ fn replica(replica: &Replica) -> Option<Finding> {
     })
 }
 
-pub(super) fn transactions(status: &Status) -> Vec<Finding> {
+pub(super) fn transactions(status: &StatusReport) -> Vec<Finding> {
     let findings = status.transactions.iter().filter_map(|it| {
         let seconds = it.seconds.filter(|it| *it > TRANSACTION_SECONDS_MAX)?;
         let cluster = it.cluster.as_deref().unwrap_or("pyql");

@@ -7,7 +7,8 @@ use pyql_base::error::{Error, Result, SqlState};
 use super::objects::{ENDPOINTS, Manifest, REPLICA_CLASS, config_map, secret, volume};
 use super::workload::{PodSet, Workload};
 
-/// Kubernetes adds 11 characters to the name of a StatefulSet for a label, which can have 63.
+/// The maximum length of a StatefulSet's name. Kubernetes adds 11 characters to it for a label,
+/// which can have 63.
 const SET_NAME_MAX: usize = 52;
 
 /// The name of a side-car's database has 18 more characters, and can have 64.
@@ -34,7 +35,7 @@ pub(super) struct Endpoints {
     /// The name of the data cluster
     #[arg(long, value_parser = |text: &str| label(text, "-_"))]
     clustername: String,
-    /// The tables to bring: ALL, or names with commas in between
+    /// The tables to import: ALL, or names with commas in between
     #[arg(long)]
     tables: String,
     /// The name of the database, or of the SQLite file

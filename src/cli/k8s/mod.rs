@@ -62,7 +62,8 @@ enum Generator {
         #[arg(env = "PYQL_CLUSTER_JOIN_TOKEN", hide_env_values = true, value_parser = clap::builder::NonEmptyStringValueParser::new())]
         token: String,
     },
-    /// Applies the settings of a data cluster's seed and replicas, and writes their StatefulSets to files.
+    /// Applies the settings of a data cluster's seed and replicas, and writes their StatefulSets
+    /// to files.
     GeneratePyqlRest(Box<endpoints::Endpoints>),
 }
 

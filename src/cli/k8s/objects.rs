@@ -15,7 +15,7 @@ pub(super) const REPLICA_CLASS: &str = "pyql-rest-pv-manual-sc";
 /// The capacity of volumes and of the claims on them.
 pub(super) const VOLUME_SIZE: &str = "20Gi";
 
-/// One or more objects, and what becomes of them.
+/// One or more Kubernetes objects, and whether they are applied or written to a file.
 pub(super) struct Manifest {
     pub(super) objects: Vec<Json>,
     /// The name of its file, without the extension, if it is written to one.

@@ -7,7 +7,7 @@ use super::objects::{ENDPOINTS, NODES, VOLUME_SIZE};
 /// The user and group of the image.
 const USER_ID: u32 = 900;
 
-/// What differs between the StatefulSets of one data cluster.
+/// The settings that differ between the StatefulSets of one data cluster.
 pub(super) struct PodSet<'a> {
     pub(super) name: &'a str,
     pub(super) replicas: u32,

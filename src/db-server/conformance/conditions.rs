@@ -3,12 +3,12 @@
 
 use pyql_expression::evaluate;
 use pyql_expression::function::resolve;
-use pyql_planner::needs::is_ordered_alike;
+use pyql_planner::pushdown::is_ordered_alike;
 use pyql_sqlite::fetch;
-use pyql_types::fetch::{Comparison, Condition, Wanted, Which};
+use pyql_types::fetch::{Comparison, Condition, RowFilter, RowRequest};
 
 use super::*;
-use crate::snapshot::Waiting;
+use crate::snapshot::IdleReader;
 
 /// Values of each type whose order is the same in all databases. They are compared with
 /// each other.
@@ -104,11 +104,11 @@ const COMPARISONS: [Comparison; 5] = [
 ];
 
 /// Returns replicas with a table for each type.
-async fn with_values<R: Running>() -> Pair<R> {
+async fn with_values<R: TestServer>() -> ReplicaPair<R> {
     let tables = VALUES.iter().map(|(ty, _)| {
         format!("CREATE TABLE of_{ty} (id int PRIMARY KEY, it {ty}); CREATE INDEX ON of_{ty} (it);")
     });
-    let mut pair = Pair::<R>::new(&tables.collect::<String>()).await;
+    let mut pair = ReplicaPair::<R>::new(&tables.collect::<String>()).await;
     let mut writes = Vec::new();
     for (ty, values) in VALUES {
         let table = pair.table(&format!("of_{ty}"));
@@ -120,12 +120,12 @@ async fn with_values<R: Running>() -> Pair<R> {
     pair
 }
 
-pub async fn conditions_select_the_same_rows_everywhere<R: Running>() {
+pub async fn conditions_select_the_same_rows_everywhere<R: TestServer>() {
     let pair = with_values::<R>().await;
     let context = constant_context(pair.embedded.schema());
-    let waiting = Waiting::connect(&pair.config, &Runtime::real()).await;
+    let waiting = IdleReader::connect(&pair.config, &Runtime::real()).await;
     let mut snapshot = waiting.unwrap().pin().await.unwrap();
-    let mut embedded = fetch::Snapshot::open(pair.embedded.path()).unwrap();
+    let mut embedded = fetch::FileSnapshot::open(pair.embedded.path()).unwrap();
     for (ty, values) in VALUES {
         let table = pair.table(&format!("of_{ty}"));
         let rows = pair.rows(&table);
@@ -142,7 +142,7 @@ pub async fn conditions_select_the_same_rows_everywhere<R: Running>() {
             .flat_map(|it| values.iter().map(move |v| (*it, v)))
         {
             let condition = Condition {
-                place: 1,
+                position: 1,
                 comparison,
                 value: value(text, &of),
             };
@@ -166,9 +166,9 @@ pub async fn conditions_select_the_same_rows_everywhere<R: Running>() {
                 .filter(holds)
                 .map(|row| row[0].clone())
                 .collect();
-            let mut wanted = vec![Wanted {
+            let mut wanted = vec![RowRequest {
                 table: table.id,
-                rows: Which::Where(vec![condition.clone()]),
+                rows: RowFilter::Where(vec![condition.clone()]),
                 or_all: false,
             }];
             let of_file = embedded.find(&mut wanted.clone()).unwrap();
@@ -185,8 +185,8 @@ pub async fn conditions_select_the_same_rows_everywhere<R: Running>() {
 }
 
 /// More rows than are looked up by a list of values, and than are returned at once.
-pub async fn many_rows_are_read_in_parts<R: Running>() {
-    let mut pair = Pair::<R>::new(
+pub async fn many_rows_are_read_in_parts<R: TestServer>() {
+    let mut pair = ReplicaPair::<R>::new(
         "CREATE TABLE t (id int PRIMARY KEY, kind int, text text); CREATE INDEX ON t (kind)",
     )
     .await;
@@ -202,17 +202,17 @@ pub async fn many_rows_are_read_in_parts<R: Running>() {
     };
     let transaction = pair.transaction(vec![write]);
     assert!(pair.apply(&[transaction]).await[0].result.is_ok());
-    let waiting = Waiting::connect(&pair.config, &Runtime::real()).await;
+    let waiting = IdleReader::connect(&pair.config, &Runtime::real()).await;
     let mut snapshot = waiting.unwrap().pin().await.unwrap();
-    let wanted = vec![Wanted {
+    let wanted = vec![RowRequest {
         table: table.id,
-        rows: Which::With {
-            places: vec![1],
+        rows: RowFilter::With {
+            positions: vec![1],
             values: vec![vec![Value::Int(3)], vec![Value::Int(7)]],
         },
         or_all: false,
     }];
-    let mut embedded = fetch::Snapshot::open(pair.embedded.path()).unwrap();
+    let mut embedded = fetch::FileSnapshot::open(pair.embedded.path()).unwrap();
     assert!(!embedded.is_small(table.id).unwrap());
     for of_file in [true, false] {
         let mut wanted = wanted.clone();

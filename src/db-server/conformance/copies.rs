@@ -1,10 +1,10 @@
 //! Hashes, and copies in both directions.
 
 use pyql_sqlite::hash;
-use pyql_sqlite::hash::{Piece, outcomes};
+use pyql_sqlite::hash::{TableChunk, outcomes};
 
 use super::*;
-use crate::snapshot::{Snapshot, Waiting};
+use crate::snapshot::{IdleReader, ServerSnapshot};
 
 const TABLES: &str = "
 CREATE TABLE t (id numeric PRIMARY KEY, name text, f float8, UNIQUE NULLS NOT DISTINCT (name));
@@ -12,8 +12,8 @@ CREATE INDEX ON t (f);
 CREATE TABLE loose (b jsonb);
 CREATE TABLE refers (a numeric REFERENCES t, b bytea UNIQUE)";
 
-async fn filled<R: Running>() -> Pair<R> {
-    let mut pair = Pair::<R>::new(TABLES).await;
+async fn filled<R: TestServer>() -> ReplicaPair<R> {
+    let mut pair = ReplicaPair::<R>::new(TABLES).await;
     let table = pair.table("t");
     let loose = pair.table("loose");
     let refers = pair.table("refers");
@@ -35,34 +35,35 @@ async fn filled<R: Running>() -> Pair<R> {
     pair
 }
 
-async fn snapshot(pair: &Pair<impl Running>) -> Snapshot {
-    let waiting = Waiting::connect(&pair.config, &Runtime::real()).await;
+async fn snapshot(pair: &ReplicaPair<impl TestServer>) -> ServerSnapshot {
+    let waiting = IdleReader::connect(&pair.config, &Runtime::real()).await;
     waiting.unwrap().pin().await.unwrap()
 }
 
-pub async fn hashes_are_those_of_an_embedded_replica<R: Running>() {
+pub async fn hashes_are_those_of_an_embedded_replica<R: TestServer>() {
     let pair = filled::<R>().await;
     let mut found = snapshot(&pair).await;
-    let pinned = hash::Waiting::open(pair.embedded.path()).and_then(hash::Waiting::pin);
+    let pinned =
+        hash::HashConnection::open(pair.embedded.path()).and_then(hash::HashConnection::pin);
     let pinned = pinned.unwrap();
     for limit in [7, 1000] {
         for table in pair.embedded.schema().tables.keys() {
-            let mut piece = Piece {
+            let mut chunk = TableChunk {
                 table: *table,
                 after: None,
                 limit,
             };
             loop {
-                let sum = found.sum(&piece).await.unwrap();
-                assert_eq!(sum, pinned.sum(&piece).unwrap());
-                piece.after = sum.and_then(|sum| sum.last);
-                if piece.after.is_none() {
+                let sum = found.sum(&chunk).await.unwrap();
+                assert_eq!(sum, pinned.sum(&chunk).unwrap());
+                chunk.after = sum.and_then(|sum| sum.last);
+                if chunk.after.is_none() {
                     break;
                 }
             }
         }
     }
-    let at = pair.writer.standing().applied;
+    let at = pair.writer.log_position().applied;
     for (after, limit) in [(None, 3), (Some(vec![Value::Int(2)]), 100)] {
         let sum = found.outcomes_sum(at, after.as_deref(), limit).await;
         let expected = outcomes::sum(&pinned, at, after.as_deref(), limit);
@@ -72,20 +73,20 @@ pub async fn hashes_are_those_of_an_embedded_replica<R: Running>() {
 
 /// A copy of the replica in a server is an embedded replica, and the other way
 /// round.
-pub async fn replicas_are_copied_in_both_directions<R: Running>() {
+pub async fn replicas_are_copied_in_both_directions<R: TestServer>() {
     let mut pair = filled::<R>().await;
     let directory = tempfile::tempdir().unwrap();
     let copy = directory.path().join("copy.db");
     let told = std::sync::Mutex::new((0, 0));
-    let tell = |rows, of_rows| *told.lock().unwrap() = (rows, of_rows);
+    let on_progress = |rows, of_rows| *told.lock().unwrap() = (rows, of_rows);
     snapshot(&pair)
         .await
-        .copy_out(&copy, &pyql_base::runtime::Runtime::real(), &tell)
+        .copy_out(&copy, &pyql_base::runtime::Runtime::real(), &on_progress)
         .await
         .unwrap();
     assert_eq!(*told.lock().unwrap(), (1001, 1001));
     let embedded = EmbeddedWriter::open(&copy, Index(0)).unwrap();
-    assert_eq!(embedded.standing(), pair.embedded.standing());
+    assert_eq!(embedded.log_position(), pair.embedded.log_position());
     assert_eq!(embedded.schema(), pair.embedded.schema());
     pair.embedded = embedded;
     assert_eq!(pair.compare("the copy").await, 1001);
@@ -103,38 +104,38 @@ pub async fn replicas_are_copied_in_both_directions<R: Running>() {
     let changes = [SchemaChange::CreateTable(Table::clone(
         &pair.table("loose"),
     ))];
-    let created = Content::Schema {
+    let created = ApplyContent::Schema {
         id: pair.id(),
         before: SchemaVersion(0),
         changes: &changes,
         writes: &[],
         then: &[],
         reverted: false,
-        pieces: None,
+        chunks: None,
     };
-    let created = portion(Index(0), &[created]);
+    let created = batch_of(Index(0), &[created]);
     writer.apply(&created, &mut |_| {}).await.unwrap();
     writer.copy_in(pair.embedded.path(), &|_| {}).await.unwrap();
     (pair.writer, pair.config) = (writer, other);
-    assert_eq!(pair.writer.standing(), pair.embedded.standing());
+    assert_eq!(pair.writer.log_position(), pair.embedded.log_position());
     assert_eq!(pair.compare("the copy in").await, 1002);
     let again = [pair.transaction(vec![insert(&table, &["1001", "new", "0"])])];
     assert!(pair.apply(&again).await[0].result.is_err());
 }
 
 /// A schema change does not wait for a snapshot, but ends it.
-pub async fn schema_changes_end_snapshots<R: Running>() {
+pub async fn schema_changes_end_snapshots<R: TestServer>() {
     let mut pair = filled::<R>().await;
     let mut held = snapshot(&pair).await;
     let table = pair.table("t").id;
-    let piece = Piece {
+    let chunk = TableChunk {
         table,
         after: None,
         limit: 10,
     };
-    assert!(held.sum(&piece).await.unwrap().is_some());
+    assert!(held.sum(&chunk).await.unwrap().is_some());
     pair.define("ALTER TABLE t DROP COLUMN f").await;
-    assert!(held.sum(&piece).await.is_err());
+    assert!(held.sum(&chunk).await.is_err());
     // After TRUNCATE it has ended, too, or still has the rows.
     let mut held = snapshot(&pair).await;
     let table = pair.table("loose").id;
@@ -142,7 +143,7 @@ pub async fn schema_changes_end_snapshots<R: Running>() {
         tables: vec![table],
     }])];
     assert!(pair.apply(&emptied).await[0].result.is_ok());
-    if let Ok(sum) = held.sum(&Piece { table, ..piece }).await {
+    if let Ok(sum) = held.sum(&TableChunk { table, ..chunk }).await {
         assert_eq!(sum.unwrap().rows, 10);
     }
 }

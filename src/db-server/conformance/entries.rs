@@ -1,9 +1,9 @@
-//! Entries of every kind: in pieces, skipped, reverted, and schema changes with
+//! Entries of every kind: in chunks, skipped, reverted, and schema changes with
 //! rows.
 
 use pyql_catalog::change::SchemaStep;
+use pyql_types::chunk::ChunkReader;
 use pyql_types::encode::row_hash;
-use pyql_types::piece::Pieces;
 use pyql_types::write::{Assigned, Assignment, RowChange};
 
 use super::*;
@@ -12,16 +12,16 @@ const TABLES: &str = "
 CREATE TABLE p (id int PRIMARY KEY, name text UNIQUE);
 CREATE TABLE c (id int PRIMARY KEY, p int REFERENCES p DEFERRABLE INITIALLY DEFERRED)";
 
-/// Pieces that are stored in memory.
-struct Listed(Vec<Vec<Write>>);
+/// Chunks that are stored in memory.
+struct ListedChunks(Vec<Vec<Write>>);
 
-impl Pieces for Listed {
+impl ChunkReader for ListedChunks {
     fn count(&self) -> usize {
         self.0.len()
     }
 
-    fn read(&self, place: usize) -> Result<Vec<Write>, String> {
-        Ok(self.0[place].clone())
+    fn read(&self, position: usize) -> Result<Vec<Write>, String> {
+        Ok(self.0[position].clone())
     }
 }
 
@@ -33,8 +33,8 @@ fn many(table: &Table, numbers: std::ops::Range<i64>, second: impl Fn(i64) -> Va
     }
 }
 
-pub async fn pieces_are_one_transaction<R: Running>() {
-    let mut pair = Pair::<R>::new(TABLES).await;
+pub async fn chunks_are_one_transaction<R: TestServer>() {
+    let mut pair = ReplicaPair::<R>::new(TABLES).await;
     let parent = pair.table("p");
     let child = pair.table("c");
     let name = |n: i64| Value::text(format!("n{n}"));
@@ -42,8 +42,8 @@ pub async fn pieces_are_one_transaction<R: Running>() {
     pair.apply(&first).await;
     let refer = |n: i64| Value::Int(n);
     // The children come before their parents, and a table is truncated between
-    // the pieces.
-    let good = Listed(vec![
+    // the chunks.
+    let good = ListedChunks(vec![
         vec![many(&child, 0..100, refer)],
         vec![many(&parent, 10..25_001, name)],
         vec![
@@ -53,31 +53,31 @@ pub async fn pieces_are_one_transaction<R: Running>() {
             many(&child, 0..3, refer),
         ],
     ]);
-    let bad = Listed(vec![
+    let bad = ListedChunks(vec![
         vec![many(&parent, 30_000..31_000, name)],
         vec![many(&child, 29_999..30_003, refer)],
     ]);
-    for (pieces, succeeds) in [(good, true), (bad, false)] {
+    for (chunks, succeeds) in [(good, true), (bad, false)] {
         let last = [pair.transaction(vec![many(&child, 5..6, refer)])];
         let next = [pair.transaction(vec![many(&child, 7..8, refer)])];
         let contents = vec![
-            Content::Transactions {
+            ApplyContent::Transactions {
                 schema: pair.schema_version(),
                 transactions: &last,
-                pieces: Some(&pieces),
+                chunks: Some(&chunks),
             },
             pair.batch(&next),
         ];
         let outcomes = pair.deliver(contents).await;
         assert_eq!(outcomes[0].result.is_ok(), succeeds);
     }
-    assert_eq!(pair.compare("pieces").await, 25_001 + 5);
+    assert_eq!(pair.compare("chunks").await, 25_001 + 5);
 }
 
-/// The rows for the first piece are loaded before it is known which rows the
+/// The rows for the first chunk are loaded before it is known which rows the
 /// second one writes.
-pub async fn a_later_piece_leaves_a_child_without_parent<R: Running>() {
-    let mut pair = Pair::<R>::new(TABLES).await;
+pub async fn a_later_chunk_leaves_a_child_without_parent<R: TestServer>() {
+    let mut pair = ReplicaPair::<R>::new(TABLES).await;
     let parent = pair.table("p");
     let child = pair.table("c");
     let name = |n: i64| Value::text(format!("n{n}"));
@@ -92,15 +92,15 @@ pub async fn a_later_piece_leaves_a_child_without_parent<R: Running>() {
         key: vec![Value::Int(key)],
     };
     for (last, succeeds) in [(13, false), (14, true)] {
-        let pieces = Listed(vec![
+        let chunks = ListedChunks(vec![
             vec![delete(&parent, 1), many(&parent, 100..20_200, name)],
             (10..last).map(|key| delete(&child, key)).collect(),
         ]);
         let end = [pair.transaction(Vec::new())];
-        let content = Content::Transactions {
+        let content = ApplyContent::Transactions {
             schema: pair.schema_version(),
             transactions: &end,
-            pieces: Some(&pieces),
+            chunks: Some(&chunks),
         };
         let outcomes = pair.deliver(vec![content]).await;
         assert_eq!(outcomes[0].result.is_ok(), succeeds);
@@ -109,8 +109,8 @@ pub async fn a_later_piece_leaves_a_child_without_parent<R: Running>() {
 
 /// Rows that are written between schema changes have the columns of that
 /// moment. A reverted change only moves the version.
-pub async fn schema_changes_write_rows<R: Running>() {
-    let mut pair = Pair::<R>::new(TABLES).await;
+pub async fn schema_changes_write_rows<R: TestServer>() {
+    let mut pair = ReplicaPair::<R>::new(TABLES).await;
     let parent = pair.table("p");
     let first = [pair.transaction(vec![
         insert(&parent, &["1", "one"]),
@@ -151,22 +151,22 @@ pub async fn schema_changes_write_rows<R: Running>() {
     let wider = [row(1, "one"), vec![Value::Int(7)]].concat();
     let then = [SchemaStep {
         changes: vec![added(4, "second")],
-        pieces: 1,
+        chunks: 1,
         writes: vec![Write::Delete {
             table: parent.id,
             key: vec![Value::Int(2)],
         }],
     }];
-    let pieces = Listed(vec![vec![rows(vec![fill(&wider, 9)])]]);
+    let chunks = ListedChunks(vec![vec![rows(vec![fill(&wider, 9)])]]);
     let changes = [added(3, "first")];
-    let schema = |pair: &mut Pair<R>, reverted| Content::Schema {
+    let schema = |pair: &mut ReplicaPair<R>, reverted| ApplyContent::Schema {
         id: pair.id(),
         before: pair.schema_version(),
         changes: &changes,
         writes: &filled,
         then: &then,
         reverted,
-        pieces: Some(&pieces),
+        chunks: Some(&chunks),
     };
     let content = schema(&mut pair, true);
     assert!(pair.deliver(vec![content]).await.is_empty());
@@ -177,8 +177,8 @@ pub async fn schema_changes_write_rows<R: Running>() {
     assert_eq!(pair.rows(&pair.table("p"))[0][2..], numbers);
 }
 
-pub async fn skipped_transactions_leave_no_trace<R: Running>() {
-    let mut pair = Pair::<R>::new(TABLES).await;
+pub async fn skipped_transactions_leave_no_trace<R: TestServer>() {
+    let mut pair = ReplicaPair::<R>::new(TABLES).await;
     let parent = pair.table("p");
     let transactions = [
         pair.transaction(vec![insert(&parent, &["1", "one"])]),
@@ -187,19 +187,19 @@ pub async fn skipped_transactions_leave_no_trace<R: Running>() {
     ];
     let skip = [transactions[0].id];
     let contents = [pair.batch(&transactions)];
-    let mut next = portion(pair.embedded.standing().applied, &contents);
+    let mut next = batch_of(pair.embedded.log_position().applied, &contents);
     next.entries[0].skip = &skip;
     let expected = pair.embedded.apply(&next, &mut |_| {}).unwrap();
     let found = pair.writer.apply(&next, &mut |_| {}).await.unwrap();
     assert_eq!(found, expected);
-    assert_eq!(pair.writer.standing(), pair.embedded.standing());
+    assert_eq!(pair.writer.log_position(), pair.embedded.log_position());
     assert_eq!(pair.compare("two transactions").await, 2);
 }
 
 /// Deleting a row resolves a violation of one of its foreign keys, but not that
 /// of another row, although the parent for its other key is not written.
-pub async fn rows_may_have_several_parents<R: Running>() {
-    let mut pair = Pair::<R>::new(
+pub async fn rows_may_have_several_parents<R: TestServer>() {
+    let mut pair = ReplicaPair::<R>::new(
         "CREATE TABLE p (id int PRIMARY KEY);
          CREATE TABLE c (id int PRIMARY KEY, p int REFERENCES p, q int REFERENCES p)",
     )

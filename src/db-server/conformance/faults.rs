@@ -6,36 +6,36 @@ const TABLES: &str = "CREATE TABLE t (id int PRIMARY KEY, name text UNIQUE)";
 
 /// If the answer to a delivery was lost, the repetition returns the same
 /// outcomes and changes nothing.
-pub async fn a_repeated_delivery_changes_nothing<R: Running>() {
-    let mut pair = Pair::<R>::new(TABLES).await;
+pub async fn a_repeated_delivery_changes_nothing<R: TestServer>() {
+    let mut pair = ReplicaPair::<R>::new(TABLES).await;
     let table = pair.table("t");
     let transactions = [
         pair.transaction(vec![insert(&table, &["1", "one"])]),
         pair.transaction(vec![insert(&table, &["2", "one"])]),
     ];
-    let before = pair.writer.standing().applied;
+    let before = pair.writer.log_position().applied;
     let first = pair.apply(&transactions).await;
-    let standing = pair.writer.standing();
+    let log_position = pair.writer.log_position();
     let mut pair = pair.reopen().await;
     let contents = [pair.batch(&transactions)];
-    let repeated = portion(before, &contents);
+    let repeated = batch_of(before, &contents);
     let again = pair.writer.apply(&repeated, &mut |_| {}).await;
     assert_eq!(again.unwrap(), first);
-    assert_eq!(pair.writer.standing(), standing);
+    assert_eq!(pair.writer.log_position(), log_position);
     assert_eq!(pair.compare("the repetition").await, 1);
-    let gap = portion(Index(standing.applied.0 + 1), &contents);
+    let gap = batch_of(Index(log_position.applied.0 + 1), &contents);
     let refused = pair.writer.apply(&gap, &mut |_| {}).await;
     assert_eq!(refused, Err(StorageError::WrongPosition));
 }
 
 /// The data become durable within a moment, although commits do not wait for
 /// it.
-pub async fn commits_become_durable<R: Running>() {
-    let mut pair = Pair::<R>::new(TABLES).await;
+pub async fn commits_become_durable<R: TestServer>() {
+    let mut pair = ReplicaPair::<R>::new(TABLES).await;
     let table = pair.table("t");
     let first = [pair.transaction(vec![insert(&table, &["1", "one"])])];
     pair.apply(&first).await;
-    let applied = pair.writer.standing().applied;
+    let applied = pair.writer.log_position().applied;
     for _ in 0..500 {
         if pair.writer.durable().await.unwrap() == applied {
             return;

@@ -213,8 +213,8 @@ impl Generator {
     }
 
     fn update(&mut self, table: &Table, rows: &[Row]) -> Write {
-        let place = self.below(table.visible().count());
-        let column = &table.columns[place];
+        let position = self.below(table.visible().count());
+        let column = &table.columns[position];
         let expression = match &column.ty {
             Type::Int4 | Type::Int8 => Some(format!("({} + 1)", quote(&column.name))),
             // Gives a negative zero.
@@ -232,7 +232,7 @@ impl Generator {
             table: table.id,
             key: self.key(table, rows),
             set: vec![Assignment {
-                column: place as u16,
+                column: position as u16,
                 value,
             }],
         }
@@ -250,8 +250,8 @@ impl Generator {
             let mut after = (*row).clone();
             match self.below(4) {
                 0 => {
-                    let place = self.below(visible);
-                    after[place] = self.value(&table.columns[place]);
+                    let position = self.below(visible);
+                    after[position] = self.value(&table.columns[position]);
                 }
                 _ => after[swapped] = some[(number + 1) % some.len()][swapped].clone(),
             }
@@ -316,8 +316,8 @@ impl Generator {
 
 /// Delivers random entries, divided in different ways, and compares everything
 /// after each delivery. Counts the outcomes by SQLSTATE.
-async fn history<R: Running>(seed: u64, outcomes: &mut BTreeMap<SqlState, usize>) {
-    let mut pair = Pair::<R>::new(TABLES).await;
+async fn history<R: TestServer>(seed: u64, outcomes: &mut BTreeMap<SqlState, usize>) {
+    let mut pair = ReplicaPair::<R>::new(TABLES).await;
     let mut generator = Generator {
         random: RandomState(seed),
         hidden: 0,
@@ -325,9 +325,9 @@ async fn history<R: Running>(seed: u64, outcomes: &mut BTreeMap<SqlState, usize>
     for round in 0..ROUNDS {
         let tables: Vec<Arc<Table>> = pair.embedded.schema().tables.values().cloned().collect();
         let rows: Vec<Vec<Row>> = tables.iter().map(|it| pair.rows(it)).collect();
-        let place = |name: &str| tables.iter().position(|it| it.name == name).unwrap();
-        let parent = place("parent");
-        let leaf = place("leaf");
+        let position = |name: &str| tables.iter().position(|it| it.name == name).unwrap();
+        let parent = position("parent");
+        let leaf = position("leaf");
         let family = Family {
             parent: (&tables[parent], &rows[parent]),
             leaf: (&tables[leaf], &rows[leaf]),
@@ -338,8 +338,8 @@ async fn history<R: Running>(seed: u64, outcomes: &mut BTreeMap<SqlState, usize>
             for _ in 0..generator.below(8) {
                 let mut writes = Vec::new();
                 for _ in 0..=generator.below(3) {
-                    let place = generator.below(tables.len());
-                    writes.push(generator.write(&tables[place], &rows[place]));
+                    let position = generator.below(tables.len());
+                    writes.push(generator.write(&tables[position], &rows[position]));
                 }
                 if generator.below(3) == 0 {
                     writes = generator.family(&family);
@@ -370,7 +370,7 @@ async fn history<R: Running>(seed: u64, outcomes: &mut BTreeMap<SqlState, usize>
 }
 
 /// Runs histories that together have outcomes of every kind.
-async fn histories<R: Running>(seeds: std::ops::Range<u64>) {
+async fn histories<R: TestServer>(seeds: std::ops::Range<u64>) {
     let mut outcomes = BTreeMap::new();
     for seed in seeds {
         history::<R>(seed, &mut outcomes).await;
@@ -382,11 +382,11 @@ async fn histories<R: Running>(seeds: std::ops::Range<u64>) {
     }
 }
 
-pub async fn random_histories_have_the_same_results<R: Running>() {
+pub async fn random_histories_have_the_same_results<R: TestServer>() {
     histories::<R>(1..5).await;
 }
 
 /// Run by hand after changes of what is searched for.
-pub async fn many_random_histories_have_the_same_results<R: Running>() {
+pub async fn many_random_histories_have_the_same_results<R: TestServer>() {
     histories::<R>(100..200).await;
 }

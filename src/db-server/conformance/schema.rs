@@ -4,8 +4,8 @@ use super::*;
 
 /// The same statements change both replicas, and each is followed by a
 /// comparison of all rows.
-pub async fn tables_change_in_the_same_way<R: Running>() {
-    let mut pair = Pair::<R>::new(
+pub async fn tables_change_in_the_same_way<R: TestServer>() {
+    let mut pair = ReplicaPair::<R>::new(
         "CREATE TABLE t (id int PRIMARY KEY, name varchar(20), amount numeric, at timestamptz);
          CREATE UNIQUE INDEX t_lower ON t (lower(name));
          CREATE INDEX t_amount ON t (amount DESC);
@@ -74,6 +74,6 @@ pub async fn tables_change_in_the_same_way<R: Running>() {
     assert_eq!(pair.compare("all was dropped").await, 0);
 }
 
-fn loose_with_more(pair: &Pair<impl Running>) -> Arc<Table> {
+fn loose_with_more(pair: &ReplicaPair<impl TestServer>) -> Arc<Table> {
     pair.table("loose")
 }

@@ -9,7 +9,7 @@ use pyql_leader::transaction::OpenTransaction;
 use pyql_types::Value;
 
 /// A session that can run routines.
-pub trait Caller: Send + Sync {
+pub trait RoutineCaller: Send + Sync {
     /// Runs a routine in the statement's transaction. Returns one value, or those of a set.
     fn call<'a>(
         &'a mut self,
@@ -17,7 +17,7 @@ pub trait Caller: Send + Sync {
         invocation: &'a Invocation,
     ) -> BoxFuture<'a, Result<Vec<Value>>>;
 
-    /// Keeps the call of a constraint trigger for the end of the transaction.
+    /// Defers the call of a constraint trigger to the end of the transaction.
     fn defer(&mut self, invocation: Invocation) -> Result<()>;
 
     fn mark(&self) -> CallerMark;
@@ -27,8 +27,8 @@ pub trait Caller: Send + Sync {
     fn rewind(&mut self, mark: &CallerMark, starts_again: bool);
 }
 
-/// A state of the session, which only the session can read.
+/// An opaque position in the session's state, to which [`RoutineCaller::rewind`] returns.
 pub struct CallerMark(pub Box<dyn Any + Send + Sync>);
 
-/// How many calls of triggers a transaction has deferred, and how many of them it has made.
+/// The number of trigger calls that a transaction has deferred, and how many of them have run.
 pub type DeferredMark = (usize, usize);

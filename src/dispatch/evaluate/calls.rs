@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_endpoint::Level;
+use pyql_endpoint::ReadLevel;
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::{evaluate_all, is_evaluable};
 use pyql_expression::expression::{Expression, ExpressionKind};
@@ -13,7 +13,7 @@ use pyql_expression::query::Query;
 use pyql_expression::replay::{Collecting, Replay};
 use pyql_expression::visit;
 use pyql_leader::refused::Refused;
-use pyql_leader::transaction::Closer;
+use pyql_leader::transaction::SnapshotCloser;
 use pyql_planner::constraints::Rules;
 use pyql_types::id::Index;
 use pyql_types::{Row, Value};
@@ -22,10 +22,11 @@ use super::caller::CallerMark;
 use super::collecting::collecting;
 use super::evaluator::Evaluator;
 use crate::read;
-use crate::read::Question;
+use crate::read::ClusterReadRequest;
 
 impl Evaluator<'_> {
-    /// Does work on expressions, which gets a context and the statement's parameters.
+    /// Evaluates expressions in rounds until all routines that they call have run. `work` gets a
+    /// context and the statement's parameters.
     pub(super) async fn computed<T: Send>(
         &mut self,
         work: impl Fn(&Context, &[Value]) -> Result<T> + Send + Sync,
@@ -46,7 +47,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Checks the constraints that concern a row alone.
+    /// Checks the constraints that depend only on the row itself.
     pub(super) async fn check_rules(&mut self, rules: &Rules, row: &Row) -> Result<()> {
         if rules.needs_session {
             Box::pin(self.computed(|context, _| rules.check(row, context))).await
@@ -74,38 +75,39 @@ impl Evaluator<'_> {
         self.caller.is_some() && visit::any_within(query, &mut Expression::is_session_call)
     }
 
-    /// Returns the rows of a question, and the index at which they were read.
+    /// Returns the rows of a read request, and the index at which they were read.
     pub(super) async fn read_all(
         &mut self,
-        question: Question,
+        request: ClusterReadRequest,
     ) -> Result<(Index, Vec<Row>), Refused> {
-        if self.calls_in(&question.query) {
-            Box::pin(self.read_in_rounds(question)).await
+        if self.calls_in(&request.query) {
+            Box::pin(self.read_in_rounds(request)).await
         } else {
-            read::read_all(&self.transaction.cluster, &question).await
+            read::read_all(&self.transaction.cluster, &request).await
         }
     }
 
-    /// All rounds read one snapshot, without what the routines write.
+    /// Reads a query that calls routines. All rounds read one snapshot, without the routines'
+    /// writes.
     async fn read_in_rounds(
         &mut self,
-        mut question: Question,
+        mut request: ClusterReadRequest,
     ) -> Result<(Index, Vec<Row>), Refused> {
         let cluster = self.transaction.cluster.clone();
         let user = self.transaction.user;
         let mut _closer = None;
-        if question.snapshot.is_none() {
+        if request.snapshot.is_none() {
             let held =
-                read::hold_snapshot(&cluster, None, question.level, question.schema, user).await?;
-            _closer = Some(Closer::new(&cluster, &held));
-            question.level = Level::Evaluate(held.index);
-            question.snapshot = Some(held);
+                read::hold_snapshot(&cluster, None, request.level, request.schema, user).await?;
+            _closer = Some(SnapshotCloser::new(&cluster, &held));
+            request.level = ReadLevel::Evaluate(held.index);
+            request.snapshot = Some(held);
         }
-        let (context, replay) = self.replaying(collecting(&question.query));
-        question.context = Arc::new(context);
+        let (context, replay) = self.replaying(collecting(&request.query));
+        request.context = Arc::new(context);
         loop {
             replay.rewind((0, 0));
-            let rows = read::read_all(&cluster, &question).await;
+            let rows = read::read_all(&cluster, &request).await;
             if !self.answer(&replay).await? {
                 return rows.and_then(|rows| Ok(replay.check_complete().map(|()| rows)?));
             }
@@ -115,7 +117,7 @@ impl Evaluator<'_> {
     /// Runs a query that calls routines, which may even change the schema.
     pub async fn query_with_calls(&mut self, query: Arc<Query>) -> Result<Vec<Row>, Refused> {
         self.only_reads = true;
-        let place = self.transaction.place();
+        let undo_point = self.transaction.undo_point();
         let mark = self.caller.as_ref().map(|it| it.mark());
         let expressions = query
             .without_clauses()
@@ -129,13 +131,14 @@ impl Evaluator<'_> {
             None => self.rows_locked(query).await,
         };
         if let Err(refused) = &rows {
-            self.transaction.return_to(&place);
+            self.transaction.return_to(&undo_point);
             self.rewind_caller(mark.as_ref(), matches!(refused, Refused::Replan));
         }
         rows
     }
 
-    /// Lets STABLE routines see the transaction's rows as they are now, before the statement writes.
+    /// Lets STABLE routines see the transaction's rows as they are now, before the statement
+    /// writes.
     pub async fn freeze(&mut self) -> Result<(), Refused> {
         let converted: Vec<_> = self
             .transaction
@@ -144,7 +147,7 @@ impl Evaluator<'_> {
             .map(|it| it.table)
             .collect();
         self.load_converted_tables(&converted).await?;
-        let rows = self.transaction.written.overlay()?.unwrap_or_default();
+        let rows = self.transaction.write_set.overlay()?.unwrap_or_default();
         self.at_start = Some((self.transaction.changes.len(), rows));
         Ok(())
     }
@@ -156,7 +159,7 @@ impl Evaluator<'_> {
         (context, replay)
     }
 
-    /// Runs the calls that a round has wanted. Returns whether there were any.
+    /// Runs the routine calls that a round has requested. Returns whether there were any.
     async fn answer(&mut self, replay: &Replay) -> Result<bool> {
         let all = replay.take_wanted();
         for wanted in &all {
@@ -171,7 +174,7 @@ impl Evaluator<'_> {
                 Ok(result) => self
                     .context
                     .limits
-                    .check_gathered(replay.answer(wanted, result))?,
+                    .check_collected(replay.answer(wanted, result))?,
                 // If it is needed, the next round wants it first.
                 Err(error) if wanted.is_guess && error.state() != SqlState::QUERY_CANCELED => break,
                 Err(error) => return Err(error),
@@ -212,7 +215,7 @@ impl Evaluator<'_> {
         Ok(result)
     }
 
-    /// See [`Caller::rewind`](super::Caller::rewind).
+    /// See [`RoutineCaller::rewind`](super::caller::RoutineCaller::rewind).
     pub(super) fn rewind_caller(&mut self, mark: Option<&CallerMark>, starts_again: bool) {
         if let (Some(caller), Some(mark)) = (&mut self.caller, mark) {
             caller.rewind(mark, starts_again);

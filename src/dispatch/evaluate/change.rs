@@ -16,30 +16,35 @@ use pyql_planner::statement::CheckedRow;
 use pyql_types::id::Index;
 use pyql_types::{Row, Value, row_bytes};
 
-use super::evaluator::{Attempt, Done, Evaluator};
-use super::found::{PORTION_BYTES, Seen};
-use super::scope::Relations;
-use super::writing::{Change, places};
+use super::evaluator::{EvaluationResult, Evaluator, WriteOutput};
+use super::found::{BATCH_BYTES, MatchedKeys};
+use super::scope::WriteScope;
+use super::writing::{UpdateOrDelete, assigned_positions};
 
 impl Evaluator<'_> {
-    pub(super) async fn change(&mut self, change: &Change<'_>) -> Attempt<Done> {
+    pub(super) async fn change(
+        &mut self,
+        change: &UpdateOrDelete<'_>,
+    ) -> EvaluationResult<WriteOutput> {
         let rules = self.named_rules(change.table)?;
         let (event, set) = match change.set {
-            Some(set) => (Event::Update, places(set)),
+            Some(set) => (Event::Update, assigned_positions(set)),
             None => (Event::Delete, Vec::new()),
         };
         self.begin_statement(&rules, &[event], &set).await?;
-        let query = self.settled(change.evaluation.query.clone()).await?;
+        let query = self
+            .inline_locking_subqueries(change.evaluation.query.clone())
+            .await?;
         if change.table.includes_partitions() {
             return Box::pin(self.change_partitions(change, &rules, &query)).await;
         }
         if self.schema.views.contains_key(&change.table.id) {
             return Box::pin(self.change_view(change, &rules, query)).await;
         }
-        let portions = self.may_take_portions(change, &rules);
-        let mut found = self.found(change.table.id, &query, portions).await?;
-        let mut seen = Seen::of(&query);
-        let mut done = Done::default();
+        let in_batches = self.may_use_batches(change, &rules);
+        let mut found = self.found(change.table.id, &query, in_batches).await?;
+        let mut seen = MatchedKeys::of(&query);
+        let mut done = WriteOutput::default();
         loop {
             let rows = found.next().await?;
             if rows.is_empty() {
@@ -53,7 +58,7 @@ impl Evaluator<'_> {
                     change,
                     &rules,
                     (found.index, &mut rows),
-                    portions,
+                    in_batches,
                     &mut done,
                 )
                 .await?;
@@ -63,14 +68,14 @@ impl Evaluator<'_> {
         Ok(done)
     }
 
-    /// Passes the rows of a view to its INSTEAD OF triggers. They have no key and are not claimed.
+    /// Passes the rows of a view to its INSTEAD OF triggers. They have no key and are not locked.
     async fn change_view(
         &mut self,
-        change: &Change<'_>,
+        change: &UpdateOrDelete<'_>,
         rules: &Rules,
         query: Arc<Query>,
-    ) -> Attempt<Done> {
-        let mut done = Done::default();
+    ) -> EvaluationResult<WriteOutput> {
+        let mut done = WriteOutput::default();
         for mut old in self.rows_of(query).await?.1 {
             let rest = old.split_off(change.table.columns.len());
             let mut new = self.updated_row(change, &old, &rest).await?;
@@ -92,20 +97,20 @@ impl Evaluator<'_> {
     }
 
     /// Changes rows that were read at `index`. Each comes with further values
-    /// that the query returned for it. If the new rows become large and `portions`
+    /// that the query returned for it. If the new rows become large and `in_batches`
     /// allows it, the rest is left for another call.
     pub(super) async fn change_found(
         &mut self,
-        change: &Change<'_>,
+        change: &UpdateOrDelete<'_>,
         rules: &Arc<Rules>,
         (index, found): (Index, &mut impl Iterator<Item = (Row, Row)>),
-        portions: bool,
-        done: &mut Done,
-    ) -> Attempt<()> {
+        in_batches: bool,
+        done: &mut WriteOutput,
+    ) -> EvaluationResult<()> {
         let mut changes = Vec::new();
         let mut beside = Vec::new();
         let mut growth = 0;
-        let set = places(change.set.unwrap_or_default());
+        let set = assigned_positions(change.set.unwrap_or_default());
         let read = ReadState::Read(index);
         let is_stepwise = self.is_stepwise(rules);
         // Volatile functions are called for one row after the other.
@@ -129,7 +134,7 @@ impl Evaluator<'_> {
                 self.check_row((checks, CheckedRow::OfView), target, new)
                     .await?;
                 growth += row_bytes(new).saturating_sub(row_bytes(&old));
-                self.context.limits.check_gathered(growth)?;
+                self.context.limits.check_collected(growth)?;
             }
             let changed = (old, new);
             if is_stepwise {
@@ -143,7 +148,7 @@ impl Evaluator<'_> {
             }
             changes.push(changed);
             beside.push(rest);
-            if portions && growth >= PORTION_BYTES {
+            if in_batches && growth >= BATCH_BYTES {
                 break;
             }
         }
@@ -164,7 +169,7 @@ impl Evaluator<'_> {
 
     pub(super) async fn updated_row(
         &mut self,
-        change: &Change<'_>,
+        change: &UpdateOrDelete<'_>,
         old: &Row,
         rest: &[Value],
     ) -> Result<Option<Row>> {
@@ -174,10 +179,10 @@ impl Evaluator<'_> {
 
     pub(super) async fn return_changed(
         &mut self,
-        change: &Change<'_>,
+        change: &UpdateOrDelete<'_>,
         row: &Row,
         rest: &[Value],
-        done: &mut Done,
+        done: &mut WriteOutput,
     ) -> Result<()> {
         let others = others(&change.evaluation, rest);
         self.return_row(change.returning, change.relation, row, &others, done)
@@ -192,7 +197,7 @@ fn shown((old, new): &(Row, Option<Row>)) -> &Row {
 
 /// Computes the new row of an UPDATE; `None` for a DELETE.
 fn updated(
-    change: &Change<'_>,
+    change: &UpdateOrDelete<'_>,
     (old, rest): (&Row, &[Value]),
     parameters: &[Value],
     context: &Context,
@@ -202,15 +207,15 @@ fn updated(
     };
     let mut new = old.clone();
     let relations = [(change.relation, old.as_slice())];
-    let scope = Relations {
+    let scope = WriteScope {
         relations: &relations,
         others: &others(&change.evaluation, rest),
         parameters,
     };
     let mut total = Total::default();
-    for (place, expression) in set {
+    for (position, expression) in set {
         let mut computed = change.evaluation.computed.iter();
-        new[*place] = match computed.position(|computed| computed == place) {
+        new[*position] = match computed.position(|computed| computed == position) {
             Some(number) => rest[number].clone(),
             None => total.evaluate(expression, &scope, context)?,
         };

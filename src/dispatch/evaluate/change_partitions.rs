@@ -5,48 +5,48 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use pyql_expression::query::Query;
-use pyql_leader::claim::Mode;
+use pyql_leader::lock::Mode;
 use pyql_leader::transaction::ReadState;
 use pyql_planner::constraints::Rules;
 use pyql_planner::statement::CheckedRow;
 use pyql_types::id::Index;
 use pyql_types::{Row, Value, row_bytes};
 
-use super::evaluator::{Attempt, Done, Evaluator};
-use super::found::Seen;
-use super::target::Target;
+use super::evaluator::{EvaluationResult, Evaluator, WriteOutput};
+use super::found::MatchedKeys;
+use super::target::TargetTable;
 use super::triggers::RowEvent;
-use super::writing::{Change, places};
+use super::writing::{UpdateOrDelete, assigned_positions};
 
-/// What has become of a row.
-struct Changed {
-    /// The old and the new row with the columns of the partition that had it, which it may have left.
+/// The result of changing one row of a partitioned table.
+struct PartitionRowChange {
+    /// The old and the new row, with the columns of the row's original partition.
     stored: (Row, Option<Row>),
     /// The row for RETURNING. `None` if a trigger has kept it out of its new partition.
     shown: Option<Row>,
 }
 
 impl Evaluator<'_> {
-    /// `query` finds the rows, and `named` has the partitions.
+    /// Runs an UPDATE or DELETE on the partitioned table `named`. `query` finds the rows.
     pub(super) async fn change_partitions(
         &mut self,
-        change: &Change<'_>,
+        change: &UpdateOrDelete<'_>,
         named: &Arc<Rules>,
         query: &Arc<Query>,
-    ) -> Attempt<Done> {
-        let mut portions = true;
+    ) -> EvaluationResult<WriteOutput> {
+        let mut in_batches = true;
         for table in self
-            .claim_partitions(query, change.relation, Mode::Intent)
+            .lock_partitions(query, change.relation, Mode::Intent)
             .await?
         {
             let target = self.source_of(named, &[Value::Int(table.0.into())])?;
-            portions &= target.rules.children.is_empty()
+            in_batches &= target.rules.children.is_empty()
                 && (change.set.is_none() || target.has_same_order())
-                && self.may_take_portions(change, &target.rules);
+                && self.may_use_batches(change, &target.rules);
         }
-        let mut found = self.found(change.table.id, query, portions).await?;
-        let mut seen = Seen::of(query);
-        let mut done = Done::default();
+        let mut found = self.found(change.table.id, query, in_batches).await?;
+        let mut seen = MatchedKeys::of(query);
+        let mut done = WriteOutput::default();
         let mut waiting = Vec::new();
         let mut growth = 0;
         while let rows = found.next().await?
@@ -69,14 +69,14 @@ impl Evaluator<'_> {
                 let Some(stored) = stored.await? else {
                     continue;
                 };
-                if portions {
+                if in_batches {
                     self.act_on_changes(rules, &[stored], 0).await?;
                     self.spill_if_large().await?;
                     continue;
                 }
                 let size = stored.1.as_deref().map_or(0, row_bytes);
                 growth += size.saturating_sub(row_bytes(&stored.0));
-                self.context.limits.check_gathered(growth)?;
+                self.context.limits.check_collected(growth)?;
                 waiting.push((source.rules, stored));
                 tokio::task::consume_budget().await;
             }
@@ -94,15 +94,15 @@ impl Evaluator<'_> {
     /// old and the new row in its partition, on which foreign keys have yet to act.
     pub(super) async fn change_in_partition(
         &mut self,
-        change: &Change<'_>,
-        (named, source): (&Arc<Rules>, &Target),
+        change: &UpdateOrDelete<'_>,
+        (named, source): (&Arc<Rules>, &TargetTable),
         (index, row, rest): (Index, Row, Row),
-        done: &mut Done,
-    ) -> Attempt<Option<(Row, Option<Row>)>> {
+        done: &mut WriteOutput,
+    ) -> EvaluationResult<Option<(Row, Option<Row>)>> {
         let new = self.updated_row(change, &row, &rest).await?;
         let rows = (source.narrow(row), new.map(|it| source.narrow(it)));
         let changed = self.change_in(change, (named, source), rows, ReadState::Read(index));
-        let Some(Changed { stored, shown }) = changed.await? else {
+        let Some(PartitionRowChange { stored, shown }) = changed.await? else {
             return Ok(None);
         };
         if let Some(shown) = shown {
@@ -112,16 +112,17 @@ impl Evaluator<'_> {
         Ok(Some(stored))
     }
 
-    /// Returns `None` if a trigger has left the row as it is.
+    /// Changes a row in its partition or moves it to another. Returns `None` if a trigger skips
+    /// the row.
     async fn change_in(
         &mut self,
-        change: &Change<'_>,
-        (named, source): (&Arc<Rules>, &Target),
+        change: &UpdateOrDelete<'_>,
+        (named, source): (&Arc<Rules>, &TargetTable),
         (old, mut new): (Row, Option<Row>),
         read: ReadState,
-    ) -> Attempt<Option<Changed>> {
+    ) -> EvaluationResult<Option<PartitionRowChange>> {
         let rules = &source.rules;
-        let set = source.places(places(change.set.unwrap_or_default()));
+        let set = source.positions(assigned_positions(change.set.unwrap_or_default()));
         let is_stepwise = self.is_stepwise(rules);
         if is_stepwise
             && !self
@@ -133,7 +134,7 @@ impl Evaluator<'_> {
         let stays = match &mut new {
             Some(new) => {
                 self.generate(rules, new).await?;
-                rules.fence.encloses(new, &self.context)?
+                rules.partition_constraint.encloses(new, &self.context)?
             }
             None => true,
         };
@@ -173,16 +174,16 @@ impl Evaluator<'_> {
             // For a foreign key to the whole table, the row was updated.
             stored.1 = shown.clone().map(|it| source.narrow(it));
         }
-        Ok(Some(Changed { stored, shown }))
+        Ok(Some(PartitionRowChange { stored, shown }))
     }
 
     /// Inserts a row that has left its partition, and returns it as it is now.
     async fn insert_moved(
         &mut self,
-        change: &Change<'_>,
+        change: &UpdateOrDelete<'_>,
         named: &Arc<Rules>,
         row: Row,
-    ) -> Attempt<Option<Row>> {
+    ) -> EvaluationResult<Option<Row>> {
         let (target, mut row) = self.route(named, row).await?;
         if !self.before_insert(&target, &mut row).await? {
             return Ok(None);

@@ -1,4 +1,5 @@
-//! Decides which calls one round of a query may collect; see [`pyql_expression::replay`].
+//! Decides whether the routine calls of a query can be collected in one round; see
+//! [`pyql_expression::replay`].
 
 use pyql_expression::evaluate::walk;
 use pyql_expression::expression::{Expression, ExpressionKind};
@@ -23,8 +24,8 @@ fn is_recursive(query: &mut Query) -> bool {
     found
 }
 
-/// Whether no result determines which calls are made: all are in the select list, of the query
-/// or of its only subquery.
+/// Whether no call depends on the result of another: all are in the select list of the query or of
+/// its only subquery.
 fn is_independent(query: &Query) -> bool {
     let Body::Select(select) = &query.body else {
         return false;

@@ -12,17 +12,17 @@ use pyql_planner::constraints::Rules;
 use pyql_planner::statement::Compound;
 use pyql_types::Row;
 
-use super::evaluator::{Attempt, Done, Evaluator};
+use super::evaluator::{EvaluationResult, Evaluator, WriteOutput};
 use super::snapshot::StatementSnapshot;
-use super::writing::Writing;
+use super::writing::WriteStatement;
 
 impl Evaluator<'_> {
     /// Runs the steps of a statement with a data-modifying WITH clause. Returns
     /// the result of the main statement.
-    pub(super) async fn compound(&mut self, compound: &Compound) -> Attempt<Done> {
-        let mut main = Done::default();
+    pub(super) async fn compound(&mut self, compound: &Compound) -> EvaluationResult<WriteOutput> {
+        let mut main = WriteOutput::default();
         for (at, step) in compound.steps.iter().enumerate() {
-            let writing = Writing::of(&step.plan)?;
+            let writing = WriteStatement::of(&step.plan)?;
             let mut done = Box::pin(self.work(&writing)).await?;
             if let Some(table) = step.gives {
                 let rows = std::mem::take(&mut done.returning);
@@ -49,7 +49,7 @@ impl Evaluator<'_> {
 
     /// Runs the foreign-key actions that were postponed until all steps were
     /// done.
-    pub(super) async fn act_on_postponed(&mut self) -> Attempt<()> {
+    pub(super) async fn act_on_postponed(&mut self) -> EvaluationResult<()> {
         let Some(snapshot) = &mut self.snapshot else {
             return Ok(());
         };

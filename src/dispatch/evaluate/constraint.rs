@@ -1,19 +1,19 @@
-//! Writes rows in an open transaction: claims keys, checks unique and foreign
+//! Writes rows in an open transaction: locks keys, checks unique and foreign
 //! keys, and runs foreign-key actions.
 //!
-//! A key is claimed before it is looked up in the latest state, so the result
+//! A key is locked before it is looked up in the latest state, so the result
 //! stays valid until the transaction ends. A lookup first searches the rows
 //! that the transaction has written, then asks a replica.
 
 use std::sync::Arc;
 
 use pyql_base::error::{Error, SqlState};
-use pyql_leader::claim::Mode;
+use pyql_leader::lock::Mode;
 use pyql_leader::transaction::ReadState;
 use pyql_planner::constraints::{Rules, UniqueKey, same_keys, same_values};
 use pyql_types::Row;
 
-use super::evaluator::{Attempt, Evaluator};
+use super::evaluator::{EvaluationResult, Evaluator};
 use super::triggers::RowEvent;
 
 /// The maximum depth of nested foreign-key actions.
@@ -21,24 +21,28 @@ const CASCADE_DEPTH_MAX: usize = 100;
 
 impl Evaluator<'_> {
     /// Inserts a row. Fails if the row violates a constraint.
-    pub(super) async fn insert_row(&mut self, rules: &Arc<Rules>, row: Row) -> Attempt<Row> {
+    pub(super) async fn insert_row(
+        &mut self,
+        rules: &Arc<Rules>,
+        row: Row,
+    ) -> EvaluationResult<Row> {
         self.check_rules(rules, &row).await?;
         for key in rules.unique_keys(&row)? {
             if rules.unique(&key).deferrable {
-                self.put_off(rules, key).await?;
+                self.postpone_check(rules, key).await?;
                 continue;
             }
-            let claims = &self.transaction.cluster.claims;
+            let locks = &self.transaction.cluster.locks;
             let owner = self.transaction.owner;
             // If another transaction only locks the existing row, the duplicate
             // is reported without waiting for it.
-            let modes: &[Mode] = if claims.is_contended(owner, key.claim, Mode::Update) {
+            let modes: &[Mode] = if locks.is_contended(owner, key.lock, Mode::Update) {
                 &[Mode::Look, Mode::Update]
             } else {
                 &[Mode::Update]
             };
             for mode in modes {
-                self.claim_key(rules.table.id, key.claim, *mode, ReadState::Fresh)
+                self.lock_key(rules.table.id, key.lock, *mode, ReadState::Fresh)
                     .await?;
                 if let Some((found, _)) = self.find_unique(rules, &key).await? {
                     return Err(self.conflict(rules, &key, &found).into());
@@ -48,19 +52,23 @@ impl Evaluator<'_> {
         self.put_inserted(rules, row).await
     }
 
-    /// Adds a row whose unique keys are claimed and known not to be on any
+    /// Adds a row whose unique keys are locked and known not to be on any
     /// replica.
-    pub(super) async fn add_row(&mut self, rules: &Arc<Rules>, row: Row) -> Attempt<()> {
+    pub(super) async fn add_row(&mut self, rules: &Arc<Rules>, row: Row) -> EvaluationResult<()> {
         self.check_rules(rules, &row).await?;
-        self.claim_parents(rules, None, &row).await?;
+        self.lock_parents(rules, None, &row).await?;
         match self.transaction.add_row(rules, row)? {
             None => Ok(()),
             Some(taken) => Err(rules.duplicate(&taken, &self.context).into()),
         }
     }
 
-    pub(super) async fn put_inserted(&mut self, rules: &Arc<Rules>, row: Row) -> Attempt<Row> {
-        self.claim_parents(rules, None, &row).await?;
+    pub(super) async fn put_inserted(
+        &mut self,
+        rules: &Arc<Rules>,
+        row: Row,
+    ) -> EvaluationResult<Row> {
+        self.lock_parents(rules, None, &row).await?;
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.note_made(rules, &row);
         }
@@ -77,21 +85,18 @@ impl Evaluator<'_> {
         changes: &[(Row, Option<Row>)],
         set: &[usize],
         read_state: ReadState,
-    ) -> Attempt<()> {
+    ) -> EvaluationResult<()> {
         let mut gained = Vec::with_capacity(changes.len());
         for (old, new) in changes {
             let change = (old, new.as_ref());
-            gained.push(
-                self.claim_change(rules, change, changes, read_state)
-                    .await?,
-            );
+            gained.push(self.lock_change(rules, change, changes, read_state).await?);
         }
         for ((old, new), gained) in changes.iter().zip(gained) {
             self.change_row(rules, old, new.as_ref(), gained).await?;
         }
         for (old, new) in changes {
             if let Some(new) = new {
-                self.claim_parents(rules, Some(old), new).await?;
+                self.lock_parents(rules, Some(old), new).await?;
             }
             let old = Some(old);
             let new = new.as_ref();
@@ -106,7 +111,7 @@ impl Evaluator<'_> {
         rules: &Arc<Rules>,
         changes: &[(Row, Option<Row>)],
         depth: usize,
-    ) -> Attempt<()> {
+    ) -> EvaluationResult<()> {
         if depth > CASCADE_DEPTH_MAX {
             let message = "foreign key actions follow each other too deeply";
             return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, message).into());
@@ -122,7 +127,7 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    /// Writes the change of one row, whose keys are already claimed. Fails if
+    /// Writes the change of one row, whose keys are already locked. Fails if
     /// another row has one of the unique keys that the row gains.
     async fn change_row(
         &mut self,
@@ -130,11 +135,11 @@ impl Evaluator<'_> {
         old: &Row,
         new: Option<&Row>,
         gained: Vec<UniqueKey>,
-    ) -> Attempt<()> {
+    ) -> EvaluationResult<()> {
         let before = rules.key_of(old);
         for key in gained {
             if rules.unique(&key).deferrable {
-                self.put_off(rules, key).await?;
+                self.postpone_check(rules, key).await?;
                 continue;
             }
             let found = match rules.unique(&key).exclusion {
@@ -150,15 +155,15 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    /// Claims the keys that the change of one row needs, and returns the unique
+    /// Locks the keys that the change of one row needs, and returns the unique
     /// keys that the row gains. `all` has all changes of the statement.
-    async fn claim_change(
+    async fn lock_change(
         &mut self,
         rules: &Arc<Rules>,
         (old, new): (&Row, Option<&Row>),
         all: &[(Row, Option<Row>)],
         read_state: ReadState,
-    ) -> Attempt<Vec<UniqueKey>> {
+    ) -> EvaluationResult<Vec<UniqueKey>> {
         let table = rules.table.id;
         let before = rules.unique_keys(old)?;
         let after = new.map(|new| rules.unique_keys(new)).transpose()?;
@@ -169,15 +174,14 @@ impl Evaluator<'_> {
             Mode::Update
         };
         if let Some(primary) = before.iter().find(|key| key.is_primary()) {
-            self.claim_key(table, primary.claim, mode, read_state)
-                .await?;
+            self.lock_key(table, primary.lock, mode, read_state).await?;
         }
         if keys_stay {
             return Ok(Vec::new());
         }
         self.guard_children(rules).await?;
         for key in before.iter().filter(|key| !key.is_primary()) {
-            self.claim_key(table, key.claim, Mode::Update, ReadState::Fresh)
+            self.lock_key(table, key.lock, Mode::Update, ReadState::Fresh)
                 .await?;
         }
         let mut gained = after.unwrap_or_default();
@@ -186,12 +190,12 @@ impl Evaluator<'_> {
             if rules.unique(key).deferrable {
                 continue;
             }
-            let claims = &self.transaction.cluster.claims;
+            let locks = &self.transaction.cluster.locks;
             let owner = self.transaction.owner;
-            if claims.is_contended(owner, key.claim, Mode::Update) {
+            if locks.is_contended(owner, key.lock, Mode::Update) {
                 self.check_taken(rules, key, all).await?;
             }
-            self.claim_key(table, key.claim, Mode::Update, ReadState::Fresh)
+            self.lock_key(table, key.lock, Mode::Update, ReadState::Fresh)
                 .await?;
         }
         Ok(gained)
@@ -204,8 +208,8 @@ impl Evaluator<'_> {
         rules: &Arc<Rules>,
         key: &UniqueKey,
         all: &[(Row, Option<Row>)],
-    ) -> Attempt<()> {
-        self.claim_key(rules.table.id, key.claim, Mode::Look, ReadState::Fresh)
+    ) -> EvaluationResult<()> {
+        self.lock_key(rules.table.id, key.lock, Mode::Look, ReadState::Fresh)
             .await?;
         let Some((found, _)) = self.find_unique(rules, key).await? else {
             return Ok(());

@@ -1,6 +1,6 @@
 //! COPY FROM STDIN: bulk inserts in an open transaction.
 //!
-//! If the table is empty, COPY claims all of it. It then only has to look up
+//! If the table is empty, COPY locks all of it. It then only has to look up
 //! referenced rows on a replica, and checks unique keys among the copied rows.
 
 use std::collections::BTreeMap;
@@ -15,8 +15,8 @@ use pyql_expression::evaluate::{NoScope, RowScope, Total, holds};
 use pyql_expression::expression::Expression;
 use pyql_expression::query::RelationId;
 use pyql_expression::visit;
-use pyql_leader::claim::Mode;
-use pyql_leader::deferral::Pending;
+use pyql_leader::deferral::PendingChecks;
+use pyql_leader::lock::Mode;
 use pyql_leader::refused::{Refused, cancelled};
 use pyql_leader::transaction::ReadState;
 use pyql_planner::constraints::Rules;
@@ -25,40 +25,40 @@ use pyql_planner::evaluation::{from_table, plain};
 use pyql_types::id::TableId;
 use pyql_types::{Array, Row, Type, Value, row_bytes};
 
-use super::evaluator::{Attempt, Evaluator, Interrupted};
-use super::fired::Fired;
-use super::found::PORTION_BYTES;
+use super::evaluator::{EvaluationResult, Evaluator, Interrupted};
+use super::fired::AfterTriggerQueue;
+use super::found::BATCH_BYTES;
 use super::queries::CHILD;
-use super::target::Target;
+use super::target::TargetTable;
 use super::triggers::RowEvent;
 
 /// The state of a COPY.
-pub struct Copying {
-    /// Those who have written the defaults, checks and triggers of the table.
+pub struct CopyState {
+    /// The authors of the table's defaults, checks and triggers.
     pub authors: Authors,
     pub table: Arc<Table>,
     pub columns: Vec<usize>,
     pub filter: Option<Box<(Expression, RelationId)>>,
     pub defaults: Vec<(usize, Expression)>,
-    /// The table or its partitions that have got rows, each with whether it had none when it was
-    /// claimed.
+    /// The tables or partitions that have received rows, each with whether it was empty when it
+    /// was locked.
     pub empty: BTreeMap<TableId, bool>,
     pub rows: u64,
     /// The foreign keys to be checked when the COPY ends.
-    pub pending: Pending,
-    pub fired: Fired,
+    pub pending: PendingChecks,
+    pub fired: AfterTriggerQueue,
 }
 
-impl Copying {
+impl CopyState {
     /// Adds the defaults to the values of a line. `None` if the WHERE condition is not true.
     fn complete(&self, values: Row, context: &Context) -> Result<Option<Row>> {
         let mut row = vec![Value::Null; self.table.columns.len()];
-        for (place, value) in self.columns.iter().zip(values) {
-            row[*place] = value;
+        for (position, value) in self.columns.iter().zip(values) {
+            row[*position] = value;
         }
         let mut total = Total::default();
-        for (place, default) in &self.defaults {
-            row[*place] = total.evaluate(default, &NoScope, context)?;
+        for (position, default) in &self.defaults {
+            row[*position] = total.evaluate(default, &NoScope, context)?;
         }
         let Some((filter, relation)) = self.filter.as_deref() else {
             return Ok(Some(row));
@@ -86,7 +86,7 @@ impl Evaluator<'_> {
     /// order.
     pub async fn copy_rows(
         &mut self,
-        copying: &mut Copying,
+        copying: &mut CopyState,
         rows: Vec<Row>,
     ) -> Result<(), Refused> {
         self.load_converted_tables(&[copying.table.id]).await?;
@@ -102,14 +102,14 @@ impl Evaluator<'_> {
         taken
     }
 
-    /// Inserts a portion of the rows. Defaults may make them much larger than they were sent.
+    /// Inserts a batch of the rows. Defaults may make them much larger than they were sent.
     async fn take_rows(
         &mut self,
-        copying: &mut Copying,
+        copying: &mut CopyState,
         sent: &mut impl Iterator<Item = Row>,
     ) -> Result<(), Refused> {
         let table = copying.table.clone();
-        // The session has claimed a partitioned table.
+        // The session has locked a partitioned table.
         if !table.includes_partitions() {
             self.was_empty(copying, &table).await?;
         }
@@ -125,13 +125,13 @@ impl Evaluator<'_> {
         }
         let mut tables = BTreeMap::new();
         let mut bytes = 0;
-        while bytes < PORTION_BYTES
+        while bytes < BATCH_BYTES
             && let Some(row) = sent.next()
         {
             let Some(row) = copying.complete(row, &self.context)? else {
                 continue;
             };
-            let (Target { rules, .. }, mut row) = self.route(&rules, row).await?;
+            let (TargetTable { rules, .. }, mut row) = self.route(&rules, row).await?;
             self.generate(&rules, &mut row).await?;
             bytes += row_bytes(&row);
             let (_, rows) = tables.entry(rules.table.id).or_insert((rules, Vec::new()));
@@ -149,7 +149,7 @@ impl Evaluator<'_> {
     /// Inserts complete rows into a table without triggers.
     async fn add_rows(
         &mut self,
-        copying: &mut Copying,
+        copying: &mut CopyState,
         rules: Arc<Rules>,
         rows: Vec<Row>,
     ) -> Result<(), Refused> {
@@ -175,22 +175,23 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    /// Claims a table before its first rows. Returns whether it was empty then.
+    /// Locks a table before its first rows. Returns whether it was empty then.
     async fn was_empty(
         &mut self,
-        copying: &mut Copying,
+        copying: &mut CopyState,
         table: &Arc<Table>,
     ) -> Result<bool, Refused> {
         if let Some(empty) = copying.empty.get(&table.id) {
             return Ok(*empty);
         }
-        let empty = self.claim_empty(table).await?;
+        let empty = self.lock_if_empty(table).await?;
         copying.empty.insert(table.id, empty);
         Ok(empty)
     }
 
-    /// Fails if the table was altered since the COPY began. Its rules are shared with other sessions.
-    fn rules_of_copy(&self, copying: &Copying) -> Result<Arc<Rules>> {
+    /// Returns the constraints of the COPY's table. Fails if the table was altered since the COPY
+    /// began, because the cached rules are shared with other sessions.
+    fn rules_of_copy(&self, copying: &CopyState) -> Result<Arc<Rules>> {
         let is_same = |table: &&Arc<Table>| {
             if copying.table.includes_partitions() {
                 table.with_partitions() == *copying.table
@@ -207,10 +208,10 @@ impl Evaluator<'_> {
     /// Inserts rows one after the other, with their triggers.
     async fn take_each(
         &mut self,
-        copying: &mut Copying,
+        copying: &mut CopyState,
         rules: &Arc<Rules>,
         sent: &mut impl Iterator<Item = Row>,
-    ) -> Attempt<()> {
+    ) -> EvaluationResult<()> {
         self.begin_statement(rules, &[Event::Insert], &[]).await?;
         for values in sent {
             let row = self
@@ -230,26 +231,26 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    /// Claims the unique keys of rows and looks all of them up at once. Returns
+    /// Locks the unique keys of rows and looks all of them up at once. Returns
     /// `true` if no replica has any of them. `false` means that each row has to
     /// be checked individually.
-    async fn are_new(&mut self, rules: &Arc<Rules>, rows: &[Row]) -> Attempt<bool> {
-        let Some(places) = rules.single_places() else {
+    async fn are_new(&mut self, rules: &Arc<Rules>, rows: &[Row]) -> EvaluationResult<bool> {
+        let Some(positions) = rules.single_positions() else {
             return Ok(false);
         };
         for row in rows {
             for key in rules.unique_keys(row)? {
                 let table = rules.table.id;
-                self.claim_key(table, key.claim, Mode::Update, ReadState::Fresh)
+                self.lock_key(table, key.lock, Mode::Update, ReadState::Fresh)
                     .await?;
             }
         }
-        for place in places {
-            let ty = rules.table.columns[place].ty.without_modifier();
-            let values = rows.iter().map(|row| row[place].clone());
+        for position in positions {
+            let ty = rules.table.columns[position].ty.without_modifier();
+            let values = rows.iter().map(|row| row[position].clone());
             let values = values.filter(|value| !value.is_null()).collect();
             let array = Value::Array(Arc::new(Array::one_dimensional(ty, values)));
-            let query = lookup_any(&rules.table, place)?;
+            let query = lookup_any(&rules.table, position)?;
             let found = self.committed(&rules.table, &query, &[array]).await?;
             if !found.1.is_empty() {
                 return Ok(false);
@@ -258,8 +259,8 @@ impl Evaluator<'_> {
         Ok(true)
     }
 
-    /// Checks the foreign keys of all rows, and fires the triggers that wait.
-    pub async fn copy_end(&mut self, copying: &mut Copying) -> Result<(), Refused> {
+    /// Checks the foreign keys of all rows, and fires the queued AFTER triggers.
+    pub async fn copy_end(&mut self, copying: &mut CopyState) -> Result<(), Refused> {
         self.pending = std::mem::take(&mut copying.pending);
         self.fired = std::mem::take(&mut copying.fired);
         let rules = self.rules_of_copy(copying)?;
@@ -270,21 +271,21 @@ impl Evaluator<'_> {
         Ok(self.end_statement().await?)
     }
 
-    /// Claims the whole table if it is empty, and otherwise only claims it for
+    /// Locks the whole table if it is empty, and otherwise only locks it for
     /// writing rows. Returns whether it is empty.
-    async fn claim_empty(&mut self, table: &Arc<Table>) -> Result<bool, Refused> {
-        if self.is_empty(table).await? && self.claim_unused(table.id).await? {
-            // Another transaction may have inserted rows before the claim was
+    async fn lock_if_empty(&mut self, table: &Arc<Table>) -> Result<bool, Refused> {
+        if self.is_empty(table).await? && self.try_lock_whole_table(table.id).await? {
+            // Another transaction may have inserted rows before the lock was
             // granted.
             return self.is_empty(table).await;
         }
-        self.claim_table(table.id, Mode::Intent).await?;
+        self.lock_table(table.id, Mode::Intent).await?;
         Ok(false)
     }
 
     async fn is_empty(&mut self, table: &Arc<Table>) -> Result<bool, Refused> {
-        if self.transaction.written.is_truncated(table.id) {
-            return Ok(self.transaction.written.count_rows(table.id)? == 0);
+        if self.transaction.write_set.is_truncated(table.id) {
+            return Ok(self.transaction.write_set.count_rows(table.id)? == 0);
         }
         let one = Expression::constant(Value::Int(1), Type::Int4);
         let select = plain(vec![one], vec![from_table(table, CHILD)], None);

@@ -4,22 +4,27 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
-use pyql_leader::claim::Mode;
-use pyql_leader::deferral::{Deferred, End, ForeignCheck, UniqueCheck};
+use pyql_leader::deferral::{DeferredCheck, ForeignCheck, ForeignKeySide, UniqueCheck};
+use pyql_leader::lock::Mode;
 use pyql_leader::refused::Refused;
 use pyql_leader::transaction::{ReadState, concurrent_update};
 use pyql_planner::constraints::{Reference, Rules, UniqueKey};
 use pyql_types::Value;
 use pyql_types::id::ObjectId;
 
-use super::evaluator::{Attempt, Evaluator, Interrupted};
+use super::evaluator::{EvaluationResult, Evaluator, Interrupted};
 
 impl Evaluator<'_> {
-    pub(super) fn remember(&mut self, reference: Arc<Reference>, values: Vec<Value>, end: End) {
+    pub(super) fn remember(
+        &mut self,
+        reference: Arc<Reference>,
+        values: Vec<Value>,
+        end: ForeignKeySide,
+    ) {
         // Replicas rely on every row having its parent, so the check cannot be left out.
         let deferred = self.context.calling.is_replica
             || self.transaction.deferral.is_deferred(&reference.key);
-        let check = Deferred::Foreign(ForeignCheck {
+        let check = DeferredCheck::Foreign(ForeignCheck {
             reference,
             values,
             end,
@@ -33,21 +38,25 @@ impl Evaluator<'_> {
 
     /// Postpones the check of a unique key, which two rows may share until
     /// then. Unless the check is deferred to the end of the transaction, the
-    /// key is claimed so that no other transaction can get it.
-    pub(super) async fn put_off(&mut self, rules: &Arc<Rules>, key: UniqueKey) -> Attempt<()> {
+    /// key is locked so that no other transaction can get it.
+    pub(super) async fn postpone_check(
+        &mut self,
+        rules: &Arc<Rules>,
+        key: UniqueKey,
+    ) -> EvaluationResult<()> {
         let deferral = &self.transaction.deferral;
         let deferred = deferral.is_unique_deferred(rules.unique(&key));
-        let claim = key.claim;
+        let lock = key.lock;
         let check = UniqueCheck {
             rules: rules.clone(),
             key,
         };
         if deferred {
-            return self.put_off_to_end(check).await;
+            return self.defer_check(check).await;
         }
-        self.claim_key(rules.table.id, claim, Mode::Update, ReadState::Fresh)
+        self.lock_key(rules.table.id, lock, Mode::Update, ReadState::Fresh)
             .await?;
-        self.pending.push(Deferred::Unique(check));
+        self.pending.push(DeferredCheck::Unique(check));
         Ok(())
     }
 
@@ -55,32 +64,32 @@ impl Evaluator<'_> {
     /// first transaction to use a free key gets it. Only a transaction that
     /// finds the key in use checks it again, and waits for the other, at its
     /// end.
-    async fn put_off_to_end(&mut self, check: UniqueCheck) -> Attempt<()> {
+    async fn defer_check(&mut self, check: UniqueCheck) -> EvaluationResult<()> {
         let table = check.rules.table.id;
-        let claim = check.key.claim;
-        let claims = &self.transaction.cluster.claims;
+        let lock = check.key.lock;
+        let locks = &self.transaction.cluster.locks;
         let owner = self.transaction.owner;
         if !check.is_exclusion()
-            && !claims.is_contended(owner, claim, Mode::Update)
+            && !locks.is_contended(owner, lock, Mode::Update)
             && self.rows_of_key(&check).await? == 0
         {
-            self.claim_key(table, claim, Mode::Update, ReadState::Fresh)
+            self.lock_key(table, lock, Mode::Update, ReadState::Fresh)
                 .await?;
             if self.rows_of_key(&check).await? == 0 {
                 return Ok(());
             }
         }
-        self.transaction.deferred.push(Deferred::Unique(check));
+        self.transaction.deferred.push(DeferredCheck::Unique(check));
         Ok(())
     }
 
     /// Returns the number of rows that currently have a unique key.
-    async fn rows_of_key(&mut self, check: &UniqueCheck) -> Attempt<usize> {
+    async fn rows_of_key(&mut self, check: &UniqueCheck) -> EvaluationResult<usize> {
         let table = &check.rules.table;
         let own = self
             .transaction
-            .written
-            .rows_with(table.id, check.key.claim)?
+            .write_set
+            .rows_with(table.id, check.key.lock)?
             .len();
         let lookup = &check.rules.unique(&check.key).lookup;
         let others = self
@@ -92,7 +101,7 @@ impl Evaluator<'_> {
     }
 
     /// Checks the keys that this statement changed.
-    pub(super) async fn check_references(&mut self) -> Attempt<()> {
+    pub(super) async fn check_references(&mut self) -> EvaluationResult<()> {
         let pending = self.pending.take();
         self.check_all(pending).await
     }
@@ -103,9 +112,9 @@ impl Evaluator<'_> {
         // the change that satisfied one.
         let mut deferred = self.transaction.deferred.clone();
         deferred.retain(|it| keys.is_none_or(|keys| keys.contains(&it.key())));
-        let deferred: Vec<Deferred> = deferred
+        let deferred: Vec<DeferredCheck> = deferred
             .into_iter()
-            .filter_map(|check| self.as_it_is_now(check).transpose())
+            .filter_map(|check| self.adapt_to_schema(check).transpose())
             .collect::<Result<_>>()?;
         let checked = self.check_all(deferred).await;
         checked.map_err(Interrupted::into_refused)
@@ -113,12 +122,12 @@ impl Evaluator<'_> {
 
     /// Adapts a foreign-key check to schema changes of this transaction.
     /// Returns `None` if the foreign key no longer exists.
-    fn as_it_is_now(&self, check: Deferred) -> Result<Option<Deferred>> {
-        let Deferred::Foreign(check) = check else {
+    fn adapt_to_schema(&self, check: DeferredCheck) -> Result<Option<DeferredCheck>> {
+        let DeferredCheck::Foreign(check) = check else {
             return Ok(Some(check));
         };
         if self.transaction.changes.is_empty() {
-            return Ok(Some(Deferred::Foreign(check)));
+            return Ok(Some(DeferredCheck::Foreign(check)));
         }
         let Some(child) = self.schema.table(check.reference.child.id) else {
             return Ok(None);
@@ -127,28 +136,28 @@ impl Evaluator<'_> {
         let mut parents = rules.parents.iter();
         let reference = parents.find(|it| it.key.id == check.reference.key.id);
         Ok(reference.map(|reference| {
-            Deferred::Foreign(ForeignCheck {
+            DeferredCheck::Foreign(ForeignCheck {
                 reference: reference.clone(),
                 ..check
             })
         }))
     }
 
-    async fn check_all(&mut self, checks: Vec<Deferred>) -> Attempt<()> {
+    async fn check_all(&mut self, checks: Vec<DeferredCheck>) -> EvaluationResult<()> {
         let mut seen = HashSet::new();
         for check in checks {
             if !seen.insert(check.name()) {
                 continue;
             }
-            // The keys of postponed checks are not claimed yet.
+            // The keys of postponed checks are not locked yet.
             match &check {
-                Deferred::Foreign(check) if check.end == End::Child => {
-                    self.claim_parent(&check.reference, &check.values).await?;
+                DeferredCheck::Foreign(check) if check.end == ForeignKeySide::Child => {
+                    self.lock_parent(&check.reference, &check.values).await?;
                 }
-                Deferred::Foreign(_) => {}
-                Deferred::Unique(check) => {
+                DeferredCheck::Foreign(_) => {}
+                DeferredCheck::Unique(check) => {
                     let table = check.rules.table.id;
-                    self.claim_key(table, check.key.claim, Mode::Update, ReadState::Fresh)
+                    self.lock_key(table, check.key.lock, Mode::Update, ReadState::Fresh)
                         .await?;
                 }
             }
@@ -156,7 +165,7 @@ impl Evaluator<'_> {
                 continue;
             }
             match &check {
-                Deferred::Foreign(check) if check.end == End::Parent => {
+                DeferredCheck::Foreign(check) if check.end == ForeignKeySide::Parent => {
                     Box::pin(self.refuse_children(&check.reference, &check.values)).await?;
                 }
                 _ => return Err(Box::pin(self.broken(&check)).await?.into()),
@@ -166,40 +175,40 @@ impl Evaluator<'_> {
     }
 
     /// Whether a constraint is currently satisfied.
-    pub(super) async fn holds(&mut self, check: &Deferred) -> Attempt<bool> {
+    pub(super) async fn holds(&mut self, check: &DeferredCheck) -> EvaluationResult<bool> {
         match check {
-            Deferred::Foreign(ForeignCheck {
+            DeferredCheck::Foreign(ForeignCheck {
                 reference, values, ..
             }) => Ok(self.find_parent(reference, values).await?.is_some()
                 || self.find_children(reference, values).await?.1.is_empty()),
-            Deferred::Unique(check) if check.is_exclusion() => {
+            DeferredCheck::Unique(check) if check.is_exclusion() => {
                 Ok(Box::pin(self.find_excluding_later(check)).await?.is_none())
             }
-            Deferred::Unique(check) => Ok(self.rows_of_key(check).await? <= 1),
+            DeferredCheck::Unique(check) => Ok(self.rows_of_key(check).await? <= 1),
         }
     }
 
-    async fn broken(&mut self, check: &Deferred) -> Attempt<Error> {
+    async fn broken(&mut self, check: &DeferredCheck) -> EvaluationResult<Error> {
         Ok(match check {
-            Deferred::Unique(check) if check.is_exclusion() => {
+            DeferredCheck::Unique(check) if check.is_exclusion() => {
                 let found = self.find_excluding_later(check).await?;
                 self.conflict(&check.rules, &check.key, &found.ok_or(Interrupted::Stale)?)
             }
-            Deferred::Unique(check) => {
+            DeferredCheck::Unique(check) => {
                 let error = check.rules.duplicate(&check.key, &self.context);
                 let table = check.rules.table.id;
-                self.transaction.duplicate(table, check.key.claim, error)
+                self.transaction.duplicate(table, check.key.lock, error)
             }
-            Deferred::Foreign(check) => {
+            DeferredCheck::Foreign(check) => {
                 let reference = &check.reference;
                 let values = &check.values;
-                let claim = self.parent_claim(reference, values).ok().flatten();
+                let lock = self.parent_lock_key(reference, values).ok().flatten();
                 let has_changed =
-                    claim.is_some_and(|it| self.transaction.changed_since_snapshot(it.1));
+                    lock.is_some_and(|it| self.transaction.changed_since_snapshot(it.1));
                 match check.end {
-                    End::Child if has_changed => concurrent_update(),
-                    End::Child => reference.no_parent(values, &self.context),
-                    End::Parent => reference.still_referenced(values, &self.context),
+                    ForeignKeySide::Child if has_changed => concurrent_update(),
+                    ForeignKeySide::Child => reference.no_parent(values, &self.context),
+                    ForeignKeySide::Parent => reference.still_referenced(values, &self.context),
                 }
             }
         })

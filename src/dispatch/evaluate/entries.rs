@@ -10,13 +10,13 @@ use pyql_types::id::TableId;
 use super::evaluator::Evaluator;
 
 impl Evaluator<'_> {
-    /// Fails with 54000 if changes that were just made lead to too large an index entry.
+    /// Fails with 54000 if an existing row needs too large an index entry after these changes.
     pub(super) async fn check_entries(&mut self, changes: &[SchemaChange]) -> Result<(), Refused> {
         let mut limited = BTreeMap::new();
-        for (id, keys) in changes.iter().filter_map(indexed_anew) {
+        for (id, keys) in changes.iter().filter_map(reindexed_keys) {
             // A table that arrives had its indexes before.
             if !id.is_temporary()
-                && !self.schema.is_arriving(id.0)
+                && !self.schema.is_importing(id.0)
                 && let Some(table) = self.schema.table(id).cloned()
             {
                 let rules = self.rules(&table)?;
@@ -38,8 +38,8 @@ impl Evaluator<'_> {
     }
 }
 
-/// The parts of indexes for which a change may make new entries.
-fn indexed_anew(change: &SchemaChange) -> Option<(TableId, Vec<IndexKey>)> {
+/// Returns the table and the index keys for which a schema change may create new index entries.
+fn reindexed_keys(change: &SchemaChange) -> Option<(TableId, Vec<IndexKey>)> {
     let keys = match change {
         SchemaChange::AddIndex { index, .. } => {
             index.columns.iter().map(|it| it.key.clone()).collect()

@@ -1,27 +1,27 @@
 //! The state of a statement in an open transaction, and the basic operations of
-//! its evaluation: claiming keys and querying replicas.
+//! its evaluation: locking keys and querying replicas.
 
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
 use pyql_base::limits::Limits;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_endpoint::{Level, Overlay};
+use pyql_endpoint::{Overlay, ReadLevel};
 use pyql_expression::context::Context;
 use pyql_expression::query::Query;
-use pyql_leader::claim::{ClaimKey, Contended, Mode};
-use pyql_leader::deferral::Pending;
+use pyql_leader::deferral::PendingChecks;
+use pyql_leader::lock::{Contended, LockKey, Mode};
 use pyql_leader::refused::Refused;
-use pyql_leader::transaction::{Claim, OpenTransaction, ReadState, WaitLimits};
+use pyql_leader::transaction::{LockOutcome, OpenTransaction, ReadState, WaitLimits};
 use pyql_planner::constraints::Rules;
 use pyql_types::id::{Index, TableId};
 use pyql_types::{Row, Value, row_bytes};
 
-use super::caller::Caller;
-use super::fired::Fired;
+use super::caller::RoutineCaller;
+use super::fired::AfterTriggerQueue;
 use super::snapshot::StatementSnapshot;
 use crate::read;
-use crate::read::Question;
+use crate::read::ClusterReadRequest;
 
 /// The maximum number of times that a statement is evaluated because data that
 /// it had read was changed.
@@ -39,33 +39,34 @@ pub struct Evaluator<'a> {
     /// Whether the statement contains a query that locks rows.
     pub locking: bool,
     /// The foreign keys to be checked when the statement ends.
-    pub pending: Pending,
+    pub pending: PendingChecks,
     /// The snapshot that all parts of the statement read, if they must read the
     /// same one.
     pub snapshot: Option<StatementSnapshot>,
     /// `None` unless the statement may call routines that need the session.
-    pub caller: Option<&'a mut (dyn Caller + 'static)>,
-    /// Whether it has called one.
+    pub caller: Option<&'a mut (dyn RoutineCaller + 'static)>,
+    /// Whether the statement has called a routine in the session.
     pub has_called: bool,
-    /// Whether it is a query, so that only those routines write.
+    /// Whether the statement is a query, so that only the routines that it calls can write.
     pub only_reads: bool,
-    /// The number of schema changes and the written rows when it began, if it calls a STABLE one.
+    /// The number of schema changes and the write set at the start of the statement, if it calls a
+    /// STABLE routine.
     pub at_start: Option<(usize, Arc<Overlay>)>,
-    pub fired: Fired,
+    pub fired: AfterTriggerQueue,
 }
 
 /// The result of a writing statement.
 #[derive(Debug, Default)]
-pub struct Done {
+pub struct WriteOutput {
     pub rows: u64,
     pub returning: Vec<Row>,
     /// The approximate size of the returned rows.
     returning_bytes: usize,
 }
 
-impl Done {
-    pub fn new(rows: u64, returning: Vec<Row>) -> Done {
-        Done {
+impl WriteOutput {
+    pub fn new(rows: u64, returning: Vec<Row>) -> WriteOutput {
+        WriteOutput {
             rows,
             returning,
             returning_bytes: 0,
@@ -77,7 +78,7 @@ impl Done {
     pub(super) fn keep(&mut self, row: Row, limits: &Limits) -> Result<()> {
         self.returning_bytes += row_bytes(&row);
         self.returning.push(row);
-        limits.check_gathered(self.returning_bytes)
+        limits.check_collected(self.returning_bytes)
     }
 }
 
@@ -101,17 +102,17 @@ impl From<Refused> for Interrupted {
 }
 
 impl Interrupted {
-    /// Converts the error for callers that hold claims on everything they read,
+    /// Converts the error for callers that hold locks on everything they read,
     /// where data cannot have changed.
     pub(crate) fn into_refused(self) -> Refused {
         match self {
             Interrupted::Refused(refused) => refused,
-            Interrupted::Stale => Error::internal("a claimed key changed").into(),
+            Interrupted::Stale => Error::internal("a locked key changed").into(),
         }
     }
 }
 
-pub(super) type Attempt<T> = Result<T, Interrupted>;
+pub(super) type EvaluationResult<T> = Result<T, Interrupted>;
 
 impl<'a> Evaluator<'a> {
     /// Creates an evaluator for a statement that has neither parameters nor a
@@ -130,35 +131,35 @@ impl<'a> Evaluator<'a> {
             wait_limits,
             tables: Vec::new(),
             locking: false,
-            pending: Pending::default(),
+            pending: PendingChecks::default(),
             snapshot: None,
             caller: None,
             has_called: false,
             only_reads: false,
             at_start: None,
-            fired: Fired::default(),
+            fired: AfterTriggerQueue::default(),
         }
     }
 }
 
 impl Evaluator<'_> {
-    /// Claims a table: with `Intent` to write some rows, with `Update` for the
+    /// Locks a table: with `Intent` to write some rows, with `Update` for the
     /// whole table.
-    pub async fn claim_table(&mut self, table: TableId, mode: Mode) -> Result<()> {
-        self.claim_table_or(table, mode, Contended::Wait).await
+    pub async fn lock_table(&mut self, table: TableId, mode: Mode) -> Result<()> {
+        self.lock_table_or(table, mode, Contended::Wait).await
     }
 
-    /// Like [`Evaluator::claim_table`], with what to do if another transaction uses
-    /// the table.
-    pub async fn claim_table_or(
+    /// Like [`Evaluator::lock_table`], but `contended` says what to do if another transaction
+    /// holds a conflicting lock.
+    pub async fn lock_table_or(
         &mut self,
         table: TableId,
         mode: Mode,
         contended: Contended,
     ) -> Result<()> {
-        let key = ClaimKey::table(table);
+        let key = LockKey::table(table);
         self.transaction
-            .claim(key, mode, ReadState::Snapshot, contended, &self.wait_limits)
+            .lock(key, mode, ReadState::Snapshot, contended, &self.wait_limits)
             .await
             .map(|_| ())
     }
@@ -167,7 +168,7 @@ impl Evaluator<'_> {
         if table.includes_partitions() {
             return Err(Error::unsupported("this statement on a partitioned table"));
         }
-        if let Some(temporary) = self.transaction.written.temporary_with(table.id) {
+        if let Some(temporary) = self.transaction.write_set.temporary_with(table.id) {
             return temporary.rules(&self.schema, table, &self.context);
         }
         self.transaction
@@ -175,9 +176,9 @@ impl Evaluator<'_> {
             .rules(self.schema.stored(), table, &self.context)
     }
 
-    /// Creates a question that reads the transaction's snapshot and the rows
+    /// Creates a read request that reads the transaction's snapshot and the rows
     /// that it has written.
-    pub async fn question(&mut self, query: Arc<Query>) -> Result<Question, Refused> {
+    pub async fn read_request(&mut self, query: Arc<Query>) -> Result<ClusterReadRequest, Refused> {
         let snapshot = read::snapshot_of(self.transaction, &self.schema).await?;
         let schema = self.transaction.read_version(&self.schema, &self.tables)?;
         let (level, snapshot, overlay) = match &self.snapshot {
@@ -187,12 +188,12 @@ impl Evaluator<'_> {
             }
             None => {
                 let index = snapshot.as_ref().map(|held| held.index);
-                let stable = || self.transaction.cluster.replicas.unclaimed();
-                let level = Level::Evaluate(index.unwrap_or_else(stable));
+                let stable = || self.transaction.cluster.replicas.evaluation_index();
+                let level = ReadLevel::Evaluate(index.unwrap_or_else(stable));
                 (level, snapshot, self.transaction.overlay()?)
             }
         };
-        Ok(Question {
+        Ok(ClusterReadRequest {
             query,
             parameters: self.parameters.clone(),
             context: self.context.clone(),
@@ -209,40 +210,43 @@ impl Evaluator<'_> {
         &mut self,
         query: Arc<Query>,
     ) -> Result<(Index, Vec<Row>), Refused> {
-        let question = self.question(query).await?;
-        self.read_all(question).await
+        let request = self.read_request(query).await?;
+        self.read_all(request).await
     }
 
-    pub(super) async fn claim_key(
+    pub(super) async fn lock_key(
         &mut self,
         table: TableId,
-        key: ClaimKey,
+        key: LockKey,
         mode: Mode,
         read_state: ReadState,
-    ) -> Attempt<()> {
+    ) -> EvaluationResult<()> {
         let transaction = &self.transaction;
-        let claim = if transaction.whole.covers(table, mode) {
+        let lock = if transaction.whole.covers(table, mode) {
             transaction.check_stale(key, mode, read_state)?
         } else {
-            let claim =
-                transaction.claim(key, mode, read_state, Contended::Wait, &self.wait_limits);
-            claim.await?
+            let lock = transaction.lock(key, mode, read_state, Contended::Wait, &self.wait_limits);
+            lock.await?
         };
-        match claim {
-            Claim::Stale => Err(Interrupted::Stale),
-            Claim::Held | Claim::Skipped => Ok(()),
+        match lock {
+            LockOutcome::Stale => Err(Interrupted::Stale),
+            LockOutcome::Held | LockOutcome::Skipped => Ok(()),
         }
     }
 
-    /// Creates a question that reads the latest committed state, without the
+    /// Creates a read request that reads the latest committed state, without the
     /// transaction's snapshot and without the rows that it has written.
-    pub(super) fn question_now(&self, query: Arc<Query>, parameters: Arc<[Value]>) -> Question {
-        Question {
+    pub(super) fn read_request_now(
+        &self,
+        query: Arc<Query>,
+        parameters: Arc<[Value]>,
+    ) -> ClusterReadRequest {
+        ClusterReadRequest {
             query,
             parameters,
             context: self.context.clone(),
             schema: self.transaction.stored_schema(&self.schema).version,
-            level: Level::Evaluate(self.transaction.cluster.replicas.unclaimed()),
+            level: ReadLevel::Evaluate(self.transaction.cluster.replicas.evaluation_index()),
             replica: None,
             overlay: None,
             snapshot: None,
@@ -253,8 +257,8 @@ impl Evaluator<'_> {
     /// Returns the rows of a query over the latest committed state and the rows
     /// that the transaction has written.
     pub(super) async fn rows_now(&mut self, query: Query) -> Result<Vec<Row>, Refused> {
-        let mut question = self.question_now(Arc::new(query), Arc::from([]));
-        question.overlay = self.transaction.written.overlay()?;
-        Ok(self.read_all(question).await?.1)
+        let mut request = self.read_request_now(Arc::new(query), Arc::from([]));
+        request.overlay = self.transaction.write_set.overlay()?;
+        Ok(self.read_all(request).await?.1)
     }
 }

@@ -14,7 +14,7 @@ use pyql_planner::evaluation::{from_table, plain};
 use pyql_types::id::{ObjectId, TableId};
 use pyql_types::{Row, Type, Value};
 
-use super::evaluator::{Attempt, Evaluator};
+use super::evaluator::{EvaluationResult, Evaluator};
 use super::queries::PARENT;
 
 impl Evaluator<'_> {
@@ -24,14 +24,14 @@ impl Evaluator<'_> {
         rules: &Arc<Rules>,
         key: &UniqueKey,
         own: Option<&[Value]>,
-    ) -> Attempt<Option<(Row, ReadState)>> {
+    ) -> EvaluationResult<Option<(Row, ReadState)>> {
         let table = &rules.table;
         let unique = rules.unique(key);
         let exclusion = unique.exclusion.as_ref();
         let exclusion = exclusion.ok_or_else(|| Error::internal("no exclusion constraint"))?;
         let is_other = |row: &Row| own.is_none_or(|it| !same_values(&rules.key_of(row), it));
         self.load_converted_tables(&[table.id]).await?;
-        for row in self.transaction.written.rows_with(table.id, key.claim)? {
+        for row in self.transaction.write_set.rows_with(table.id, key.lock)? {
             if exclusion.conflicts(&key.values, &row, &self.context)? && is_other(&row) {
                 return Ok(Some((row, ReadState::Fresh)));
             }
@@ -41,15 +41,16 @@ impl Evaluator<'_> {
         Ok(found.map(|row| (row, ReadState::Read(index))))
     }
 
-    /// Returns a row that conflicts with the one whose check was postponed, if that still has its key.
+    /// Runs a postponed exclusion check. Returns a conflicting row if the checked row still has
+    /// its key.
     pub(super) async fn find_excluding_later(
         &mut self,
         UniqueCheck { rules, key }: &UniqueCheck,
-    ) -> Attempt<Option<Row>> {
+    ) -> EvaluationResult<Option<Row>> {
         for row in self
             .transaction
-            .written
-            .rows_with(rules.table.id, key.claim)?
+            .write_set
+            .rows_with(rules.table.id, key.lock)?
         {
             if key.is_among(&rules.unique_keys(&row)?) {
                 let own = rules.key_of(&row);
@@ -108,7 +109,7 @@ impl Evaluator<'_> {
     }
 }
 
-/// The same expression for the second row of the join.
+/// Rewrites an expression to refer to the second row of the self-join.
 fn of_other_row(expression: &Expression) -> Expression {
     let mut other = expression.clone();
     visit::each_part_mut(&mut other, &mut |part| {

@@ -25,8 +25,8 @@ impl Evaluator<'_> {
             SchemaCheck::NotNull { table, column } => {
                 let table = self.table(*table).await?;
                 let column = &table.columns[*column];
-                let place = table.position(column.id).unwrap_or_default();
-                let operand = Expression::column(CHILD, place, column.ty.clone());
+                let position = table.position(column.id).unwrap_or_default();
+                let operand = Expression::column(CHILD, position, column.ty.clone());
                 let null = is_null(operand);
                 match self.any_row(&table, CHILD, null).await? {
                     Some(_) => Err(contains_nulls(&column.name, &table).into()),
@@ -247,7 +247,7 @@ impl Evaluator<'_> {
         })
     }
 
-    /// Like [`Evaluator::table`], with the rows of its partitions.
+    /// Like [`Evaluator::table`], but the result includes the rows of the table's partitions.
     async fn whole_table(&mut self, id: TableId) -> Result<Arc<Table>, Refused> {
         for partition in self.schema.partition_tree(id).split_off(1) {
             self.table(partition).await?;

@@ -4,29 +4,29 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pyql_catalog::trigger::Event;
-use pyql_planner::constraints::triggers::Armed;
+use pyql_planner::constraints::triggers::EnabledTrigger;
 use pyql_types::Value;
 use pyql_types::id::TableId;
 
 #[derive(Default)]
-pub struct Fired {
+pub struct AfterTriggerQueue {
     /// The events for which the triggers FOR EACH STATEMENT were fired or queued.
     pub(super) begun: Vec<(TableId, Event)>,
-    /// Whether the action of a foreign key fires the triggers.
+    /// Whether the triggers are fired by a foreign-key action.
     pub(super) follows_key: bool,
-    pub(super) rows: Vec<Due>,
+    pub(super) rows: Vec<QueuedTrigger>,
     /// The approximate size of `rows`.
     pub(super) bytes: usize,
-    pub(super) statements: Vec<Due>,
-    /// Whether the rows that are deleted and inserted are one that an UPDATE moves between partitions.
+    pub(super) statements: Vec<QueuedTrigger>,
+    /// Whether an UPDATE is moving a row between partitions, as a delete and an insert.
     pub(super) is_moving: bool,
     /// The old and the new rows as records, for the events whose triggers have transition tables.
     pub(super) transitions: BTreeMap<(TableId, Event), [Vec<Value>; 2]>,
 }
 
 /// A trigger whose condition holds, with the values of OLD and NEW.
-pub(super) struct Due {
-    pub(super) armed: Arc<Armed>,
+pub(super) struct QueuedTrigger {
+    pub(super) armed: Arc<EnabledTrigger>,
     pub(super) event: Event,
     pub(super) old: Value,
     pub(super) new: Value,

@@ -1,44 +1,44 @@
-//! The rows that a statement's query finds, read all at once or in portions.
+//! The rows that a statement's query finds, read all at once or in batches.
 
 use std::collections::HashSet;
 
 use pyql_base::error::Result;
-use pyql_endpoint::{RowStream, Rows};
+use pyql_endpoint::{QueryRows, RowStream};
 use pyql_expression::query::{Body, From, Query};
 use pyql_planner::constraints::Rules;
 use pyql_types::id::Index;
 use pyql_types::value::estimated_bytes;
 use pyql_types::{Row, encode};
 
-/// The number of rows in a portion. The last portion may be smaller.
-const PORTION_ROWS: usize = 1000;
+/// The number of rows in a batch. The last batch may be smaller.
+const BATCH_ROWS: usize = 1000;
 
-/// The size in bytes from which on a portion gets no further rows, so that a
-/// portion of large values does not need much memory.
-pub(super) const PORTION_BYTES: usize = 4 << 20;
+/// The size in bytes from which on a batch gets no further rows, so that a
+/// batch of large values does not need much memory.
+pub(super) const BATCH_BYTES: usize = 4 << 20;
 
-/// The rows that a statement's query finds, read all at once or in portions.
-pub(super) struct Found {
-    /// The log index at which they were read.
+/// The rows that a statement's query finds, read all at once or in batches.
+pub(super) struct RowBatches {
+    /// The log index at which the rows were read.
     pub index: Index,
     ready: Vec<Row>,
-    /// The rows that were not received yet, if the rows are read in portions.
+    /// The rows that were not received yet, if the rows are read in batches.
     stream: Option<RowStream>,
 }
 
-impl Found {
+impl RowBatches {
     /// Wraps rows that have all been received.
-    pub(super) fn at_once(index: Index, rows: Vec<Row>) -> Found {
-        Found {
+    pub(super) fn at_once(index: Index, rows: Vec<Row>) -> RowBatches {
+        RowBatches {
             index,
             ready: rows,
             stream: None,
         }
     }
 
-    /// Wraps the result of a query that is to be read in portions.
-    pub(super) fn portions(rows: Rows) -> Found {
-        Found {
+    /// Wraps the result of a query that is to be read in batches.
+    pub(super) fn in_batches(rows: QueryRows) -> RowBatches {
+        RowBatches {
             index: rows.index,
             ready: Vec::new(),
             stream: Some(rows.stream),
@@ -46,11 +46,11 @@ impl Found {
     }
 
     /// Puts the rows that were already taken from the stream before its remaining ones.
-    pub(super) fn after(self, ready: Vec<Row>) -> Found {
-        Found { ready, ..self }
+    pub(super) fn after(self, ready: Vec<Row>) -> RowBatches {
+        RowBatches { ready, ..self }
     }
 
-    /// Returns the next portion. It is empty at the end.
+    /// Returns the next batch. It is empty at the end.
     pub(super) async fn next(&mut self) -> Result<Vec<Row>> {
         let Some(stream) = &mut self.stream else {
             return Ok(std::mem::take(&mut self.ready));
@@ -58,7 +58,7 @@ impl Found {
         let size = |rows: &[Row]| rows.iter().map(|row| estimated_bytes(row)).sum::<usize>();
         let mut bytes = size(&self.ready);
         let mut ended = false;
-        while self.ready.len() < PORTION_ROWS && bytes < PORTION_BYTES && !ended {
+        while self.ready.len() < BATCH_ROWS && bytes < BATCH_BYTES && !ended {
             match stream {
                 RowStream::Ready(rows) => {
                     self.ready.append(rows);
@@ -74,24 +74,26 @@ impl Found {
                 },
             }
         }
-        let rest = self.ready.split_off(self.ready.len().min(PORTION_ROWS));
+        let rest = self.ready.split_off(self.ready.len().min(BATCH_ROWS));
         Ok(std::mem::replace(&mut self.ready, rest))
     }
 }
 
-/// The rows of the target table that were already found.
-pub(super) enum Seen {
+/// The keys of the target rows that a statement has matched so far, for skipping duplicates.
+pub(super) enum MatchedKeys {
     /// Duplicates are impossible: a query of the target table alone returns
     /// each row once.
     Never,
     Keys(HashSet<u128>),
 }
 
-impl Seen {
-    pub(super) fn of(query: &Query) -> Seen {
+impl MatchedKeys {
+    pub(super) fn of(query: &Query) -> MatchedKeys {
         match &query.body {
-            Body::Select(select) if matches!(&select.from[..], [From::Table { .. }]) => Seen::Never,
-            _ => Seen::Keys(HashSet::new()),
+            Body::Select(select) if matches!(&select.from[..], [From::Table { .. }]) => {
+                MatchedKeys::Never
+            }
+            _ => MatchedKeys::Keys(HashSet::new()),
         }
     }
 
@@ -113,8 +115,8 @@ impl Seen {
     /// Whether this is the first match of a row. Rows of different partitions may have equal keys.
     pub(super) fn is_first(&mut self, rules: &Rules, row: &Row) -> bool {
         match self {
-            Seen::Never => true,
-            Seen::Keys(keys) => {
+            MatchedKeys::Never => true,
+            MatchedKeys::Keys(keys) => {
                 keys.insert(encode::row_hash(&rules.key_of(row)).0 ^ u128::from(rules.table.id.0))
             }
         }

@@ -18,16 +18,16 @@ use pyql_types::value::estimated_bytes;
 
 use super::evaluator::Evaluator;
 
-/// No row takes fewer bytes of a file.
+/// A lower bound on the bytes that a row takes in a file.
 const ROW_BYTES_MIN: u64 = 4;
 
-/// Bounds are used while their sum is at most the room divided by this number, so that they
-/// do not crowd out the owner's other writes.
+/// Upper bounds replace exact measurement while their sum is at most the free storage divided by
+/// this number, so that they do not crowd out the owner's other writes.
 const BOUNDED_PART: u64 = 4;
 
 impl Evaluator<'_> {
-    /// Adds to the transaction what changes that are about to be made add to the stored rows.
-    /// Fails with 53400 if there is no room for that.
+    /// Adds the estimated growth of the stored rows by pending schema changes to the transaction.
+    /// Fails with 53400 if that exceeds the storage limit.
     pub(super) async fn count_growth(&mut self, changes: &[SchemaChange]) -> Result<(), Refused> {
         let storage = self.transaction.cluster.sequencer.storage.clone();
         let has_rows = |id: &TableId| {
@@ -70,7 +70,8 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    /// The most that changes add to a file of this size; `None` if it has no such bound.
+    /// Returns an upper bound on the bytes that changes add to a file of this size, if there is
+    /// one.
     fn bound(&self, changes: &[SchemaChange], file_bytes: u64) -> Option<u64> {
         // The file does not have what the transaction has written or converted.
         let converts = |change: &SchemaChange| matches!(change, SchemaChange::SetType { .. });

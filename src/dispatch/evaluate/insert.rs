@@ -15,34 +15,34 @@ use pyql_planner::statement::{CheckedRow, Insert, InsertColumn, InsertSource};
 use pyql_types::id::{Index, TableId};
 use pyql_types::{Row, Value};
 
-use super::evaluator::{Attempt, Done, Evaluator};
-use super::found::Found;
+use super::evaluator::{EvaluationResult, Evaluator, WriteOutput};
+use super::found::RowBatches;
 use super::triggers::RowEvent;
-use super::writing::places;
+use super::writing::assigned_positions;
 
 /// The state of an INSERT while its rows are inserted one after the other.
-pub(super) struct Inserting<'a> {
+pub(super) struct InsertState<'a> {
     insert: &'a Insert,
     rules: Arc<Rules>,
     /// The keys of the rows that ON CONFLICT has inserted or updated.
     touched: HashSet<(TableId, Vec<u8>)>,
-    pub(super) done: Done,
+    pub(super) done: WriteOutput,
 }
 
-impl<'a> Inserting<'a> {
-    pub(super) fn new(insert: &'a Insert, rules: Arc<Rules>) -> Inserting<'a> {
-        Inserting {
+impl<'a> InsertState<'a> {
+    pub(super) fn new(insert: &'a Insert, rules: Arc<Rules>) -> InsertState<'a> {
+        InsertState {
             insert,
             rules,
             touched: HashSet::new(),
-            done: Done::default(),
+            done: WriteOutput::default(),
         }
     }
 }
 
 impl Evaluator<'_> {
-    pub(super) async fn insert(&mut self, insert: &Insert) -> Attempt<Done> {
-        let mut inserting = Inserting::new(insert, self.named_rules(&insert.table)?);
+    pub(super) async fn insert(&mut self, insert: &Insert) -> EvaluationResult<WriteOutput> {
+        let mut inserting = InsertState::new(insert, self.named_rules(&insert.table)?);
         let update = insert
             .on_conflict
             .as_ref()
@@ -52,7 +52,7 @@ impl Evaluator<'_> {
         } else {
             &[Event::Insert]
         };
-        let set = places(update.map_or(&[], |it| &it.set));
+        let set = assigned_positions(update.map_or(&[], |it| &it.set));
         self.begin_statement(&inserting.rules, events, &set).await?;
         match &insert.source {
             InsertSource::Values(rows) if rows.iter().flatten().all(is_evaluable) => {
@@ -74,10 +74,10 @@ impl Evaluator<'_> {
             InsertSource::Query { query, .. } => {
                 let query = with_of(insert, query);
                 let mut found = if query.locks.is_empty() {
-                    let query = self.settled(query).await?;
+                    let query = self.inline_locking_subqueries(query).await?;
                     self.found(insert.table.id, &query, true).await?
                 } else {
-                    Found::at_once(Index(0), self.rows_locked(query).await?)
+                    RowBatches::at_once(Index(0), self.rows_locked(query).await?)
                 };
                 loop {
                     let results = found.next().await?;
@@ -99,9 +99,9 @@ impl Evaluator<'_> {
     /// Inserts the row for a result of the statement's query.
     pub(super) async fn insert_result(
         &mut self,
-        inserting: &mut Inserting<'_>,
+        inserting: &mut InsertState<'_>,
         result: &[Value],
-    ) -> Attempt<()> {
+    ) -> EvaluationResult<()> {
         let source = &inserting.insert.source;
         let row = self
             .computed(|context, parameters| row_of_result(source, result, parameters, context))
@@ -110,8 +110,12 @@ impl Evaluator<'_> {
     }
 
     /// Inserts a complete row.
-    async fn insert_one(&mut self, inserting: &mut Inserting<'_>, row: Row) -> Attempt<()> {
-        let Inserting {
+    async fn insert_one(
+        &mut self,
+        inserting: &mut InsertState<'_>,
+        row: Row,
+    ) -> EvaluationResult<()> {
+        let InsertState {
             insert,
             rules,
             touched,
@@ -165,8 +169,8 @@ impl Evaluator<'_> {
         insert: &Insert,
         rules: &Rules,
         mut row: Row,
-        done: &mut Done,
-    ) -> Attempt<()> {
+        done: &mut WriteOutput,
+    ) -> EvaluationResult<()> {
         if self.before_row(rules, None, Some(&mut row), &[]).await? {
             let checks = (&insert.checks[..], CheckedRow::OfView);
             self.check_row(checks, (insert.relation, &insert.table), &row)
@@ -184,7 +188,7 @@ impl Evaluator<'_> {
         &mut self,
         insert: &Insert,
         rows: &[Vec<Expression>],
-    ) -> Attempt<Vec<Row>> {
+    ) -> EvaluationResult<Vec<Row>> {
         let columns = insert.table.columns.iter().map(|column| {
             let ty = column.ty.clone();
             OutputColumn {
@@ -203,7 +207,7 @@ impl Evaluator<'_> {
             columns: columns.collect(),
             locks: Vec::new(),
         };
-        let query = self.settled(Arc::new(query)).await?;
+        let query = self.inline_locking_subqueries(Arc::new(query)).await?;
         Ok(self.rows_of(query).await?.1)
     }
 }
@@ -226,13 +230,13 @@ fn row_of_result(
     };
     let mut result = Cow::Borrowed(result);
     let mut total = Total::default();
-    for (place, expression) in computed {
+    for (position, expression) in computed {
         let scope = RowScope {
             relation: *results,
             row: &result,
             parameters,
         };
-        result.to_mut()[*place] = total.evaluate(expression, &scope, context)?;
+        result.to_mut()[*position] = total.evaluate(expression, &scope, context)?;
     }
     let scope = RowScope {
         relation: *results,
@@ -240,7 +244,7 @@ fn row_of_result(
         parameters,
     };
     let row = columns.iter().map(|column| match column {
-        InsertColumn::Result(place) => Ok(result[*place].clone()),
+        InsertColumn::Result(position) => Ok(result[*position].clone()),
         InsertColumn::Default(expression) => total.evaluate(expression, &scope, context),
     });
     row.collect()
@@ -255,10 +259,10 @@ pub(crate) fn row_of_values(
 ) -> Result<Row> {
     let mut values = vec![Value::Null; row.len()];
     let mut total = Total::default();
-    let is_last = |place: &usize| insert.defaults_last.contains(place);
-    let first = (0..row.len()).filter(|place| !is_last(place));
-    for place in first.chain(insert.defaults_last.iter().copied()) {
-        values[place] = total.evaluate(&row[place], parameters, context)?;
+    let is_last = |position: &usize| insert.defaults_last.contains(position);
+    let first = (0..row.len()).filter(|position| !is_last(position));
+    for position in first.chain(insert.defaults_last.iter().copied()) {
+        values[position] = total.evaluate(&row[position], parameters, context)?;
     }
     Ok(values)
 }

@@ -1,6 +1,6 @@
 //! Queries that lock rows, such as SELECT … FOR UPDATE.
 //!
-//! The rows of the outermost query are claimed before they are returned. A
+//! The rows of the outermost query are locked before they are returned. A
 //! subquery that locks rows is run first. Its result then replaces it as
 //! constants, so that the outer query uses exactly the locked rows.
 //!
@@ -15,13 +15,13 @@ use pyql_expression::evaluate::evaluate;
 use pyql_expression::expression::Expression;
 use pyql_expression::query::{Body, CommonTable, From, Query, RowLock};
 use pyql_expression::visit;
-use pyql_leader::claim::{ClaimKey, Contended, Mode};
+use pyql_leader::lock::{Contended, LockKey, Mode};
 use pyql_leader::refused::Refused;
-use pyql_leader::transaction::{Claim, ReadState};
+use pyql_leader::transaction::{LockOutcome, ReadState};
 use pyql_parser::keywords::{JoinKind, LockStrength, LockWait};
 use pyql_planner::evaluation;
 use pyql_planner::evaluation::LockedKey;
-use pyql_planner::settling::{Lateral, constant_rows, has_locks, self_contained};
+use pyql_planner::locking_subquery::{Lateral, constant_rows, has_locks, self_contained};
 use pyql_types::id::{Index, TableId};
 use pyql_types::{Row, Type, Value};
 
@@ -33,7 +33,7 @@ use crate::read;
 const SKIPPED_MIN: usize = 32;
 
 /// The maximum number of values in the result of a locking subquery.
-const SETTLED_VALUES_MAX: usize = 10_000;
+const SUBQUERY_VALUES_MAX: usize = 10_000;
 
 impl Evaluator<'_> {
     /// Returns the rows of a query that may lock rows, itself or in a subquery.
@@ -41,36 +41,41 @@ impl Evaluator<'_> {
         if !query.locks.is_empty() {
             return self.lock_rows(&query).await;
         }
-        let query = self.settled(query).await?;
+        let query = self.inline_locking_subqueries(query).await?;
         Ok(self.rows_of(query).await?.1)
     }
 
     /// Replaces the subqueries that lock rows by their results.
-    pub(super) async fn settled(&mut self, query: Arc<Query>) -> Result<Arc<Query>, Refused> {
+    pub(super) async fn inline_locking_subqueries(
+        &mut self,
+        query: Arc<Query>,
+    ) -> Result<Arc<Query>, Refused> {
         if !self.locking {
             return Ok(query);
         }
         let mut query = Query::clone(&query);
-        self.settle_below(&mut query, &mut Vec::new()).await?;
+        self.inline_below(&mut query, &mut Vec::new()).await?;
         Ok(Arc::new(query))
     }
 
-    /// Does that in place. `commons` are the common tables of the queries around this one.
-    async fn settle_below(
+    /// Replaces the locking subqueries of a query by their results, in place. `commons` are the
+    /// common tables of the enclosing queries.
+    async fn inline_below(
         &mut self,
         query: &mut Query,
         commons: &mut Vec<CommonTable>,
     ) -> Result<(), Refused> {
         let outer = commons.len();
         for mut common in std::mem::take(&mut query.with) {
-            self.settle(&mut common.query, commons).await?;
+            self.inline_subquery(&mut common.query, commons).await?;
             commons.push(common);
         }
         if let Body::Select(select) = &mut query.body {
             for at in 0..select.from.len() {
                 let (before, rest) = select.from.split_at_mut(at);
                 let around = (&*before, select.filter.as_ref());
-                self.settle_item(&mut rest[0], around, commons).await?;
+                self.inline_in_from_item(&mut rest[0], around, commons)
+                    .await?;
             }
         }
         let mut below = Vec::new();
@@ -78,11 +83,11 @@ impl Evaluator<'_> {
             below.push(std::mem::replace(inner, Query::nothing()));
         });
         for inner in &mut below {
-            self.settle(inner, commons).await?;
+            self.inline_subquery(inner, commons).await?;
         }
-        let mut settled = below.into_iter();
+        let mut inlined = below.into_iter();
         visit::subqueries_mut(query, &mut |inner| {
-            if let Some(done) = settled.next() {
+            if let Some(done) = inlined.next() {
                 *inner = done;
             }
         });
@@ -90,24 +95,26 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    /// Settles a subquery, and replaces it by its rows as constants if it locks them.
-    async fn settle(
+    /// Processes the subqueries of a subquery, and replaces it by its rows as constants if it
+    /// locks rows.
+    async fn inline_subquery(
         &mut self,
         query: &mut Query,
         commons: &mut Vec<CommonTable>,
     ) -> Result<(), Refused> {
         if has_locks(query) {
-            Box::pin(self.settle_below(query, commons)).await?;
+            Box::pin(self.inline_below(query, commons)).await?;
         }
         if !query.locks.is_empty() {
-            let rows = self.rows_apart(query.clone(), commons).await?;
+            let rows = self.rows_of_subquery(query.clone(), commons).await?;
             *query = constant_rows(rows, query.columns.clone());
         }
         Ok(())
     }
 
-    /// Settles the subqueries of a FROM item from left to right, since each may use those before it.
-    async fn settle_item(
+    /// Replaces the locking subqueries of a FROM item from left to right, since each may refer to
+    /// earlier ones.
+    async fn inline_in_from_item(
         &mut self,
         item: &mut From,
         (before, filter): (&[From], Option<&Expression>),
@@ -120,7 +127,7 @@ impl Evaluator<'_> {
                 right,
                 ..
             } => {
-                Box::pin(self.settle_item(left, (before, filter), commons)).await?;
+                Box::pin(self.inline_in_from_item(left, (before, filter), commons)).await?;
                 (Some(&**left), &mut **right)
             }
             other => (None, other),
@@ -133,11 +140,11 @@ impl Evaluator<'_> {
         }
         let before = before.iter().chain(left).cloned().collect();
         let Some(lateral) = Lateral::of(query, before, filter) else {
-            return self.settle(query, commons).await;
+            return self.inline_subquery(query, commons).await;
         };
         let mut all = Vec::new();
-        for key in self.rows_apart(lateral.keys(), commons).await? {
-            let rows = self.rows_apart(lateral.for_key(query, &key), commons);
+        for key in self.rows_of_subquery(lateral.keys(), commons).await? {
+            let rows = self.rows_of_subquery(lateral.for_key(query, &key), commons);
             let rows = rows.await?.into_iter();
             all.extend(rows.map(|row| [row, key.clone()].concat()));
             check_size(&all)?;
@@ -146,8 +153,8 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    /// Runs a subquery by itself.
-    async fn rows_apart(
+    /// Runs a subquery separately from its outer query.
+    async fn rows_of_subquery(
         &mut self,
         query: Query,
         commons: &[CommonTable],
@@ -158,7 +165,7 @@ impl Evaluator<'_> {
         Ok(rows)
     }
 
-    /// Runs a query with FOR UPDATE or another locking clause, and claims the
+    /// Runs a query with FOR UPDATE or another locking clause, and locks the
     /// rows that it returns.
     async fn lock_rows(&mut self, query: &Query) -> Result<Vec<Row>, Refused> {
         if self.caller.is_some() && super::calls::calls_writer(query) {
@@ -167,25 +174,30 @@ impl Evaluator<'_> {
                 Error::unsupported("a function that writes in a query that locks rows").into(),
             );
         }
-        let query = &*self.settled(Arc::new(query.clone())).await?;
+        let query = &*self
+            .inline_locking_subqueries(Arc::new(query.clone()))
+            .await?;
         let (asked, keys) = evaluation::of_locks(query)?;
         read::snapshot_of(self.transaction, &self.schema).await?;
         for key in &keys {
-            self.claim_table(key.table.id, Mode::RowShare).await?;
+            self.lock_table(key.table.id, Mode::RowShare).await?;
             if key.table.includes_partitions() {
-                self.claim_partitions(&asked, key.relation, Mode::RowShare)
+                self.lock_partitions(&asked, key.relation, Mode::RowShare)
                     .await?;
             }
         }
         let window = self.window(query)?;
         let mut extra = 0;
         for _ in 0..ATTEMPTS_MAX {
-            let claims = self.transaction.cluster.claims.clone();
-            let _watch = claims.watch_from(self.transaction.cluster.replicas.stable());
+            let locks = self.transaction.cluster.locks.clone();
+            let _watch = locks.watch_from(self.transaction.cluster.replicas.stable());
             let wanted = window.asked(extra);
             let (index, rows) = self.rows_of(limited(&asked, wanted)).await?;
             let all = wanted.is_none_or(|wanted| rows.len() < wanted);
-            let Some(kept) = self.claim_rows(query, &keys, index, rows, &window).await? else {
+            let Some(kept) = self
+                .lock_until_limit(query, &keys, index, rows, &window)
+                .await?
+            else {
                 if let Some(snapshot) = &mut self.snapshot {
                     snapshot.outdated = true;
                     break;
@@ -203,15 +215,15 @@ impl Evaluator<'_> {
         Err(Error::new(SqlState::SERIALIZATION_FAILURE, message).into())
     }
 
-    /// Claims rows until the LIMIT is reached. Returns `None` if one of them
+    /// Locks rows until the LIMIT is reached. Returns `None` if one of them
     /// has changed since it was read.
-    async fn claim_rows(
+    async fn lock_until_limit(
         &mut self,
         query: &Query,
         keys: &[LockedKey],
         index: Index,
         rows: Vec<Row>,
-        window: &Window,
+        window: &LimitOffset,
     ) -> Result<Option<Vec<Row>>, Refused> {
         let mut kept = Vec::with_capacity(rows.len());
         for mut row in rows {
@@ -225,15 +237,15 @@ impl Evaluator<'_> {
                     continue;
                 }
                 let (mode, contended) = lock_of(&query.locks[key.lock]);
-                let claim = ClaimKey::primary(table, &values);
+                let lock = LockKey::primary(table, &values);
                 let read_state = ReadState::Read(index);
                 let held =
                     self.transaction
-                        .claim(claim, mode, read_state, contended, &self.wait_limits);
+                        .lock(lock, mode, read_state, contended, &self.wait_limits);
                 match held.await? {
-                    Claim::Held => {}
-                    Claim::Stale => return Ok(None),
-                    Claim::Skipped => keep = false,
+                    LockOutcome::Held => {}
+                    LockOutcome::Stale => return Ok(None),
+                    LockOutcome::Skipped => keep = false,
                 }
             }
             if keep {
@@ -246,7 +258,7 @@ impl Evaluator<'_> {
 
     /// The table and the key of the row that a result locks.
     fn locked_row(&self, key: &LockedKey, result: &Row) -> Result<(TableId, Row)> {
-        let values: Row = key.places.iter().map(|at| result[*at].clone()).collect();
+        let values: Row = key.positions.iter().map(|at| result[*at].clone()).collect();
         if !key.table.includes_partitions() || values.last().is_some_and(Value::is_null) {
             return Ok((key.table.id, values));
         }
@@ -260,7 +272,7 @@ impl Evaluator<'_> {
 
     /// Evaluates LIMIT and OFFSET of a locking query. They apply to the rows
     /// that were locked, not to those that were skipped.
-    fn window(&self, query: &Query) -> Result<Window> {
+    fn window(&self, query: &Query) -> Result<LimitOffset> {
         let count = |expression: &Option<Expression>, name: &str, state| -> Result<Option<usize>> {
             let Some(expression) = expression else {
                 return Ok(None);
@@ -279,7 +291,7 @@ impl Evaluator<'_> {
             "OFFSET",
             SqlState::INVALID_ROW_COUNT_IN_OFFSET,
         )?;
-        Ok(Window {
+        Ok(LimitOffset {
             offset: offset.unwrap_or(0),
             limit,
         })
@@ -287,9 +299,9 @@ impl Evaluator<'_> {
 }
 
 fn check_size(rows: &[Row]) -> Result<()> {
-    if rows.len() * rows.first().map_or(0, Vec::len) > SETTLED_VALUES_MAX {
+    if rows.len() * rows.first().map_or(0, Vec::len) > SUBQUERY_VALUES_MAX {
         Err(Error::unsupported(format!(
-            "locking more than {SETTLED_VALUES_MAX} values in a subquery"
+            "locking more than {SUBQUERY_VALUES_MAX} values in a subquery"
         )))
     } else {
         Ok(())
@@ -297,12 +309,12 @@ fn check_size(rows: &[Row]) -> Result<()> {
 }
 
 /// The OFFSET and LIMIT of a locking query.
-struct Window {
+struct LimitOffset {
     offset: usize,
     limit: Option<usize>,
 }
 
-impl Window {
+impl LimitOffset {
     /// Returns the number of rows to read if `extra` of them may be skipped.
     fn asked(&self, extra: usize) -> Option<usize> {
         let limit = self.limit?;
@@ -331,7 +343,7 @@ fn limited(query: &Arc<Query>, limit: Option<usize>) -> Arc<Query> {
     Arc::new(query)
 }
 
-/// Returns the claim mode of a row lock, and what to do if another transaction
+/// Returns the lock mode of a row lock, and what to do if another transaction
 /// holds the row.
 fn lock_of(lock: &RowLock) -> (Mode, Contended) {
     let mode = match lock.strength {

@@ -1,7 +1,7 @@
 //! Finds rows by their keys, first among the rows that the transaction has
 //! written, then on a replica.
 //!
-//! A key is claimed before it is looked up in the latest state, so the result
+//! A key is locked before it is looked up in the latest state, so the result
 //! stays valid until the transaction ends.
 
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use pyql_planner::constraints::{Rules, UniqueKey};
 use pyql_types::id::Index;
 use pyql_types::{Row, Value};
 
-use super::evaluator::{Attempt, Evaluator};
+use super::evaluator::{EvaluationResult, Evaluator};
 use crate::read;
 
 impl Evaluator<'_> {
@@ -23,15 +23,15 @@ impl Evaluator<'_> {
         &mut self,
         rules: &Arc<Rules>,
         key: &UniqueKey,
-    ) -> Attempt<Option<(Row, ReadState)>> {
+    ) -> EvaluationResult<Option<(Row, ReadState)>> {
         if rules.unique(key).exclusion.is_some() {
             return Box::pin(self.find_excluding(rules, key, None)).await;
         }
         let table = &rules.table;
         self.load_converted_tables(&[table.id]).await?;
         let primary = key.is_primary().then_some(&*key.values);
-        let written = &self.transaction.written;
-        if let Some(row) = written.row_with(table.id, key.claim, primary)? {
+        let write_set = &self.transaction.write_set;
+        if let Some(row) = write_set.row_with(table.id, key.lock, primary)? {
             return Ok(Some((row, ReadState::Fresh)));
         }
         let lookup = &rules.unique(key).lookup;
@@ -43,7 +43,7 @@ impl Evaluator<'_> {
     /// The error for a unique or exclusion key that conflicts with the row `found`.
     pub(super) fn conflict(&self, rules: &Rules, key: &UniqueKey, found: &Row) -> Error {
         let error = rules.conflict(key, found, &self.context);
-        self.transaction.duplicate(rules.table.id, key.claim, error)
+        self.transaction.duplicate(rules.table.id, key.lock, error)
     }
 
     /// Returns the latest committed rows without those that the transaction has
@@ -53,21 +53,21 @@ impl Evaluator<'_> {
         table: &Arc<Table>,
         query: &Arc<Query>,
         values: &[Value],
-    ) -> Attempt<(Index, Vec<Row>)> {
+    ) -> EvaluationResult<(Index, Vec<Row>)> {
         self.load_converted_tables(&[table.id]).await?;
         self.transaction.note_search(table.id);
         let cluster = &self.transaction.cluster;
-        if self.transaction.written.is_truncated(table.id) {
+        if self.transaction.write_set.is_truncated(table.id) {
             return Ok((cluster.replicas.stable(), Vec::new()));
         }
-        let question = self.question_now(query.clone(), values.into());
-        let (index, rows) = read::read_all(cluster, &question).await?;
+        let request = self.read_request_now(query.clone(), values.into());
+        let (index, rows) = read::read_all(cluster, &request).await?;
         let rules = self.rules(table)?;
         let mut current = Vec::with_capacity(rows.len());
         for row in rows {
             if !self
                 .transaction
-                .written
+                .write_set
                 .has_written(table.id, &rules.key_of(&row))?
             {
                 current.push(row);

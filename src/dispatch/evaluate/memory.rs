@@ -1,25 +1,24 @@
 //! Limits the memory of a large transaction while it writes.
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::Kept;
-use pyql_leader::claim::{Contended, Mode};
-use pyql_leader::written::bulk::Bulk;
+use pyql_base::limits::Reservation;
+use pyql_leader::lock::{Contended, Mode};
+use pyql_leader::write_set::bulk::SpilledWrites;
 use pyql_planner::constraints::Rules;
 use pyql_types::id::TableId;
 
-use super::evaluator::{Attempt, Evaluator};
+use super::evaluator::{EvaluationResult, Evaluator};
 
-/// While another transaction writes to its tables, a large transaction may use so
-/// many times the memory of others.
+/// While another transaction writes to its tables, a large transaction may exceed the usual memory
+/// limit by this factor.
 const CONTENDED_FACTOR: usize = 8;
 
-/// The maximum number of keys that a large transaction claims individually. If
-/// there are more, it claims the referenced tables as a whole.
-const CLAIMS_MAX: usize = 1 << 16;
+/// The maximum number of keys that a large transaction locks individually. If
+/// there are more, it locks the referenced tables as a whole.
+const LOCKS_MAX: usize = 1 << 16;
 
-/// The minimum number of foreign-key checks from which on the satisfied ones
-/// are removed before the statement ends. This happens again whenever their
-/// number has doubled.
+/// The number of pending foreign-key checks at which the satisfied ones are first removed, before
+/// the statement ends. This happens again whenever their number has doubled.
 const PENDING_MIN: usize = 8192;
 
 /// The maximum number of key checks that a transaction may defer until its end.
@@ -28,7 +27,7 @@ const DEFERRED_MAX: usize = 1 << 20;
 impl Evaluator<'_> {
     /// Called between rows. Moves the rows of a large transaction out of memory
     /// and sends collected rows to the log.
-    pub(super) async fn spill_if_large(&mut self) -> Attempt<()> {
+    pub(super) async fn spill_if_large(&mut self) -> EvaluationResult<()> {
         // Computing rows may never wait for anything, so let other tasks run.
         tokio::task::consume_budget().await;
         if self.pending.is_due(PENDING_MIN) {
@@ -42,33 +41,35 @@ impl Evaluator<'_> {
             )
             .into());
         }
-        if transaction.written.bulk().is_none() {
+        if transaction.write_set.bulk().is_none() {
             self.spill().await?;
         }
-        if let Some(bulk) = self.transaction.written.bulk() {
+        if let Some(bulk) = self.transaction.write_set.bulk() {
             bulk.count_file(&self.context.limits)?;
         }
-        let bulk = self.transaction.written.bulk();
+        let bulk = self.transaction.write_set.bulk();
         if !bulk.is_some_and(|bulk| bulk.is_due()) {
             return Ok(());
         }
-        self.claim_written().await?;
-        match self.transaction.written.bulk() {
+        self.lock_written_tables().await?;
+        match self.transaction.write_set.bulk() {
             Some(bulk) => Ok(bulk.send().await?),
             None => Ok(()),
         }
     }
 
-    /// Moves the rows out of memory if there are many. This claims their tables as
+    /// Moves the rows out of memory if there are many. This locks their tables as
     /// a whole. If another transaction has written to them, the rows stay in memory
     /// for some time, since both would otherwise wait for each other.
-    async fn spill(&mut self) -> Attempt<()> {
+    async fn spill(&mut self) -> EvaluationResult<()> {
         let transaction = &mut *self.transaction;
         let limit = transaction.cluster.space.transaction_bytes;
-        let bytes = transaction.written.bytes();
+        let bytes = transaction.write_set.bytes();
         let limits = &self.context.limits;
-        let kept = transaction.kept.get_or_insert_with(|| Kept::new(limits));
-        let fits = kept.resize(bytes);
+        let reservation = transaction
+            .reservation
+            .get_or_insert_with(|| Reservation::new(limits));
+        let fits = reservation.resize(bytes);
         if bytes <= limit {
             return Ok(fits?);
         }
@@ -76,57 +77,57 @@ impl Evaluator<'_> {
         if !must && bytes < transaction.spill_again {
             return Ok(());
         }
-        for table in self.transaction.written.tables() {
-            if !must && !self.claim_unused(table).await? {
+        for table in self.transaction.write_set.tables() {
+            if !must && !self.try_lock_whole_table(table).await? {
                 self.transaction.spill_again = bytes + limit;
                 return Ok(());
             }
         }
-        self.claim_written().await?;
+        self.lock_written_tables().await?;
         let transaction = &mut *self.transaction;
-        let bulk = Bulk::new(&transaction.cluster, transaction.changes.len())?;
-        transaction.written.spill(bulk)?;
-        transaction.kept = None;
+        let bulk = SpilledWrites::new(&transaction.cluster, transaction.changes.len())?;
+        transaction.write_set.spill(bulk)?;
+        transaction.reservation = None;
         Ok(())
     }
 
-    /// Claims the tables written so far as a whole. If too many keys are
-    /// claimed, also claims the referenced tables.
-    async fn claim_written(&mut self) -> Result<()> {
-        for table in self.transaction.written.tables() {
-            self.claim_whole(table).await?;
+    /// Locks the tables written so far as a whole. If too many keys are
+    /// locked, also locks the referenced tables.
+    async fn lock_written_tables(&mut self) -> Result<()> {
+        for table in self.transaction.write_set.tables() {
+            self.lock_whole_table(table).await?;
         }
         let transaction = &*self.transaction;
-        if transaction.cluster.claims.mark(transaction.owner) <= CLAIMS_MAX {
+        if transaction.cluster.locks.mark(transaction.owner) <= LOCKS_MAX {
             return Ok(());
         }
-        for parent in self.transaction.written.parents() {
+        for parent in self.transaction.write_set.parents() {
             for table in self.schema.partition_tree(parent) {
-                self.claim_shared(table).await?;
+                self.lock_shared(table).await?;
             }
         }
         Ok(())
     }
 
-    /// Claims a whole table for writing any of its rows.
-    pub(super) async fn claim_whole(&mut self, table: TableId) -> Result<()> {
-        if !self.transaction.whole.written.contains(&table) {
-            self.claim_table(table, Mode::Update).await?;
-            self.transaction.whole.written.insert(table);
+    /// Locks a whole table for writing any of its rows.
+    pub(super) async fn lock_whole_table(&mut self, table: TableId) -> Result<()> {
+        if !self.transaction.whole.exclusive.contains(&table) {
+            self.lock_table(table, Mode::Update).await?;
+            self.transaction.whole.exclusive.insert(table);
         }
         Ok(())
     }
 
-    /// Like [`Evaluator::claim_whole`], but returns `false` instead of waiting if
+    /// Like [`Evaluator::lock_whole_table`], but returns `false` instead of waiting if
     /// another transaction uses the table.
-    pub(super) async fn claim_unused(&mut self, table: TableId) -> Result<bool> {
-        if self.transaction.whole.written.contains(&table) {
+    pub(super) async fn try_lock_whole_table(&mut self, table: TableId) -> Result<bool> {
+        if self.transaction.whole.exclusive.contains(&table) {
             return Ok(true);
         }
-        let claimed = self.claim_table_or(table, Mode::Update, Contended::Fail);
-        match claimed.await {
+        let locked = self.lock_table_or(table, Mode::Update, Contended::Fail);
+        match locked.await {
             Ok(()) => {
-                self.transaction.whole.written.insert(table);
+                self.transaction.whole.exclusive.insert(table);
                 Ok(true)
             }
             Err(error) if error.state() == SqlState::LOCK_NOT_AVAILABLE => Ok(false),
@@ -134,22 +135,22 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Claims a table so that no other transaction can write to it.
-    pub(super) async fn claim_shared(&mut self, table: TableId) -> Result<()> {
+    /// Locks a table so that no other transaction can write to it.
+    pub(super) async fn lock_shared(&mut self, table: TableId) -> Result<()> {
         let whole = &self.transaction.whole;
-        if !whole.shared.contains(&table) && !whole.written.contains(&table) {
-            self.claim_table(table, Mode::Share).await?;
+        if !whole.shared.contains(&table) && !whole.exclusive.contains(&table) {
+            self.lock_table(table, Mode::Share).await?;
             self.transaction.whole.shared.insert(table);
         }
         Ok(())
     }
 
-    /// Called before rows of a table that is claimed as a whole lose their
+    /// Called before rows of a table that is locked as a whole lose their
     /// keys. Prevents other transactions from adding references to them.
     pub(super) async fn guard_children(&mut self, rules: &Rules) -> Result<()> {
-        if self.transaction.whole.written.contains(&rules.table.id) {
+        if self.transaction.whole.exclusive.contains(&rules.table.id) {
             for reference in &rules.children {
-                self.claim_shared(reference.child.id).await?;
+                self.lock_shared(reference.child.id).await?;
             }
         }
         Ok(())
@@ -157,7 +158,7 @@ impl Evaluator<'_> {
 
     /// Removes the checks that are satisfied now. They stay satisfied, because
     /// any change that violates one adds a new check.
-    async fn drop_satisfied_checks(&mut self) -> Attempt<()> {
+    async fn drop_satisfied_checks(&mut self) -> EvaluationResult<()> {
         for check in self.pending.take() {
             if !self.holds(&check).await? {
                 self.pending.push(check);

@@ -5,39 +5,45 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::trigger::Event;
-use pyql_leader::claim::Mode;
+use pyql_leader::lock::Mode;
 use pyql_planner::constraints::Rules;
 use pyql_planner::evaluation::Evaluation;
-use pyql_planner::statement::{CheckedRow, Merge, Statement, Step};
+use pyql_planner::statement::{CheckedRow, CompoundStep, Merge, Statement};
 use pyql_types::{Row, Value};
 
-use super::evaluator::{Attempt, Done, Evaluator};
-use super::insert::Inserting;
-use super::writing::{Change, places};
+use super::evaluator::{EvaluationResult, Evaluator, WriteOutput};
+use super::insert::InsertState;
+use super::writing::{UpdateOrDelete, assigned_positions};
 
-enum Action<'a> {
-    Insert(Inserting<'a>),
-    Change(Change<'a>),
+enum MergeStep<'a> {
+    Insert(InsertState<'a>),
+    Change(UpdateOrDelete<'a>),
 }
 
 impl Evaluator<'_> {
-    pub(super) async fn merge(&mut self, merge: &Merge, steps: &[Step]) -> Attempt<Done> {
+    pub(super) async fn merge(
+        &mut self,
+        merge: &Merge,
+        steps: &[CompoundStep],
+    ) -> EvaluationResult<WriteOutput> {
         let rules = self.named_rules(&merge.table)?;
         let (evaluation, mut actions) = actions_of(merge, steps, &rules)?;
         self.begin_merge(&rules, &actions).await?;
         let has_partitions = merge.table.includes_partitions();
-        let portions = !has_partitions
+        let in_batches = !has_partitions
             && actions.iter().all(|action| match action {
-                Action::Insert(_) => true,
-                Action::Change(change) => self.may_take_portions(change, &rules),
+                MergeStep::Insert(_) => true,
+                MergeStep::Change(change) => self.may_use_batches(change, &rules),
             });
-        let query = self.settled(evaluation.query.clone()).await?;
+        let query = self
+            .inline_locking_subqueries(evaluation.query.clone())
+            .await?;
         if has_partitions {
-            self.claim_partitions(&query, merge.relation, Mode::Intent)
+            self.lock_partitions(&query, merge.relation, Mode::Intent)
                 .await?;
         }
-        let mut found = self.found(merge.table.id, &query, portions).await?;
-        let mut done = Done::default();
+        let mut found = self.found(merge.table.id, &query, in_batches).await?;
+        let mut done = WriteOutput::default();
         loop {
             let rows = found.next().await?;
             if rows.is_empty() {
@@ -56,11 +62,11 @@ impl Evaluator<'_> {
                 }
                 match at.and_then(|at| actions.get_mut(at)) {
                     None => {}
-                    Some(Action::Insert(inserting)) => {
+                    Some(MergeStep::Insert(inserting)) => {
                         self.insert_result(inserting, &result).await?;
                         done.rows += std::mem::take(&mut inserting.done.rows);
                     }
-                    Some(Action::Change(change)) if has_partitions => {
+                    Some(MergeStep::Change(change)) if has_partitions => {
                         let source = self.source_of(&rules, &row)?;
                         self.check_unchanged(&source.rules, &source.narrow(row.clone()))?;
                         let one = (found.index, row, result);
@@ -70,7 +76,7 @@ impl Evaluator<'_> {
                         self.act_on_changes(&source.rules, stored.as_slice(), 0)
                             .await?;
                     }
-                    Some(Action::Change(change)) => {
+                    Some(MergeStep::Change(change)) => {
                         self.check_unchanged(&rules, &row)?;
                         let one = (found.index, &mut std::iter::once((row, result)));
                         self.change_found(change, &rules, one, false, &mut done)
@@ -83,14 +89,15 @@ impl Evaluator<'_> {
         Ok(done)
     }
 
-    /// Begins the statement for each kind of action, whether or not a row will need it.
-    async fn begin_merge(&mut self, rules: &Rules, actions: &[Action<'_>]) -> Result<()> {
+    /// Fires the statement triggers for each kind of MERGE action, whether or not a row will take
+    /// it.
+    async fn begin_merge(&mut self, rules: &Rules, actions: &[MergeStep<'_>]) -> Result<()> {
         let mut set = Vec::new();
-        let mut event_of = |action: &Action<'_>| match action {
-            Action::Insert(_) => Event::Insert,
-            Action::Change(Change { set: None, .. }) => Event::Delete,
-            Action::Change(Change { set: Some(own), .. }) => {
-                set.extend(places(own));
+        let mut event_of = |action: &MergeStep<'_>| match action {
+            MergeStep::Insert(_) => Event::Insert,
+            MergeStep::Change(UpdateOrDelete { set: None, .. }) => Event::Delete,
+            MergeStep::Change(UpdateOrDelete { set: Some(own), .. }) => {
+                set.extend(assigned_positions(own));
                 Event::Update
             }
         };
@@ -111,12 +118,12 @@ impl Evaluator<'_> {
     }
 }
 
-/// Returns the query, which takes the place of those of the actions, and the actions.
+/// Returns the query that chooses an action for each row, and the actions.
 fn actions_of<'a>(
     merge: &Merge,
-    steps: &'a [Step],
+    steps: &'a [CompoundStep],
     rules: &Arc<Rules>,
-) -> Result<(Arc<Evaluation>, Vec<Action<'a>>)> {
+) -> Result<(Arc<Evaluation>, Vec<MergeStep<'a>>)> {
     let unexpected = || Error::internal("an unexpected step of MERGE");
     let (join, steps) = steps.split_first().ok_or_else(unexpected)?;
     let Statement::Query(query) = &join.plan.statement else {
@@ -126,12 +133,18 @@ fn actions_of<'a>(
     let evaluation = Arc::new(Evaluation {
         query: join.plan.shared_query(query),
         computed: Vec::new(),
-        others: results.map(|place| (merge.results, place)).collect(),
+        others: results.map(|position| (merge.results, position)).collect(),
     });
-    let action = |step: &'a Step| match &step.plan.statement {
-        Statement::Insert(it) => Ok(Action::Insert(Inserting::new(it, rules.clone()))),
-        Statement::Update(it) => Ok(Action::Change(Change::of_update(it, evaluation.clone()))),
-        Statement::Delete(it) => Ok(Action::Change(Change::of_delete(it, evaluation.clone()))),
+    let action = |step: &'a CompoundStep| match &step.plan.statement {
+        Statement::Insert(it) => Ok(MergeStep::Insert(InsertState::new(it, rules.clone()))),
+        Statement::Update(it) => Ok(MergeStep::Change(UpdateOrDelete::of_update(
+            it,
+            evaluation.clone(),
+        ))),
+        Statement::Delete(it) => Ok(MergeStep::Change(UpdateOrDelete::of_delete(
+            it,
+            evaluation.clone(),
+        ))),
         _ => Err(unexpected()),
     };
     let actions = steps.iter().map(action).collect::<Result<_>>()?;

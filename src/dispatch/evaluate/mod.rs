@@ -1,5 +1,5 @@
 //! Evaluates writing statements in an open transaction: finds the rows by a
-//! query, claims their keys, checks constraints and stores the new rows.
+//! query, locks their keys, checks constraints and stores the new rows.
 //!
 //! [`Evaluator`] evaluates one statement. The files below add the kinds of
 //! statements and the operations that these share:
@@ -8,17 +8,18 @@
 //!   `compound`, or `merge`;
 //! - `schema` and `step` change the schema, after `existing` has checked the
 //!   existing rows and `format` the versions of the nodes; `copy` inserts rows in bulk;
-//! - `locking` claims the rows of a query; `portions` and `memory` limit the use
+//! - `locking` locks the rows of a query; `batches` and `memory` limit the use
 //!   of memory;
 //! - `constraint` writes rows, with `upsert` for ON CONFLICT, `reference` for
 //!   foreign keys, `exclusion` for EXCLUDE and `deferred` for postponed checks;
 //! - `target` finds the partition of a row, and `change_partitions` changes rows there;
 //! - `triggers` fires triggers, and `calls` runs the routines that need the session;
 //! - `lookup` finds rows by their keys; `returning` computes RETURNING;
-//! - `evaluator` claims keys and queries replicas, with queries from `queries`;
+//! - `evaluator` locks keys and queries replicas, with queries from `queries`;
 //!   `snapshot`, `found`, `scope` and `writing` are data types that all of these
 //!   use.
 
+mod batches;
 mod caller;
 mod calls;
 mod change;
@@ -40,7 +41,6 @@ mod locking;
 mod lookup;
 mod memory;
 mod merge;
-mod portions;
 mod queries;
 mod reference;
 mod returning;
@@ -55,8 +55,8 @@ mod triggers;
 mod upsert;
 mod writing;
 
-pub use caller::{Caller, CallerMark, DeferredMark};
-pub use evaluator::{Done, Evaluator};
+pub use caller::{CallerMark, DeferredMark, RoutineCaller};
+pub use evaluator::{Evaluator, WriteOutput};
 pub(super) use insert::row_of_values;
-pub(super) use scope::Relations;
-pub use writing::Writing;
+pub(super) use scope::WriteScope;
+pub use writing::WriteStatement;

@@ -1,4 +1,4 @@
-//! Foreign keys: claims referenced rows and runs the actions on referencing
+//! Foreign keys: locks referenced rows and runs the actions on referencing
 //! rows.
 
 use std::sync::Arc;
@@ -8,8 +8,8 @@ use pyql_catalog::schema::Action;
 use pyql_catalog::trigger::Event;
 use pyql_expression::coerce::{Strength, coerce};
 use pyql_expression::evaluate::{NoScope, evaluate};
-use pyql_leader::claim::{ClaimKey, Mode, PRIMARY_KEY};
-use pyql_leader::deferral::{Deferred, End, ForeignCheck};
+use pyql_leader::deferral::{DeferredCheck, ForeignCheck, ForeignKeySide};
+use pyql_leader::lock::{LockKey, Mode, PRIMARY_KEY};
 use pyql_leader::transaction::{ReadState, concurrent_update};
 use pyql_planner::bind;
 use pyql_planner::bind::Binding;
@@ -18,17 +18,17 @@ use pyql_types::encode::encode_row;
 use pyql_types::id::{Index, TableId};
 use pyql_types::{Row, Value, cast, row_bytes};
 
-use super::evaluator::{Attempt, Evaluator};
+use super::evaluator::{EvaluationResult, Evaluator};
 
 impl Evaluator<'_> {
-    /// Claims the rows that a row newly references, and schedules the checks
+    /// Locks the rows that a row newly references, and schedules the checks
     /// that they exist.
-    pub(super) async fn claim_parents(
+    pub(super) async fn lock_parents(
         &mut self,
         rules: &Arc<Rules>,
         old: Option<&Row>,
         new: &Row,
-    ) -> Attempt<()> {
+    ) -> EvaluationResult<()> {
         for reference in &rules.parents {
             let Some(values) = reference.child_values(new)? else {
                 continue;
@@ -39,39 +39,39 @@ impl Evaluator<'_> {
                 continue;
             }
             if !self.transaction.deferral.is_deferred(&reference.key) {
-                self.claim_parent(reference, &values).await?;
+                self.lock_parent(reference, &values).await?;
             }
-            self.remember(reference.clone(), values, End::Child);
+            self.remember(reference.clone(), values, ForeignKeySide::Child);
         }
         Ok(())
     }
 
-    /// Keeps others from removing a referenced row.
-    pub(super) async fn claim_parent(
+    /// Locks a referenced row so that other transactions cannot remove it.
+    pub(super) async fn lock_parent(
         &mut self,
         reference: &Arc<Reference>,
         values: &[Value],
-    ) -> Attempt<()> {
-        match self.parent_claim(reference, values)? {
-            Some((table, claim)) => {
-                self.claim_key(table, claim, Mode::KeyShare, ReadState::Fresh)
+    ) -> EvaluationResult<()> {
+        match self.parent_lock_key(reference, values)? {
+            Some((table, lock)) => {
+                self.lock_key(table, lock, Mode::KeyShare, ReadState::Fresh)
                     .await
             }
             None => Ok(()),
         }
     }
 
-    /// The table and the claim key of a referenced row. `None` if no partition can have it.
-    pub(super) fn parent_claim(
+    /// The table and the lock key of a referenced row. `None` if no partition can have it.
+    pub(super) fn parent_lock_key(
         &self,
         reference: &Arc<Reference>,
         values: &[Value],
-    ) -> Result<Option<(TableId, ClaimKey)>> {
+    ) -> Result<Option<(TableId, LockKey)>> {
         let stored = self.stored_reference(reference, values)?;
-        Ok(stored.map(|it| (it.parent.id, it.parent_claim(values))))
+        Ok(stored.map(|it| (it.parent.id, it.parent_lock_key(values))))
     }
 
-    /// The reference to the table or partition that would have the row with these values.
+    /// Resolves a foreign key to the table or partition that would store the referenced row.
     fn stored_reference(
         &self,
         reference: &Arc<Reference>,
@@ -98,7 +98,9 @@ impl Evaluator<'_> {
     fn stays_referenced(&self, rules: &Rules, reference: &Reference, new: &Row) -> Result<bool> {
         let lineage = self.schema.lineage(rules.table.id);
         let levels = lineage.take_while(|it| *it != reference.key.parent).count();
-        let stays = rules.fence.encloses_above(levels, new, &self.context)?;
+        let stays = rules
+            .partition_constraint
+            .encloses_above(levels, new, &self.context)?;
         if !stays && levels > 0 {
             let message = "cannot move tuple across partitions when a non-root ancestor of the source partition is directly referenced in a foreign key";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
@@ -113,7 +115,7 @@ impl Evaluator<'_> {
         old: &Row,
         new: Option<&Row>,
         depth: usize,
-    ) -> Attempt<()> {
+    ) -> EvaluationResult<()> {
         for reference in &rules.children {
             let values = reference.parent_values(old);
             if values.iter().any(Value::is_null) {
@@ -129,7 +131,8 @@ impl Evaluator<'_> {
                 None => reference.key.on_delete,
                 Some(_) => reference.key.on_update,
             };
-            // As in PostgreSQL, actions also follow a change to an equal value, such as 1.0 to 1.00.
+            // As in PostgreSQL, actions also follow a change to an equal value, such as 1.0 to
+            // 1.00.
             let is_kept = |gained: &Vec<Value>| {
                 same_values(gained, &values)
                     && (action == Action::NoAction || are_identical(gained, &values))
@@ -138,15 +141,18 @@ impl Evaluator<'_> {
                 continue;
             }
             match action {
-                Action::NoAction => self.remember(reference.clone(), values, End::Parent),
+                Action::NoAction => {
+                    self.remember(reference.clone(), values, ForeignKeySide::Parent)
+                }
                 Action::Restrict => Box::pin(self.refuse_children(reference, &values)).await?,
                 _ => {
                     if action == Action::SetDefault {
-                        // The default may be the key that is lost. Even a deferred key checks that now.
-                        self.pending.push(Deferred::Foreign(ForeignCheck {
+                        // The default may be the key that is lost. Even a deferred key checks that
+                        // now.
+                        self.pending.push(DeferredCheck::Foreign(ForeignCheck {
                             reference: reference.clone(),
                             values: values.clone(),
-                            end: End::Parent,
+                            end: ForeignKeySide::Parent,
                         }));
                     }
                     let outer = std::mem::replace(&mut self.fired.follows_key, true);
@@ -159,13 +165,13 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    /// Fails if a row still references a key that this transaction has claimed and removed. As in
+    /// Fails if a row still references a key that this transaction has locked and removed. As in
     /// PostgreSQL, it first waits for a transaction that deletes that row or changes its keys.
     pub(super) async fn refuse_children(
         &mut self,
         reference: &Reference,
         values: &[Value],
-    ) -> Attempt<()> {
+    ) -> EvaluationResult<()> {
         let table = reference.child.id;
         let mut awaited = None;
         // No child can be added meanwhile, so each round finds fewer.
@@ -175,7 +181,7 @@ impl Evaluator<'_> {
                 return Ok(());
             }
             let rules = self.rules(&reference.child)?;
-            let key_of = |child: &Row| ClaimKey::primary(table, &rules.key_of(child));
+            let key_of = |child: &Row| LockKey::primary(table, &rules.key_of(child));
             if let Some(key) = awaited {
                 if children.iter().any(|child| key_of(child) == key) {
                     let error = reference.still_referenced(values, &self.context);
@@ -189,22 +195,23 @@ impl Evaluator<'_> {
             let Some(key) = children.first().map(key_of) else {
                 return Ok(());
             };
-            // A transaction that has claimed the whole table has not claimed its keys.
-            self.claim_key(
+            // A transaction that has locked the whole table has not locked its keys.
+            self.lock_key(
                 table,
-                ClaimKey::table(table),
+                LockKey::table(table),
                 Mode::RowShare,
                 ReadState::Fresh,
             )
             .await?;
-            self.claim_key(table, key, Mode::KeyShare, ReadState::Fresh)
+            self.lock_key(table, key, Mode::KeyShare, ReadState::Fresh)
                 .await?;
             awaited = Some(key);
         }
     }
 
-    /// Fires the statement triggers of the table on which a key was declared, not those of its partitions.
-    async fn begin_action(&mut self, reference: &Reference, event: Event) -> Attempt<()> {
+    /// Fires the statement triggers of the table on which a key was declared, not those of its
+    /// partitions.
+    async fn begin_action(&mut self, reference: &Reference, event: Event) -> EvaluationResult<()> {
         let child = &reference.child;
         let declaring = self
             .schema
@@ -213,7 +220,7 @@ impl Evaluator<'_> {
         let table = declaring.and_then(|it| self.schema.table(it.0));
         let rules = self.rules(table.unwrap_or(child))?;
         let names = reference
-            .child_places
+            .child_positions
             .iter()
             .map(|it| &child.columns[*it].name);
         let set = names.filter_map(|it| Some(rules.table.column_named(it)?.0));
@@ -229,12 +236,12 @@ impl Evaluator<'_> {
         values: Vec<Value>,
         gained: Option<Vec<Value>>,
         depth: usize,
-    ) -> Attempt<()> {
+    ) -> EvaluationResult<()> {
         // This comes first, because an owner of the whole table may be changing
         // any of its rows.
-        self.claim_table(reference.child.id, Mode::Intent).await?;
+        self.lock_table(reference.child.id, Mode::Intent).await?;
         let rules = self.rules(&reference.child)?;
-        let set = &reference.set_places(gained.is_none());
+        let set = &reference.set_positions(gained.is_none());
         let deletes = action == Action::Cascade && gained.is_none();
         let event = if deletes {
             Event::Delete
@@ -259,7 +266,7 @@ impl Evaluator<'_> {
                     .await?
             {
                 // PostgreSQL would leave the row without its parent.
-                self.remember(reference.clone(), values.clone(), End::Parent);
+                self.remember(reference.clone(), values.clone(), ForeignKeySide::Parent);
                 continue;
             }
             if let Some(new) = &mut new {
@@ -267,13 +274,13 @@ impl Evaluator<'_> {
                 let table = rules.table.id;
                 let key = reference.key.id;
                 let is_inherited = self.schema.object_lineage(table, key).nth(1).is_some();
-                if is_inherited && !rules.fence.encloses(new, &self.context)? {
+                if is_inherited && !rules.partition_constraint.encloses(new, &self.context)? {
                     let what = "an action of a foreign key that moves a row to another partition";
                     return Err(Error::unsupported(what).into());
                 }
                 self.check_rules(&rules, new).await?;
                 growth += row_bytes(new).saturating_sub(row_bytes(&child));
-                self.context.limits.check_gathered(growth)?;
+                self.context.limits.check_collected(growth)?;
             }
             changes.push((child, new));
             if is_stepwise {
@@ -294,11 +301,14 @@ impl Evaluator<'_> {
     /// Returns a referencing row with the new key of its parent.
     fn followed(&self, reference: &Reference, gained: &[Value], child: &Row) -> Result<Row> {
         let mut new = child.clone();
-        let places = reference.child_places.iter().zip(&reference.parent_places);
-        for ((place, source), value) in places.zip(gained) {
+        let positions = reference
+            .child_positions
+            .iter()
+            .zip(&reference.parent_positions);
+        for ((position, source), value) in positions.zip(gained) {
             let from = &reference.parent.columns[*source].ty;
-            let to = &reference.child.columns[*place].ty;
-            new[*place] = if from == to || value.is_null() {
+            let to = &reference.child.columns[*position].ty;
+            new[*position] = if from == to || value.is_null() {
                 value.clone()
             } else {
                 cast::cast(value, from, to, false, self.context.io())?
@@ -315,10 +325,10 @@ impl Evaluator<'_> {
         child: &Row,
     ) -> Result<Row> {
         let mut new = child.clone();
-        for place in set {
-            new[*place] = match (
+        for position in set {
+            new[*position] = match (
                 action,
-                self.schema.default_of(&reference.child.columns[*place]),
+                self.schema.default_of(&reference.child.columns[*position]),
             ) {
                 (Action::SetDefault, Some(text)) => {
                     let context = &self.context;
@@ -328,7 +338,7 @@ impl Evaluator<'_> {
                         context,
                     };
                     let (default, _) = bind::table_expression(text, &reference.child, &binding)?;
-                    let ty = &reference.child.columns[*place].ty;
+                    let ty = &reference.child.columns[*position].ty;
                     let default = coerce(default, ty, Strength::Assignment, context.io())?;
                     evaluate(&default, &NoScope, context)?
                 }
@@ -342,15 +352,15 @@ impl Evaluator<'_> {
         &mut self,
         reference: &Arc<Reference>,
         values: &[Value],
-    ) -> Attempt<Option<Row>> {
+    ) -> EvaluationResult<Option<Row>> {
         let Some(reference) = self.stored_reference(reference, values)? else {
             return Ok(None);
         };
         self.load_converted_tables(&[reference.parent.id]).await?;
-        let claim = reference.parent_claim(values);
+        let lock = reference.parent_lock_key(values);
         let key = (reference.unique == PRIMARY_KEY).then(|| reference.ordered(values));
-        let written = &self.transaction.written;
-        if let Some(row) = written.row_with(reference.parent.id, claim, key.as_deref())? {
+        let write_set = &self.transaction.write_set;
+        if let Some(row) = write_set.row_with(reference.parent.id, lock, key.as_deref())? {
             return Ok(Some(row));
         }
         let committed = self
@@ -363,12 +373,16 @@ impl Evaluator<'_> {
         &mut self,
         reference: &Reference,
         values: &[Value],
-    ) -> Attempt<(Index, Vec<Row>)> {
+    ) -> EvaluationResult<(Index, Vec<Row>)> {
         let (index, mut rows) = self
             .committed(&reference.child, &reference.children, values)
             .await?;
-        let written = &self.transaction.written;
-        rows.extend(written.rows_equal(reference.child.id, &reference.child_places, values)?);
+        let write_set = &self.transaction.write_set;
+        rows.extend(write_set.rows_equal(
+            reference.child.id,
+            &reference.child_positions,
+            values,
+        )?);
         Ok((index, rows))
     }
 }

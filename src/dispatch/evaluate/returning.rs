@@ -11,9 +11,9 @@ use pyql_planner::constraints::violation;
 use pyql_planner::statement::{CheckedRow, MemoryQuery, Returning, ViewCheck};
 use pyql_types::{Row, Value};
 
-use super::evaluator::{Attempt, Done, Evaluator};
-use super::scope::Relations;
-use crate::read::Question;
+use super::evaluator::{EvaluationResult, Evaluator, WriteOutput};
+use super::scope::WriteScope;
+use crate::read::ClusterReadRequest;
 
 impl Evaluator<'_> {
     pub(super) async fn return_row(
@@ -22,7 +22,7 @@ impl Evaluator<'_> {
         relation: RelationId,
         row: &Row,
         others: &[((RelationId, usize), Value)],
-        done: &mut Done,
+        done: &mut WriteOutput,
     ) -> Result<()> {
         let Some(returning) = returning else {
             return Ok(());
@@ -36,7 +36,7 @@ impl Evaluator<'_> {
         }
         let relations = [(relation, row.as_slice())];
         let values = self.computed(|context, parameters| {
-            let scope = Relations {
+            let scope = WriteScope {
                 relations: &relations,
                 others,
                 parameters,
@@ -46,13 +46,13 @@ impl Evaluator<'_> {
         done.keep(values.await?, &self.context.limits)
     }
 
-    /// Applies those of the checks that are for this kind of row.
+    /// Applies the view and policy checks of the given kind to a row.
     pub(super) async fn check_row(
         &mut self,
         (checks, kind): (&[ViewCheck], CheckedRow),
         target: (RelationId, &Table),
         row: &Row,
-    ) -> Attempt<()> {
+    ) -> EvaluationResult<()> {
         for check in checks.iter().filter(|it| it.row == kind) {
             self.check_view(check, target, row).await?;
         }
@@ -65,7 +65,7 @@ impl Evaluator<'_> {
         check: &ViewCheck,
         (relation, table): (RelationId, &Table),
         row: &Row,
-    ) -> Attempt<()> {
+    ) -> EvaluationResult<()> {
         let holds = match &check.query {
             Some(query) => {
                 let rows = self.rows_of_memory_query(query, vec![vec![row.clone()]]);
@@ -102,26 +102,26 @@ impl Evaluator<'_> {
         memory: &MemoryQuery,
         rows: Vec<Vec<Row>>,
     ) -> Result<Vec<Row>, Refused> {
-        let query = self.settled(memory.query.clone()).await?;
-        let question = self.question(query).await?;
-        let mut overlay = question.overlay.clone().unwrap_or_default();
+        let query = self.inline_locking_subqueries(memory.query.clone()).await?;
+        let request = self.read_request(query).await?;
+        let mut overlay = request.overlay.clone().unwrap_or_default();
         let with_rows = Arc::make_mut(&mut overlay);
         for (table, rows) in memory.tables.iter().zip(rows) {
             with_rows.memory_tables.insert(*table, Arc::new(rows));
         }
-        let question = Question {
+        let request = ClusterReadRequest {
             overlay: Some(overlay),
-            ..question
+            ..request
         };
-        Ok(self.read_all(question).await?.1)
+        Ok(self.read_all(request).await?.1)
     }
 
     /// Computes RETURNING for all rows if it has subqueries.
     pub(super) async fn finish_returning(
         &mut self,
         returning: Option<&Returning>,
-        done: &mut Done,
-    ) -> Attempt<()> {
+        done: &mut WriteOutput,
+    ) -> EvaluationResult<()> {
         if let Some(given) = returning.and_then(|returning| returning.query.as_ref()) {
             let rows = std::mem::take(&mut done.returning);
             let expected = rows.len();

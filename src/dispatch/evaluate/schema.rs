@@ -1,7 +1,7 @@
 //! Schema changes: they are checked on a replica, kept in the transaction and
 //! logged in an entry of their own.
 //!
-//! Only one transaction changes the schema at a time. It claims the schema and
+//! Only one transaction changes the schema at a time. It locks the schema and
 //! the tables that it changes, and so waits for open transactions that write to
 //! them. The transaction immediately sees the changed schema, and the converted
 //! rows of tables whose row format changes; see `step`.
@@ -10,12 +10,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pyql_base::error::Result;
-use pyql_catalog::Counter;
+use pyql_catalog::SequenceValue;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{PrimaryKey, Schema, Table};
 use pyql_executor::layout::check_storable;
 use pyql_expression::query::Query;
-use pyql_leader::claim::{ClaimKey, Contended, Mode};
+use pyql_leader::lock::{Contended, LockKey, Mode};
 use pyql_leader::refused::Refused;
 use pyql_leader::transaction::ReadState;
 use pyql_planner::evaluation::{from_table, of_select, plain};
@@ -24,7 +24,7 @@ use pyql_types::Value;
 use pyql_types::id::{Index, TableId};
 
 use super::evaluator::{Evaluator, Interrupted};
-use super::found::Found;
+use super::found::RowBatches;
 use super::queries::{CHILD, count_of_rows};
 use crate::read;
 
@@ -32,7 +32,7 @@ impl Evaluator<'_> {
     /// Applies a schema statement in the transaction.
     pub async fn change_schema(&mut self, statement: &SchemaStatement) -> Result<u64, Refused> {
         if !statement.is_temporary() {
-            self.claim_schema(statement).await?;
+            self.lock_schema(statement).await?;
         }
         self.refuse_dropping_pending(&statement.changes)?;
         for check in &statement.checks {
@@ -46,25 +46,25 @@ impl Evaluator<'_> {
         Box::pin(self.count_growth(&statement.changes)).await?;
         let sequences = &self.transaction.sequences;
         for (sequence, next) in &statement.restarts {
-            let counter = Counter {
+            let sequence_value = SequenceValue {
                 last_value: *next,
                 is_called: false,
             };
-            sequences.own(*sequence, counter);
+            sequences.own(*sequence, sequence_value);
         }
         for change in &statement.changes {
             self.take_change(change, &statement.column_fills).await?;
         }
         if let Some((table, action)) = statement.on_commit
-            && let Some(temporary) = &self.transaction.written.temporary
+            && let Some(temporary) = &self.transaction.write_set.temporary
         {
             temporary.set_on_commit(table, action);
         }
         for check in &statement.later_checks {
             if let SchemaCheck::ForeignKey { table, parent, .. } = check {
-                self.claim_table(*table, Mode::Update).await?;
+                self.lock_table(*table, Mode::Update).await?;
                 for parent in self.schema.partition_tree(*parent) {
-                    self.claim_table(parent, Mode::Update).await?;
+                    self.lock_table(parent, Mode::Update).await?;
                 }
             }
             self.check_rows(check).await?;
@@ -80,24 +80,24 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Claims the schema and the tables that a statement changes.
-    async fn claim_schema(&mut self, statement: &SchemaStatement) -> Result<(), Refused> {
+    /// Locks the schema and the tables that a statement changes.
+    async fn lock_schema(&mut self, statement: &SchemaStatement) -> Result<(), Refused> {
         let wait_limits = self.wait_limits.clone();
-        let claim = self.transaction.claim(
-            ClaimKey::schema(),
+        let lock = self.transaction.lock(
+            LockKey::schema(),
             Mode::Update,
             ReadState::Fresh,
             Contended::Wait,
             &wait_limits,
         );
-        claim.await?;
+        lock.await?;
         for table in repartitioned(&statement.changes, &self.schema)
             .into_iter()
             .chain(tables_changed(&statement.changes, &self.schema))
             .chain(statement.checks.iter().filter_map(referencing_table))
             .chain(statement.emptied)
         {
-            self.claim_table(table, Mode::Update).await?;
+            self.lock_table(table, Mode::Update).await?;
         }
         let current = self.transaction.cluster.definition()?.schema.clone();
         if self.transaction.changes.is_empty() && current.version != self.schema.version {
@@ -126,11 +126,11 @@ impl Evaluator<'_> {
         select.grouped = true;
         let rows = self.rows_now(of_select(select)).await?;
         if let Some([Value::Int(count @ 1..)]) = rows.first().map(Vec::as_slice) {
-            let counter = Counter {
+            let sequence_value = SequenceValue {
                 last_value: *count,
                 is_called: true,
             };
-            self.transaction.sequences.own(sequence.id, counter);
+            self.transaction.sequences.own(sequence.id, sequence_value);
         }
         Ok(())
     }
@@ -143,10 +143,10 @@ impl Evaluator<'_> {
         let rules = self.rules(&table)?;
         let query = Arc::new(query.clone());
         let mut found = if self.locking || self.calls_in(&query) {
-            Found::at_once(Index(0), self.rows_locked(query).await?)
+            RowBatches::at_once(Index(0), self.rows_locked(query).await?)
         } else {
-            let question = self.question(query).await?;
-            Found::portions(read::read(&self.transaction.cluster, &question).await?)
+            let request = self.read_request(query).await?;
+            RowBatches::in_batches(read::read(&self.transaction.cluster, &request).await?)
         };
         let mut count = 0;
         while let rows = found.next().await?
@@ -165,11 +165,11 @@ impl Evaluator<'_> {
             }
         }
         if let PrimaryKey::Hidden { sequence, .. } = &table.key {
-            let counter = Counter {
+            let sequence_value = SequenceValue {
                 last_value: count.max(1),
                 is_called: count > 0,
             };
-            self.transaction.sequences.own(*sequence, counter);
+            self.transaction.sequences.own(*sequence, sequence_value);
         }
         Ok(count.unsigned_abs())
     }
@@ -182,7 +182,7 @@ fn created(changes: &[SchemaChange]) -> impl Iterator<Item = &Table> {
     })
 }
 
-/// The tables that gain or lose rows or values because partitions come or go.
+/// Returns the tables whose rows change because partitions are attached, detached or dropped.
 fn repartitioned(changes: &[SchemaChange], schema: &Schema) -> Vec<TableId> {
     let mut affected = Vec::new();
     let mut parents = BTreeSet::new();

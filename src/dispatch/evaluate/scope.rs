@@ -5,13 +5,13 @@ use pyql_expression::query::RelationId;
 use pyql_types::Value;
 
 /// Rows of several relations, single columns of others, and parameters.
-pub(crate) struct Relations<'a> {
+pub(crate) struct WriteScope<'a> {
     pub relations: &'a [(RelationId, &'a [Value])],
     pub others: &'a [((RelationId, usize), Value)],
     pub parameters: &'a [Value],
 }
 
-impl Scope for Relations<'_> {
+impl Scope for WriteScope<'_> {
     fn column(&self, relation: RelationId, column: usize) -> Option<&Value> {
         let own = self.relations.iter().find(|(id, _)| *id == relation);
         match own {
@@ -20,7 +20,7 @@ impl Scope for Relations<'_> {
                 let other = self
                     .others
                     .iter()
-                    .find(|(place, _)| *place == (relation, column));
+                    .find(|(source, _)| *source == (relation, column));
                 other.map(|(_, value)| value)
             }
         }

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use pyql_base::error::Result;
 use pyql_catalog::schema::Schema;
-use pyql_endpoint::{Level, Overlay};
+use pyql_endpoint::{Overlay, ReadLevel};
 use pyql_leader::refused::Refused;
-use pyql_leader::transaction::{Closer, HeldSnapshot, OpenTransaction};
+use pyql_leader::transaction::{HeldSnapshot, OpenTransaction, SnapshotCloser};
 use pyql_planner::constraints::Rules;
 use pyql_types::id::TableId;
 use pyql_types::{Row, encode};
@@ -22,7 +22,7 @@ use crate::read;
 /// since.
 pub struct StatementSnapshot {
     held: HeldSnapshot,
-    _closer: Option<Closer>,
+    _closer: Option<SnapshotCloser>,
     overlay: Arc<Overlay>,
     /// The previous keys of rows that the statement changed or deleted.
     changed: HashSet<(TableId, u128)>,
@@ -52,18 +52,18 @@ impl StatementSnapshot {
             Some(held) => (held, None),
             None => {
                 let version = transaction.read_version(schema, tables)?;
-                let level = Level::Evaluate(transaction.cluster.replicas.unclaimed());
+                let level = ReadLevel::Evaluate(transaction.cluster.replicas.evaluation_index());
                 let cluster = &transaction.cluster;
                 let user = transaction.user;
                 let held = read::hold_snapshot(cluster, None, level, version, user).await?;
-                let closer = Closer::new(&transaction.cluster, &held);
+                let closer = SnapshotCloser::new(&transaction.cluster, &held);
                 (held, Some(closer))
             }
         };
         Ok(StatementSnapshot {
             held,
             _closer: closer,
-            overlay: transaction.written.overlay()?.unwrap_or_default(),
+            overlay: transaction.write_set.overlay()?.unwrap_or_default(),
             changed: HashSet::new(),
             made: HashSet::new(),
             postponed: Vec::new(),
@@ -71,9 +71,9 @@ impl StatementSnapshot {
         })
     }
 
-    /// Returns what a question needs to read this snapshot.
-    pub fn view(&self) -> (Level, HeldSnapshot, Arc<Overlay>) {
-        let level = Level::Evaluate(self.held.index);
+    /// Returns what a read request needs to read this snapshot.
+    pub fn view(&self) -> (ReadLevel, HeldSnapshot, Arc<Overlay>) {
+        let level = ReadLevel::Evaluate(self.held.index);
         (level, self.held.clone(), self.overlay.clone())
     }
 

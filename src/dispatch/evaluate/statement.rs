@@ -1,30 +1,30 @@
 //! Runs a writing statement in an open transaction.
 //!
 //! If a key changed after the statement read its row and before the key was
-//! claimed, the statement is rolled back and evaluated again. It keeps its
-//! claims, so that it eventually succeeds.
+//! locked, the statement is rolled back and evaluated again. It keeps its
+//! locks, so that it eventually succeeds.
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::Counter;
+use pyql_catalog::SequenceValue;
 use pyql_catalog::trigger::Event;
-use pyql_leader::claim::Mode;
+use pyql_leader::lock::Mode;
 use pyql_leader::refused::{Refused, cancelled};
 use pyql_types::id::TableId;
 
-use super::evaluator::{ATTEMPTS_MAX, Attempt, Done, Evaluator, Interrupted};
+use super::evaluator::{ATTEMPTS_MAX, EvaluationResult, Evaluator, Interrupted, WriteOutput};
 use super::snapshot::StatementSnapshot;
-use super::writing::Writing;
+use super::writing::WriteStatement;
 use crate::read;
 
-/// The number of failed evaluations after which a statement claims its whole
+/// The number of failed evaluations after which a statement locks its whole
 /// table.
 const ATTEMPTS_BEFORE_TABLE: usize = 20;
 
 impl Evaluator<'_> {
     /// Runs the statement. On an error, everything that it wrote is rolled
     /// back.
-    pub async fn run(&mut self, writing: &Writing<'_>) -> Result<Done, Refused> {
-        let place = self.transaction.place();
+    pub async fn run(&mut self, writing: &WriteStatement<'_>) -> Result<WriteOutput, Refused> {
+        let undo_point = self.transaction.undo_point();
         let restart = self.context.restart_point();
         let mark = self.caller.as_ref().map(|it| it.mark());
         for attempt in 0..ATTEMPTS_MAX {
@@ -34,7 +34,7 @@ impl Evaluator<'_> {
                 self.transaction.note_schema(&self.schema);
                 return Ok(done);
             }
-            self.transaction.return_to(&place);
+            self.transaction.return_to(&undo_point);
             self.pending.take();
             self.fired = Default::default();
             match outcome {
@@ -51,8 +51,12 @@ impl Evaluator<'_> {
         Err(Error::new(SqlState::SERIALIZATION_FAILURE, message).into())
     }
 
-    async fn attempt(&mut self, writing: &Writing<'_>, attempt: usize) -> Attempt<Done> {
-        // The snapshot is taken before the statement waits for claims: it must
+    async fn attempt(
+        &mut self,
+        writing: &WriteStatement<'_>,
+        attempt: usize,
+    ) -> EvaluationResult<WriteOutput> {
+        // The snapshot is taken before the statement waits for locks: it must
         // not show later changes.
         read::snapshot_of(self.transaction, &self.schema).await?;
         let mode = if attempt >= ATTEMPTS_BEFORE_TABLE {
@@ -61,16 +65,16 @@ impl Evaluator<'_> {
             Mode::Intent
         };
         for table in writing.tables()? {
-            self.claim_table(table, mode).await?;
+            self.lock_table(table, mode).await?;
             if self.transaction.changes.is_empty() {
                 let cluster = &self.transaction.cluster;
                 cluster.check_planned(self.schema.stored(), table)?;
             }
         }
         // From here on, changed keys are recorded until the statement has
-        // claimed its keys.
-        let claims = self.transaction.cluster.claims.clone();
-        let _watch = claims.watch_from(self.transaction.cluster.replicas.stable());
+        // locked its keys.
+        let locks = self.transaction.cluster.locks.clone();
+        let _watch = locks.watch_from(self.transaction.cluster.replicas.stable());
         if writing.needs_snapshot() {
             self.snapshot =
                 Some(StatementSnapshot::take(self.transaction, &self.schema, &self.tables).await?);
@@ -82,17 +86,20 @@ impl Evaluator<'_> {
         Ok(done)
     }
 
-    pub(super) async fn work(&mut self, writing: &Writing<'_>) -> Attempt<Done> {
+    pub(super) async fn work(
+        &mut self,
+        writing: &WriteStatement<'_>,
+    ) -> EvaluationResult<WriteOutput> {
         match writing {
-            Writing::Insert(insert) => self.insert(insert).await,
-            Writing::Change(change) => self.change(change).await,
-            Writing::Compound(compound) => match &compound.merge {
+            WriteStatement::Insert(insert) => self.insert(insert).await,
+            WriteStatement::Change(change) => self.change(change).await,
+            WriteStatement::Compound(compound) => match &compound.merge {
                 Some(merge) => Box::pin(self.merge(merge, &compound.steps)).await,
                 None => self.compound(compound).await,
             },
-            Writing::Query(query) => {
+            WriteStatement::Query(query) => {
                 let returning = self.rows_locked(query.clone()).await?;
-                Ok(Done::new(0, returning))
+                Ok(WriteOutput::new(0, returning))
             }
         }
     }
@@ -110,7 +117,7 @@ impl Evaluator<'_> {
                 .filter(|_| self.schema.triggers.contains_key(id))
             {
                 let rules = self.rules(table)?;
-                self.claim_table(*id, Mode::Update).await?;
+                self.lock_table(*id, Mode::Update).await?;
                 self.begin_statement(&rules, &[Event::Truncate], &[])
                     .await?;
             }
@@ -126,10 +133,10 @@ impl Evaluator<'_> {
     /// them.
     pub async fn truncate(&mut self, tables: &[TableId]) -> Result<(), Refused> {
         for table in tables {
-            self.claim_table(*table, Mode::Update).await?;
+            self.lock_table(*table, Mode::Update).await?;
         }
         for table in tables {
-            self.transaction.written.truncate(*table);
+            self.transaction.write_set.truncate(*table);
         }
         self.transaction.note_schema(&self.schema);
         Ok(())
@@ -139,8 +146,8 @@ impl Evaluator<'_> {
     /// Other transactions see this after the commit.
     fn restart_sequences(&mut self, tables: &[TableId]) {
         for sequence in tables.iter().flat_map(|it| self.schema.sequences_of(*it)) {
-            let counter = Counter::before_first(sequence);
-            self.transaction.sequences.own(sequence.id, counter);
+            let sequence_value = SequenceValue::before_first(sequence);
+            self.transaction.sequences.own(sequence.id, sequence_value);
         }
     }
 }

@@ -4,7 +4,7 @@
 //! made. A schema change may change the row format of a table. When the
 //! transaction next uses such a table, it reads all rows from a replica,
 //! converts them as the schema changes do, and stores them like rows that it
-//! has written. The whole table is claimed, so the stored rows stay valid. They
+//! has written. The whole table is locked, so the stored rows stay valid. They
 //! are not logged, because each replica converts its own rows.
 //!
 //! If a schema change changes keys and the transaction writes to the table, the
@@ -19,13 +19,13 @@ use std::slice;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::Counter;
+use pyql_catalog::SequenceValue;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_endpoint::Level;
+use pyql_endpoint::ReadLevel;
 use pyql_expression::evaluate::{RowScope, evaluate};
 use pyql_leader::conversion::{SchemaChangeEffects, TableConversion, sort_by_key};
-use pyql_leader::deferral::{Deferred, End, ForeignCheck};
+use pyql_leader::deferral::{DeferredCheck, ForeignCheck, ForeignKeySide};
 use pyql_leader::refused::Refused;
 use pyql_planner::constraints::Rules;
 use pyql_planner::statement::ColumnFill;
@@ -34,10 +34,10 @@ use pyql_types::{Row, Value};
 
 use super::evaluator::{Evaluator, Interrupted};
 use super::existing::contains_nulls;
-use super::found::Found;
+use super::found::RowBatches;
 use super::queries::all_rows;
 use crate::read;
-use crate::read::Question;
+use crate::read::ClusterReadRequest;
 
 impl Evaluator<'_> {
     /// Applies one schema change in the transaction, and fills the column that
@@ -49,7 +49,7 @@ impl Evaluator<'_> {
     ) -> Result<(), Refused> {
         let before = self.schema.clone();
         self.refuse_pending(change)?;
-        let after = match (change.is_temporary(), &self.transaction.written.temporary) {
+        let after = match (change.is_temporary(), &self.transaction.write_set.temporary) {
             (true, Some(temporary)) => temporary.change(change, &before, &self.context)?,
             (true, None) => return Err(Error::internal("a temporary object has no session").into()),
             (false, _) => self.take_stored_change(change).await?,
@@ -61,7 +61,7 @@ impl Evaluator<'_> {
             && !before.sequences.contains_key(&sequence.id)
             && !own.owns(sequence.id)
         {
-            own.own(sequence.id, Counter::before_first(sequence));
+            own.own(sequence.id, SequenceValue::before_first(sequence));
         }
         self.schema = after;
         let SchemaChange::AddColumn { table, column, .. } = change else {
@@ -98,8 +98,8 @@ impl Evaluator<'_> {
         let conversion = conversion.map(Arc::new);
         if let Some(conversion) = &conversion
             && conversion.moves_keys()
-            && self.transaction.written.holds(conversion.table)
-            && !self.transaction.written.is_truncated(conversion.table)
+            && self.transaction.write_set.holds(conversion.table)
+            && !self.transaction.write_set.is_truncated(conversion.table)
         {
             let nothing = SchemaChangeEffects::default();
             self.transaction.begin_step(None, &nothing).await?;
@@ -124,8 +124,8 @@ impl Evaluator<'_> {
         Ok(transaction.with_temporary(after))
     }
 
-    /// Returns the constraints of the changed table and of related tables, as
-    /// far as the transaction has written to them.
+    /// Returns the constraints of the changed table and of related tables that are in the write
+    /// set.
     fn rules_around(
         &self,
         change: &SchemaChange,
@@ -142,10 +142,11 @@ impl Evaluator<'_> {
                 around.extend(schema.children_of(table).map(|(child, _)| child.id));
             }
         }
-        around.retain(|id| self.transaction.written.holds(*id));
+        around.retain(|id| self.transaction.write_set.holds(*id));
         let mut after = after.clone();
         if !after.partitioning.is_empty() && !around.is_empty() {
-            // Partitions may not match their parents between two changes. Storing rows needs neither.
+            // Partitions may not match their parents between two changes. Storing rows needs
+            // neither.
             let plain = Arc::make_mut(&mut after);
             plain.partitioning.clear();
             plain.version = self.transaction.cluster.draft_version();
@@ -173,13 +174,13 @@ impl Evaluator<'_> {
             SchemaChange::SetType { column, .. } => id == table && columns.contains(column),
             _ => false,
         };
-        let concerns = |deferred: &Deferred| match deferred {
-            Deferred::Foreign(ForeignCheck { reference, .. }) => {
+        let concerns = |deferred: &DeferredCheck| match deferred {
+            DeferredCheck::Foreign(ForeignCheck { reference, .. }) => {
                 let key = &reference.key;
                 converted(reference.child.id, &key.columns)
                     || converted(key.parent, &key.parent_columns)
             }
-            Deferred::Unique(check) => check.rules.table.id == table,
+            DeferredCheck::Unique(check) => check.rules.table.id == table,
         };
         let pending = self.transaction.deferred.iter().any(concerns);
         if !pending {
@@ -209,14 +210,14 @@ impl Evaluator<'_> {
         }
         let transaction = &self.transaction;
         for (at, check) in transaction.deferred.iter().enumerate() {
-            if let Deferred::Foreign(ForeignCheck { reference, end, .. }) = check
+            if let DeferredCheck::Foreign(ForeignCheck { reference, end, .. }) = check
                 && let Some(key) = dropped.iter().find(|it| it.id == reference.key.id)
                 && transaction.deferral.is_pending(key, at)
                 && !self.context.calling.is_replica
             {
                 return Err(has_pending_events(match end {
-                    End::Child => &reference.child.name,
-                    End::Parent => &reference.parent.name,
+                    ForeignKeySide::Child => &reference.child.name,
+                    ForeignKeySide::Parent => &reference.parent.name,
                 }));
             }
         }
@@ -235,7 +236,7 @@ impl Evaluator<'_> {
         for table in tables {
             let conversions = &self.transaction.conversions;
             if conversions.iter().any(|it| it.table == *table)
-                && !self.transaction.written.is_truncated(*table)
+                && !self.transaction.write_set.is_truncated(*table)
             {
                 self.take_in(*table).await?;
             }
@@ -252,25 +253,26 @@ impl Evaluator<'_> {
         };
         let rules = self.rules(&table)?;
         let conversions = self.transaction.conversions_of(id);
-        let mut portions = self.stored_rows(&old).await?;
+        let mut batches = self.stored_rows(&old).await?;
         // If a change numbers the rows, all of them have to be sorted first.
         let counts = conversions.iter().any(|it| it.counts());
         let moved = conversions.iter().any(|it| it.moves_keys());
         let mut all = Vec::new();
         let key = old.key_positions();
         loop {
-            let mut rows = portions.next().await?;
+            let mut rows = batches.next().await?;
             if rows.is_empty() {
                 break;
             }
             // Rows that the transaction has overwritten do not have to be
             // convertible. If keys had changed, all rows would have been loaded
             // before that change.
-            if !moved && self.transaction.written.holds(id) {
+            if !moved && self.transaction.write_set.holds(id) {
                 let mut unknown = Vec::with_capacity(rows.len());
                 for row in rows {
-                    let key: Vec<Value> = key.iter().map(|place| row[*place].clone()).collect();
-                    if !self.transaction.written.has_written(id, &key)? {
+                    let key: Vec<Value> =
+                        key.iter().map(|position| row[*position].clone()).collect();
+                    if !self.transaction.write_set.has_written(id, &key)? {
                         unknown.push(row);
                     }
                 }
@@ -280,40 +282,40 @@ impl Evaluator<'_> {
                 all.extend(rows);
                 continue;
             }
-            for row in laid_out(rows, &conversions)? {
-                self.transaction.written.take_in(&rules, row)?;
+            for row in convert_rows(rows, &conversions)? {
+                self.transaction.write_set.take_in(&rules, row)?;
                 Box::pin(self.spill_if_large())
                     .await
                     .map_err(Interrupted::into_refused)?;
             }
         }
-        for row in laid_out(all, &conversions)? {
-            self.transaction.written.take_in(&rules, row)?;
+        for row in convert_rows(all, &conversions)? {
+            self.transaction.write_set.take_in(&rules, row)?;
             Box::pin(self.spill_if_large())
                 .await
                 .map_err(Interrupted::into_refused)?;
         }
-        self.transaction.written.is_all_of(id);
+        self.transaction.write_set.is_all_of(id);
         Ok(())
     }
 
-    /// Reads a table in portions: its latest committed rows, and those of the transaction.
-    pub(super) async fn scan_now(&mut self, table: &Arc<Table>) -> Result<Found, Refused> {
-        let mut question = self.question_now(all_rows(table), Arc::from([]));
-        question.overlay = self.transaction.written.overlay()?;
-        let rows = read::read(&self.transaction.cluster, &question).await?;
-        Ok(Found::portions(rows))
+    /// Reads a table in batches: its latest committed rows, and those of the transaction.
+    pub(super) async fn scan_now(&mut self, table: &Arc<Table>) -> Result<RowBatches, Refused> {
+        let mut request = self.read_request_now(all_rows(table), Arc::from([]));
+        request.overlay = self.transaction.write_set.overlay()?;
+        let rows = read::read(&self.transaction.cluster, &request).await?;
+        Ok(RowBatches::in_batches(rows))
     }
 
     /// Returns the rows of a table as the replicas have them.
-    async fn stored_rows(&mut self, table: &Arc<Table>) -> Result<Found, Refused> {
+    async fn stored_rows(&mut self, table: &Arc<Table>) -> Result<RowBatches, Refused> {
         let cluster = self.transaction.cluster.clone();
         let snapshot = read::snapshot_of(self.transaction, &self.schema).await?;
         let level = match &snapshot {
-            Some(held) => Level::Evaluate(held.index),
-            None => Level::Evaluate(cluster.replicas.unclaimed()),
+            Some(held) => ReadLevel::Evaluate(held.index),
+            None => ReadLevel::Evaluate(cluster.replicas.evaluation_index()),
         };
-        let question = Question {
+        let request = ClusterReadRequest {
             query: all_rows(table),
             parameters: Arc::from([]),
             context: self.context.clone(),
@@ -324,12 +326,14 @@ impl Evaluator<'_> {
             snapshot,
             cancel: self.wait_limits.cancel.clone(),
         };
-        Ok(Found::portions(read::read(&cluster, &question).await?))
+        Ok(RowBatches::in_batches(
+            read::read(&cluster, &request).await?,
+        ))
     }
 
     /// Fills a new column whose values differ between rows.
     async fn fill_column(&mut self, id: TableId, fill: &ColumnFill) -> Result<(), Refused> {
-        if !self.transaction.written.is_truncated(id) {
+        if !self.transaction.write_set.is_truncated(id) {
             self.take_in(id).await?;
         }
         let Some(table) = self.schema.table(id).cloned() else {
@@ -337,15 +341,18 @@ impl Evaluator<'_> {
         };
         let rules = self.rules(&table)?;
         self.context = Arc::new(self.context.over(&self.schema));
-        let place = table.position(fill.column).unwrap_or_default();
+        let position = table.position(fill.column).unwrap_or_default();
         let mut last: Option<Row> = None;
         loop {
-            let rows = self.transaction.written.next_rows(&table, last.as_ref())?;
+            let rows = self
+                .transaction
+                .write_set
+                .next_rows(&table, last.as_ref())?;
             let Some(end) = rows.last() else {
                 return Ok(());
             };
             last = Some(end.clone());
-            let at_once = self.transaction.written.bulk().is_none() && !id.is_temporary();
+            let at_once = self.transaction.write_set.bulk().is_none() && !id.is_temporary();
             for row in rows {
                 let mut filled = row.clone();
                 let scope = RowScope {
@@ -353,11 +360,11 @@ impl Evaluator<'_> {
                     row: &row,
                     parameters: &[],
                 };
-                filled[place] = self
+                filled[position] = self
                     .computed(|context, _| evaluate(&fill.value, &scope, context))
                     .await?;
-                if table.columns[place].not_null && filled[place].is_null() {
-                    return Err(contains_nulls(&table.columns[place].name, &table).into());
+                if table.columns[position].not_null && filled[position].is_null() {
+                    return Err(contains_nulls(&table.columns[position].name, &table).into());
                 }
                 self.transaction
                     .write_row(&rules, Some(&row), Some(filled))?;
@@ -373,7 +380,7 @@ impl Evaluator<'_> {
 }
 
 /// Converts rows of a replica by the given schema changes, in order.
-fn laid_out(mut rows: Vec<Row>, conversions: &[Arc<TableConversion>]) -> Result<Vec<Row>> {
+fn convert_rows(mut rows: Vec<Row>, conversions: &[Arc<TableConversion>]) -> Result<Vec<Row>> {
     for step in conversions {
         if step.counts() {
             sort_by_key(&step.from, &mut rows);

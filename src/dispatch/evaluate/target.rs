@@ -1,4 +1,5 @@
-//! The table that has a row: the one that the statement names, or one of its partitions.
+//! Routes rows to the table that stores them: the one that the statement names, or one of its
+//! partitions.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -6,7 +7,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::Table;
 use pyql_expression::query::{Query, RelationId};
-use pyql_leader::claim::Mode;
+use pyql_leader::lock::Mode;
 use pyql_leader::refused::Refused;
 use pyql_planner::constraints::Rules;
 use pyql_planner::partition::tree::Leaf;
@@ -16,19 +17,19 @@ use pyql_types::{Row, Value};
 use super::evaluator::Evaluator;
 use crate::partitions::expanded;
 
-pub(super) struct Target {
+pub(super) struct TargetTable {
     pub(super) rules: Arc<Rules>,
-    /// `None` if the statement names this table.
+    /// The partition that stores the row; `None` if the statement names the storing table itself.
     leaf: Option<Arc<Leaf>>,
 }
 
-impl Target {
-    /// Converts a row as the statement sees it to one as it is stored.
+impl TargetTable {
+    /// Converts a row from the layout of the named table to that of the partition.
     pub(super) fn narrow(&self, row: Row) -> Row {
         self.leaf.as_ref().map(|it| it.narrow(&row)).unwrap_or(row)
     }
 
-    /// The reverse.
+    /// Converts a row from the layout of the partition to that of the named table.
     pub(super) fn widen<'r>(&self, row: Cow<'r, Row>) -> Cow<'r, Row> {
         self.leaf
             .as_ref()
@@ -36,10 +37,13 @@ impl Target {
             .unwrap_or(row)
     }
 
-    /// Converts the positions of columns that the statement names.
-    pub(super) fn places(&self, named: Vec<usize>) -> Vec<usize> {
+    /// Converts column positions in the named table to those in the partition.
+    pub(super) fn positions(&self, named: Vec<usize>) -> Vec<usize> {
         match &self.leaf {
-            Some(leaf) => named.iter().filter_map(|it| leaf.place_of(*it)).collect(),
+            Some(leaf) => named
+                .iter()
+                .filter_map(|it| leaf.position_of(*it))
+                .collect(),
             None => named,
         }
     }
@@ -50,7 +54,7 @@ impl Target {
 }
 
 impl Evaluator<'_> {
-    /// The rules of the table that a statement names, which it has claimed.
+    /// Returns the constraints of the table that a statement names. The table must be locked.
     pub(super) fn named_rules(&self, table: &Arc<Table>) -> Result<Arc<Rules>, Refused> {
         if table.includes_partitions() && self.transaction.changes.is_empty() {
             // The statement may have waited for one that has added the partition for its rows.
@@ -62,30 +66,30 @@ impl Evaluator<'_> {
         Ok(self.rules(self.schema.without_partitions(table))?)
     }
 
-    /// Finds and claims the table for a new row, and returns the row as it is stored there.
+    /// Finds and locks the table for a new row, and returns the row as it is stored there.
     pub(super) async fn route(
         &mut self,
         named: &Arc<Rules>,
         row: Row,
-    ) -> Result<(Target, Row), Refused> {
+    ) -> Result<(TargetTable, Row), Refused> {
         let Some(leaf) = named.route(&row, &self.context)? else {
             let rules = named.clone();
-            return Ok((Target { rules, leaf: None }, row));
+            return Ok((TargetTable { rules, leaf: None }, row));
         };
-        Box::pin(self.claim_table(leaf.table.id, Mode::Intent)).await?;
+        Box::pin(self.lock_table(leaf.table.id, Mode::Intent)).await?;
         Box::pin(self.load_converted_tables(&[leaf.table.id])).await?;
         Ok((self.target_in(leaf)?, leaf.admit(&row, &self.context)?))
     }
 
     /// The partition from which a row of a partitioned table was read.
-    pub(super) fn source_of(&self, named: &Rules, row: &[Value]) -> Result<Target> {
+    pub(super) fn source_of(&self, named: &Rules, row: &[Value]) -> Result<TargetTable> {
         let partitions = named.partitions.as_ref();
         let partitions = partitions.ok_or_else(|| Error::internal("a table without partitions"))?;
         self.target_in(partitions.source_of(row)?)
     }
 
-    fn target_in(&self, leaf: &Arc<Leaf>) -> Result<Target> {
-        Ok(Target {
+    fn target_in(&self, leaf: &Arc<Leaf>) -> Result<TargetTable> {
+        Ok(TargetTable {
             rules: self.rules(&leaf.table)?,
             leaf: Some(leaf.clone()),
         })
@@ -93,14 +97,18 @@ impl Evaluator<'_> {
 
     /// Fires the triggers BEFORE a new row and computes its generated columns. Returns `false` if
     /// it is to be skipped.
-    pub(super) async fn before_insert(&mut self, target: &Target, row: &mut Row) -> Result<bool> {
+    pub(super) async fn before_insert(
+        &mut self,
+        target: &TargetTable,
+        row: &mut Row,
+    ) -> Result<bool> {
         let rules = &target.rules;
         if !self.before_row(rules, None, Some(row), &[]).await? {
             return Ok(false);
         }
         if target.leaf.is_some()
             && !rules.triggers.is_empty()
-            && !rules.fence.encloses(row, &self.context)?
+            && !rules.partition_constraint.encloses(row, &self.context)?
         {
             let message = "moving row to another partition during a BEFORE FOR EACH ROW trigger is not supported";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
@@ -109,8 +117,8 @@ impl Evaluator<'_> {
         Ok(true)
     }
 
-    /// Claims and returns the partitions of a relation that a query will read.
-    pub(super) async fn claim_partitions(
+    /// Locks and returns the partitions of a relation that a query will read.
+    pub(super) async fn lock_partitions(
         &mut self,
         query: &Query,
         relation: RelationId,
@@ -128,7 +136,7 @@ impl Evaluator<'_> {
             .filter(|it| !self.schema.is_partitioned(*it));
         let own: Vec<_> = own.collect();
         for table in &own {
-            self.claim_table(*table, mode).await?;
+            self.lock_table(*table, mode).await?;
         }
         Ok(own)
     }

@@ -14,7 +14,7 @@ use super::evaluator::Evaluator;
 impl Evaluator<'_> {
     /// Empties and drops tables, as the last step before the commit.
     pub(crate) async fn act_on_commit(&mut self) -> Result<(), Refused> {
-        let Some(temporary) = self.transaction.written.temporary.clone() else {
+        let Some(temporary) = self.transaction.write_set.temporary.clone() else {
             return Ok(());
         };
         let emptied = temporary.tables_with(OnCommit::DeleteRows);

@@ -13,20 +13,20 @@ use pyql_expression::context::Context;
 use pyql_expression::evaluate::holds;
 use pyql_expression::function::search::trigger::update_vector;
 use pyql_expression::invocation::{Firing, Invocation};
-use pyql_leader::claim::{ClaimKey, Mode};
+use pyql_leader::lock::{LockKey, Mode};
 use pyql_leader::transaction::ReadState;
 use pyql_planner::bind::{NEW, OLD};
 use pyql_planner::constraints::Rules;
-use pyql_planner::constraints::triggers::Armed;
+use pyql_planner::constraints::triggers::EnabledTrigger;
 use pyql_types::encode::row_hash;
 use pyql_types::id::TableId;
 use pyql_types::{Array, Row, Type, Value, cast, row_bytes};
 
-use super::evaluator::{Attempt, Evaluator};
-use super::fired::Due;
-use super::scope::Relations;
+use super::evaluator::{EvaluationResult, Evaluator};
+use super::fired::QueuedTrigger;
+use super::scope::WriteScope;
 
-/// The change of a row: it has no old one if it is inserted, and no new one if it is deleted.
+/// The change of one row for triggers. An insert has no old row, and a delete no new one.
 #[derive(Clone, Copy)]
 pub(super) struct RowEvent<'a> {
     pub(super) old: Option<&'a Row>,
@@ -54,7 +54,8 @@ impl<'a> RowEvent<'a> {
 }
 
 impl Evaluator<'_> {
-    /// Whether each row must be written before the next is computed, because routines may look.
+    /// Whether each row must be written before the next is computed, because routines may read the
+    /// table.
     pub(super) fn is_stepwise(&self, rules: &Rules) -> bool {
         self.caller.is_some() || !rules.triggers.is_empty()
     }
@@ -117,28 +118,29 @@ impl Evaluator<'_> {
         Ok(true)
     }
 
-    /// The same for an existing row, which is claimed first.
+    /// Locks an existing row and fires the BEFORE triggers for its change. Returns `false` if the
+    /// row is to be skipped.
     pub(super) async fn before_change(
         &mut self,
         rules: &Rules,
         (old, new): (&Row, Option<&mut Row>),
         set: &[usize],
         read_state: ReadState,
-    ) -> Attempt<bool> {
+    ) -> EvaluationResult<bool> {
         let table = rules.table.id;
         let key = rules.key_of(old);
         let verb = if new.is_some() { "updated" } else { "deleted" };
-        let claim = ClaimKey::primary(table, &key);
-        self.claim_key(table, claim, Mode::NoKeyUpdate, read_state)
+        let lock = LockKey::primary(table, &key);
+        self.lock_key(table, lock, Mode::NoKeyUpdate, read_state)
             .await?;
         if !self.before_row(rules, Some(old), new, set).await? {
             return Ok(false);
         }
-        let written = &self.transaction.written;
+        let write_set = &self.transaction.write_set;
         let is_outdated = self.has_called
-            && match written.row_with(table, claim, Some(&key))? {
+            && match write_set.row_with(table, lock, Some(&key))? {
                 Some(now) => row_hash(&now) != row_hash(old),
-                None => table.is_temporary() || written.has_written(table, &key)?,
+                None => table.is_temporary() || write_set.has_written(table, &key)?,
             };
         if is_outdated {
             let message = format!(
@@ -163,7 +165,7 @@ impl Evaluator<'_> {
         if let Some(armed) = own {
             self.note_transition((armed, event), change, |row| armed.record(Some(row)))?;
         }
-        if let Some((armed, event)) = self.watching_above(rules.table.id, event) {
+        if let Some((armed, event)) = self.ancestor_transition_trigger(rules.table.id, event) {
             self.note_transition((&armed, event), change, |row| {
                 armed.record_of(&rules.table, row)
             })?;
@@ -171,16 +173,22 @@ impl Evaluator<'_> {
         for armed in for_rows(rules, false, event, change.set) {
             if let Some(due) = self.due(armed, event, (change.old, change.new)).await? {
                 let rows = change.old.into_iter().chain(change.new);
-                self.fired.bytes += size_of::<Due>() + rows.map(|it| row_bytes(it)).sum::<usize>();
-                self.context.limits.check_gathered(self.fired.bytes)?;
+                self.fired.bytes +=
+                    size_of::<QueuedTrigger>() + rows.map(|it| row_bytes(it)).sum::<usize>();
+                self.context.limits.check_collected(self.fired.bytes)?;
                 self.fired.rows.push(due);
             }
         }
         Ok(())
     }
 
-    /// Finds a queued trigger whose transition tables get the rows of a partition, and its event.
-    fn watching_above(&self, partition: TableId, event: Event) -> Option<(Arc<Armed>, Event)> {
+    /// Finds a queued trigger on an ancestor of a partition whose transition tables collect the
+    /// partition's rows, and its event.
+    fn ancestor_transition_trigger(
+        &self,
+        partition: TableId,
+        event: Event,
+    ) -> Option<(Arc<EnabledTrigger>, Event)> {
         let event = if self.fired.is_moving {
             Event::Update
         } else {
@@ -201,7 +209,7 @@ impl Evaluator<'_> {
     /// Adds a change to the transition tables of a trigger's table.
     fn note_transition(
         &mut self,
-        (armed, event): (&Armed, Event),
+        (armed, event): (&EnabledTrigger, Event),
         change: RowEvent<'_>,
         record: impl Fn(&Row) -> Value,
     ) -> Result<()> {
@@ -210,7 +218,7 @@ impl Evaluator<'_> {
             table.extend(row.map(&record));
             self.fired.bytes += row.map_or(0, |it| row_bytes(it));
         }
-        self.context.limits.check_gathered(self.fired.bytes)
+        self.context.limits.check_collected(self.fired.bytes)
     }
 
     /// Fires the queued triggers, after the statement's foreign keys were checked.
@@ -241,13 +249,14 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    /// `None` if the trigger is not for this session, or has a condition that is not true.
+    /// Prepares the call of a trigger. `None` if it is disabled in this session or its condition
+    /// is not true.
     async fn due(
         &mut self,
-        armed: &Arc<Armed>,
+        armed: &Arc<EnabledTrigger>,
         event: Event,
         (old, new): (Option<&Row>, Option<&Row>),
-    ) -> Result<Option<Due>> {
+    ) -> Result<Option<QueuedTrigger>> {
         if !armed
             .trigger
             .is_enabled_for(self.context.calling.is_replica)
@@ -257,7 +266,7 @@ impl Evaluator<'_> {
         if let Some(condition) = &armed.condition {
             let relations =
                 [(OLD, old), (NEW, new)].map(|(id, row)| (id, row.map_or(&[][..], Vec::as_slice)));
-            let scope = Relations {
+            let scope = WriteScope {
                 relations: &relations,
                 others: &[],
                 parameters: &[],
@@ -271,7 +280,7 @@ impl Evaluator<'_> {
                 return Ok(None);
             }
         }
-        Ok(Some(Due {
+        Ok(Some(QueuedTrigger {
             armed: armed.clone(),
             event,
             old: armed.record(old),
@@ -281,12 +290,12 @@ impl Evaluator<'_> {
 
     async fn fire(
         &mut self,
-        Due {
+        QueuedTrigger {
             armed,
             event,
             old,
             new,
-        }: Due,
+        }: QueuedTrigger,
         tables: Vec<(String, Value)>,
     ) -> Result<Value> {
         let firing = Firing {
@@ -331,7 +340,7 @@ impl Evaluator<'_> {
     }
 }
 
-/// Returns the new row, or NULL if it is identical to the old one.
+/// `suppress_redundant_updates_trigger()`: returns the new row, or NULL if it equals the old one.
 fn unless_redundant(firing: Firing) -> Result<Value> {
     if !(firing.trigger.is_before && firing.trigger.is_for_rows && firing.event == Event::Update) {
         let message =
@@ -359,7 +368,7 @@ fn with_time(firing: &Firing, context: &Context) -> Result<Value> {
     };
     let refused = |message| Err(Error::new(SqlState(*b"09000"), message));
     let mut columns = table.visible().map(|it| it.1).enumerate();
-    let Some((place, column)) = columns.find(|it| it.1.name == *name) else {
+    let Some((position, column)) = columns.find(|it| it.1.name == *name) else {
         return refused(format!("\"{}\" has no attribute \"{name}\"", table.name));
     };
     if !matches!(column.ty, Type::Timestamp(_) | Type::Timestamptz(_)) {
@@ -370,7 +379,7 @@ fn with_time(firing: &Firing, context: &Context) -> Result<Value> {
     }
     let now = Value::Timestamptz(context.transaction_time);
     let mut fields = fields.to_vec();
-    fields[place] = cast::cast(
+    fields[position] = cast::cast(
         &now,
         &Type::Timestamptz(None),
         &column.ty,
@@ -385,7 +394,7 @@ fn for_rows<'r>(
     is_before: bool,
     event: Event,
     set: &'r [usize],
-) -> impl Iterator<Item = &'r Arc<Armed>> {
+) -> impl Iterator<Item = &'r Arc<EnabledTrigger>> {
     rules.triggers.iter().filter(move |it| {
         it.trigger.is_for_rows && it.trigger.is_before == is_before && it.fires(event, set)
     })

@@ -7,21 +7,21 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::Table;
 use pyql_expression::evaluate::{Total, evaluate};
 use pyql_expression::query::RelationId;
-use pyql_leader::claim::{ClaimKey, Mode};
+use pyql_leader::lock::{LockKey, Mode};
 use pyql_leader::transaction::{ReadState, concurrent_update};
 use pyql_planner::constraints::{Rules, Unique};
 use pyql_planner::statement::{CheckedRow, ConflictUpdate, Insert, OnConflict, ViewCheck};
 use pyql_types::id::{ObjectId, TableId};
 use pyql_types::{Row, Value, encode};
 
-use super::evaluator::{Attempt, Evaluator, Interrupted};
-use super::scope::Relations;
-use super::target::Target;
-use super::writing::places;
+use super::evaluator::{EvaluationResult, Evaluator, Interrupted};
+use super::scope::WriteScope;
+use super::target::TargetTable;
+use super::writing::assigned_positions;
 
 /// An INSERT whose row conflicts with an existing one.
 struct Upsert<'a> {
-    into: &'a Target,
+    into: &'a TargetTable,
     /// The table that the statement names, which may be partitioned.
     named: &'a Table,
     relation: RelationId,
@@ -35,12 +35,12 @@ impl Evaluator<'_> {
     /// updated.
     pub(super) async fn insert_or(
         &mut self,
-        into: &Target,
+        into: &TargetTable,
         insert: &Insert,
         conflict: &OnConflict,
         row: Row,
         touched: &mut HashSet<(TableId, Vec<u8>)>,
-    ) -> Attempt<Option<(Row, bool)>> {
+    ) -> EvaluationResult<Option<(Row, bool)>> {
         let rules = &into.rules;
         self.check_rules(rules, &row).await?;
         let keys = rules.unique_keys(&row)?;
@@ -51,7 +51,7 @@ impl Evaluator<'_> {
         let arbiters = arbiters.filter(|key| is_arbiter(target, rules.unique(key)));
         // This does not wait for transactions that only lock the existing row.
         for key in arbiters {
-            self.claim_key(rules.table.id, key.claim, Mode::Look, ReadState::Fresh)
+            self.lock_key(rules.table.id, key.lock, Mode::Look, ReadState::Fresh)
                 .await?;
             let Some((existing, read_state)) = self.find_unique(rules, key).await? else {
                 continue;
@@ -59,11 +59,11 @@ impl Evaluator<'_> {
             // The statement must not change a row that the transaction's
             // snapshot does not show.
             let read = matches!(read_state, ReadState::Read(_));
-            let claim = match rules.unique(key).exclusion {
-                Some(_) => ClaimKey::primary(rules.table.id, &rules.key_of(&existing)),
-                None => key.claim,
+            let lock = match rules.unique(key).exclusion {
+                Some(_) => LockKey::primary(rules.table.id, &rules.key_of(&existing)),
+                None => key.lock,
             };
-            if read && self.transaction.changed_since_snapshot(claim) {
+            if read && self.transaction.changed_since_snapshot(lock) {
                 return Err(concurrent_update().into());
             }
             let Some(update) = &conflict.update else {
@@ -87,10 +87,10 @@ impl Evaluator<'_> {
         for key in keys {
             let unique = rules.unique(&key);
             if unique.deferrable {
-                self.put_off(rules, key).await?;
+                self.postpone_check(rules, key).await?;
                 continue;
             }
-            self.claim_key(rules.table.id, key.claim, Mode::Update, ReadState::Fresh)
+            self.lock_key(rules.table.id, key.lock, Mode::Update, ReadState::Fresh)
                 .await?;
             match self.find_unique(rules, &key).await? {
                 None => {}
@@ -112,7 +112,7 @@ impl Evaluator<'_> {
         let Some(candidates) = &conflict.target else {
             return Ok(None);
         };
-        let scope = Relations {
+        let scope = WriteScope {
             relations: &[],
             others: &[],
             parameters: &self.parameters,
@@ -142,24 +142,24 @@ impl Evaluator<'_> {
         existing: Row,
         read_state: ReadState,
         touched: &mut HashSet<(TableId, Vec<u8>)>,
-    ) -> Attempt<Option<Row>> {
+    ) -> EvaluationResult<Option<Row>> {
         let Upsert { into, update, .. } = upsert;
         let rules = &into.rules;
-        let set = into.places(places(&update.set));
+        let set = into.positions(assigned_positions(&update.set));
         let key = rules.key_of(&existing);
-        let mode = if set.iter().any(|place| rules.is_in_unique(*place)) {
+        let mode = if set.iter().any(|position| rules.is_in_unique(*position)) {
             Mode::Update
         } else {
             Mode::NoKeyUpdate
         };
-        let claim = ClaimKey::primary(rules.table.id, &key);
-        self.claim_key(rules.table.id, claim, mode, read_state)
+        let lock = LockKey::primary(rules.table.id, &key);
+        self.lock_key(rules.table.id, lock, mode, read_state)
             .await?;
         let snapshot = self.snapshot.as_ref();
         let made = snapshot.is_some_and(|snapshot| snapshot.has_made(rules, &existing));
         let key = (rules.table.id, encode::encode_key(&key));
         if touched.contains(&key) || made {
-            return Err(second_time().into());
+            return Err(updated_twice_error().into());
         }
         // This comes first, so that WHERE and SET see no hidden row.
         let checks = upsert.checks;
@@ -184,7 +184,7 @@ impl Evaluator<'_> {
         }
         touched.insert(key);
         self.generate(rules, &mut new).await?;
-        if !rules.fence.encloses(&new, &self.context)? {
+        if !rules.partition_constraint.encloses(&new, &self.context)? {
             let error = Error::new(
                 SqlState::FEATURE_NOT_SUPPORTED,
                 "invalid ON UPDATE specification",
@@ -206,7 +206,11 @@ impl Evaluator<'_> {
 
     /// Computes the new row of ON CONFLICT DO UPDATE. Returns `None` if the
     /// WHERE clause is not true.
-    async fn upserted(&mut self, upsert: &Upsert<'_>, existing: &Row) -> Attempt<Option<Row>> {
+    async fn upserted(
+        &mut self,
+        upsert: &Upsert<'_>,
+        existing: &Row,
+    ) -> EvaluationResult<Option<Row>> {
         let Upsert {
             relation,
             update,
@@ -223,8 +227,8 @@ impl Evaluator<'_> {
                 return Ok(None);
             }
             let mut new = existing.clone();
-            for ((place, _), value) in update.set.iter().zip(values) {
-                new[*place] = value;
+            for ((position, _), value) in update.set.iter().zip(values) {
+                new[*position] = value;
             }
             return Ok(Some(new));
         }
@@ -233,7 +237,7 @@ impl Evaluator<'_> {
             (update.excluded, proposed.as_slice()),
         ];
         let computed = self.computed(|context, parameters| {
-            let scope = Relations {
+            let scope = WriteScope {
                 relations: &relations,
                 others: &[],
                 parameters,
@@ -245,8 +249,8 @@ impl Evaluator<'_> {
             }
             let mut new = existing.clone();
             let mut total = Total::default();
-            for (place, expression) in &update.set {
-                new[*place] = total.evaluate(expression, &scope, context)?;
+            for (position, expression) in &update.set {
+                new[*position] = total.evaluate(expression, &scope, context)?;
             }
             Ok(Some(new))
         });
@@ -256,7 +260,7 @@ impl Evaluator<'_> {
 
 /// The error when ON CONFLICT DO UPDATE would change a row that the same
 /// statement has written.
-fn second_time() -> Error {
+fn updated_twice_error() -> Error {
     let message = "ON CONFLICT DO UPDATE command cannot affect row a second time";
     Error::new(SqlState::CARDINALITY_VIOLATION, message).hint(
         "Ensure that no rows proposed for insertion within the same command have duplicate constrained values.",

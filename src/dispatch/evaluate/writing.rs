@@ -13,28 +13,28 @@ use pyql_types::id::TableId;
 
 /// A statement that writes rows, or one step of a statement with a
 /// data-modifying WITH.
-pub enum Writing<'a> {
+pub enum WriteStatement<'a> {
     Insert(&'a Insert),
-    Change(Change<'a>),
+    Change(UpdateOrDelete<'a>),
     Compound(&'a Compound),
     /// A step that only reads.
     Query(Arc<Query>),
 }
 
-impl<'a> Writing<'a> {
-    pub fn of(plan: &'a Plan) -> Result<Writing<'a>> {
+impl<'a> WriteStatement<'a> {
+    pub fn of(plan: &'a Plan) -> Result<WriteStatement<'a>> {
         Ok(match &plan.statement {
-            Statement::Insert(insert) => Writing::Insert(insert),
+            Statement::Insert(insert) => WriteStatement::Insert(insert),
             Statement::Update(update) => {
                 let evaluation = plan.evaluation(|| evaluation::of_update(update))?;
-                Writing::Change(Change::of_update(update, evaluation))
+                WriteStatement::Change(UpdateOrDelete::of_update(update, evaluation))
             }
             Statement::Delete(delete) => {
                 let evaluation = plan.evaluation(|| evaluation::of_delete(delete))?;
-                Writing::Change(Change::of_delete(delete, evaluation))
+                WriteStatement::Change(UpdateOrDelete::of_delete(delete, evaluation))
             }
-            Statement::Compound(compound) => Writing::Compound(compound),
-            Statement::Query(query) => Writing::Query(plan.shared_query(query)),
+            Statement::Compound(compound) => WriteStatement::Compound(compound),
+            Statement::Query(query) => WriteStatement::Query(plan.shared_query(query)),
             _ => return Err(Error::internal("no writing statement")),
         })
     }
@@ -42,13 +42,13 @@ impl<'a> Writing<'a> {
     /// Returns the tables that the statement writes to.
     pub(super) fn tables(&self) -> Result<Vec<TableId>> {
         Ok(match self {
-            Writing::Insert(insert) => vec![insert.table.id],
-            Writing::Change(change) => vec![change.table.id],
-            Writing::Query(_) => Vec::new(),
-            Writing::Compound(compound) => {
+            WriteStatement::Insert(insert) => vec![insert.table.id],
+            WriteStatement::Change(change) => vec![change.table.id],
+            WriteStatement::Query(_) => Vec::new(),
+            WriteStatement::Compound(compound) => {
                 let mut tables = Vec::with_capacity(compound.steps.len());
                 for step in &compound.steps {
-                    tables.extend(Writing::of(&step.plan)?.tables()?);
+                    tables.extend(WriteStatement::of(&step.plan)?.tables()?);
                 }
                 tables.sort();
                 tables.dedup();
@@ -63,12 +63,16 @@ impl<'a> Writing<'a> {
         let queries =
             |returning: Option<&Returning>| returning.is_some_and(|it| it.query.is_some());
         match self {
-            Writing::Compound(_) => true,
-            Writing::Query(_) => false,
-            Writing::Change(change) if change.checks.iter().any(|it| it.query.is_some()) => true,
-            Writing::Insert(insert) if insert.checks.iter().any(|it| it.query.is_some()) => true,
-            Writing::Change(change) => queries(change.returning),
-            Writing::Insert(insert) => {
+            WriteStatement::Compound(_) => true,
+            WriteStatement::Query(_) => false,
+            WriteStatement::Change(change) if change.checks.iter().any(|it| it.query.is_some()) => {
+                true
+            }
+            WriteStatement::Insert(insert) if insert.checks.iter().any(|it| it.query.is_some()) => {
+                true
+            }
+            WriteStatement::Change(change) => queries(change.returning),
+            WriteStatement::Insert(insert) => {
                 let conflict = insert.on_conflict.as_ref();
                 let update = conflict.and_then(|conflict| conflict.update.as_ref());
                 queries(insert.returning.as_ref()) || update.is_some_and(|it| it.query.is_some())
@@ -78,7 +82,7 @@ impl<'a> Writing<'a> {
 }
 
 /// An UPDATE or a DELETE.
-pub struct Change<'a> {
+pub struct UpdateOrDelete<'a> {
     pub table: &'a Arc<Table>,
     pub relation: RelationId,
     /// The columns that an UPDATE sets; `None` for DELETE.
@@ -88,9 +92,9 @@ pub struct Change<'a> {
     pub evaluation: Arc<Evaluation>,
 }
 
-impl<'a> Change<'a> {
-    pub fn of_update(update: &'a Update, evaluation: Arc<Evaluation>) -> Change<'a> {
-        Change {
+impl<'a> UpdateOrDelete<'a> {
+    pub fn of_update(update: &'a Update, evaluation: Arc<Evaluation>) -> UpdateOrDelete<'a> {
+        UpdateOrDelete {
             table: &update.table,
             relation: update.relation,
             set: Some(&update.set),
@@ -100,8 +104,8 @@ impl<'a> Change<'a> {
         }
     }
 
-    pub fn of_delete(delete: &'a Delete, evaluation: Arc<Evaluation>) -> Change<'a> {
-        Change {
+    pub fn of_delete(delete: &'a Delete, evaluation: Arc<Evaluation>) -> UpdateOrDelete<'a> {
+        UpdateOrDelete {
             table: &delete.table,
             relation: delete.relation,
             set: None,
@@ -113,6 +117,6 @@ impl<'a> Change<'a> {
 }
 
 /// The positions of the columns that SET names.
-pub(super) fn places(set: &[(usize, Expression)]) -> Vec<usize> {
-    set.iter().map(|(place, _)| *place).collect()
+pub(super) fn assigned_positions(set: &[(usize, Expression)]) -> Vec<usize> {
+    set.iter().map(|(position, _)| *position).collect()
 }

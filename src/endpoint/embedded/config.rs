@@ -1,4 +1,4 @@
-//! What is needed to open a replica in this process.
+//! The configuration of a replica in this process.
 
 use std::path::PathBuf;
 
@@ -12,8 +12,7 @@ pub struct EmbeddedConfig {
     /// The applied index of a new file: that of the entry that created the data
     /// cluster.
     pub born: Index,
-    /// Set if the file is a database of a user, see
-    /// [`user_file`](pyql_sqlite::user_file). The files of copies are then
-    /// named after this one, otherwise after that of the replica.
+    /// Set if the file is a database of a user, see [`user_file`](pyql_sqlite::user_file). The
+    /// files of copies are then named after this path, otherwise after the replica's file.
     pub user_copies: Option<PathBuf>,
 }

@@ -1,5 +1,5 @@
-//! Reads from the files of the replicas which index the log must at least have
-//! reached, before the log is opened.
+//! Derives from the replicas' files a lower bound for the end of the log, before the log is
+//! opened.
 //!
 //! If the log was lost or restored from an older copy, replicas that are ahead
 //! of it would wrongly be taken for replicas at the same index. Since a single

@@ -9,7 +9,7 @@ use pyql_base::runtime::{Instant, Runtime, idle_pause};
 pub(super) struct Idle {
     runtime: Runtime,
     since: Mutex<Instant>,
-    /// Whether a thread pauses for longer than usual.
+    /// Whether a thread is sleeping for the longer idle interval.
     is_slowed: AtomicBool,
 }
 
@@ -22,7 +22,7 @@ impl Idle {
         }
     }
 
-    /// Notes work. Returns whether the threads have to be woken.
+    /// Records activity. Returns whether the threads have to be woken.
     pub(super) fn end(&self) -> bool {
         let mut since = self.since.lock();
         *since = self.runtime.now();

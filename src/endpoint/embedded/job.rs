@@ -2,41 +2,47 @@
 
 use std::sync::Arc;
 
-use pyql_sqlite::hash::{Pinned, Waiting};
+use pyql_sqlite::hash::{HashConnection, HashSnapshot};
 use pyql_types::id::{Incarnation, Index};
 use pyql_types::write::Write;
 use tokio::sync::oneshot;
 
-use crate::{Applied, Apply, Copied, CopySource, DeliveryContent, Fault, Position};
+use crate::{
+    Apply, ApplyResult, CopyProgress, CopySource, DeliveryContent, Fault, ReplicaPosition,
+};
 
 /// The maximum number of rows in a small delivery. Replicas apply more in parallel.
 const SMALL_ROWS: usize = 32;
 
-pub(super) enum Job {
-    Position(Reply<Position>),
-    Apply(Box<Apply>, Reply<Applied>),
-    Prepare(Box<Apply>),
-    Check(Reply<()>),
-    Pin(Box<Pin>, Reply<Pinned>),
-    CopyIn(Box<CopySource>, Arc<Copied>, Reply<Position>),
-    RestoreDeleted(Reply<Position>),
-    Release(Reply<()>),
+pub(super) enum WriterJob {
+    Position(JobReply<ReplicaPosition>),
+    Apply(Box<Apply>, JobReply<ApplyResult>),
+    Speculate(Box<Apply>),
+    Check(JobReply<()>),
+    Pin(Box<SnapshotRequest>, JobReply<HashSnapshot>),
+    CopyIn(
+        Box<CopySource>,
+        Arc<CopyProgress>,
+        JobReply<ReplicaPosition>,
+    ),
+    RestoreDeleted(JobReply<ReplicaPosition>),
+    Release(JobReply<()>),
 }
 
 /// A snapshot that is to be taken at an index of the log.
-pub(super) struct Pin {
+pub(super) struct SnapshotRequest {
     pub(super) incarnation: Incarnation,
     pub(super) from: Index,
     pub(super) at: Index,
-    pub(super) waiting: Waiting,
+    pub(super) waiting: HashConnection,
 }
 
-pub(super) type Reply<T> = oneshot::Sender<Result<T, Fault>>;
+pub(super) type JobReply<T> = oneshot::Sender<Result<T, Fault>>;
 
-impl Job {
-    /// Whether it prepares or applies one entry with few rows.
+impl WriterJob {
+    /// Whether the job applies one entry with few rows, speculatively or not.
     pub(super) fn is_small(&self) -> bool {
-        let (Job::Prepare(request) | Job::Apply(request, _)) = self else {
+        let (WriterJob::Speculate(request) | WriterJob::Apply(request, _)) = self else {
             return false;
         };
         let [entry] = &request.entries[..] else {

@@ -8,38 +8,38 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
-use pyql_db_server::recent::Recent;
-use pyql_executor::connections::Snapshot as Reached;
+use pyql_db_server::recent::ChangeHistory;
+use pyql_executor::connections::SnapshotPosition;
 use pyql_sqlite::{StorageError, fetch};
-use pyql_types::fetch::{Found, Wanted, Which};
+use pyql_types::fetch::{FetchedRows, RowFilter, RowRequest};
 use pyql_types::id::TableId;
 use pyql_vfs::wal_index;
 
 use crate::Fault;
-use crate::portion::failed;
-use crate::reads::{Snapshot, Source};
+use crate::apply_batch::failed;
+use crate::reads::{SnapshotSource, SourceSnapshot};
 
 /// The file of a replica.
-pub(super) struct File {
+pub(super) struct FileSource {
     pub(super) runtime: Runtime,
     pub(super) path: PathBuf,
-    pub(super) recent: Arc<Recent>,
+    pub(super) recent: Arc<ChangeHistory>,
 }
 
-struct Open {
+struct OpenFileSnapshot {
     runtime: Runtime,
-    reached: Reached,
+    reached: SnapshotPosition,
     schema: Arc<Schema>,
-    snapshot: Arc<Mutex<fetch::Snapshot>>,
-    /// The number of truncated indexes of write-ahead logs before it was opened.
+    snapshot: Arc<Mutex<fetch::FileSnapshot>>,
+    /// The number of WAL index truncations that had been detected when the snapshot was opened.
     losses: u64,
 }
 
-impl Open {
+impl OpenFileSnapshot {
     /// Reads from the snapshot on another thread.
     async fn read<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&mut fetch::Snapshot) -> Result<T, StorageError> + Send + 'static,
+        read: impl FnOnce(&mut fetch::FileSnapshot) -> Result<T, StorageError> + Send + 'static,
     ) -> Result<T, StorageError> {
         let snapshot = self.snapshot.clone();
         let read = move || read(&mut snapshot.lock());
@@ -53,21 +53,23 @@ impl Open {
 }
 
 #[async_trait]
-impl Source for File {
-    fn recent(&self) -> Result<Arc<Recent>, Fault> {
+impl SnapshotSource for FileSource {
+    fn recent(&self) -> Result<Arc<ChangeHistory>, Fault> {
         Ok(self.recent.clone())
     }
 
-    async fn open(&self) -> Result<Box<dyn Snapshot>, Fault> {
+    async fn open(&self) -> Result<Box<dyn SourceSnapshot>, Fault> {
         let path = self.path.clone();
         let losses = wal_index::losses();
-        let opened = self.runtime.blocking(move || fetch::Snapshot::open(&path));
+        let opened = self
+            .runtime
+            .blocking(move || fetch::FileSnapshot::open(&path));
         let snapshot = opened.await.map_err(failed)?;
-        Ok(Box::new(Open {
+        Ok(Box::new(OpenFileSnapshot {
             runtime: self.runtime.clone(),
-            reached: Reached {
-                applied: snapshot.standing.applied,
-                schema: snapshot.standing.schema,
+            reached: SnapshotPosition {
+                applied: snapshot.log_position.applied,
+                schema: snapshot.log_position.schema,
             },
             schema: snapshot.schema.clone(),
             snapshot: Arc::new(Mutex::new(snapshot)),
@@ -77,8 +79,8 @@ impl Source for File {
 }
 
 #[async_trait]
-impl Snapshot for Open {
-    fn reached(&self) -> Reached {
+impl SourceSnapshot for OpenFileSnapshot {
+    fn reached(&self) -> SnapshotPosition {
         self.reached
     }
 
@@ -86,7 +88,7 @@ impl Snapshot for Open {
         &self.schema
     }
 
-    async fn widen(&mut self, wanted: &mut [Wanted]) -> Result<Vec<TableId>, StorageError> {
+    async fn widen(&mut self, wanted: &mut [RowRequest]) -> Result<Vec<TableId>, StorageError> {
         let asked = wanted.iter().filter(|it| it.or_all).map(|it| it.table);
         let asked: Vec<TableId> = asked.collect();
         if asked.is_empty() {
@@ -103,12 +105,15 @@ impl Snapshot for Open {
         });
         let small = small.await?;
         for wanted in wanted.iter_mut().filter(|it| small.contains(&it.table)) {
-            wanted.rows = Which::All { after: None };
+            wanted.rows = RowFilter::All { after: None };
         }
         Ok(small)
     }
 
-    async fn find(&mut self, wanted: &mut Vec<Wanted>) -> Result<Vec<Found>, StorageError> {
+    async fn find(
+        &mut self,
+        wanted: &mut Vec<RowRequest>,
+    ) -> Result<Vec<FetchedRows>, StorageError> {
         let mut left = std::mem::take(wanted);
         let read = self.read(move |snapshot| {
             let found = snapshot.find(&mut left)?;

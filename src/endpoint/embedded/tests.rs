@@ -1,4 +1,4 @@
-//! Tests of a replica as deliverers and readers use it. This file has what they share.
+//! Tests of a replica as replication senders and readers use it. This file has what they share.
 
 mod deliveries;
 mod files;
@@ -23,8 +23,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Embedded, EmbeddedConfig};
 use crate::{
-    Applied, Apply, Delivery, DeliveryContent, Endpoint, Fault, HashRequest, Level, Position, Read,
-    Subject, TableHash,
+    Apply, ApplyResult, Delivery, DeliveryContent, Endpoint, Fault, HashRequest, HashSubject, Read,
+    ReadLevel, ReplicaPosition, TableHash,
 };
 
 const TABLE: TableId = TableId(16384);
@@ -78,10 +78,10 @@ fn schema(index: u64) -> Delivery {
         changes: vec![SchemaChange::CreateTable(table)],
         writes: Vec::new(),
         then: Vec::new(),
-        pieces: None,
-        counters: Vec::new(),
+        chunks: None,
+        sequence_values: Vec::new(),
         settled: None,
-        receipts: Vec::new(),
+        idempotency_records: Vec::new(),
     };
     Delivery {
         index: Index(index),
@@ -104,10 +104,10 @@ fn insert(index: u64) -> Delivery {
             id: id(index),
             writes: vec![write],
         }],
-        counters: Vec::new(),
+        sequence_values: Vec::new(),
         settled: None,
-        receipts: Vec::new(),
-        pieces: None,
+        idempotency_records: Vec::new(),
+        chunks: None,
     };
     Delivery {
         index: Index(index),
@@ -142,11 +142,11 @@ impl Replica {
         }
     }
 
-    async fn position(&self) -> Position {
+    async fn position(&self) -> ReplicaPosition {
         self.embedded.position().await.unwrap()
     }
 
-    fn request(&self, position: &Position, entries: Vec<Delivery>) -> Apply {
+    fn request(&self, position: &ReplicaPosition, entries: Vec<Delivery>) -> Apply {
         Apply {
             cluster: cluster(),
             term: Term(1),
@@ -161,7 +161,7 @@ impl Replica {
     }
 
     /// Applies entries after the replica's applied index.
-    async fn apply(&self, entries: Vec<Delivery>) -> Result<Applied, Fault> {
+    async fn apply(&self, entries: Vec<Delivery>) -> Result<ApplyResult, Fault> {
         let request = self.request(&self.position().await, entries);
         self.embedded.apply(request).await
     }
@@ -178,7 +178,7 @@ impl Replica {
 }
 
 /// `SELECT id FROM t` for the replica's incarnation.
-fn select(position: &Position, level: Level) -> Read {
+fn select(position: &ReplicaPosition, level: ReadLevel) -> Read {
     let DeliveryContent::Schema(entry) = schema(5).content else {
         unreachable!("it makes a schema entry");
     };
@@ -235,10 +235,10 @@ async fn open(directory: &tempfile::TempDir) -> Embedded {
     Embedded::open(config, &Runtime::real()).await.unwrap()
 }
 
-fn hash_request(position: &Position, at: Index, limit: u64) -> HashRequest {
+fn hash_request(position: &ReplicaPosition, at: Index, limit: u64) -> HashRequest {
     HashRequest {
         incarnation: position.incarnation,
-        subject: Subject::Table(TABLE),
+        subject: HashSubject::Table(TABLE),
         after: None,
         limit,
         from: at,

@@ -10,32 +10,32 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pyql_base::runtime::Runtime;
-use pyql_db_server::recent::Recent;
+use pyql_db_server::recent::ChangeHistory;
 use pyql_executor::read::Reader;
 use pyql_sqlite::checkpoint::Checkpointer;
-use pyql_sqlite::hash::Pinned;
+use pyql_sqlite::hash::HashSnapshot;
 use pyql_sqlite::position::LogPosition;
-use pyql_sqlite::writer::{Portion, Writer};
+use pyql_sqlite::writer::{ApplyBatch, Writer};
 use pyql_sqlite::{StorageError, copy, user_file};
 use pyql_types::id::{Index, Term};
 use pyql_types::write::Outcome;
 
 use super::config::EmbeddedConfig;
-use super::job::{Job, Pin, Reply};
+use super::job::{JobReply, SnapshotRequest, WriterJob};
+use crate::apply_batch::{Suspect, batch_of};
 use crate::gate::Gate;
-use crate::portion::{Suspect, portion};
-use crate::{Applied, Apply, Copied, CopySource, Fault, Position};
+use crate::{Apply, ApplyResult, CopyProgress, CopySource, Fault, ReplicaPosition};
 
 type OpenFile = fn(&Path, Index) -> Result<Writer, StorageError>;
-type Prepare = fn(&mut Writer, &Portion<'_>) -> Result<(), StorageError>;
+type Speculate = fn(&mut Writer, &ApplyBatch<'_>) -> Result<(), StorageError>;
 type SetAside = fn(&Path) -> Result<(), StorageError>;
 
-/// What the writer's thread shares with others.
-pub(super) struct Shared {
+/// The state that the writer's thread shares with other threads.
+pub(super) struct WriterShared {
     pub(super) runtime: Runtime,
     pub(super) gate: Arc<Gate>,
     pub(super) reader: Arc<Reader>,
-    pub(super) recent: Arc<Recent>,
+    pub(super) recent: Arc<ChangeHistory>,
     pub(super) checkpointer: Arc<Mutex<Option<Checkpointer>>>,
 }
 
@@ -45,7 +45,7 @@ pub(super) struct WriterThread {
     runtime: Runtime,
     gate: Arc<Gate>,
     reader: Arc<Reader>,
-    recent: Arc<Recent>,
+    recent: Arc<ChangeHistory>,
     checkpointer: Arc<Mutex<Option<Checkpointer>>>,
     /// `None` if the file could not be opened; each request tries again.
     writer: Option<Writer>,
@@ -55,17 +55,20 @@ pub(super) struct WriterThread {
     /// The highest term that delivered to this incarnation.
     term: Term,
     suspect: Suspect,
-    /// The delivery that the writer has prepared in an open transaction, if
+    /// The delivery that the writer has speculatively applied in an open transaction, if
     /// that still exists.
-    prepared: Option<Box<Apply>>,
+    speculative: Option<Box<Apply>>,
     /// Snapshots that are to be taken when the replica reaches their index.
-    pins: Vec<(Pin, Reply<Pinned>)>,
+    pins: Vec<(SnapshotRequest, JobReply<HashSnapshot>)>,
     /// Whether the file belongs to its owner again and must not be opened.
     released: bool,
 }
 
 impl WriterThread {
-    pub(super) fn open(config: EmbeddedConfig, shared: Shared) -> Result<WriterThread, Fault> {
+    pub(super) fn open(
+        config: EmbeddedConfig,
+        shared: WriterShared,
+    ) -> Result<WriterThread, Fault> {
         let mut writer = WriterThread {
             config,
             runtime: shared.runtime,
@@ -77,54 +80,55 @@ impl WriterThread {
             deleted: None,
             term: Term(0),
             suspect: Suspect::default(),
-            prepared: None,
+            speculative: None,
             pins: Vec::new(),
             released: false,
         };
         copy::remove_leftovers(&writer.config.path).map_err(failed)?;
         // A file that cannot be opened now must not stop the node.
         if let Err(fault) = writer.writer() {
-            tracing::error!(%fault, path = %writer.config.path.display(), "replica");
+            tracing::error!(%fault, path = %writer.config.path.display(), "a replica's file cannot be opened");
         }
         Ok(writer)
     }
 
-    pub(super) fn serve(&mut self, job: Job) {
+    pub(super) fn serve(&mut self, job: WriterJob) {
         // If the receiver no longer exists, the request is carried out anyway.
         match job {
-            Job::Position(reply) => {
+            WriterJob::Position(reply) => {
                 let _ = reply.send(self.position());
             }
-            Job::Apply(request, reply) => {
+            WriterJob::Apply(request, reply) => {
                 let applied = self.apply(&request);
                 self.bound_log();
                 let _ = reply.send(applied);
             }
-            Job::Prepare(request) => drop(self.prepare(request, Writer::prepare)),
-            Job::Check(reply) => {
+            WriterJob::Speculate(request) => drop(self.speculate(request, Writer::speculate)),
+            WriterJob::Check(reply) => {
                 let _ = reply.send(self.check());
             }
-            Job::Pin(pin, reply) => self.pin(*pin, reply),
-            Job::CopyIn(source, told, reply) => {
-                let _ = reply.send(self.copy_in(&source, &told));
+            WriterJob::Pin(pin, reply) => self.pin(*pin, reply),
+            WriterJob::CopyIn(source, copy_progress, reply) => {
+                let _ = reply.send(self.copy_in(&source, &copy_progress));
             }
-            Job::RestoreDeleted(reply) => {
+            WriterJob::RestoreDeleted(reply) => {
                 let _ = reply.send(self.restore_deleted());
             }
-            Job::Release(reply) => {
+            WriterJob::Release(reply) => {
                 let _ = reply.send(self.release());
             }
         }
     }
 
-    /// Serves a job if that takes no time worth a change of threads, and returns it otherwise.
-    pub(super) fn serve_briefly(&mut self, job: Job) -> Result<(), Job> {
+    /// Runs a job on the calling thread if it is too short to be worth a thread switch. Otherwise
+    /// returns it.
+    pub(super) fn serve_inline(&mut self, job: WriterJob) -> Result<(), WriterJob> {
         match job {
-            Job::Prepare(request) => {
-                let prepared = self.prepare(request, Writer::prepare_briefly);
-                prepared.map_err(Job::Prepare)
+            WriterJob::Speculate(request) => {
+                let speculative = self.speculate(request, Writer::speculate_briefly);
+                speculative.map_err(WriterJob::Speculate)
             }
-            Job::Apply(request, reply) if self.has_only_to_commit(&request) => {
+            WriterJob::Apply(request, reply) if self.has_only_to_commit(&request) => {
                 let _ = reply.send(self.apply(&request));
                 Ok(())
             }
@@ -133,34 +137,37 @@ impl WriterThread {
     }
 
     fn has_only_to_commit(&self, request: &Apply) -> bool {
-        let is_ready = |it: &Writer| it.has_prepared() && !it.must_bound_log();
+        let is_ready = |it: &Writer| it.has_speculative() && !it.must_bound_log();
         self.writer.as_ref().is_some_and(is_ready)
-            && self.prepared.as_ref().is_some_and(|it| it.is_same(request))
+            && self
+                .speculative
+                .as_ref()
+                .is_some_and(|it| it.is_same(request))
             && self.pins.is_empty()
     }
 
     /// Checks the file; called when there was no request for a while.
-    pub(super) fn look_around(&mut self) {
+    pub(super) fn check_while_idle(&mut self) {
         if !self.released
             && let Err(fault) = self.check()
         {
-            tracing::warn!(%fault, "replica");
+            tracing::warn!(%fault, "the check of an idle replica's file failed");
         }
     }
 
-    fn position(&mut self) -> Result<Position, Fault> {
-        let standing = self.writer()?.standing();
-        Ok(self.position_of(&standing))
+    fn position(&mut self) -> Result<ReplicaPosition, Fault> {
+        let log_position = self.writer()?.log_position();
+        Ok(self.position_of(&log_position))
     }
 
-    fn position_of(&self, standing: &LogPosition) -> Position {
-        Position {
+    fn position_of(&self, log_position: &LogPosition) -> ReplicaPosition {
+        ReplicaPosition {
             incarnation: self.gate.incarnation(),
-            applied: standing.applied,
-            durable: self.gate.durable().min(standing.applied),
-            chain: standing.chain,
-            term: self.term.max(standing.term),
-            schema: standing.schema,
+            applied: log_position.applied,
+            durable: self.gate.durable().min(log_position.applied),
+            checksum: log_position.checksum,
+            term: self.term.max(log_position.term),
+            schema: log_position.schema,
         }
     }
 
@@ -181,33 +188,36 @@ impl WriterThread {
             return;
         };
         if let Err(error) = self.gate.while_moving_log(|| writer.bound_log()) {
-            tracing::warn!(%error, "checkpoint");
+            tracing::warn!(%error, "a replica's write-ahead log could not be shortened");
         }
     }
 
     /// Executes entries in advance, and returns them if that fails. The error occurs again when
     /// they are applied.
-    fn prepare(&mut self, request: Box<Apply>, prepare: Prepare) -> Result<(), Box<Apply>> {
+    fn speculate(&mut self, request: Box<Apply>, speculate: Speculate) -> Result<(), Box<Apply>> {
         let ours = request.cluster == self.config.cluster
             && request.incarnation == self.gate.incarnation()
             && request.term >= self.term;
         let Some(writer) = self.writer.as_mut().filter(|_| ours) else {
             return Ok(());
         };
-        let known = self.prepared.as_ref().filter(|_| writer.has_prepared());
+        let known = self
+            .speculative
+            .as_ref()
+            .filter(|_| writer.has_speculative());
         if known.is_some_and(|known| known.is_same(&request)) {
             return Ok(());
         }
-        self.prepared = None;
-        if let Err(error) = prepare(writer, &portion(&request)) {
-            tracing::debug!(%error, "not prepared");
+        self.speculative = None;
+        if let Err(error) = speculate(writer, &batch_of(&request)) {
+            tracing::debug!(%error, "an entry could not be applied speculatively");
             return Err(request);
         }
-        self.prepared = writer.has_prepared().then_some(request);
+        self.speculative = writer.has_speculative().then_some(request);
         Ok(())
     }
 
-    fn apply(&mut self, request: &Apply) -> Result<Applied, Fault> {
+    fn apply(&mut self, request: &Apply) -> Result<ApplyResult, Fault> {
         let incarnation = self.gate.incarnation();
         if request.cluster != self.config.cluster {
             return Err(Fault::Failed("a delivery for another cluster".to_owned()));
@@ -228,20 +238,21 @@ impl WriterThread {
             return Err(Fault::Incarnation(gate.incarnation()));
         }
         let applied = self.apply_request(request);
-        let standing = self.writer()?.standing();
-        self.recent.committed(&standing);
-        gate.applied_to(standing.applied);
+        let log_position = self.writer()?.log_position();
+        self.recent.committed(&log_position);
+        gate.applied_to(log_position.applied);
         match applied {
             Ok(outcomes) => {
                 self.suspect = Suspect::default();
-                let behind = |deleted: &Writer| deleted.standing().applied > standing.applied;
+                let behind =
+                    |deleted: &Writer| deleted.log_position().applied > log_position.applied;
                 self.deleted = self.deleted.take().filter(behind);
                 gate.stable_at(request.stable);
                 if let Some(grant) = &request.grant {
-                    gate.take_grant(grant, standing.applied);
+                    gate.take_grant(grant, log_position.applied);
                 }
-                Ok(Applied {
-                    position: self.position_of(&standing),
+                Ok(ApplyResult {
+                    position: self.position_of(&log_position),
                     outcomes,
                     asks: gate.now(),
                     is_unread: gate.take_unread(),
@@ -251,69 +262,69 @@ impl WriterThread {
         }
     }
 
-    /// Applies entries, committing those that are already prepared.
+    /// Applies entries, committing those that are already speculatively applied.
     fn apply_request(&mut self, request: &Apply) -> Result<Vec<Outcome>, StorageError> {
         #[cfg(any(test, feature = "testing"))]
-        crate::portion::fail_in_simulation(request, self.gate.applied())?;
-        let mut portion = portion(request);
+        crate::apply_batch::fail_in_simulation(request, self.gate.applied())?;
+        let mut batch = batch_of(request);
         if let Some(writer) = &self.writer {
-            self.recent.expect(&portion.entries, writer.schema());
+            self.recent.expect(&batch.entries, writer.schema());
         }
         if request.entries.is_empty() {
-            return self.apply_and_pin(portion);
+            return self.apply_and_pin(batch);
         }
         let pins = self.pins.iter().map(|(pin, _)| pin.at);
         let pinned = pins.min().unwrap_or(request.upto);
-        let prepared = self.prepared.take();
-        let prepared = prepared.filter(|it| request.begins_with(it) && it.upto <= pinned);
-        let writer = self.writer.as_mut().filter(|it| it.has_prepared());
-        let (Some(prepared), Some(writer)) = (prepared, writer) else {
-            return self.apply_and_pin(portion);
+        let speculative = self.speculative.take();
+        let speculative = speculative.filter(|it| request.begins_with(it) && it.upto <= pinned);
+        let writer = self.writer.as_mut().filter(|it| it.has_speculative());
+        let (Some(speculative), Some(writer)) = (speculative, writer) else {
+            return self.apply_and_pin(batch);
         };
         let gate = Arc::clone(&self.gate);
-        let mut outcomes = writer.commit_prepared(&mut |change| gate.announce(change))?;
-        self.take_pins(prepared.upto);
-        if prepared.upto < request.upto {
-            portion.after = prepared.upto;
-            portion.entries.drain(..prepared.entries.len());
-            outcomes.extend(self.apply_and_pin(portion)?);
+        let mut outcomes = writer.commit_speculative(&mut |change| gate.announce(change))?;
+        self.take_pins(speculative.upto);
+        if speculative.upto < request.upto {
+            batch.after = speculative.upto;
+            batch.entries.drain(..speculative.entries.len());
+            outcomes.extend(self.apply_and_pin(batch)?);
         }
         Ok(outcomes)
     }
 
     /// Applies entries and stops at each index at which a snapshot is wanted,
     /// to take it.
-    fn apply_and_pin(&mut self, mut portion: Portion<'_>) -> Result<Vec<Outcome>, StorageError> {
+    fn apply_and_pin(&mut self, mut batch: ApplyBatch<'_>) -> Result<Vec<Outcome>, StorageError> {
         self.pins.retain(|(_, reply)| !reply.is_closed());
         let gate = Arc::clone(&self.gate);
         let mut outcomes = Vec::new();
         loop {
-            let places = self.pins.iter().map(|(pin, _)| pin.at);
-            let place = places.filter(|at| *at < portion.upto).min();
+            let indexes = self.pins.iter().map(|(pin, _)| pin.at);
+            let earliest = indexes.filter(|at| *at < batch.upto).min();
             let writer = self.writer.as_mut();
             let writer = writer.ok_or_else(|| StorageError::failed("the file is not open"))?;
-            let Some(at) = place else {
-                outcomes.extend(writer.apply(&portion, &mut |change| gate.announce(change))?);
-                self.take_pins(portion.upto);
+            let Some(at) = earliest else {
+                outcomes.extend(writer.apply(&batch, &mut |change| gate.announce(change))?);
+                self.take_pins(batch.upto);
                 return Ok(outcomes);
             };
-            let before = portion.entries.partition_point(|entry| entry.index <= at);
-            let later = portion.entries.split_off(before);
-            if !portion.entries.is_empty() {
-                let upto = portion.upto;
-                portion.upto = at;
-                outcomes.extend(writer.apply(&portion, &mut |change| gate.announce(change))?);
-                portion.after = at;
-                portion.upto = upto;
+            let before = batch.entries.partition_point(|entry| entry.index <= at);
+            let later = batch.entries.split_off(before);
+            if !batch.entries.is_empty() {
+                let upto = batch.upto;
+                batch.upto = at;
+                outcomes.extend(writer.apply(&batch, &mut |change| gate.announce(change))?);
+                batch.after = at;
+                batch.upto = upto;
             }
-            portion.entries = later;
+            batch.entries = later;
             self.take_pins(at);
         }
     }
 
     /// Takes a snapshot now or when its index is reached. Fails if the index
     /// has been passed.
-    fn pin(&mut self, pin: Pin, reply: Reply<Pinned>) {
+    fn pin(&mut self, pin: SnapshotRequest, reply: JobReply<HashSnapshot>) {
         let refused = match self.position() {
             Err(fault) => fault,
             Ok(position) if position.incarnation != pin.incarnation => {
@@ -366,20 +377,26 @@ impl WriterThread {
     }
 
     /// Replaces the file with a copy, or only its tables if it is a user's.
-    fn copy_in(&mut self, source: &CopySource, told: &Copied) -> Result<Position, Fault> {
-        let standing = copy::inspect(&source.path).map_err(failed)?;
-        if standing.applied != source.index || standing.chain != source.chain {
+    fn copy_in(
+        &mut self,
+        source: &CopySource,
+        copy_progress: &CopyProgress,
+    ) -> Result<ReplicaPosition, Fault> {
+        let log_position = copy::inspect(&source.path).map_err(failed)?;
+        if log_position.applied != source.index || log_position.checksum != source.checksum {
             return Err(Fault::Failed("the copy is not what it says".to_owned()));
         }
         // A later leader that calls from here on waits, and then finds a new incarnation.
         let admitted = self.gate.check_term(source.term);
         admitted.inspect_err(|_| copy::discard(&source.path))?;
-        self.put_back_tables();
+        self.restore_user_tables();
         self.close_file();
         let path = &self.config.path;
         let cluster = self.config.cluster;
         let replaced = match self.config.user_copies {
-            Some(_) => user_file::load(path, &source.path, cluster, &|rows| told.set(rows, 0)),
+            Some(_) => user_file::load(path, &source.path, cluster, &|rows| {
+                copy_progress.set(rows, 0)
+            }),
             None => copy::replace(path, &source.path),
         };
         replaced.map_err(failed)?;
@@ -389,7 +406,7 @@ impl WriterThread {
 
     /// Restores a user's file that was deleted, for the tables that are not the
     /// replica's, unless there is another file with such tables now.
-    fn put_back_tables(&mut self) {
+    fn restore_user_tables(&mut self) {
         if self.config.user_copies.is_none() || self.deleted.is_none() {
             return;
         }
@@ -412,7 +429,7 @@ impl WriterThread {
     }
 
     /// Restores a deleted file from the connection that still has it open.
-    fn restore_deleted(&mut self) -> Result<Position, Fault> {
+    fn restore_deleted(&mut self) -> Result<ReplicaPosition, Fault> {
         let nothing = || Fault::Failed("nothing is left of the file".to_owned());
         let deleted = self.deleted.take().ok_or_else(nothing)?;
         let target = copy::copy_path(&self.config.path, self.runtime.random_u64());
@@ -431,13 +448,13 @@ impl WriterThread {
         self.writer = None;
         self.term = Term(0);
         self.suspect = Suspect::default();
-        self.prepared = None;
+        self.speculative = None;
         // The waiting callers get an error, because the file has been closed.
         self.pins.clear();
     }
 
-    /// Opens the file again after another program has changed it, under a new
-    /// incarnation and with a random chain hash that no other replica has.
+    /// Opens the file again after another program has changed it, under a new incarnation and with
+    /// a random checksum that no other replica has.
     fn reopen_changed_file(&mut self) {
         let same_file = self
             .writer
@@ -460,16 +477,16 @@ impl WriterThread {
             let high = u128::from(self.runtime.random_u64());
             let random = (high << 64) | u128::from(self.runtime.random_u64());
             let writer = self.writer()?;
-            if writer.standing().applied > born {
+            if writer.log_position().applied > born {
                 writer.distrust(random).map_err(failed)?;
             }
             Ok(())
         });
         if let Err(fault) = distrusted {
-            // Without the random chain hash, the file could be taken for an
+            // Without the random running checksum, the file could be taken for an
             // intact replica.
             self.writer = None;
-            tracing::error!(%fault, "replica");
+            tracing::error!(%fault, "a changed replica could not be marked for repair");
         }
     }
 
@@ -498,24 +515,24 @@ impl WriterThread {
         let mut writer = match open(path, born) {
             Ok(writer) => writer,
             Err(error @ StorageError::Unreadable(_)) => {
-                tracing::error!(%error, "set aside");
+                tracing::error!(%error, "a replica's file is unreadable and is set aside");
                 set_aside(path).map_err(failed)?;
                 open(path, born).map_err(failed)?
             }
             Err(error) => return Err(failed(error)),
         };
         if is_users {
-            writer.claim(self.config.cluster).map_err(failed)?;
+            writer.assign_cluster(self.config.cluster).map_err(failed)?;
         }
         writer.watch().set_readers(self.reader.connections());
         let checkpointer = Checkpointer::open(path, writer.watch()).map_err(failed)?;
         *self.checkpointer.lock() = Some(checkpointer);
         writer.count_work(self.gate.work()).map_err(failed)?;
-        let standing = writer.standing();
-        self.term = standing.term;
-        self.recent.reset(&standing, standing.applied);
-        self.gate.begin_incarnation(standing.applied);
-        self.gate.applied_to(standing.applied);
+        let log_position = writer.log_position();
+        self.term = log_position.term;
+        self.recent.reset(&log_position, log_position.applied);
+        self.gate.begin_incarnation(log_position.applied);
+        self.gate.applied_to(log_position.applied);
         Ok(writer)
     }
 }

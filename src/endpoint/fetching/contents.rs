@@ -1,9 +1,9 @@
-//! Which rows of the tables a cache has.
+//! Tracks which rows of each table a row cache contains.
 
 use std::collections::{BTreeMap, HashSet};
 
 use pyql_types::encode::encode_key;
-use pyql_types::fetch::{Condition, Wanted, Which};
+use pyql_types::fetch::{Condition, RowFilter, RowRequest};
 use pyql_types::id::TableId;
 use pyql_types::{Row, Value};
 
@@ -14,22 +14,22 @@ const CONDITIONS_MAX: usize = 1 << 8;
 
 /// The tables of which rows were fetched.
 #[derive(Default)]
-pub(super) struct Contents(BTreeMap<TableId, Extent>);
+pub(super) struct CachedTables(BTreeMap<TableId, CachedExtent>);
 
-enum Extent {
+enum CachedExtent {
     All,
-    Some(Parts),
+    Some(CachedSearches),
 }
 
 #[derive(Default)]
-struct Parts {
-    /// The searches whose results are there: the columns and values of each, encoded.
+struct CachedSearches {
+    /// The searches whose results are cached, each as its encoded columns and values.
     searches: HashSet<Vec<u8>>,
-    /// The rows that satisfy all conditions of one of these lists are there.
+    /// Conjunctions of conditions for which all matching rows are cached.
     conditions: Vec<Vec<Condition>>,
 }
 
-impl Contents {
+impl CachedTables {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -38,9 +38,12 @@ impl Contents {
         self.0.keys().copied().collect()
     }
 
-    /// The tables of which only some rows are there.
+    /// Returns the tables that are only partly cached.
     pub(super) fn partial(&self) -> Vec<TableId> {
-        let partial = self.0.iter().filter(|(_, it)| !matches!(it, Extent::All));
+        let partial = self
+            .0
+            .iter()
+            .filter(|(_, it)| !matches!(it, CachedExtent::All));
         partial.map(|(table, _)| *table).collect()
     }
 
@@ -49,18 +52,18 @@ impl Contents {
     }
 
     pub(super) fn has_all(&self, table: TableId) -> bool {
-        matches!(self.0.get(&table), Some(Extent::All))
+        matches!(self.0.get(&table), Some(CachedExtent::All))
     }
 
-    /// Returns what is not there yet of these rows.
-    pub(super) fn missing(&self, table: TableId, rows: &[Which]) -> Vec<Wanted> {
+    /// Returns the subset of these rows that is not cached yet.
+    pub(super) fn missing(&self, table: TableId, rows: &[RowFilter]) -> Vec<RowRequest> {
         let extent = self.0.get(&table);
         let missing = rows.iter().filter_map(|rows| match extent {
-            Some(Extent::All) => None,
-            Some(Extent::Some(parts)) => parts.missing(rows),
+            Some(CachedExtent::All) => None,
+            Some(CachedExtent::Some(parts)) => parts.missing(rows),
             None => Some(rows.clone()),
         });
-        let wanted = |rows| Wanted {
+        let wanted = |rows| RowRequest {
             table,
             rows,
             or_all: extent.is_none(),
@@ -69,22 +72,24 @@ impl Contents {
     }
 
     /// Records rows that were added.
-    pub(super) fn add(&mut self, wanted: Wanted) {
-        let none = || Extent::Some(Parts::default());
+    pub(super) fn add(&mut self, wanted: RowRequest) {
+        let none = || CachedExtent::Some(CachedSearches::default());
         let extent = self.0.entry(wanted.table).or_insert_with(none);
-        let Extent::Some(parts) = extent else { return };
+        let CachedExtent::Some(parts) = extent else {
+            return;
+        };
         match wanted.rows {
-            Which::All { .. } => *extent = Extent::All,
-            Which::With { places, values } => {
-                let searches = values.iter().map(|values| search(&places, values));
+            RowFilter::All { .. } => *extent = CachedExtent::All,
+            RowFilter::With { positions, values } => {
+                let searches = values.iter().map(|values| search(&positions, values));
                 parts.searches.extend(searches);
             }
-            Which::Where(conditions) => parts.conditions.push(conditions),
+            RowFilter::Where(conditions) => parts.conditions.push(conditions),
         }
     }
 
     pub(super) fn add_all(&mut self, table: TableId) {
-        self.0.insert(table, Extent::All);
+        self.0.insert(table, CachedExtent::All);
     }
 
     pub(super) fn remove(&mut self, table: TableId) {
@@ -98,38 +103,40 @@ impl Contents {
     /// Whether no further rows can be remembered.
     pub(super) fn is_full(&self) -> bool {
         self.0.values().any(|extent| match extent {
-            Extent::Some(parts) => {
+            CachedExtent::Some(parts) => {
                 parts.searches.len() > SEARCHES_MAX || parts.conditions.len() > CONDITIONS_MAX
             }
-            Extent::All => false,
+            CachedExtent::All => false,
         })
     }
 }
 
-impl Parts {
-    fn missing(&self, rows: &Which) -> Option<Which> {
+impl CachedSearches {
+    fn missing(&self, rows: &RowFilter) -> Option<RowFilter> {
         match rows {
-            Which::With { places, values } => {
-                let is_new = |values: &&Row| !self.searches.contains(&search(places, values));
+            RowFilter::With { positions, values } => {
+                let is_new = |values: &&Row| !self.searches.contains(&search(positions, values));
                 let values: Vec<Row> = values.iter().filter(is_new).cloned().collect();
-                let places = places.clone();
-                (!values.is_empty()).then_some(Which::With { places, values })
+                let positions = positions.clone();
+                (!values.is_empty()).then_some(RowFilter::With { positions, values })
             }
-            Which::Where(conditions) => {
+            RowFilter::Where(conditions) => {
                 let follows = |known: &Condition| conditions.iter().any(|it| it.implies(known));
                 let mut known = self.conditions.iter();
                 let is_known = known.any(|known| known.iter().all(follows));
                 (!is_known).then(|| rows.clone())
             }
-            Which::All { .. } => Some(rows.clone()),
+            RowFilter::All { .. } => Some(rows.clone()),
         }
     }
 }
 
 /// Identifies a search for values in the columns at these positions.
-fn search(places: &[usize], values: &[Value]) -> Vec<u8> {
-    let places = places.iter().map(|place| Value::Int(*place as i64));
-    let all: Vec<Value> = places.chain(values.iter().cloned()).collect();
+fn search(positions: &[usize], values: &[Value]) -> Vec<u8> {
+    let positions = positions
+        .iter()
+        .map(|position| Value::Int(*position as i64));
+    let all: Vec<Value> = positions.chain(values.iter().cloned()).collect();
     encode_key(&all)
 }
 
@@ -142,17 +149,17 @@ mod tests {
 
     const TABLE: TableId = TableId(5);
 
-    fn at(place: usize, comparison: Comparison, value: i64) -> Condition {
+    fn at(position: usize, comparison: Comparison, value: i64) -> Condition {
         Condition {
-            place,
+            position,
             comparison,
             value: Value::Int(value),
         }
     }
 
-    fn with(values: &[i64]) -> Which {
-        Which::With {
-            places: vec![0],
+    fn with(values: &[i64]) -> RowFilter {
+        RowFilter::With {
+            positions: vec![0],
             values: values
                 .iter()
                 .map(|value| vec![Value::Int(*value)])
@@ -162,8 +169,8 @@ mod tests {
 
     #[test]
     fn only_what_is_missing_is_fetched() {
-        let mut contents = Contents::default();
-        let mut fetch = |rows: &Which| {
+        let mut contents = CachedTables::default();
+        let mut fetch = |rows: &RowFilter| {
             let missing = contents.missing(TABLE, std::slice::from_ref(rows));
             let missing = missing.into_iter().next()?;
             contents.add(missing.clone());
@@ -172,16 +179,16 @@ mod tests {
         assert_eq!(fetch(&with(&[1, 2])), Some((with(&[1, 2]), true)));
         assert_eq!(fetch(&with(&[2, 3])), Some((with(&[3]), false)));
         assert_eq!(fetch(&with(&[1, 3])), None);
-        let narrow = Which::Where(vec![at(1, Greater, 5), at(2, Equal, 7)]);
+        let narrow = RowFilter::Where(vec![at(1, Greater, 5), at(2, Equal, 7)]);
         assert!(fetch(&narrow).is_some());
         assert!(fetch(&narrow).is_none());
-        let wide = Which::Where(vec![at(1, Greater, 5)]);
+        let wide = RowFilter::Where(vec![at(1, Greater, 5)]);
         assert!(fetch(&wide).is_some());
-        let within = Which::Where(vec![at(1, Less, 9), at(1, Greater, 6)]);
+        let within = RowFilter::Where(vec![at(1, Less, 9), at(1, Greater, 6)]);
         assert!(fetch(&within).is_none());
-        let around = Which::Where(vec![at(1, Greater, 4)]);
+        let around = RowFilter::Where(vec![at(1, Greater, 4)]);
         assert!(fetch(&around).is_some());
-        let all = Which::All { after: None };
+        let all = RowFilter::All { after: None };
         assert!(fetch(&all).is_some());
         assert!(fetch(&with(&[8])).is_none());
         assert!(fetch(&all).is_none());

@@ -4,19 +4,19 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use pyql_planner::needs::Needed;
+use pyql_planner::pushdown::Pushdown;
 use pyql_types::Row;
-use pyql_types::fetch::{Wanted, Which};
+use pyql_types::fetch::{RowFilter, RowRequest};
 use pyql_types::id::{SchemaVersion, TableId};
 
-use super::contents::Contents;
+use super::contents::CachedTables;
 
 /// The maximum number of lists of values in the queue. Queries that find no room
 /// fetch their rows themselves.
 const VALUES_MAX: usize = 128;
 
 #[derive(Default)]
-pub(super) struct Queue(Mutex<LookUps>);
+pub(super) struct LookupQueue(Mutex<LookUps>);
 
 #[derive(Default)]
 struct LookUps {
@@ -25,17 +25,17 @@ struct LookUps {
     count: usize,
 }
 
-impl Queue {
+impl LookupQueue {
     /// Adds the look-ups of a query that was planned with this schema version.
-    pub(super) fn add(&self, schema: SchemaVersion, needed: &Needed) {
+    pub(super) fn add(&self, schema: SchemaVersion, needed: &Pushdown) {
         let mut queue = self.0.lock();
         for (table, searches) in &needed.rows {
             for search in searches {
-                if let Which::With { places, values } = search
+                if let RowFilter::With { positions, values } = search
                     && queue.count + values.len() <= VALUES_MAX
                 {
                     queue.count += values.len();
-                    let known = queue.values.entry((schema, *table, places.clone()));
+                    let known = queue.values.entry((schema, *table, positions.clone()));
                     known.or_default().extend_from_slice(values);
                 }
             }
@@ -47,13 +47,13 @@ impl Queue {
     pub(super) fn take(
         &self,
         schema: SchemaVersion,
-        contents: &Contents,
-        wanted: &mut Vec<Wanted>,
+        contents: &CachedTables,
+        wanted: &mut Vec<RowRequest>,
     ) {
         let queued = std::mem::take(&mut *self.0.lock());
-        for ((planned, table, places), values) in queued.values {
+        for ((planned, table, positions), values) in queued.values {
             if planned == schema && contents.has_some(table) {
-                let missing = contents.missing(table, &[Which::With { places, values }]);
+                let missing = contents.missing(table, &[RowFilter::With { positions, values }]);
                 missing.into_iter().for_each(|it| it.merge_into(wanted));
             }
         }
@@ -66,20 +66,20 @@ mod tests {
 
     use super::*;
 
-    fn keys(table: u32, keys: &[i64]) -> Wanted {
+    fn keys(table: u32, keys: &[i64]) -> RowRequest {
         let values = keys.iter().map(|key| vec![Value::Int(*key)]).collect();
-        let places = vec![0];
-        Wanted {
+        let positions = vec![0];
+        RowRequest {
             table: TableId(table),
-            rows: Which::With { places, values },
+            rows: RowFilter::With { positions, values },
             or_all: false,
         }
     }
 
     #[test]
     fn missing_keys_of_the_same_schema_are_fetched_together() {
-        let queue = Queue::default();
-        let mut contents = Contents::default();
+        let queue = LookupQueue::default();
+        let mut contents = CachedTables::default();
         contents.add(keys(1, &[7]));
         let too_many: Vec<i64> = (1000..2000).collect();
         for (schema, wanted) in [
@@ -89,7 +89,7 @@ mod tests {
             (3, keys(2, &[4])),
             (3, keys(1, &too_many)),
         ] {
-            let mut needed = Needed::default();
+            let mut needed = Pushdown::default();
             needed.rows.insert(wanted.table, vec![wanted.rows]);
             queue.add(SchemaVersion(schema), &needed);
         }

@@ -14,20 +14,20 @@ fn gate() -> (Gate, Incarnation) {
 #[tokio::test]
 async fn strong_reads_need_a_lease_that_holds() {
     let (gate, incarnation) = gate();
-    let may = async |incarnation| gate.enter(Level::Strong, incarnation).await.is_ok();
+    let may = async |incarnation| gate.enter(ReadLevel::Strong, incarnation).await.is_ok();
     assert!(!may(incarnation).await, "never granted");
-    let grant = |asked, millis, opening| Grant {
+    let grant = |asked, millis, fencing_index| LeaseGrant {
         incarnation: gate.incarnation(),
         asked,
         for_time: Duration::from_millis(millis),
-        opening: Index(opening),
+        fencing_index: Index(fencing_index),
         log: Index(0),
     };
     let asked = gate.now();
     gate.take_grant(&grant(asked, 5000, 11), Index(10));
     assert!(
         !may(incarnation).await,
-        "its leader's opening is not applied"
+        "its leader's fencing entry is not applied"
     );
     gate.take_grant(&grant(Stamp(u64::MAX), 5000, 9), Index(10));
     assert!(!may(incarnation).await, "a stamp it never gave");
@@ -40,7 +40,7 @@ async fn strong_reads_need_a_lease_that_holds() {
     assert!(may(incarnation).await);
     gate.begin_incarnation(Index(10));
     assert!(!may(gate.incarnation()).await, "granted to the life before");
-    assert!(gate.enter(Level::Any, gate.incarnation()).await.is_ok());
+    assert!(gate.enter(ReadLevel::Any, gate.incarnation()).await.is_ok());
 }
 
 #[tokio::test]
@@ -48,7 +48,7 @@ async fn rows_that_others_lack_wait_for_the_stable_index() {
     let (gate, incarnation) = gate();
     let tables = [(TABLE, Index(12))].into();
     gate.stable_at(Index(10));
-    gate.announce(&Change {
+    gate.announce(&PendingChange {
         tables: &tables,
         schema: None,
     });
@@ -72,7 +72,7 @@ async fn rows_that_others_lack_wait_for_the_stable_index() {
     };
     let (waited, ()) = tokio::join!(waiting, beat);
     assert!(waited.is_ok());
-    gate.announce(&Change {
+    gate.announce(&PendingChange {
         tables: &Default::default(),
         schema: Some(Index(13)),
     });
@@ -80,6 +80,6 @@ async fn rows_that_others_lack_wait_for_the_stable_index() {
         waits(13, &other).await,
         "a schema change touches every table"
     );
-    let stale = gate.enter(Level::Session(Index(11)), incarnation).await;
+    let stale = gate.enter(ReadLevel::Session(Index(11)), incarnation).await;
     assert!(matches!(stale, Err(ReadFailure::CannotServe(_))));
 }

@@ -7,17 +7,17 @@ use parking_lot::Mutex;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Server;
-use pyql_db_server::recent::Recent;
+use pyql_db_server::recent::ChangeHistory;
 use pyql_db_server::snapshot;
-use pyql_db_server::snapshot::Waiting;
-use pyql_executor::connections::Snapshot as Reached;
+use pyql_db_server::snapshot::IdleReader;
+use pyql_executor::connections::SnapshotPosition;
 use pyql_sqlite::StorageError;
-use pyql_types::fetch::{Found, Wanted};
+use pyql_types::fetch::{FetchedRows, RowRequest};
 use pyql_types::id::TableId;
 
 use crate::Fault;
-use crate::portion::failed;
-use crate::reads::{Snapshot, Source};
+use crate::apply_batch::failed;
+use crate::reads::{SnapshotSource, SourceSnapshot};
 
 /// The maximum number of idle connections.
 const IDLE_MAX: usize = 4;
@@ -28,44 +28,44 @@ pub(super) struct Readers {
     pub(super) runtime: Runtime,
     pub(super) server: Arc<dyn Server>,
     /// The changes since the database was opened; `None` until then.
-    pub(super) recent: Arc<Mutex<Option<Arc<Recent>>>>,
-    pub(super) idle: Arc<Mutex<Vec<Waiting>>>,
+    pub(super) recent: Arc<Mutex<Option<Arc<ChangeHistory>>>>,
+    pub(super) idle: Arc<Mutex<Vec<IdleReader>>>,
 }
 
-struct Open {
-    snapshot: snapshot::Snapshot,
+struct OpenServerSnapshot {
+    snapshot: snapshot::ServerSnapshot,
     readers: Readers,
 }
 
 impl Readers {
     /// Returns a connection that responds.
-    pub(super) async fn connection(&self) -> Result<Waiting, Fault> {
+    pub(super) async fn connection(&self) -> Result<IdleReader, Fault> {
         let idle = self.idle.lock().pop();
         if let Some(mut idle) = idle
             && idle.responds().await
         {
             return Ok(idle);
         }
-        Waiting::connect(&*self.server, &self.runtime)
+        IdleReader::connect(&*self.server, &self.runtime)
             .await
             .map_err(failed)
     }
 
     /// Ends a snapshot and keeps its connection.
-    pub(super) async fn end(&self, snapshot: snapshot::Snapshot) {
+    pub(super) async fn end(&self, snapshot: snapshot::ServerSnapshot) {
         if let Ok(connection) = snapshot.end().await {
             self.keep(connection);
         }
     }
 
-    pub(super) fn keep(&self, connection: Waiting) {
+    pub(super) fn keep(&self, connection: IdleReader) {
         let mut idle = self.idle.lock();
         if idle.len() < IDLE_MAX {
             idle.push(connection);
         }
     }
 
-    async fn snapshot(&self) -> Result<snapshot::Snapshot, Fault> {
+    async fn snapshot(&self) -> Result<snapshot::ServerSnapshot, Fault> {
         loop {
             let idle = self.idle.lock().pop();
             let Some(idle) = idle else { break };
@@ -76,31 +76,35 @@ impl Readers {
                 return Ok(snapshot);
             }
         }
-        let waiting = Waiting::connect(&*self.server, &self.runtime).await;
+        let waiting = IdleReader::connect(&*self.server, &self.runtime).await;
         waiting.map_err(failed)?.pin().await.map_err(failed)
     }
 }
 
 #[async_trait]
-impl Source for Readers {
-    fn recent(&self) -> Result<Arc<Recent>, Fault> {
+impl SnapshotSource for Readers {
+    fn recent(&self) -> Result<Arc<ChangeHistory>, Fault> {
         let recent = self.recent.lock().clone();
         recent.ok_or_else(|| Fault::Failed("the database is not open".to_owned()))
     }
 
-    async fn open(&self) -> Result<Box<dyn Snapshot>, Fault> {
+    async fn open(&self) -> Result<Box<dyn SourceSnapshot>, Fault> {
         let snapshot = self.snapshot().await?;
         let readers = self.clone();
-        Ok(Box::new(Open { snapshot, readers }))
+        Ok(Box::new(OpenServerSnapshot { snapshot, readers }))
     }
 
     fn schema(&self) -> Option<Arc<Schema>> {
         self.idle.lock().last()?.schema().cloned()
     }
 
-    async fn look_up(&self, wanted: &[Wanted], reached: Reached) -> Option<Vec<Found>> {
+    async fn look_up(
+        &self,
+        wanted: &[RowRequest],
+        reached: SnapshotPosition,
+    ) -> Option<Vec<FetchedRows>> {
         let fits =
-            |idle: &mut Waiting| idle.schema().is_some_and(|it| it.version == reached.schema);
+            |idle: &mut IdleReader| idle.schema().is_some_and(|it| it.version == reached.schema);
         let mut connection = self.idle.lock().pop_if(fits)?;
         // After an error the connection is closed. If the error lasts, the snapshot that
         // is opened instead reports it.
@@ -111,12 +115,12 @@ impl Source for Readers {
 }
 
 #[async_trait]
-impl Snapshot for Open {
-    fn reached(&self) -> Reached {
-        let standing = &self.snapshot.standing;
-        Reached {
-            applied: standing.applied,
-            schema: standing.schema,
+impl SourceSnapshot for OpenServerSnapshot {
+    fn reached(&self) -> SnapshotPosition {
+        let log_position = &self.snapshot.log_position;
+        SnapshotPosition {
+            applied: log_position.applied,
+            schema: log_position.schema,
         }
     }
 
@@ -124,11 +128,14 @@ impl Snapshot for Open {
         &self.snapshot.schema
     }
 
-    async fn widen(&mut self, wanted: &mut [Wanted]) -> Result<Vec<TableId>, StorageError> {
+    async fn widen(&mut self, wanted: &mut [RowRequest]) -> Result<Vec<TableId>, StorageError> {
         self.snapshot.widen(wanted).await
     }
 
-    async fn find(&mut self, wanted: &mut Vec<Wanted>) -> Result<Vec<Found>, StorageError> {
+    async fn find(
+        &mut self,
+        wanted: &mut Vec<RowRequest>,
+    ) -> Result<Vec<FetchedRows>, StorageError> {
         self.snapshot.find(wanted).await
     }
 

@@ -1,5 +1,5 @@
 //! Renders aggregates: as those of SQLite where they give the same result,
-//! otherwise as `pyql_fold`.
+//! otherwise as `pyql_aggregate_rows`.
 
 use pyql_base::error::Result;
 use pyql_expression::expression::{Aggregate, Expression};
@@ -8,7 +8,7 @@ use pyql_types::Type;
 
 use super::compute::call;
 use super::expression::aggregate_class;
-use super::{Fold, FoldKey, FoldKind, Renderer};
+use super::{AggregateCall, AggregateKind, AggregateSortKey, Renderer};
 
 impl Renderer<'_> {
     pub(super) fn aggregate(&mut self, aggregate: &Aggregate, result: &Type) -> Result<String> {
@@ -17,7 +17,7 @@ impl Renderer<'_> {
         let is_native = native.is_some();
         let mut sql = match native {
             Some(sql) => sql,
-            None => self.fold(aggregate, result)?,
+            None => self.aggregate_call(aggregate, result)?,
         };
         if let Some(filter) = &aggregate.filter {
             let filter = self.expression(filter)?;
@@ -63,7 +63,7 @@ impl Renderer<'_> {
         Ok(Some(sql))
     }
 
-    fn fold(&mut self, aggregate: &Aggregate, result: &Type) -> Result<String> {
+    fn aggregate_call(&mut self, aggregate: &Aggregate, result: &Type) -> Result<String> {
         let mut arguments = Vec::new();
         for argument in &aggregate.arguments {
             arguments.push(self.expression(argument)?);
@@ -71,29 +71,29 @@ impl Renderer<'_> {
         for (key, ..) in &aggregate.order_by {
             arguments.push(self.expression(key)?);
         }
-        let number = self.add_fold(aggregate, result);
-        Ok(call("pyql_fold", number, &arguments))
+        let number = self.add_aggregate(aggregate, result);
+        Ok(call("pyql_aggregate_rows", number, &arguments))
     }
 
     /// Adds an aggregate to the query's list, and returns its number.
-    pub(super) fn add_fold(&mut self, aggregate: &Aggregate, result: &Type) -> usize {
-        let key = |(key, descending, nulls_first): &(Expression, bool, bool)| FoldKey {
+    pub(super) fn add_aggregate(&mut self, aggregate: &Aggregate, result: &Type) -> usize {
+        let key = |(key, descending, nulls_first): &(Expression, bool, bool)| AggregateSortKey {
             ty: key.ty.clone(),
             descending: *descending,
             nulls_first: *nulls_first,
         };
-        self.out.folds.push(Fold {
-            kind: FoldKind::Aggregate(aggregate.function),
+        self.out.aggregates.push(AggregateCall {
+            kind: AggregateKind::Aggregate(aggregate.function),
             arguments: aggregate.arguments.iter().map(|a| a.ty.clone()).collect(),
             result: result.clone(),
             distinct: aggregate.distinct,
             order: aggregate.order_by.iter().map(key).collect(),
         });
-        self.out.folds.len() - 1
+        self.out.aggregates.len() - 1
     }
 }
 
-/// `pyql_fold` returns NULL for no rows, but a count must return 0.
+/// Makes a count return 0 for no rows, where `pyql_aggregate_rows` returns NULL.
 pub(super) fn counted(function: FunctionRef, sql: String) -> String {
     match function.intrinsic {
         Some(Intrinsic::Count | Intrinsic::PairCount) => format!("coalesce({sql}, 0)"),

@@ -17,17 +17,17 @@ type Operator = fn(ShortDecimal, ShortDecimal) -> Option<ShortDecimal>;
 /// An expression whose value is a number, or 1 and 0 for true and false.
 #[derive(Debug)]
 pub enum Arithmetic {
-    /// An argument of the call, from 0.
+    /// The argument of the call with this zero-based index.
     Argument(usize),
     Parameter(usize),
     Constant(ShortDecimal),
-    /// With the largest magnitude of the result, if that is an integer.
+    /// A binary operation, with the largest magnitude of its result if that is an integer.
     Operation(Operator, Box<[Arithmetic; 2]>, Option<i64>),
     Comparison(fn(Ordering) -> bool, Box<[Arithmetic; 2]>),
 }
 
 impl Arithmetic {
-    /// `None` if the expression has other parts.
+    /// Compiles an expression. Returns `None` if it is not plain arithmetic.
     pub(super) fn of(expression: &Expression) -> Option<Arithmetic> {
         if expression.ty != Type::Bool {
             return Arithmetic::number(expression, DEPTH_MAX);
@@ -83,7 +83,7 @@ impl Arithmetic {
         ))
     }
 
-    /// `None` if the evaluator must compute the value.
+    /// Computes the value. Returns `None` if the general evaluator must do so.
     pub fn value(
         &self,
         argument: &impl Fn(usize) -> Option<ShortDecimal>,
@@ -96,7 +96,7 @@ impl Arithmetic {
             ))
         };
         match self {
-            Arithmetic::Argument(place) => argument(*place),
+            Arithmetic::Argument(position) => argument(*position),
             Arithmetic::Parameter(index) => short(parameters.get(*index)?),
             Arithmetic::Constant(number) => Some(*number),
             Arithmetic::Operation(operator, operands, largest) => {

@@ -100,8 +100,8 @@ pub(super) fn fixture() -> Fixture {
             });
         let row: Vec<Value> = row.collect();
         let stored = row.iter().map(values::encode);
-        let places = vec!["?"; row.len()].join(", ");
-        let insert = format!("INSERT INTO \"{name}\" VALUES ({places})");
+        let placeholders = vec!["?"; row.len()].join(", ");
+        let insert = format!("INSERT INTO \"{name}\" VALUES ({placeholders})");
         let stored = rusqlite::params_from_iter(stored);
         connection.execute(&insert, stored).unwrap();
     }

@@ -8,7 +8,7 @@ use pyql_expression::visit::is_volatile_call;
 use pyql_types::Type;
 
 use super::arithmetic::Arithmetic;
-use super::{ARGUMENTS, Binding, Computed, Renderer, walk};
+use super::{ARGUMENTS, BoundParameter, ComputedExpression, Renderer, walk};
 
 /// The maximum number of arguments of one call, which is below SQLite's own
 /// limit.
@@ -19,7 +19,7 @@ impl Renderer<'_> {
     /// the columns, aggregates and subqueries in it.
     pub(super) fn computed(&mut self, expression: &Expression) -> Result<String> {
         if self.lazy == 0 && walk::is_fixed(expression) {
-            return Ok(self.bind(Binding::Computed(expression.clone())));
+            return Ok(self.bind(BoundParameter::Computed(expression.clone())));
         }
         let mut leaves = Leaves::default();
         let mut expression = expression.clone();
@@ -31,7 +31,7 @@ impl Renderer<'_> {
             "pyql_compute"
         };
         let number = self.out.computed.len();
-        self.out.computed.push(Computed {
+        self.out.computed.push(ComputedExpression {
             arithmetic: Arithmetic::of(&expression),
             expression,
             leaves: leaves.types,
@@ -49,7 +49,7 @@ impl Renderer<'_> {
         let is_column = matches!(expression.kind, ExpressionKind::Column { .. });
         if is_column || walk::needs_engine(expression) {
             let sql = self.expression(expression)?;
-            *expression = leaves.place(sql, &expression.ty)?;
+            *expression = leaves.add(sql, &expression.ty)?;
             return Ok(());
         }
         if expression.is_set_call() {
@@ -93,10 +93,10 @@ pub(super) struct Leaves {
 }
 
 impl Leaves {
-    fn place(&mut self, sql: String, ty: &Type) -> Result<Expression> {
+    fn add(&mut self, sql: String, ty: &Type) -> Result<Expression> {
         let known = self.sql.iter().position(|known| *known == sql);
-        let place = known.unwrap_or(self.sql.len());
-        if place >= MAX_LEAVES {
+        let position = known.unwrap_or(self.sql.len());
+        if position >= MAX_LEAVES {
             return Err(Error::unsupported(format_args!(
                 "an expression over more than {MAX_LEAVES} columns"
             )));
@@ -105,6 +105,6 @@ impl Leaves {
             self.sql.push(sql);
             self.types.push(ty.clone());
         }
-        Ok(Expression::column(ARGUMENTS, place, ty.clone()))
+        Ok(Expression::column(ARGUMENTS, position, ty.clone()))
     }
 }

@@ -1,4 +1,4 @@
-//! Recognizes recursive common tables that only their reader can end, and what reads them.
+//! Recognizes recursive CTEs without a termination condition, and the queries that read them.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use pyql_parser::keywords::SetOperator;
 
 use super::walk;
 
-/// The common tables whose rows never end.
+/// The CTEs that produce infinitely many rows.
 #[derive(Default)]
 pub(super) struct Endless(BTreeSet<CommonTableId>);
 

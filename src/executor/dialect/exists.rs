@@ -1,4 +1,4 @@
-//! EXISTS over equalities with the query around it.
+//! Rewrites a correlated EXISTS with equality conditions to IN.
 //!
 //! SQLite would read the table of `EXISTS (SELECT 1 FROM b WHERE b.x = a.y)` once
 //! for each row of `a`, unless it has an index over `x`. Without one, the test
@@ -18,7 +18,7 @@ use pyql_types::{Type, Value};
 use super::joins::{conjuncts, relations, sides};
 use super::walk;
 
-/// An IN that is true exactly if the rows exist.
+/// An IN test that is equivalent to an EXISTS.
 pub(super) struct Membership {
     pub(super) operands: Vec<Expression>,
     pub(super) query: Query,
@@ -79,7 +79,7 @@ pub(super) fn as_membership(query: &Query) -> Option<Membership> {
     })
 }
 
-/// The sides of an equality between the query around and this one.
+/// The sides of an equality that correlates the subquery with its outer query.
 fn correlated<'e>(
     condition: &'e Expression,
     own: &BTreeSet<RelationId>,

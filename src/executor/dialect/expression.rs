@@ -9,7 +9,7 @@ use pyql_expression::query::RelationId;
 use pyql_expression::visit;
 use pyql_types::{Type, Value};
 
-use super::{Binding, Relation, Renderer, Source, alias, quoted, walk};
+use super::{BoundParameter, ColumnNaming, FunctionSource, Renderer, alias, quoted, walk};
 use crate::values::collation;
 
 /// The maximum number of bound constants. After that, constants are written
@@ -32,7 +32,7 @@ impl Renderer<'_> {
                 return self.expression(operand);
             }
             _ if self.lazy == 0 && walk::is_fixed(expression) => {
-                return Ok(self.bind(Binding::Computed(expression.clone())));
+                return Ok(self.bind(BoundParameter::Computed(expression.clone())));
             }
             _ => {}
         }
@@ -139,7 +139,7 @@ impl Renderer<'_> {
             Value::Int(i) if *i > i64::MIN => format!("({i})"),
             other => {
                 if self.out.bindings.len() < MAX_BINDINGS {
-                    self.bind(Binding::Constant(other.clone()))
+                    self.bind(BoundParameter::Constant(other.clone()))
                 } else {
                     self.literal(other)
                 }
@@ -152,18 +152,18 @@ impl Renderer<'_> {
     fn literal(&mut self, value: &Value) -> String {
         match crate::values::as_text(value) {
             Some(text) => format!("'{}'", text.replace('\'', "''")),
-            None => self.bind(Binding::Constant(value.clone())),
+            None => self.bind(BoundParameter::Constant(value.clone())),
         }
     }
 
     pub(super) fn column(&mut self, relation: RelationId, column: usize) -> Result<String> {
         let name = match self.relations.get(&relation) {
-            Some(Relation::Table(table)) => match table.columns.get(column) {
+            Some(ColumnNaming::Table(table)) => match table.columns.get(column) {
                 Some(column) => quoted(&column.storage_name()),
                 None => return Err(Error::internal("a plan names a column that is not there")),
             },
-            Some(Relation::Derived) => format!("c{column}"),
-            Some(Relation::Hashed) => format!("c{}", self.hashed_column(relation, column)),
+            Some(ColumnNaming::Derived) => format!("c{column}"),
+            Some(ColumnNaming::Hashed) => format!("c{}", self.hashed_column(relation, column)),
             None => {
                 return Err(Error::internal(
                     "a plan names a relation that is not in FROM",
@@ -278,7 +278,7 @@ impl Renderer<'_> {
         match &expression.kind {
             ExpressionKind::Constant(_) | ExpressionKind::Parameter(_) => true,
             ExpressionKind::Column { relation, .. } => {
-                matches!(self.relations.get(relation), Some(Relation::Table(_)))
+                matches!(self.relations.get(relation), Some(ColumnNaming::Table(_)))
             }
             _ => false,
         }
@@ -415,7 +415,9 @@ impl Renderer<'_> {
             return self.computed(expression);
         }
         let number = self.out.sources.len();
-        self.out.sources.push(Source::Elements((**element).clone()));
+        self.out
+            .sources
+            .push(FunctionSource::Elements((**element).clone()));
         let operand = self.collated(operand)?;
         let array = self.expression(array)?;
         let rows = super::compute::call("_pyql_rows", number, &[array]);
@@ -524,14 +526,20 @@ fn is_plain(expression: &Expression) -> bool {
 fn is_text_ordered(ty: &Type) -> bool {
     matches!(
         class(ty),
-        Some(Class::Text | Class::Enum | Class::Uuid | Class::Float | Class::Json)
+        Some(
+            StorageClass::Text
+                | StorageClass::Enum
+                | StorageClass::Uuid
+                | StorageClass::Float
+                | StorageClass::Json
+        )
     )
 }
 
-/// Types of the same class are stored in the same way, so that SQLite compares
-/// their values as PostgreSQL does.
+/// A group of types that are stored alike, so that SQLite compares their values as PostgreSQL
+/// does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Class {
+enum StorageClass {
     Bool,
     Integer,
     Float,
@@ -552,10 +560,10 @@ enum Class {
     Citext,
 }
 
-fn class(ty: &Type) -> Option<Class> {
+fn class(ty: &Type) -> Option<StorageClass> {
     Some(match ty {
-        Type::Bool => Class::Bool,
-        Type::Int2 | Type::Int4 | Type::Int8 | Type::Oid => Class::Integer,
+        Type::Bool => StorageClass::Bool,
+        Type::Int2 | Type::Int4 | Type::Int8 | Type::Oid => StorageClass::Integer,
         Type::Regclass
         | Type::Regtype
         | Type::Regproc
@@ -563,27 +571,27 @@ fn class(ty: &Type) -> Option<Class> {
         | Type::Regprocedure
         | Type::Regrole
         | Type::Regoperator
-        | Type::Regdictionary => Class::Integer,
-        Type::Float4 | Type::Float8 => Class::Float,
-        Type::Numeric(_) => Class::Numeric,
-        Type::Text | Type::Varchar(_) | Type::Char(_) => Class::Text,
-        Type::Name | Type::InternalChar | Type::Unknown => Class::Text,
-        Type::Bytea => Class::Bytes,
-        Type::Date => Class::Date,
-        Type::Time(_) => Class::Time,
-        Type::Timetz(_) => Class::Timetz,
-        Type::Timestamp(_) => Class::Timestamp,
-        Type::Timestamptz(_) => Class::Timestamptz,
-        Type::Interval(_) => Class::Interval,
-        Type::Uuid => Class::Uuid,
-        Type::Json => Class::Json,
-        Type::Jsonb => Class::Jsonb,
-        Type::Array(_) | Type::Int2Vector | Type::OidVector => Class::Array,
-        Type::Defined(_) if ty.is_enum() => Class::Enum,
-        Type::Defined(_) if ty.is_citext() => Class::Citext,
-        Type::Defined(_) if ty.is_hstore() => Class::Text,
-        Type::Defined(_) => Class::Array,
-        Type::Packed(kind, _) if kind.has_order() => Class::Array,
+        | Type::Regdictionary => StorageClass::Integer,
+        Type::Float4 | Type::Float8 => StorageClass::Float,
+        Type::Numeric(_) => StorageClass::Numeric,
+        Type::Text | Type::Varchar(_) | Type::Char(_) => StorageClass::Text,
+        Type::Name | Type::InternalChar | Type::Unknown => StorageClass::Text,
+        Type::Bytea => StorageClass::Bytes,
+        Type::Date => StorageClass::Date,
+        Type::Time(_) => StorageClass::Time,
+        Type::Timetz(_) => StorageClass::Timetz,
+        Type::Timestamp(_) => StorageClass::Timestamp,
+        Type::Timestamptz(_) => StorageClass::Timestamptz,
+        Type::Interval(_) => StorageClass::Interval,
+        Type::Uuid => StorageClass::Uuid,
+        Type::Json => StorageClass::Json,
+        Type::Jsonb => StorageClass::Jsonb,
+        Type::Array(_) | Type::Int2Vector | Type::OidVector => StorageClass::Array,
+        Type::Defined(_) if ty.is_enum() => StorageClass::Enum,
+        Type::Defined(_) if ty.is_citext() => StorageClass::Citext,
+        Type::Defined(_) if ty.is_hstore() => StorageClass::Text,
+        Type::Defined(_) => StorageClass::Array,
+        Type::Packed(kind, _) if kind.has_order() => StorageClass::Array,
         Type::Record | Type::Row(_) | Type::Void | Type::Packed(..) => return None,
     })
 }

@@ -13,7 +13,10 @@ use pyql_parser::keywords::JoinKind;
 use pyql_types::Type;
 
 use super::compute::{Leaves, call};
-use super::{Fold, FoldKind, Place, Relation, Renderer, Source, alias, quoted, stored_name, walk};
+use super::{
+    AggregateCall, AggregateKind, ColumnNaming, FunctionSource, Renderer, Schedule, alias, quoted,
+    stored_name, walk,
+};
 
 /// The number of columns of `_pyql_rows`. Wider rows use `_pyql_rows_wide`.
 pub(crate) const NARROW_COLUMNS: usize = 32;
@@ -43,7 +46,8 @@ impl Renderer<'_> {
         Ok(sql)
     }
 
-    /// `beside` collects the relations to the left, to which LATERAL may refer.
+    /// Renders a FROM item. `beside` collects the relations to its left, to which LATERAL may
+    /// refer.
     pub(super) fn item(
         &mut self,
         item: &From,
@@ -56,7 +60,7 @@ impl Renderer<'_> {
             From::Common {
                 relation, common, ..
             } => {
-                self.relations.insert(*relation, Relation::Derived);
+                self.relations.insert(*relation, ColumnNaming::Derived);
                 // To build an index, SQLite would read all rows first.
                 let hint = if self.endless.is_item(item) {
                     " NOT INDEXED"
@@ -77,7 +81,7 @@ impl Renderer<'_> {
                     true => self.lateral(query)?,
                     false => self.derived(query)?,
                 };
-                self.relations.insert(*relation, Relation::Derived);
+                self.relations.insert(*relation, ColumnNaming::Derived);
                 format!("{rows} AS {}", alias(*relation))
             }
             From::Function {
@@ -104,7 +108,7 @@ impl Renderer<'_> {
                     let all = format!("SELECT {} FROM {rows}", names(width));
                     rows = self.fenced(&all, "MATERIALIZED ", width);
                 }
-                self.relations.insert(*relation, Relation::Derived);
+                self.relations.insert(*relation, ColumnNaming::Derived);
                 format!("{rows} AS {}", alias(*relation))
             }
             From::Join {
@@ -133,15 +137,14 @@ impl Renderer<'_> {
             (None, None) => " LIMIT -1 OFFSET 0",
         };
         // SQLite copies the arguments of table functions together with the
-        // subqueries in them. If such a copy contains a common table, SQLite
+        // subqueries in them. If such a copy contains a CTE, SQLite
         // still evaluates that only once.
         let sql = format!("{sql}{fence}");
         Ok(self.fenced(&sql, "NOT MATERIALIZED ", query.columns.len()))
     }
 
-    /// A subquery that SQLite evaluates unchanged. It never merges a query with
-    /// OFFSET into the query around it, and never skips unused columns of a common
-    /// table.
+    /// Renders a subquery as an optimization fence. SQLite never flattens a subquery with OFFSET,
+    /// and never skips unused columns of a CTE.
     fn fenced(&mut self, sql: &str, materialized: &str, width: usize) -> String {
         self.made += 1;
         let name = format!("f{}", self.made);
@@ -182,8 +185,8 @@ impl Renderer<'_> {
     fn table(&mut self, relation: RelationId, table: &Arc<Table>) -> Result<String> {
         let mut sql = format!("{} AS {}", self.table_rows(table)?, alias(relation));
         self.relations
-            .insert(relation, Relation::Table(table.clone()));
-        if self.place != Place::Repeated {
+            .insert(relation, ColumnNaming::Table(table.clone()));
+        if self.schedule != Schedule::Repeated {
             self.out.scanned.insert(relation, table.id);
             if !self.overlaid.contains_key(&table.id) {
                 sql.push_str(" NOT INDEXED");
@@ -202,11 +205,11 @@ impl Renderer<'_> {
             .iter()
             .map(|c| quoted(&c.storage_name()))
             .collect();
-        let key_places = table.key_positions();
-        let number = self.source(Source::Overlay {
+        let key_positions = table.key_positions();
+        let number = self.source(FunctionSource::Overlay {
             table: table.id,
             types: table.columns.iter().map(|c| c.ty.clone()).collect(),
-            key: key_places.clone(),
+            key: key_positions.clone(),
         });
         if table.id.is_temporary() {
             return Ok(temporary_rows(table, number));
@@ -219,15 +222,15 @@ impl Renderer<'_> {
         let renamed: Vec<String> = names
             .iter()
             .enumerate()
-            .map(|(place, name)| format!("c{place} AS {name}"))
+            .map(|(position, name)| format!("c{position} AS {name}"))
             .collect();
         let written = format!("SELECT {} FROM {rows}", renamed.join(", "));
         if truncated {
             return Ok(format!("({written})"));
         }
-        let keys: Vec<String> = key_places
+        let keys: Vec<String> = key_positions
             .into_iter()
-            .map(|place| format!("o.{}", names[place]))
+            .map(|position| format!("o.{}", names[position]))
             .collect();
         let hidden = call("pyql_overlaid", number, &keys);
         let stored = stored_name(table);
@@ -237,7 +240,7 @@ impl Renderer<'_> {
         ))
     }
 
-    pub(super) fn source(&mut self, source: Source) -> usize {
+    pub(super) fn source(&mut self, source: FunctionSource) -> usize {
         self.out.sources.push(source);
         self.out.sources.len() - 1
     }
@@ -258,7 +261,7 @@ impl Renderer<'_> {
             }
         }
         let columns = columns.max(calls.len()) + usize::from(ordinality);
-        let number = self.source(Source::Calls {
+        let number = self.source(FunctionSource::Calls {
             calls,
             leaves: leaves.types,
             ordinality,
@@ -274,32 +277,32 @@ impl Renderer<'_> {
         let types: Vec<Type> = query.columns.iter().map(|c| c.ty.clone()).collect();
         let names: Vec<String> = (0..types.len().max(1)).map(|n| format!("c{n}")).collect();
         let inner = self.query(query)?;
-        let fold = self.out.folds.len();
-        self.out.folds.push(Fold {
-            kind: FoldKind::Records,
+        let aggregate = self.out.aggregates.len();
+        self.out.aggregates.push(AggregateCall {
+            kind: AggregateKind::Records,
             arguments: types.clone(),
             result: Type::Array(Box::new(Type::Record)),
             distinct: false,
             order: Vec::new(),
         });
-        let gathered = call("pyql_fold", fold, &names[..types.len()]);
+        let gathered = call("pyql_aggregate_rows", aggregate, &names[..types.len()]);
         let columns = types.len();
-        let number = self.source(Source::Records(types));
+        let number = self.source(FunctionSource::Records(types));
         let array = format!("(SELECT {gathered} FROM ({inner}))");
         rows_call(number, &[array], columns)
     }
 }
 
-/// The rows of a temporary table, which are the source with this number.
+/// Renders the scan of a temporary table. `number` is the index of its source.
 fn temporary_rows(table: &Table, number: usize) -> String {
     let first_key = table.key_positions().first().copied();
-    let columns = table.columns.iter().enumerate().map(|(place, column)| {
+    let columns = table.columns.iter().enumerate().map(|(position, column)| {
         let sorts_alike = column.ty.is_integer()
             || matches!(column.ty, Type::Text | Type::Varchar(_) | Type::Uuid);
-        if sorts_alike && first_key == Some(place) {
+        if sorts_alike && first_key == Some(position) {
             format!("first_key AS {}", quoted(&column.storage_name()))
         } else {
-            format!("c{place} AS {}", quoted(&column.storage_name()))
+            format!("c{position} AS {}", quoted(&column.storage_name()))
         }
     });
     let columns = columns.collect::<Vec<_>>().join(", ");
@@ -312,7 +315,7 @@ fn temporary_rows(table: &Table, number: usize) -> String {
 
 /// The column names `c0, c1, …`.
 pub(super) fn names(width: usize) -> String {
-    let names: Vec<String> = (0..width).map(|place| format!("c{place}")).collect();
+    let names: Vec<String> = (0..width).map(|position| format!("c{position}")).collect();
     names.join(", ")
 }
 

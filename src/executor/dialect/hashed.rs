@@ -16,16 +16,16 @@ use super::aggregate::counted;
 use super::compute::call;
 use super::expression::{aggregate_class, is_column};
 use super::from::rows_call;
-use super::{GroupedFold, Grouping, Place, Renderer, Source, walk};
+use super::{FunctionSource, GroupedAggregate, HashGrouping, Renderer, Schedule, walk};
 
-/// The maximum size of the expressions of a hashed SELECT, in parts. The arguments of one call
-/// are limited.
+/// The maximum number of expression nodes in a SELECT with hash aggregation. SQLite limits the
+/// arguments of a call.
 const PARTS_MAX: usize = 400;
 
 impl Renderer<'_> {
-    /// The query, with the groups that are to be hashed in subqueries of their own.
+    /// Rewrites a query so that each hash aggregation is a subquery of its own.
     pub(super) fn with_hashed_groups<'q>(&mut self, query: &'q Query) -> Cow<'q, Query> {
-        if !has_groups(query, self.place) || walk::has_effects(query) {
+        if !has_groups(query, self.schedule) || walk::has_effects(query) {
             return Cow::Borrowed(query);
         }
         let mut query = query.clone();
@@ -33,11 +33,12 @@ impl Renderer<'_> {
         Cow::Owned(query)
     }
 
-    /// The same for a query in FROM or WITH, which only the form that scans may change.
+    /// Like [`Renderer::with_hashed_groups`], for a query in FROM or WITH. Only the scanning form
+    /// rewrites these.
     pub(super) fn with_inner_groups<'q>(&mut self, query: &'q Query) -> Cow<'q, Query> {
-        match self.place {
-            Place::First => self.with_hashed_groups(query),
-            Place::Once | Place::Repeated => Cow::Borrowed(query),
+        match self.schedule {
+            Schedule::First => self.with_hashed_groups(query),
+            Schedule::Once | Schedule::Repeated => Cow::Borrowed(query),
         }
     }
 
@@ -65,7 +66,7 @@ impl Renderer<'_> {
             self.mark_groups(query);
         }
         if let Body::Select(select) = &query.body
-            && is_worth_hashing(query, select, self.place)
+            && is_worth_hashing(query, select, self.schedule)
         {
             let (split, groups) = self.split_groups(query, select);
             // A single group needs no hash table, unless threads have to merge theirs.
@@ -92,23 +93,23 @@ impl Renderer<'_> {
         carried.extend(select.projection.iter().filter(is_other));
         let arguments = carried.iter().map(|it| self.expression(it));
         let mut arguments = arguments.collect::<Result<Vec<_>>>()?;
-        let mut folds = Vec::new();
+        let mut aggregates = Vec::new();
         let mut columns = Vec::new();
-        for (place, column) in select.projection.iter().enumerate() {
+        for (position, column) in select.projection.iter().enumerate() {
             let ExpressionKind::Aggregate(aggregate) = &column.kind else {
                 let at = carried.iter().take_while(|it| **it != column).count();
-                columns.push(format!("c{at} AS c{place}"));
+                columns.push(format!("c{at} AS c{position}"));
                 continue;
             };
-            let result = format!("c{}", carried.len() + folds.len());
+            let result = format!("c{}", carried.len() + aggregates.len());
             let result = counted(aggregate.function, result);
-            columns.push(format!("{result} AS c{place}"));
+            columns.push(format!("{result} AS c{position}"));
             let filter = aggregate.filter.as_ref().map(|it| self.expression(it));
             let filter = filter.transpose()?;
             let has_filter = filter.is_some();
             arguments.extend(filter.clone());
-            folds.push(GroupedFold {
-                fold: self.add_fold(aggregate, &column.ty),
+            aggregates.push(GroupedAggregate {
+                aggregate: self.add_aggregate(aggregate, &column.ty),
                 has_filter,
                 first_argument: 1 + arguments.len(),
             });
@@ -122,11 +123,11 @@ impl Renderer<'_> {
                 });
             }
         }
-        let width = carried.len() + folds.len();
-        let number = self.source(Source::Groups(Grouping {
+        let width = carried.len() + aggregates.len();
+        let number = self.source(FunctionSource::Groups(HashGrouping {
             keys: select.group_by.len(),
             carried: carried.iter().map(|it| it.ty.clone()).collect(),
-            folds,
+            aggregates,
         }));
         let grouped = call("pyql_group", number, &arguments);
         let grouped = match self.divided_table(query) {
@@ -138,19 +139,20 @@ impl Renderer<'_> {
     }
 }
 
-fn has_groups(query: &Query, place: Place) -> bool {
+fn has_groups(query: &Query, schedule: Schedule) -> bool {
     let Body::Select(select) = &query.body else {
         return false;
     };
-    may_be_hashed(select, place)
-        || matches!(&select.from[..], [From::Subquery { query, .. }] if has_groups(query, place))
+    may_be_hashed(select, schedule)
+        || matches!(&select.from[..], [From::Subquery { query, .. }] if has_groups(query, schedule))
 }
 
-fn may_be_hashed(select: &Select, place: Place) -> bool {
-    !select.group_by.is_empty() || select.grouped && place == Place::First && !only_counts(select)
+fn may_be_hashed(select: &Select, schedule: Schedule) -> bool {
+    !select.group_by.is_empty()
+        || select.grouped && schedule == Schedule::First && !only_counts(select)
 }
 
-/// Whether it counts all rows of a table, which SQLite does without reading them.
+/// Whether the SELECT only counts all rows of a table, which SQLite does without reading them.
 fn only_counts(select: &Select) -> bool {
     let reads_rows = |part: &Expression| matches!(&part.kind, ExpressionKind::Aggregate(it) if !it.arguments.is_empty() || it.filter.is_some());
     matches!(select.from[..], [From::Table { .. }])
@@ -167,7 +169,7 @@ fn passes_all_rows(select: &Select) -> bool {
     select.filter.is_none() && !select.projection.iter().any(has_set_call)
 }
 
-fn is_worth_hashing(query: &Query, select: &Select, place: Place) -> bool {
+fn is_worth_hashing(query: &Query, select: &Select, schedule: Schedule) -> bool {
     let mut parts = 0;
     let mut is_possible = select.group_by.iter().all(|it| aggregate_class(&it.ty));
     visit::own_expressions(query, &mut |it| {
@@ -175,14 +177,14 @@ fn is_worth_hashing(query: &Query, select: &Select, place: Place) -> bool {
         is_possible &= !walk::any(it, &Expression::is_set_call);
         is_possible &= !visit::part_within(it, &mut needs_all_rows);
     });
-    let has_order = |key| is_read_in_order(key, query, select, place);
+    let has_order = |key| is_read_in_order(key, query, select, schedule);
     is_possible
         && parts <= PARTS_MAX
-        && may_be_hashed(select, place)
+        && may_be_hashed(select, schedule)
         && !select.group_by.iter().any(has_order)
 }
 
-/// Whether it is an aggregate that sorts its rows or contains a subquery.
+/// Whether the expression is an aggregate that sorts its rows or contains a subquery.
 fn needs_all_rows(part: &Expression) -> bool {
     let ExpressionKind::Aggregate(aggregate) = &part.kind else {
         return false;
@@ -195,17 +197,18 @@ fn needs_all_rows(part: &Expression) -> bool {
 
 /// Whether SQLite finds the rows sorted by this key. With an index that is worth a search for each
 /// row only if LIMIT ends the query early.
-fn is_read_in_order(key: &Expression, query: &Query, select: &Select, place: Place) -> bool {
+fn is_read_in_order(key: &Expression, query: &Query, select: &Select, schedule: Schedule) -> bool {
     let Some((table, column)) = walk::stored_column(key, &select.from) else {
         return false;
     };
     let mut sorted = query.order_by.iter().filter_map(|it| match &it.by {
-        SortBy::Column(place) => select.projection.get(*place),
+        SortBy::Column(position) => select.projection.get(*position),
         SortBy::Expression(by) => Some(by),
     });
     let ends_early = query.limit.is_some() && sorted.all(|it| select.group_by.contains(it));
     // A join through hash tables returns the rows in the order of its largest item.
-    let keeps_order = place != Place::First || matches!(select.from[..], [From::Table { .. }]);
+    let keeps_order =
+        schedule != Schedule::First || matches!(select.from[..], [From::Table { .. }]);
     keeps_order && table.key_positions().first() == Some(&column)
         || ends_early && walk::leads_index(table, column)
 }

@@ -19,29 +19,29 @@ use pyql_planner::evaluation::{of_select, plain};
 use pyql_types::{Type, Value};
 
 use super::expression::comparison;
-use super::{ItemColumn, Renderer};
+use super::{FromColumn, Renderer};
 
-/// An item of FROM that is no join.
-struct Leaf {
+/// A FROM item that is not a join.
+struct JoinLeaf {
     relation: RelationId,
-    columns: Vec<ItemColumn>,
-    /// Whether it can become a subquery.
+    columns: Vec<FromColumn>,
+    /// Whether the item can become a subquery.
     movable: bool,
-    /// Whether it is a function.
+    /// Whether the item is a function call.
     called: bool,
     /// Whether WHERE sees its rows before any outer join adds NULLs.
     inner: bool,
 }
 
-/// An item that becomes a subquery.
-struct Stored {
+/// A FROM item that becomes a materialized subquery.
+struct MaterializedItem {
     relation: RelationId,
     /// The computed values that become columns, after the columns of the item.
     keys: Vec<Expression>,
 }
 
 impl Renderer<'_> {
-    /// The SELECT with stored subqueries for the joins that need them.
+    /// Rewrites a SELECT so that its joins on computed values use materialized subqueries.
     pub(super) fn with_stored_items<'s>(&mut self, select: &'s Select) -> Cow<'s, Select> {
         let is_join = matches!(select.from.as_slice(), [_, _, ..] | [From::Join { .. }]);
         if !is_join && !is_correlated(select) {
@@ -66,7 +66,7 @@ impl Renderer<'_> {
             return select;
         }
         let mut changed = select.clone().into_owned();
-        let mut stored: Vec<Stored> = Vec::new();
+        let mut stored: Vec<MaterializedItem> = Vec::new();
         each_condition(&mut changed, &mut |condition| {
             if slow.contains(&&*condition) {
                 use_column(condition, &leaves, &mut stored);
@@ -79,7 +79,7 @@ impl Renderer<'_> {
         Cow::Owned(changed)
     }
 
-    fn leaves(&self, item: &From, inner: bool, leaves: &mut Vec<Leaf>) {
+    fn leaves(&self, item: &From, inner: bool, leaves: &mut Vec<JoinLeaf>) {
         let (relation, columns, movable) = match item {
             From::Join {
                 kind, left, right, ..
@@ -93,7 +93,7 @@ impl Renderer<'_> {
             From::Table {
                 relation, table, ..
             } => {
-                let columns = table.columns.iter().map(|column| ItemColumn {
+                let columns = table.columns.iter().map(|column| FromColumn {
                     ty: column.ty.clone(),
                     stored: true,
                 });
@@ -114,7 +114,7 @@ impl Renderer<'_> {
             From::Function {
                 relation, columns, ..
             } => {
-                let computed = columns.iter().map(|column| ItemColumn {
+                let computed = columns.iter().map(|column| FromColumn {
                     ty: column.ty.clone(),
                     stored: false,
                 });
@@ -123,7 +123,7 @@ impl Renderer<'_> {
                 (*relation, computed.collect(), movable)
             }
         };
-        leaves.push(Leaf {
+        leaves.push(JoinLeaf {
             called: matches!(item, From::Function { .. }),
             relation,
             columns,
@@ -136,8 +136,8 @@ impl Renderer<'_> {
     fn store(
         &mut self,
         item: &mut From,
-        leaves: &[Leaf],
-        stored: &[Stored],
+        leaves: &[JoinLeaf],
+        stored: &[MaterializedItem],
         filters: &[Expression],
     ) {
         if let From::Join { left, right, .. } = item {
@@ -163,7 +163,8 @@ impl Renderer<'_> {
             moved
         };
         let columns = leaf.columns.iter().enumerate();
-        let columns = columns.map(|(place, it)| Expression::column(inside, place, it.ty.clone()));
+        let columns =
+            columns.map(|(position, it)| Expression::column(inside, position, it.ty.clone()));
         let projection = columns.chain(wanted.keys.iter().map(moved)).collect();
         let own = filters
             .iter()
@@ -189,7 +190,7 @@ impl Renderer<'_> {
     }
 }
 
-/// Whether the WHERE compares a column of the query around.
+/// Whether WHERE compares a column of an outer query.
 fn is_correlated(select: &Select) -> bool {
     let own = visit::relations_of(&select.from);
     let conditions = select.filter.iter().flat_map(conjuncts);
@@ -232,7 +233,7 @@ pub(super) fn with_left_joins(select: &Select) -> Cow<'_, Select> {
 
 /// The columns of a subquery. Unless it is materialized, SQLite may merge it into
 /// the query around it, which then has the expressions instead of the columns.
-pub(super) fn columns_of(query: &Query, materialized: bool) -> Vec<ItemColumn> {
+pub(super) fn columns_of(query: &Query, materialized: bool) -> Vec<FromColumn> {
     let merged = match &query.body {
         Body::Select(select)
             if !materialized
@@ -246,11 +247,11 @@ pub(super) fn columns_of(query: &Query, materialized: bool) -> Vec<ItemColumn> {
         _ => None,
     };
     let columns = query.columns.iter().enumerate();
-    let column = |(place, column): (usize, &pyql_expression::query::OutputColumn)| {
-        ItemColumn {
+    let column = |(position, column): (usize, &pyql_expression::query::OutputColumn)| {
+        FromColumn {
         ty: column.ty.clone(),
         stored: merged.is_none_or(|columns| {
-            matches!(columns.get(place), Some(it) if matches!(it.kind, ExpressionKind::Column { .. }))
+            matches!(columns.get(position), Some(it) if matches!(it.kind, ExpressionKind::Column { .. }))
         }),
     }
     };
@@ -264,7 +265,7 @@ pub(super) fn conjuncts(condition: &Expression) -> Vec<&Expression> {
     }
 }
 
-/// The equalities in WHERE and ON that SQLite decides itself.
+/// The equalities in WHERE and ON that SQLite evaluates natively.
 fn equalities(select: &Select) -> Vec<&Expression> {
     fn of_item<'s>(item: &'s From, found: &mut Vec<&'s Expression>) {
         if let From::Join {
@@ -329,15 +330,15 @@ pub(super) fn relations(expression: &Expression) -> Option<BTreeSet<RelationId>>
     Some(found)
 }
 
-fn leaf_of<'l>(side: &Expression, leaves: &'l [Leaf]) -> Option<(usize, &'l Leaf)> {
+fn leaf_of<'l>(side: &Expression, leaves: &'l [JoinLeaf]) -> Option<(usize, &'l JoinLeaf)> {
     let used = relations(side)?;
     let mut own = leaves.iter().enumerate();
     let found = own.find(|(_, leaf)| used.contains(&leaf.relation))?;
     (used.len() == 1).then_some(found)
 }
 
-/// Whether SQLite can look up rows by this side.
-fn is_stored(side: &Expression, leaves: &[Leaf]) -> bool {
+/// Whether SQLite can look up rows by this side of an equality.
+fn is_stored(side: &Expression, leaves: &[JoinLeaf]) -> bool {
     let ExpressionKind::Column { relation, column } = side.kind else {
         return false;
     };
@@ -347,7 +348,7 @@ fn is_stored(side: &Expression, leaves: &[Leaf]) -> bool {
 
 /// Chooses the side of a slow equality whose item is to be stored: 0 or 1. An outer
 /// join needs its right one, so the last item is chosen.
-fn choose(condition: &Expression, leaves: &[Leaf]) -> Option<usize> {
+fn choose(condition: &Expression, leaves: &[JoinLeaf]) -> Option<usize> {
     let [left, right] = sides(condition)?;
     let is_slow = |side| !is_stored(side, leaves);
     match (is_slow(left), is_slow(right)) {
@@ -366,11 +367,11 @@ fn choose(condition: &Expression, leaves: &[Leaf]) -> Option<usize> {
     if !joined(left)?.is_disjoint(&joined(right)?) {
         return None;
     }
-    let place = |side| {
-        let (place, leaf) = leaf_of(side, leaves)?;
-        leaf.movable.then_some(place)
+    let position = |side| {
+        let (position, leaf) = leaf_of(side, leaves)?;
+        leaf.movable.then_some(position)
     };
-    match (place(left), place(right)) {
+    match (position(left), position(right)) {
         (None, None) => None,
         (left, right) => Some(usize::from(right > left)),
     }
@@ -378,17 +379,17 @@ fn choose(condition: &Expression, leaves: &[Leaf]) -> Option<usize> {
 
 /// Whether a side is a column of a function in FROM. SQLite would call that for each row
 /// of the other item.
-fn is_call(side: &Expression, leaves: &[Leaf]) -> bool {
+fn is_call(side: &Expression, leaves: &[JoinLeaf]) -> bool {
     leaf_of(side, leaves).is_some_and(|(_, leaf)| leaf.called && leaf.movable)
 }
 
-fn calls_function(condition: &Expression, leaves: &[Leaf]) -> bool {
+fn calls_function(condition: &Expression, leaves: &[JoinLeaf]) -> bool {
     let sides = sides(condition);
     sides.is_some_and(|sides| sides.into_iter().any(|side| is_call(side, leaves)))
 }
 
 /// Whether SQLite can use the equality `other` to join the items of the slow one.
-fn helps(other: &Expression, slow: &Expression, leaves: &[Leaf]) -> bool {
+fn helps(other: &Expression, slow: &Expression, leaves: &[JoinLeaf]) -> bool {
     let (Some(others), Some(sides)) = (sides(other), sides(slow)) else {
         return false;
     };
@@ -406,7 +407,7 @@ fn helps(other: &Expression, slow: &Expression, leaves: &[Leaf]) -> bool {
 }
 
 /// Replaces the chosen side by a column of the item that is to be stored.
-fn use_column(condition: &mut Expression, leaves: &[Leaf], stored: &mut Vec<Stored>) {
+fn use_column(condition: &mut Expression, leaves: &[JoinLeaf], stored: &mut Vec<MaterializedItem>) {
     let Some(chosen) = choose(condition, leaves) else {
         return;
     };
@@ -417,9 +418,9 @@ fn use_column(condition: &mut Expression, leaves: &[Leaf], stored: &mut Vec<Stor
     let Some((_, leaf)) = leaf_of(side, leaves) else {
         return;
     };
-    let place = stored.iter().position(|it| it.relation == leaf.relation);
-    let place = place.unwrap_or_else(|| {
-        stored.push(Stored {
+    let position = stored.iter().position(|it| it.relation == leaf.relation);
+    let position = position.unwrap_or_else(|| {
+        stored.push(MaterializedItem {
             relation: leaf.relation,
             keys: Vec::new(),
         });
@@ -428,7 +429,7 @@ fn use_column(condition: &mut Expression, leaves: &[Leaf], stored: &mut Vec<Stor
     if matches!(side.kind, ExpressionKind::Column { .. }) {
         return;
     }
-    let keys = &mut stored[place].keys;
+    let keys = &mut stored[position].keys;
     let known = keys.iter().position(|key| *key == *side);
     let key = known.unwrap_or_else(|| {
         keys.push(side.clone());
@@ -437,7 +438,7 @@ fn use_column(condition: &mut Expression, leaves: &[Leaf], stored: &mut Vec<Stor
     *side = Expression::column(leaf.relation, leaf.columns.len() + key, side.ty.clone());
 }
 
-/// A query over nothing but this item.
+/// Builds a query that selects from this item only.
 fn alone(item: &From) -> Query {
     of_select(plain(Vec::new(), vec![item.clone()], None))
 }

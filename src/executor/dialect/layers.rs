@@ -27,7 +27,7 @@ use super::{Renderer, walk};
 
 /// The clauses that the inner SELECT evaluates. The outer one evaluates the rest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Level {
+enum InnerClauses {
     /// FROM and WHERE.
     Source,
     /// FROM, WHERE, GROUP BY and aggregates.
@@ -64,15 +64,15 @@ impl Renderer<'_> {
         let above = || parts_above(select, query);
         let own = visit::relations_of(&select.from);
         if select.grouped && above().any(|part| aggregates_in_subquery(part, &own)) {
-            return Some(self.split_at(query, select, Level::Groups, Vec::new()));
+            return Some(self.split_at(query, select, InnerClauses::Groups, Vec::new()));
         }
         let has = |test: &dyn Fn(&Expression) -> bool| above().any(|part| walk::any(part, test));
         if has(&compares_window_with_query) || (has(&Expression::is_set_call) && has(&is_window)) {
-            return Some(self.split_at(query, select, Level::Windows, Vec::new()));
+            return Some(self.split_at(query, select, InnerClauses::Windows, Vec::new()));
         }
         let keys: Vec<Expression> = volatile(select.group_by.iter());
         if !keys.is_empty() {
-            return Some(self.split_at(query, select, Level::Source, keys));
+            return Some(self.split_at(query, select, InnerClauses::Source, keys));
         }
         let waiting = waits_for_order(select, query);
         if waiting.contains(&true) {
@@ -80,18 +80,18 @@ impl Renderer<'_> {
         }
         let keys = window_keys(select, query);
         if !keys.is_empty() {
-            return Some(self.split_at(query, select, Level::Groups, keys));
+            return Some(self.split_at(query, select, InnerClauses::Groups, keys));
         }
         let sorts = sort_keys(select, query).any(visit::is_volatile);
         sorts.then(|| {
             let whole = parts_above(select, query).cloned().collect();
-            self.split_at(query, select, Level::Windows, whole)
+            self.split_at(query, select, InnerClauses::Windows, whole)
         })
     }
 
     /// Moves the groups and their aggregates into a subquery, whose relation is returned too.
     pub(super) fn split_groups(&mut self, query: &Query, select: &Select) -> (Query, RelationId) {
-        let split = self.split_at(query, select, Level::Groups, Vec::new());
+        let split = self.split_at(query, select, InnerClauses::Groups, Vec::new());
         (split, self.last_made())
     }
 
@@ -105,7 +105,7 @@ impl Renderer<'_> {
         &mut self,
         query: &Query,
         select: &Select,
-        level: Level,
+        level: InnerClauses,
         whole: Vec<Expression>,
     ) -> Query {
         let mut lower = self.lower(select, level, whole);
@@ -114,8 +114,8 @@ impl Renderer<'_> {
             // The first volatile column that equals a key is that key. Further
             // equal ones are evaluated separately.
             match (level, visit::is_volatile(target)) {
-                (Level::Windows, true) if lower.whole.contains(target) => lower.push(target),
-                (_, true) if lower.pieces.contains(target) => {}
+                (InnerClauses::Windows, true) if lower.whole.contains(target) => lower.push(target),
+                (_, true) if lower.subexpressions.contains(target) => {}
                 _ => lower.move_into_layer(target, None),
             }
         }
@@ -135,13 +135,13 @@ impl Renderer<'_> {
         };
         upper.filter = None;
         match level {
-            Level::Source => {
+            InnerClauses::Source => {
                 let groups = upper.group_by.iter_mut().chain(&mut upper.having);
                 groups.for_each(|part| lower.move_into_layer(part, None));
                 (below.group_by, below.grouped, below.having) = (Vec::new(), false, None);
             }
-            Level::Groups | Level::Windows => {
-                if level == Level::Groups {
+            InnerClauses::Groups | InnerClauses::Windows => {
+                if level == InnerClauses::Groups {
                     upper.filter = upper.having.take();
                     upper
                         .filter
@@ -164,11 +164,11 @@ impl Renderer<'_> {
     /// Moves the query into a subquery, except for the columns marked in
     /// `waiting`, which are evaluated over its sorted rows.
     fn after_sorting(&mut self, query: &Query, select: &Select, waiting: &[bool]) -> Query {
-        let mut lower = self.lower(select, Level::Windows, Vec::new());
-        let mut places = Vec::with_capacity(waiting.len());
+        let mut lower = self.lower(select, InnerClauses::Windows, Vec::new());
+        let mut positions = Vec::with_capacity(waiting.len());
         let mut projection: Vec<Expression> = select.projection[..waiting.len()].to_vec();
         for (column, waits) in projection.iter_mut().zip(waiting) {
-            places.push((!waits).then_some(lower.pieces.len()));
+            positions.push((!waits).then_some(lower.subexpressions.len()));
             if !waits {
                 lower.push(column);
             }
@@ -184,10 +184,10 @@ impl Renderer<'_> {
         });
         below.order_by.clone_from(&query.order_by);
         for key in &mut below.order_by {
-            if let SortBy::Column(place) = key.by {
-                key.by = match places.get(place) {
-                    Some(Some(place)) => SortBy::Column(*place),
-                    _ => SortBy::Expression(select.projection[place].clone()),
+            if let SortBy::Column(position) = key.by {
+                key.by = match positions.get(position) {
+                    Some(Some(position)) => SortBy::Column(*position),
+                    _ => SortBy::Expression(select.projection[position].clone()),
                 };
             }
         }
@@ -205,7 +205,7 @@ impl Renderer<'_> {
 
     /// Moves DISTINCT ON into a subquery, over whose rows the set-returning functions run.
     fn after_distinct(&mut self, query: &Query, select: &Select) -> Query {
-        let mut lower = self.lower(select, Level::Windows, Vec::new());
+        let mut lower = self.lower(select, InnerClauses::Windows, Vec::new());
         let mut projection = select.projection.clone();
         for column in &mut projection {
             if has_set_call(column) {
@@ -218,16 +218,19 @@ impl Renderer<'_> {
         let mut outer_order = query.order_by.clone();
         for (inner, outer) in inner_order.iter_mut().zip(&mut outer_order) {
             let mut key = match &inner.by {
-                SortBy::Column(place) => select.projection[*place].clone(),
+                SortBy::Column(position) => select.projection[*position].clone(),
                 SortBy::Expression(by) => by.clone(),
             };
-            let known = lower.pieces.iter().position(|piece| *piece == key);
-            let place = known.unwrap_or(lower.pieces.len());
+            let known = lower
+                .subexpressions
+                .iter()
+                .position(|subexpression| *subexpression == key);
+            let position = known.unwrap_or(lower.subexpressions.len());
             if known.is_none() {
                 lower.push(&mut key);
             }
-            inner.by = SortBy::Column(place);
-            outer.by = SortBy::Expression(lower.column(place, &key.ty));
+            inner.by = SortBy::Column(position);
+            outer.by = SortBy::Expression(lower.column(position, &key.ty));
         }
         let mut below = of_select(Select {
             projection: lower.columns(),
@@ -242,9 +245,9 @@ impl Renderer<'_> {
         }
     }
 
-    fn lower(&mut self, select: &Select, level: Level, mut whole: Vec<Expression>) -> Lower {
+    fn lower(&mut self, select: &Select, level: InnerClauses, mut whole: Vec<Expression>) -> Lower {
         self.made += 1;
-        if level > Level::Source {
+        if level > InnerClauses::Source {
             whole.extend(select.group_by.iter().cloned());
         }
         Lower {
@@ -252,7 +255,7 @@ impl Renderer<'_> {
             own: visit::relations_of(&select.from),
             level,
             whole,
-            pieces: Vec::new(),
+            subexpressions: Vec::new(),
         }
     }
 }
@@ -263,9 +266,9 @@ struct Lower {
     relation: RelationId,
     /// The relations of the original FROM.
     own: BTreeSet<RelationId>,
-    level: Level,
+    level: InnerClauses,
     whole: Vec<Expression>,
-    pieces: Vec<Expression>,
+    subexpressions: Vec<Expression>,
 }
 
 impl Lower {
@@ -276,18 +279,24 @@ impl Lower {
         expression: &mut Expression,
         inside: Option<&BTreeSet<RelationId>>,
     ) {
-        let is_piece = self.whole.contains(expression)
+        let is_extracted = self.whole.contains(expression)
             || match &expression.kind {
                 ExpressionKind::Column { relation, .. } => self.own.contains(relation),
                 ExpressionKind::Aggregate(_) => {
-                    self.level > Level::Source && belongs(expression, &self.own, inside)
+                    self.level > InnerClauses::Source && belongs(expression, &self.own, inside)
                 }
-                ExpressionKind::Window(_) => self.level == Level::Windows && inside.is_none(),
+                ExpressionKind::Window(_) => {
+                    self.level == InnerClauses::Windows && inside.is_none()
+                }
                 _ => false,
             };
-        if is_piece {
-            return match self.pieces.iter().position(|piece| piece == expression) {
-                Some(place) => *expression = self.column(place, &expression.ty),
+        if is_extracted {
+            return match self
+                .subexpressions
+                .iter()
+                .position(|subexpression| subexpression == expression)
+            {
+                Some(position) => *expression = self.column(position, &expression.ty),
                 None => self.push(expression),
             };
         }
@@ -300,19 +309,20 @@ impl Lower {
     }
 
     fn push(&mut self, expression: &mut Expression) {
-        let column = self.column(self.pieces.len(), &expression.ty);
-        self.pieces.push(std::mem::replace(expression, column));
+        let column = self.column(self.subexpressions.len(), &expression.ty);
+        self.subexpressions
+            .push(std::mem::replace(expression, column));
     }
 
-    fn column(&self, place: usize, ty: &Type) -> Expression {
-        Expression::column(self.relation, place, ty.clone())
+    fn column(&self, position: usize, ty: &Type) -> Expression {
+        Expression::column(self.relation, position, ty.clone())
     }
 
     fn columns(&self) -> Vec<Expression> {
-        if self.pieces.is_empty() {
+        if self.subexpressions.is_empty() {
             vec![Expression::constant(Value::Int(1), Type::Int4)]
         } else {
-            self.pieces.clone()
+            self.subexpressions.clone()
         }
     }
 }
@@ -348,7 +358,7 @@ fn distinct_keys(select: &Select) -> &[Expression] {
 fn sort_keys<'a>(select: &'a Select, query: &'a Query) -> impl Iterator<Item = &'a Expression> {
     let sorted = query.order_by.iter().filter_map(move |key| match &key.by {
         SortBy::Expression(by) => Some(by),
-        SortBy::Column(place) => select.projection.get(*place),
+        SortBy::Column(position) => select.projection.get(*position),
     });
     sorted.chain(distinct_keys(select))
 }
@@ -378,8 +388,8 @@ fn waits_for_order(select: &Select, query: &Query) -> Vec<bool> {
     }
     let keys = distinct_keys(select);
     let columns = select.projection.iter().take(query.columns.len());
-    let waits = |(place, column): (usize, &Expression)| {
-        let is_sorted = |key: &pyql_expression::query::SortKey| key.by == SortBy::Column(place);
+    let waits = |(position, column): (usize, &Expression)| {
+        let is_sorted = |key: &pyql_expression::query::SortKey| key.by == SortBy::Column(position);
         is_volatile_after_grouping(column)
             && !walk::any(column, &Expression::is_set_call)
             && !keys.contains(column)

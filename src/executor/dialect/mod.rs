@@ -4,7 +4,7 @@
 //! comparisons, boolean logic, CASE, joins, grouping, set operations and most
 //! window functions. Every other expression becomes one call of `pyql_compute`,
 //! which evaluates the whole expression with the planner's evaluator and gets
-//! the values of its columns as arguments. Other aggregates become `pyql_fold`.
+//! the values of its columns as arguments. Other aggregates become `pyql_aggregate_rows`.
 //! Functions in FROM and LATERAL become the table-valued function `_pyql_rows`.
 //! These calls contain indexes into the lists of [`Rendered`], so that the SQL
 //! text of a query is always the same and can identify prepared statements.
@@ -58,8 +58,8 @@ use arithmetic::Arithmetic;
 /// The relation whose columns are the arguments of a `pyql_compute` call.
 pub const ARGUMENTS: RelationId = RelationId(u32::MAX);
 
-/// The work that each part of a query counts as, for each query around it:
-/// several passes look for what SQLite cannot do as it is written.
+/// The work units charged for each node of a query, per enclosing query: several passes search it
+/// for constructs that must be rewritten.
 const PART_UNITS: usize = 32;
 
 /// The maximum number of queries that may be copied while one is rendered.
@@ -76,20 +76,21 @@ pub struct Rendered {
     /// A hash of the SQL text.
     pub identity: u64,
     /// The values of the parameters `?1`, `?2`, ….
-    pub bindings: Vec<Binding>,
+    pub bindings: Vec<BoundParameter>,
     /// The types of the result's columns.
     pub columns: Vec<Type>,
-    pub computed: Vec<Computed>,
-    pub folds: Vec<Fold>,
-    pub sources: Vec<Source>,
+    pub computed: Vec<ComputedExpression>,
+    pub aggregates: Vec<AggregateCall>,
+    pub sources: Vec<FunctionSource>,
     /// If the query has hash tables: a form without them, which can use the disk.
     pub sorting: Option<Arc<Rendered>>,
     pub has_joins: bool,
-    /// The form that scans tables, if there is one, and when the tables were measured for it.
+    /// The scanning form of the query, if it has one, and when its tables were last measured.
     pub scanning: Mutex<Option<(Instant, Option<Arc<Scanning>>)>>,
-    /// In that form, the tables that are scanned.
+    /// The tables that are scanned, if this is the scanning form.
     pub scanned: BTreeMap<RelationId, TableId>,
-    /// In that form, whether a LIMIT would let the other one end before it has read them.
+    /// In the scanning form, whether a LIMIT could end SQLite's own plan before it has read the
+    /// scanned tables.
     pub may_end_early: bool,
 }
 
@@ -97,13 +98,13 @@ pub struct Rendered {
 #[derive(Debug)]
 pub struct Scanning {
     pub rendered: Arc<Rendered>,
-    /// The estimated size of these tables.
+    /// The estimated size of the scanned tables.
     pub bytes: u64,
-    /// Whether the other form would read most of them, too.
+    /// Whether SQLite's own plan would also read most of the scanned tables.
     pub is_faster: bool,
 }
 
-/// The estimated numbers of rows.
+/// The estimated number of rows of each table.
 pub type TableRows = BTreeMap<TableId, u64>;
 
 impl Rendered {
@@ -111,18 +112,18 @@ impl Rendered {
     /// bound values need no calculation except casts.
     pub fn is_native(&self) -> bool {
         self.computed.is_empty()
-            && self.folds.is_empty()
+            && self.aggregates.is_empty()
             && self.sources.is_empty()
             && self.bindings.iter().all(|binding| match binding {
-                Binding::Parameter(_) | Binding::Constant(_) => true,
-                Binding::Computed(expression) => walk::is_cast_value(expression),
+                BoundParameter::Parameter(_) | BoundParameter::Constant(_) => true,
+                BoundParameter::Computed(expression) => walk::is_cast_value(expression),
             })
     }
 }
 
 /// A value bound to a parameter of the rendered SQL.
 #[derive(Debug)]
-pub enum Binding {
+pub enum BoundParameter {
     Parameter(usize),
     Constant(Value),
     /// An expression that depends only on parameters and settings. It is
@@ -133,26 +134,26 @@ pub enum Binding {
 /// The expression that a `pyql_compute` call evaluates over the columns of
 /// [`ARGUMENTS`].
 #[derive(Debug)]
-pub struct Computed {
+pub struct ComputedExpression {
     pub expression: Expression,
     pub leaves: Vec<Type>,
-    /// The same expression, if it is plain arithmetic.
+    /// The compiled form of the expression, if it is plain arithmetic.
     pub arithmetic: Option<Arithmetic>,
 }
 
-/// The aggregate that a `pyql_fold` call evaluates. In the call, the sort keys
+/// The aggregate that a `pyql_aggregate_rows` call evaluates. In the call, the sort keys
 /// follow the arguments.
 #[derive(Debug)]
-pub struct Fold {
-    pub kind: FoldKind,
+pub struct AggregateCall {
+    pub kind: AggregateKind,
     pub arguments: Vec<Type>,
     pub result: Type,
     pub distinct: bool,
-    pub order: Vec<FoldKey>,
+    pub order: Vec<AggregateSortKey>,
 }
 
 #[derive(Debug)]
-pub enum FoldKind {
+pub enum AggregateKind {
     Aggregate(FunctionRef),
     /// ARRAY(query): the values of the one argument.
     Array,
@@ -161,7 +162,7 @@ pub enum FoldKind {
 }
 
 #[derive(Clone, Debug)]
-pub struct FoldKey {
+pub struct AggregateSortKey {
     pub ty: Type,
     pub descending: bool,
     pub nulls_first: bool,
@@ -170,27 +171,27 @@ pub struct FoldKey {
 /// What a `pyql_group` call computes. Each group becomes a row of the carried values and the
 /// results of the aggregates.
 #[derive(Debug)]
-pub struct Grouping {
+pub struct HashGrouping {
     /// The types of the first arguments, which are the same for all rows of a group.
     pub carried: Vec<Type>,
-    /// How many of these identify a group.
+    /// The number of leading `carried` values that form the grouping key.
     pub keys: usize,
-    pub folds: Vec<GroupedFold>,
+    pub aggregates: Vec<GroupedAggregate>,
 }
 
 #[derive(Debug)]
-pub struct GroupedFold {
-    /// An index into [`Rendered::folds`].
-    pub fold: usize,
-    /// The position of its arguments in the call.
+pub struct GroupedAggregate {
+    /// An index into [`Rendered::aggregates`].
+    pub aggregate: usize,
+    /// The position of the aggregate's first argument in the `pyql_group` call.
     pub first_argument: usize,
-    /// Whether the value of its FILTER precedes them.
+    /// Whether the value of the FILTER clause precedes the arguments.
     pub has_filter: bool,
 }
 
 /// The source of the rows that a `_pyql_rows` call returns.
 #[derive(Debug)]
-pub enum Source {
+pub enum FunctionSource {
     /// Functions in one item of FROM, over the columns of [`ARGUMENTS`].
     Calls {
         calls: Vec<Expression>,
@@ -206,11 +207,11 @@ pub enum Source {
     /// field.
     Records(Vec<Type>),
     /// The groups of the `pyql_group` call in the argument.
-    Groups(Grouping),
-    /// Ranges of the keys between the two arguments, for a scan that several threads share. It
-    /// has the statement that the other threads run.
+    Groups(HashGrouping),
+    /// Key ranges between the two arguments, for a parallel scan. Holds the SQL that the helper
+    /// threads run.
     Ranges(Arc<str>),
-    /// No rows, but the types of the keys in a `pyql_hash` call.
+    /// The key types of a `pyql_hash` call. It returns no rows.
     Keys(Vec<Type>),
     /// The rows of a table that the transaction has written: the types of the
     /// columns and the positions of the key.
@@ -225,8 +226,8 @@ pub enum Source {
 /// has written rows.
 pub fn render(query: &Query, overlaid: &Overlaid) -> Result<Rendered> {
     let rows = &TableRows::new();
-    let form = |hashes| Form {
-        place: Place::Repeated,
+    let form = |hashes| RenderOptions {
+        schedule: Schedule::Repeated,
         hashes,
         rows,
         hashed_columns: HashMap::new(),
@@ -245,13 +246,13 @@ pub fn render_scans(
     if walk::has_effects(query) {
         return Ok(None);
     }
-    let render = |place, hashed_columns| {
-        let hashes = place == Place::First;
+    let render = |schedule, hashed_columns| {
+        let hashes = schedule == Schedule::First;
         render_as(
             query,
             overlaid,
-            Form {
-                place,
+            RenderOptions {
+                schedule,
                 hashes,
                 rows,
                 hashed_columns,
@@ -259,16 +260,17 @@ pub fn render_scans(
         )
     };
     // A hash table is rendered before the uses of its columns.
-    let (_, used) = render(Place::First, HashMap::new())?;
-    let (rendered, _) = render(Place::First, used)?;
-    with_sorting(rendered, || render(Place::Once, HashMap::new())).map(Some)
+    let (_, used) = render(Schedule::First, HashMap::new())?;
+    let (rendered, _) = render(Schedule::First, used)?;
+    with_sorting(rendered, || render(Schedule::Once, HashMap::new())).map(Some)
 }
 
 fn with_sorting<T>(
     mut rendered: Rendered,
     render: impl FnOnce() -> Result<(Rendered, T)>,
 ) -> Result<Rendered> {
-    let is_hashed = |it: &Source| matches!(it, Source::Groups(_) | Source::Keys(_));
+    let is_hashed =
+        |it: &FunctionSource| matches!(it, FunctionSource::Groups(_) | FunctionSource::Keys(_));
     if rendered.sources.iter().any(is_hashed) {
         rendered.sorting = Some(Arc::new(render()?.0));
     }
@@ -276,9 +278,9 @@ fn with_sorting<T>(
 }
 
 /// How a query is to be rendered.
-struct Form<'a> {
-    place: Place,
-    /// Whether the outermost groups are kept in a hash table.
+struct RenderOptions<'a> {
+    schedule: Schedule,
+    /// Whether the outermost GROUP BY uses hash aggregation.
     hashes: bool,
     rows: &'a TableRows,
     hashed_columns: HashedColumns,
@@ -289,19 +291,19 @@ type HashedColumns = HashMap<RelationId, Vec<usize>>;
 
 /// When a part of a query runs, which decides whether it may scan its tables.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Place {
+enum Schedule {
     /// Once, and before the first row of the result. It may also have hash tables, because the
     /// query can start again if they grow too large.
     First,
     Once,
-    /// Perhaps for each row of another part. It is left to SQLite.
+    /// Possibly once per row of another part, so that it keeps SQLite's own plan.
     Repeated,
 }
 
 fn render_as(
     query: &Query,
     overlaid: &Overlaid,
-    form: Form<'_>,
+    form: RenderOptions<'_>,
 ) -> Result<(Rendered, HashedColumns)> {
     let mut renderer = Renderer {
         out: Rendered::default(),
@@ -310,7 +312,7 @@ fn render_as(
         parameters: HashMap::new(),
         side_by_side: HashMap::new(),
         hashed: BTreeSet::new(),
-        place: form.place,
+        schedule: form.schedule,
         rows: form.rows,
         hashed_columns: form.hashed_columns,
         made: 0,
@@ -344,7 +346,7 @@ pub fn tables(query: &Query) -> Vec<TableId> {
     walk::tables(query)
 }
 
-/// The same with their definitions.
+/// The definitions of the tables that a query reads, including those in subqueries.
 pub(super) fn stored_tables(query: &Query) -> BTreeMap<TableId, Arc<Table>> {
     let mut found = BTreeMap::new();
     walk::each_table(query, &mut |it| drop(found.insert(it.id, it.clone())));
@@ -356,14 +358,14 @@ struct Renderer<'a> {
     overlaid: &'a Overlaid,
     /// The items of FROM rendered so far. Inner queries may refer to those of
     /// outer ones.
-    relations: HashMap<RelationId, Relation>,
+    relations: HashMap<RelationId, ColumnNaming>,
     /// Parameters that are already bound, with their numbers in the SQL text.
     parameters: HashMap<usize, usize>,
     /// Functions moved from a SELECT list into FROM.
     side_by_side: HashMap<RelationId, Vec<Expression>>,
     /// The subqueries whose groups are kept in a hash table.
     hashed: BTreeSet<RelationId>,
-    place: Place,
+    schedule: Schedule,
     rows: &'a TableRows,
     hashed_columns: HashedColumns,
     /// The number of relations that the renderer has added.
@@ -371,12 +373,12 @@ struct Renderer<'a> {
     /// The number of enclosing branches that may not be evaluated. Nothing in
     /// them may be computed in advance.
     lazy: usize,
-    /// How often the query refers to each common table.
+    /// How often the query refers to each CTE.
     common_uses: HashMap<CommonTableId, usize>,
-    /// The columns of the common tables rendered so far.
-    common_columns: HashMap<CommonTableId, Vec<ItemColumn>>,
+    /// The columns of the CTEs rendered so far.
+    common_columns: HashMap<CommonTableId, Vec<FromColumn>>,
     endless: endless::Endless,
-    /// The common table whose recursive term is the next SELECT, which counts its rows.
+    /// The CTE whose recursive term is the next SELECT, which counts its rows.
     counted_recursion: Option<CommonTableId>,
     /// The value of [`copied_queries`] when rendering began.
     copied_before: usize,
@@ -384,7 +386,7 @@ struct Renderer<'a> {
 
 /// A column of an item of FROM.
 #[derive(Clone)]
-struct ItemColumn {
+struct FromColumn {
     ty: Type,
     /// Whether SQLite can make an index over it.
     stored: bool,
@@ -392,7 +394,7 @@ struct ItemColumn {
 
 /// How the columns of an item of FROM are named.
 #[derive(Clone)]
-enum Relation {
+enum ColumnNaming {
     Table(Arc<Table>),
     Derived,
     Hashed,
@@ -412,16 +414,16 @@ impl Renderer<'_> {
         Ok(())
     }
 
-    fn bind(&mut self, binding: Binding) -> String {
+    fn bind(&mut self, binding: BoundParameter) -> String {
         self.out.bindings.push(binding);
         format!("?{}", self.out.bindings.len())
     }
 
     fn parameter(&mut self, index: usize) -> String {
-        if let Some(place) = self.parameters.get(&index) {
-            return format!("?{place}");
+        if let Some(position) = self.parameters.get(&index) {
+            return format!("?{position}");
         }
-        let sql = self.bind(Binding::Parameter(index));
+        let sql = self.bind(BoundParameter::Parameter(index));
         self.parameters.insert(index, self.out.bindings.len());
         sql
     }

@@ -17,15 +17,16 @@ use pyql_types::Type;
 use super::aggregate::has_one_form;
 use super::from::rows_call;
 use super::joins::with_left_joins;
-use super::{Place, Renderer, Source, alias, quoted, stored_name, walk};
+use super::{FunctionSource, Renderer, Schedule, alias, quoted, stored_name, walk};
 
-/// A smaller table is not worth waking another thread.
+/// The minimum number of rows for a parallel scan.
 const ROWS_MIN: u64 = 10_000;
 
-/// Each thread reads the other tables, so they may have only this part of its rows.
+/// The divisor that limits the other tables relative to the divided one, since each thread reads
+/// them in full.
 const OTHER_TABLES_PART: u64 = 2;
 
-/// A table whose key is SQLite's rowid.
+/// A table that a parallel scan divides into ranges. Its key is SQLite's rowid.
 pub(super) struct Divided {
     relation: RelationId,
     table: Arc<Table>,
@@ -38,7 +39,7 @@ impl Renderer<'_> {
         let Body::Select(select) = &query.body else {
             return None;
         };
-        let is_possible = self.place == Place::First
+        let is_possible = self.schedule == Schedule::First
             && select.from.iter().all(has_only_tables)
             && select.projection.iter().all(can_merge)
             && select.group_by.iter().all(can_merge)
@@ -98,7 +99,7 @@ impl Renderer<'_> {
             "SELECT {call} FROM {ranges} AS ranges CROSS JOIN {items} \
              WHERE {rows}.{key} BETWEEN ranges.c0 AND ranges.c1 AND ({condition})"
         );
-        self.source(Source::Ranges(sql.as_str().into()));
+        self.source(FunctionSource::Ranges(sql.as_str().into()));
         Ok(sql)
     }
 }

@@ -1,6 +1,6 @@
-//! Decides which recursive common tables produce their rows on demand.
+//! Decides which recursive CTEs produce their rows on demand.
 //!
-//! PostgreSQL computes only as many rows of a common table as are read, so LIMIT, EXISTS or a
+//! PostgreSQL computes only as many rows of a CTE as are read, so LIMIT, EXISTS or a
 //! cursor can end a recursion. SQLite either stores all rows first, or computes them on demand
 //! anew for each reader. The latter is chosen if the table is scanned once, if each reader has a
 //! LIMIT, or if the table is *endless*: nothing in its recursive term stops it.
@@ -22,7 +22,7 @@ use super::joins::conjuncts;
 use super::{Renderer, walk};
 
 impl Renderer<'_> {
-    /// Whether SQLite is to compute the rows of a common table of `outer` as they are read.
+    /// Whether SQLite is to compute the rows of a CTE of `outer` as they are read.
     pub(super) fn is_on_demand(&self, common: &CommonTable, outer: &Query) -> bool {
         let is_recursive = walk::names_common(&common.query, common.id);
         let uses = self.common_uses.get(&common.id).copied().unwrap_or(0);
@@ -51,17 +51,17 @@ impl Renderer<'_> {
         for item in &select.from {
             flatten(item, &mut items, &mut terms);
         }
-        let Some(place) = items.iter().position(|item| self.endless.is_item(item)) else {
+        let Some(position) = items.iter().position(|item| self.endless.is_item(item)) else {
             return Ok(None);
         };
         let mut before = BTreeSet::new();
-        for item in &items[..place] {
+        for item in &items[..position] {
             walk::made_relations(item, &mut before);
         }
-        if !walk::named_relations(items[place]).is_disjoint(&before) {
+        if !walk::named_relations(items[position]).is_disjoint(&before) {
             return Ok(None);
         }
-        items[..=place].rotate_right(1);
+        items[..=position].rotate_right(1);
         let mut beside = BTreeSet::new();
         let mut loops = Vec::new();
         for item in items {
@@ -79,7 +79,7 @@ impl Renderer<'_> {
     }
 }
 
-/// Counts the readers of a common table that scan it once in a run of their query.
+/// Counts the readers of a CTE that scan it once in a run of their query.
 struct Scans<'a> {
     table: CommonTableId,
     /// The tables of the same WITH.

@@ -17,7 +17,7 @@ use super::compute::call;
 use super::expression::aggregate_class;
 use super::from::{NARROW_COLUMNS, WIDE_COLUMNS};
 use super::joins::{conjuncts, relation_of, relations, sides, with_left_joins};
-use super::{Place, Relation, Renderer, Source, alias, walk};
+use super::{ColumnNaming, FunctionSource, Renderer, Schedule, alias, walk};
 
 /// The maximum number of values in the key of a hash table. Further equalities are conditions.
 pub(crate) const KEYS_MAX: usize = 8;
@@ -25,20 +25,20 @@ pub(crate) const KEYS_MAX: usize = 8;
 /// The maximum number of items in a join, since the time to order them grows quickly.
 const ITEMS_MAX: usize = 16;
 
-/// An item of FROM that is no join.
-struct Item<'s> {
+/// A FROM item that is not a join.
+struct ScanItem<'s> {
     from: &'s From,
     relation: RelationId,
     /// The terms of ON, if it is the right side of a LEFT JOIN.
     on: Option<Vec<&'s Expression>>,
 }
 
-/// An item whose rows are found in a hash table.
+/// The build side of a hash join.
 struct Hashed<'s> {
-    item: Item<'s>,
-    /// Pairs of a value of its rows, and the equal one of the items before it.
+    item: ScanItem<'s>,
+    /// The join keys: pairs of a value of this item and the equal value of the preceding items.
     keys: Vec<[&'s Expression; 2]>,
-    /// The conditions that only concern its rows.
+    /// The conditions that refer only to this item.
     own: Vec<&'s Expression>,
 }
 
@@ -50,18 +50,18 @@ struct Join<'s> {
 }
 
 impl Renderer<'_> {
-    /// Renders a part of the query that runs no earlier and no less often than `place` says.
-    pub(super) fn at<T>(&mut self, place: Place, render: impl FnOnce(&mut Self) -> T) -> T {
-        let around = self.place;
-        self.place = around.max(place);
+    /// Renders a part of the query that runs no earlier and no less often than `schedule` says.
+    pub(super) fn at<T>(&mut self, schedule: Schedule, render: impl FnOnce(&mut Self) -> T) -> T {
+        let around = self.schedule;
+        self.schedule = around.max(schedule);
         let rendered = render(self);
-        self.place = around;
+        self.schedule = around;
         rendered
     }
 
     /// Renders FROM and WHERE with hash tables. `None` if the SELECT cannot have them.
     pub(super) fn hashed_join(&mut self, select: &Select) -> Result<Option<(String, String)>> {
-        if self.place != Place::First {
+        if self.schedule != Schedule::First {
             return Ok(None);
         }
         let select = with_left_joins(select);
@@ -119,10 +119,10 @@ impl Renderer<'_> {
         let keys = hashed.keys.iter().map(|[key, _]| key.ty.clone());
         let collect = call(
             "pyql_hash",
-            self.source(Source::Keys(keys.collect())),
+            self.source(FunctionSource::Keys(keys.collect())),
             &stored,
         );
-        self.relations.insert(relation, Relation::Hashed);
+        self.relations.insert(relation, ColumnNaming::Hashed);
         let probes = probes.join(", ");
         let alias = alias(relation);
         Ok(format!(
@@ -169,7 +169,7 @@ impl Renderer<'_> {
         let mut before = BTreeSet::from([scanned.relation]);
         let mut hashed = Vec::new();
         while !items.is_empty() {
-            let can_follow = |it: &Item<'_>| can_follow(it, &filter, &before);
+            let can_follow = |it: &ScanItem<'_>| can_follow(it, &filter, &before);
             let item = items.remove(items.iter().position(can_follow)?);
             let next = take_terms(item, &mut filter, &before);
             before.insert(next.item.relation);
@@ -182,7 +182,7 @@ impl Renderer<'_> {
         })
     }
 
-    /// A guess of the number of rows. Groups count as few.
+    /// Estimates the number of rows. A grouped query is assumed to return few.
     fn rows_of(&self, from: &From) -> u64 {
         let of_table = |id| self.rows.get(&id).copied().unwrap_or(0);
         match from {
@@ -198,14 +198,14 @@ impl Renderer<'_> {
         }
     }
 
-    /// When a common table runs, if it is stored.
-    pub(super) fn place_of(&self, common: &CommonTable, outer: &Query) -> Place {
+    /// When a CTE is evaluated, if it is materialized.
+    pub(super) fn schedule_of(&self, common: &CommonTable, outer: &Query) -> Schedule {
         if common.recursive {
-            Place::Repeated
+            Schedule::Repeated
         } else if has_in_from(outer, common.id) {
-            self.place
+            self.schedule
         } else {
-            self.place.max(Place::Once)
+            self.schedule.max(Schedule::Once)
         }
     }
 }
@@ -233,12 +233,12 @@ fn has_in_from(query: &Query, id: CommonTableId) -> bool {
 /// Lists the items of a join. The terms of inner joins mean the same in WHERE.
 fn flatten<'s>(
     from: &'s From,
-    items: &mut Vec<Item<'s>>,
+    items: &mut Vec<ScanItem<'s>>,
     filter: &mut Vec<&'s Expression>,
 ) -> Option<()> {
     let item = |from: &'s From, on| match from {
         From::Function { .. } | From::Subquery { lateral: true, .. } => None,
-        _ => relation_of(from).map(|relation| Item { from, relation, on }),
+        _ => relation_of(from).map(|relation| ScanItem { from, relation, on }),
     };
     let From::Join {
         kind,
@@ -263,7 +263,7 @@ fn flatten<'s>(
     Some(())
 }
 
-fn can_follow(item: &Item<'_>, filter: &[&Expression], before: &BTreeSet<RelationId>) -> bool {
+fn can_follow(item: &ScanItem<'_>, filter: &[&Expression], before: &BTreeSet<RelationId>) -> bool {
     let is_known = |it: &RelationId| *it == item.relation || before.contains(it);
     let can_decide = |term: &&Expression| relations(term).is_some_and(|it| it.iter().all(is_known));
     let mut terms = item.on.as_deref().unwrap_or(filter).iter();
@@ -271,9 +271,9 @@ fn can_follow(item: &Item<'_>, filter: &[&Expression], before: &BTreeSet<Relatio
         && terms.any(|it| key(it, item.relation, before).is_some())
 }
 
-/// Takes the terms that a hash table decides out of the item's ON, or else out of `filter`.
+/// Removes the terms that the hash join evaluates from the item's ON, or else from `filter`.
 fn take_terms<'s>(
-    mut item: Item<'s>,
+    mut item: ScanItem<'s>,
     filter: &mut Vec<&'s Expression>,
     before: &BTreeSet<RelationId>,
 ) -> Hashed<'s> {

@@ -11,10 +11,10 @@ use pyql_types::{Type, Value};
 use super::expression::UNPADDED;
 use super::from::names;
 use super::recursion::is_correlated;
-use super::{Place, Relation, Renderer, joins, scans, walk};
+use super::{ColumnNaming, Renderer, Schedule, joins, scans, walk};
 use crate::values::collation;
 
-/// The maximum number of common tables in one WITH. SQLite compares each with
+/// The maximum number of CTEs in one WITH. SQLite compares each with
 /// all those before it, and cannot be interrupted while it does.
 const MAX_COMMON_TABLES: usize = 10_000;
 
@@ -24,7 +24,7 @@ impl Renderer<'_> {
     pub(super) fn query(&mut self, query: &Query) -> Result<String> {
         self.check_size(query)?;
         let query = &*self.layered(query);
-        if query.limit.is_some() && self.place != Place::Repeated {
+        if query.limit.is_some() && self.schedule != Schedule::Repeated {
             self.out.may_end_early |= !self.has_hashed_groups(query);
         }
         let with = self.with(query)?;
@@ -38,7 +38,7 @@ impl Renderer<'_> {
                 let values = self.values(rows, false)?;
                 values + &self.order_by(&query.order_by, query, None)?
             }
-            Body::SetOperation { .. } => self.at(Place::Once, |it| it.set_query(query))?,
+            Body::SetOperation { .. } => self.at(Schedule::Once, |it| it.set_query(query))?,
         };
         if query.limit.iter().chain(&query.offset).any(is_correlated) {
             return Ok(with + &self.counted_rows(query, &body)?);
@@ -88,7 +88,7 @@ impl Renderer<'_> {
                 (false, _) => ", ",
             });
             let volatile = visit::is_volatile_query(&common.query);
-            let place = self.place_of(common, outer);
+            let schedule = self.schedule_of(common, outer);
             self.endless.note(common);
             let materialized = match common.materialized {
                 _ if self.is_on_demand(common, outer) => "NOT MATERIALIZED ",
@@ -97,22 +97,22 @@ impl Renderer<'_> {
                 Some(true) => "MATERIALIZED ",
                 Some(false) => "NOT MATERIALIZED ",
                 None if self.common_uses.get(&common.id).is_some_and(|n| *n > 1) => "MATERIALIZED ",
-                None if place == Place::First && scans::is_grouped(&common.query) => {
+                None if schedule == Schedule::First && scans::is_grouped(&common.query) => {
                     "MATERIALIZED "
                 }
                 None => "",
             };
-            let place = if materialized == "MATERIALIZED " {
-                place
+            let schedule = if materialized == "MATERIALIZED " {
+                schedule
             } else {
-                Place::Repeated
+                Schedule::Repeated
             };
             let described = joins::columns_of(&common.query, materialized == "MATERIALIZED ");
             self.common_columns.insert(common.id, described);
             let columns: Vec<String> = (0..common.query.columns.len().max(1))
-                .map(|place| format!("c{place}"))
+                .map(|position| format!("c{position}"))
                 .collect();
-            let query = self.at(place, |it| {
+            let query = self.at(schedule, |it| {
                 if common.recursive && walk::names_common(&common.query, common.id) {
                     return it.recursive(common);
                 }
@@ -129,7 +129,7 @@ impl Renderer<'_> {
         Ok(sql)
     }
 
-    /// Renders a recursive common table. SQLite requires that its two parts are
+    /// Renders a recursive CTE. SQLite requires that its two parts are
     /// direct operands of UNION.
     fn recursive(&mut self, common: &CommonTable) -> Result<String> {
         let query = &common.query;
@@ -174,7 +174,7 @@ impl Renderer<'_> {
         let select = &*self.without_set_calls(select)?;
         let (from, filter) = self.source_rows(select)?;
         let mut columns = Vec::new();
-        for (place, column) in select
+        for (position, column) in select
             .projection
             .iter()
             .take(query.columns.len())
@@ -197,16 +197,16 @@ impl Renderer<'_> {
             } else {
                 render(self)?
             };
-            if place == 0 && is_unseen_total(select) {
+            if position == 0 && has_implicit_group(select) {
                 sql = format!("CASE WHEN count(*) >= 0 THEN {sql} END");
             }
-            if let (0, Some(id)) = (place, recursion) {
+            if let (0, Some(id)) = (position, recursion) {
                 sql = format!("CASE WHEN pyql_count_recursion({}) THEN {sql} END", id.0);
             }
-            columns.push(format!("{sql} AS c{place}"));
+            columns.push(format!("{sql} AS c{position}"));
         }
         if columns.is_empty() {
-            let nothing = if is_unseen_total(select) {
+            let nothing = if has_implicit_group(select) {
                 "nullif(count(*), count(*)) AS c0"
             } else {
                 "NULL AS c0"
@@ -221,7 +221,7 @@ impl Renderer<'_> {
 
     pub(super) fn source_rows(&mut self, select: &Select) -> Result<(String, String)> {
         let is_join = matches!(select.from[..], [_, _, ..] | [From::Join { .. }]);
-        if let Some(rendered) = self.at(Place::Repeated, |it| it.endless_join(select))? {
+        if let Some(rendered) = self.at(Schedule::Repeated, |it| it.endless_join(select))? {
             return Ok(rendered);
         }
         self.out.has_joins |= is_join;
@@ -229,12 +229,12 @@ impl Renderer<'_> {
             return Ok(rendered);
         }
         let select = &*self.with_stored_items(select);
-        let place = if is_join {
-            Place::Repeated
+        let schedule = if is_join {
+            Schedule::Repeated
         } else {
-            Place::First
+            Schedule::First
         };
-        let from = self.at(place, |it| it.items(&select.from))?;
+        let from = self.at(schedule, |it| it.items(&select.from))?;
         let filter = match &select.filter {
             Some(filter) => format!(" WHERE {}", self.condition(filter)?),
             None => String::new(),
@@ -242,7 +242,7 @@ impl Renderer<'_> {
         Ok((from, filter))
     }
 
-    /// GROUP BY and HAVING.
+    /// Renders GROUP BY and HAVING.
     pub(super) fn groups(&mut self, select: &Select) -> Result<String> {
         let mut sql = String::new();
         let mut keys = Vec::new();
@@ -277,13 +277,13 @@ impl Renderer<'_> {
         let select = &*self.without_set_calls(select)?;
         // A key with a set-returning function stands for the rows of the equal column.
         let keys = keys.iter().map(|key| {
-            let place = written.iter().position(|column| column == key);
-            place.map_or(key, |place| &select.projection[place])
+            let position = written.iter().position(|column| column == key);
+            position.map_or(key, |position| &select.projection[position])
         });
         let (from, filter) = self.source_rows(select)?;
         let mut columns = Vec::new();
-        for (place, column) in select.projection.iter().enumerate() {
-            columns.push(format!("{} AS c{place}", self.expression(column)?));
+        for (position, column) in select.projection.iter().enumerate() {
+            columns.push(format!("{} AS c{position}", self.expression(column)?));
         }
         let mut partition = Vec::new();
         for key in keys.filter(|key| !walk::is_fixed(key)) {
@@ -291,12 +291,12 @@ impl Renderer<'_> {
         }
         let mut inner = Vec::new();
         let mut outer = Vec::new();
-        for (place, key) in query.order_by.iter().enumerate() {
+        for (position, key) in query.order_by.iter().enumerate() {
             let expression = sort_expression(key, Some(select))?;
             let direction = direction(key.descending, key.nulls_first);
             inner.push(self.collated(expression)? + direction);
-            columns.push(format!("{} AS s{place}", self.expression(expression)?));
-            outer.push(with_collation(format!("s{place}"), &expression.ty) + direction);
+            columns.push(format!("{} AS s{position}", self.expression(expression)?));
+            outer.push(with_collation(format!("s{position}"), &expression.ty) + direction);
         }
         let mut window = String::new();
         if !partition.is_empty() {
@@ -309,10 +309,10 @@ impl Renderer<'_> {
         if select.projection.is_empty() {
             columns.push("NULL AS c0".to_owned());
         }
-        let shown = names(query.columns.len().max(1));
+        let output_columns = names(query.columns.len().max(1));
         let columns = columns.join(", ");
         let mut sql = format!(
-            "SELECT {shown} FROM (SELECT {columns}, row_number() OVER ({window}) AS n\
+            "SELECT {output_columns} FROM (SELECT {columns}, row_number() OVER ({window}) AS n\
              {from}{filter}{groups}) WHERE n = 1"
         );
         if !outer.is_empty() {
@@ -338,14 +338,14 @@ impl Renderer<'_> {
         let columns: Vec<String> = first
             .iter()
             .enumerate()
-            .map(|(place, cell)| {
-                let name = format!("column{}", place + 1);
+            .map(|(position, cell)| {
+                let name = format!("column{}", position + 1);
                 let sql = if collated {
                     with_collation(name, &cell.ty)
                 } else {
                     name
                 };
-                format!("{sql} AS c{place}")
+                format!("{sql} AS c{position}")
             })
             .collect();
         let columns = columns.join(", ");
@@ -363,10 +363,10 @@ impl Renderer<'_> {
         let mut items = Vec::new();
         for key in keys {
             match &key.by {
-                SortBy::Column(place) if *place < query.columns.len() => {
-                    let own = select.and_then(|select| select.projection.get(*place));
-                    let ty = &query.columns[*place].ty;
-                    let item = with_collation((place + 1).to_string(), ty);
+                SortBy::Column(position) if *position < query.columns.len() => {
+                    let own = select.and_then(|select| select.projection.get(*position));
+                    let ty = &query.columns[*position].ty;
+                    let item = with_collation((position + 1).to_string(), ty);
                     items.push(item + self.nulls(key, own, select));
                 }
                 _ => {
@@ -399,7 +399,7 @@ impl Renderer<'_> {
         let never_null = match expression.map(|e| &e.kind) {
             Some(ExpressionKind::Column { relation, column }) if inner_only => {
                 match self.relations.get(relation) {
-                    Some(Relation::Table(table)) => {
+                    Some(ColumnNaming::Table(table)) => {
                         table.columns.get(*column).is_some_and(|c| c.not_null)
                     }
                     _ => false,
@@ -454,8 +454,8 @@ fn unfolded(sql: String, key: &Expression) -> String {
 fn sort_expression<'a>(key: &'a SortKey, select: Option<&'a Select>) -> Result<&'a Expression> {
     match &key.by {
         SortBy::Expression(expression) => Ok(expression),
-        SortBy::Column(place) => select
-            .and_then(|select| select.projection.get(*place))
+        SortBy::Column(position) => select
+            .and_then(|select| select.projection.get(*position))
             .ok_or_else(|| Error::internal("ORDER BY names a column that is not there")),
     }
 }
@@ -495,7 +495,7 @@ pub(super) fn is_bare_select(query: &Query) -> bool {
 /// Whether the SELECT groups all rows into one, but its select list has no
 /// aggregate. SQLite groups rows only if it finds GROUP BY or such an
 /// aggregate.
-fn is_unseen_total(select: &Select) -> bool {
+fn has_implicit_group(select: &Select) -> bool {
     let mut columns = select.projection.iter();
     select.grouped
         && select.group_by.is_empty()

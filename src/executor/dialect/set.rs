@@ -96,7 +96,7 @@ impl Renderer<'_> {
                 .columns
                 .iter()
                 .enumerate()
-                .map(|(place, c)| with_collation(format!("c{place}"), &c.ty))
+                .map(|(position, c)| with_collation(format!("c{position}"), &c.ty))
                 .collect();
             // Rows without columns are rendered with one that is NULL.
             let keys = if keys.is_empty() {
@@ -111,11 +111,12 @@ impl Renderer<'_> {
         };
         let left = numbered(left)?;
         let right = numbered(right)?;
-        let shown: Vec<String> = names.split(", ").map(|n| format!("{n} AS {n}")).collect();
-        let shown = shown.join(", ");
+        let output_columns: Vec<String> =
+            names.split(", ").map(|n| format!("{n} AS {n}")).collect();
+        let output_columns = output_columns.join(", ");
         let names = format!("{names}, n");
         Ok(format!(
-            "SELECT {shown} FROM (WITH s({names}) AS ({left} {word} {right}) SELECT * FROM s)"
+            "SELECT {output_columns} FROM (WITH s({names}) AS ({left} {word} {right}) SELECT * FROM s)"
         ))
     }
 
@@ -180,9 +181,9 @@ fn columns_again(query: &Query) -> String {
     if query.columns.is_empty() {
         return "NULL AS c0".to_owned();
     }
-    let columns = query.columns.iter().enumerate().map(|(place, column)| {
-        let name = with_collation(format!("c{place}"), &column.ty);
-        format!("{name} AS c{place}")
+    let columns = query.columns.iter().enumerate().map(|(position, column)| {
+        let name = with_collation(format!("c{position}"), &column.ty);
+        format!("{name} AS c{position}")
     });
     columns.collect::<Vec<_>>().join(", ")
 }

@@ -12,20 +12,22 @@ use super::compute::call;
 use super::exists::as_membership;
 use super::expression::{UNPADDED, not};
 use super::layers::is_membership;
-use super::{Binding, Fold, FoldKind, Place, Relation, Renderer, alias, walk};
+use super::{
+    AggregateCall, AggregateKind, BoundParameter, ColumnNaming, Renderer, Schedule, alias, walk,
+};
 
 impl Renderer<'_> {
     pub(super) fn subquery(&mut self, expression: &Expression) -> Result<String> {
         // EXISTS needs only the first row.
-        let is_scanned = self.place != Place::Repeated
+        let is_scanned = self.schedule != Schedule::Repeated
             && !matches!(expression.kind, ExpressionKind::Exists { .. })
             && !visit::subquery(expression).is_none_or(visit::depends_on_outside);
-        let place = if is_scanned {
-            Place::Once
+        let schedule = if is_scanned {
+            Schedule::Once
         } else {
-            Place::Repeated
+            Schedule::Repeated
         };
-        self.at(place, |it| it.subquery_here(expression))
+        self.at(schedule, |it| it.subquery_here(expression))
     }
 
     fn subquery_here(&mut self, expression: &Expression) -> Result<String> {
@@ -73,8 +75,8 @@ impl Renderer<'_> {
         Ok(format!("({word} ({inner}))"))
     }
 
-    /// If there are several rows, PostgreSQL returns an error, but SQLite would
-    /// use the first.
+    /// Renders a scalar subquery. Several rows are an error, as in PostgreSQL; SQLite would use
+    /// the first.
     fn scalar(&mut self, query: &Query) -> Result<String> {
         let inner = self.query(query)?;
         Ok(if has_at_most_one_row(query) {
@@ -93,17 +95,17 @@ impl Renderer<'_> {
             argument.as_ref().is_some_and(|it| it.same_base(ty))
                 && it.arguments == [Parameter::AnyArray]
         });
-        let number = self.out.folds.len();
-        self.out.folds.push(Fold {
-            kind: stacking.map_or(FoldKind::Array, FoldKind::Aggregate),
+        let number = self.out.aggregates.len();
+        self.out.aggregates.push(AggregateCall {
+            kind: stacking.map_or(AggregateKind::Array, AggregateKind::Aggregate),
             arguments: argument.into_iter().collect(),
             result: ty.clone(),
             distinct: false,
             order: Vec::new(),
         });
-        let gathered = call("pyql_fold", number, &["c0".to_owned()]);
+        let gathered = call("pyql_aggregate_rows", number, &["c0".to_owned()]);
         let empty = Array::one_dimensional(element, Vec::new());
-        let empty = self.bind(Binding::Constant(Value::Array(empty.into())));
+        let empty = self.bind(BoundParameter::Constant(Value::Array(empty.into())));
         Ok(format!(
             "coalesce((SELECT {gathered} FROM ({inner})), {empty})"
         ))
@@ -164,7 +166,7 @@ impl Renderer<'_> {
         let inner = self.query(query)?;
         self.made += 1;
         let relation = RelationId(u32::MAX / 2 + self.made);
-        self.relations.insert(relation, Relation::Derived);
+        self.relations.insert(relation, ColumnNaming::Derived);
         let condition = Expression {
             kind: ExpressionKind::Call {
                 function: operator,

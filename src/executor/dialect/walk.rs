@@ -27,7 +27,7 @@ pub(super) fn is_fixed(expression: &Expression) -> bool {
     })
 }
 
-/// Whether it is a parameter or a constant, with or without casts.
+/// Whether the expression is a parameter or a constant, with or without casts.
 pub(super) fn is_cast_value(expression: &Expression) -> bool {
     match &expression.kind {
         ExpressionKind::Parameter(_) | ExpressionKind::Constant(_) => true,
@@ -36,8 +36,8 @@ pub(super) fn is_cast_value(expression: &Expression) -> bool {
     }
 }
 
-/// Whether only the engine can evaluate it, because it depends on several rows
-/// or on a subquery.
+/// Whether only SQLite can evaluate the expression, because it depends on several rows or on a
+/// subquery.
 pub(super) fn needs_engine(expression: &Expression) -> bool {
     use ExpressionKind as K;
     matches!(
@@ -223,7 +223,7 @@ pub(super) fn made_relations(item: &From, found: &mut BTreeSet<RelationId>) {
     }
 }
 
-/// Counts how often a query refers to each common table.
+/// Counts how often a query refers to each CTE.
 pub(super) fn common_uses(query: &Query) -> HashMap<CommonTableId, usize> {
     let mut uses = HashMap::new();
     Visit {
@@ -238,7 +238,7 @@ pub(super) fn common_uses(query: &Query) -> HashMap<CommonTableId, usize> {
     uses
 }
 
-/// Whether the query refers to a common table.
+/// Whether the query refers to a CTE.
 pub(super) fn names_common(query: &Query, id: CommonTableId) -> bool {
     let mut found = false;
     Visit {

@@ -1,5 +1,5 @@
 //! Renders window functions. Those that SQLite also has are used directly;
-//! other aggregates become `pyql_fold_over`.
+//! other aggregates become `pyql_aggregate_frame`.
 //!
 //! Not handled: RANGE frames over times with an offset in months; sums of an
 //! int8 and its offset that exceed the range of int8, which SQLite rounds.
@@ -15,7 +15,7 @@ use pyql_types::{Type, Value};
 use super::aggregate::counted;
 use super::compute::call;
 use super::select::direction;
-use super::{Fold, FoldKind, Renderer};
+use super::{AggregateCall, AggregateKind, Renderer};
 
 /// The lowest value of `i64`, which cannot be written as a decimal literal in
 /// SQLite.
@@ -24,7 +24,7 @@ const LEAST: &str = "0x8000000000000000";
 impl Renderer<'_> {
     pub(super) fn window(&mut self, window: &Window, result: &Type) -> Result<String> {
         let name = window.function.name;
-        let mut is_fold = false;
+        let mut is_own_aggregate = false;
         let mut sql = if window.function.is_window() {
             // SQLite has all of them, with the same names and results.
             format!("{name}({})", self.list(&window.arguments)?)
@@ -32,8 +32,8 @@ impl Renderer<'_> {
             match self.native_aggregate(window.function, &window.arguments, false)? {
                 Some(native) => native,
                 None if window.function.is_aggregate() => {
-                    is_fold = true;
-                    self.fold_over(window, result)?
+                    is_own_aggregate = true;
+                    self.aggregate_over_frame(window, result)?
                 }
                 None => {
                     return Err(Error::unsupported(format_args!(
@@ -75,27 +75,27 @@ impl Renderer<'_> {
             parts.push(self.frame(frame, is_scaled)?);
         }
         let sql = format!("{sql} OVER ({})", parts.join(" "));
-        Ok(if is_fold {
+        Ok(if is_own_aggregate {
             counted(window.function, sql)
         } else {
             sql
         })
     }
 
-    fn fold_over(&mut self, window: &Window, result: &Type) -> Result<String> {
+    fn aggregate_over_frame(&mut self, window: &Window, result: &Type) -> Result<String> {
         let mut arguments = Vec::new();
         for argument in &window.arguments {
             arguments.push(self.expression(argument)?);
         }
-        let number = self.out.folds.len();
-        self.out.folds.push(Fold {
-            kind: FoldKind::Aggregate(window.function),
+        let number = self.out.aggregates.len();
+        self.out.aggregates.push(AggregateCall {
+            kind: AggregateKind::Aggregate(window.function),
             arguments: window.arguments.iter().map(|a| a.ty.clone()).collect(),
             result: result.clone(),
             distinct: false,
             order: Vec::new(),
         });
-        Ok(call("pyql_fold_over", number, &arguments))
+        Ok(call("pyql_aggregate_frame", number, &arguments))
     }
 
     /// Renders a sort key as a number to which the offset of a RANGE frame can
@@ -213,7 +213,7 @@ fn is_scaled(ty: &Type) -> bool {
     matches!(ty, Type::Numeric(_) | Type::Interval(_))
 }
 
-/// Whether it is a RANGE frame with an offset.
+/// Whether the frame is a RANGE frame with an offset.
 fn has_distance(frame: &Frame) -> bool {
     let mut bounds = [&frame.start, &frame.end].into_iter();
     frame.units == FrameUnits::Range

@@ -1,4 +1,4 @@
-//! Reads that are answered without waiting.
+//! Reads that complete synchronously on the calling thread.
 //!
 //! The query must be one that SQLite runs without calling our functions, and it
 //! must end within the budget of the calling thread. After a long run, an error
@@ -16,7 +16,7 @@ use pyql_types::id::Index;
 use pyql_types::{Row, Value, row_bytes};
 
 use super::{INLINE_BYTES, INLINE_TICKS, Reader};
-use crate::connections::{Borrowed, Snapshot};
+use crate::connections::{Borrowed, SnapshotPosition};
 use crate::dialect::Rendered;
 use crate::query::Failure;
 use crate::{query, strategy};
@@ -36,7 +36,7 @@ impl Reader {
     pub fn read_now(
         &self,
         read: &ImmediateRead<'_>,
-        admit: impl FnOnce(Snapshot) -> bool,
+        admit: impl FnOnce(SnapshotPosition) -> bool,
     ) -> Option<Vec<Row>> {
         let _brief = scope::enter_brief(BRIEF_UNITS);
         let rendered = self.plans.get(read.query, None).ok()?;
@@ -70,8 +70,8 @@ fn run(
     connection: &Borrowed,
     rendered: &Rendered,
     read: &ImmediateRead<'_>,
-) -> Result<(Snapshot, Vec<Row>), Failure> {
-    connection.on_kept_snapshot(read.applied, || {
+) -> Result<(SnapshotPosition, Vec<Row>), Failure> {
+    connection.on_cached_snapshot(read.applied, || {
         let mut rows = Vec::new();
         let mut bytes = 0;
         let mut take = |row: Row| {

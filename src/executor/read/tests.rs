@@ -237,7 +237,7 @@ async fn errors_of_the_statement_end_the_stream() {
 }
 
 /// The rows of a query and their snapshot, if it is answered without waiting.
-fn read_now(file: &File, query: &Arc<Query>, applied: u64) -> Option<(Snapshot, Vec<Row>)> {
+fn read_now(file: &File, query: &Arc<Query>, applied: u64) -> Option<(SnapshotPosition, Vec<Row>)> {
     let read = ImmediateRead {
         query,
         parameters: &[Value::Int(3)],
@@ -273,7 +273,7 @@ fn reads_at_once_know_their_snapshot() {
         let paused = file.reader.connections.pause_snapshots();
         file.writer.execute_batch(&write).unwrap();
         drop(paused);
-        let expected = Snapshot {
+        let expected = SnapshotPosition {
             applied: Index(applied),
             schema: SchemaVersion(round),
         };

@@ -1,7 +1,7 @@
-//! The functions that have a counterpart in PostgreSQL.
+//! Translates the functions that have a counterpart in PostgreSQL.
 
 use super::parse::Dialect::{self, Mysql, Sqlite};
-use super::term::Kind::{self, Bytes, Date, Decimal, Float, Integer, Text, Timestamp};
+use super::term::TypeClass::{self, Bytes, Date, Decimal, Float, Integer, Text, Timestamp};
 use super::term::{Term, alike, listed};
 
 /// The current time in UTC, without fractions of a second.
@@ -12,7 +12,7 @@ pub(super) fn call(dialect: Dialect, name: &str, arguments: Vec<Term>) -> Option
     if let Some((sql, kind)) = without_columns(dialect, name, &arguments) {
         return Some(Term::simple(sql, kind));
     }
-    let kinds: Vec<Kind> = arguments.iter().map(|it| it.kind).collect();
+    let kinds: Vec<TypeClass> = arguments.iter().map(|it| it.kind).collect();
     let rest_from = |least| {
         arguments
             .iter()
@@ -62,12 +62,12 @@ pub(super) fn call(dialect: Dialect, name: &str, arguments: Vec<Term>) -> Option
     ))
 }
 
-/// The functions that defaults use.
+/// Translates the functions that can occur in defaults.
 fn without_columns(
     dialect: Dialect,
     name: &str,
     arguments: &[Term],
-) -> Option<(&'static str, Kind)> {
+) -> Option<(&'static str, TypeClass)> {
     let constants: Option<Vec<&str>> = arguments.iter().map(|it| it.constant.as_deref()).collect();
     Some(match (dialect, name, constants?.as_slice()) {
         (Sqlite, "current_timestamp", [])
@@ -81,20 +81,23 @@ fn without_columns(
         }
         // The column would round, and so store a time that has not come yet.
         (Mysql, "current_timestamp" | "now", [] | ["0"]) => {
-            ("date_trunc('second', now())", Kind::Instant)
+            ("date_trunc('second', now())", TypeClass::Instant)
         }
         (Mysql, "current_timestamp" | "now", ["3"]) => {
-            ("date_trunc('milliseconds', now())", Kind::Instant)
+            ("date_trunc('milliseconds', now())", TypeClass::Instant)
         }
-        (Mysql, "current_timestamp" | "now", [_]) => ("now()", Kind::Instant),
+        (Mysql, "current_timestamp" | "now", [_]) => ("now()", TypeClass::Instant),
         (Mysql, "curdate", []) => ("CURRENT_DATE", Date),
-        (Mysql, "curtime", []) => ("date_trunc('second', LOCALTIMESTAMP)::time", Kind::Time),
-        (Mysql, "curtime", [_]) => ("LOCALTIME", Kind::Time),
+        (Mysql, "curtime", []) => (
+            "date_trunc('second', LOCALTIMESTAMP)::time",
+            TypeClass::Time,
+        ),
+        (Mysql, "curtime", [_]) => ("LOCALTIME", TypeClass::Time),
         (Mysql, "utc_timestamp", [_]) => ("timezone('UTC', now())", Timestamp),
-        (Mysql, "uuid", []) => ("gen_random_uuid()", Kind::Uuid),
+        (Mysql, "uuid", []) => ("gen_random_uuid()", TypeClass::Uuid),
         (Mysql, "rand", []) => ("random()", Float),
-        (_, "json_array", []) => ("'[]'", Kind::Json),
-        (_, "json_object", []) => ("'{}'", Kind::Json),
+        (_, "json_array", []) => ("'[]'", TypeClass::Json),
+        (_, "json_object", []) => ("'{}'", TypeClass::Json),
         _ => return None,
     })
 }
@@ -115,13 +118,14 @@ pub(super) fn concatenated(parts: Vec<Term>) -> Option<Term> {
 /// A CASE with a result for each condition, and perhaps one more for ELSE.
 pub(super) fn case(conditions: &[Term], results: Vec<Term>) -> Option<Term> {
     let (results, kind) = alike(results)?;
-    let branches = results
-        .iter()
-        .enumerate()
-        .map(|(place, result)| match conditions.get(place) {
-            Some(condition) => format!("WHEN {condition} THEN {result} "),
-            None => format!("ELSE {result} "),
-        });
+    let branches =
+        results
+            .iter()
+            .enumerate()
+            .map(|(position, result)| match conditions.get(position) {
+                Some(condition) => format!("WHEN {condition} THEN {result} "),
+                None => format!("ELSE {result} "),
+            });
     Some(Term::operation(
         format!("CASE {}END", branches.collect::<String>()),
         kind,

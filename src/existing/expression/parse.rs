@@ -16,7 +16,7 @@ const NESTING_MAX: usize = 24;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Dialect {
-    /// As MariaDB and MySQL print expressions: double quotes are around names.
+    /// The form in which MariaDB and MySQL print expressions, with names in double quotes.
     Mysql,
     Sqlite,
 }

@@ -7,7 +7,7 @@ use pyql_types::Type;
 
 /// Types that behave alike. Numbers are in the order in which they are widened.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum TypeClass {
     Null,
     Text,
     Bool,
@@ -29,39 +29,42 @@ pub(super) enum Kind {
 #[derive(Clone)]
 pub(super) struct Term {
     pub(super) sql: String,
-    pub(super) kind: Kind,
+    pub(super) kind: TypeClass,
     /// The value of a literal text or number.
     pub(super) constant: Option<String>,
     needs_parentheses: bool,
 }
 
-impl Kind {
-    pub(super) fn of(ty: &Type) -> Kind {
+impl TypeClass {
+    pub(super) fn of(ty: &Type) -> TypeClass {
         match ty {
-            Type::Bool => Kind::Bool,
-            Type::Numeric(_) => Kind::Decimal,
-            Type::Float4 | Type::Float8 => Kind::Float,
-            Type::Bytea => Kind::Bytes,
-            Type::Date => Kind::Date,
-            Type::Timestamp(_) => Kind::Timestamp,
-            Type::Timestamptz(_) => Kind::Instant,
-            Type::Time(_) => Kind::Time,
-            Type::Uuid => Kind::Uuid,
-            Type::Json => Kind::Json,
-            _ if ty.is_integer() => Kind::Integer,
-            _ if ty.is_string() => Kind::Text,
-            _ => Kind::Other,
+            Type::Bool => TypeClass::Bool,
+            Type::Numeric(_) => TypeClass::Decimal,
+            Type::Float4 | Type::Float8 => TypeClass::Float,
+            Type::Bytea => TypeClass::Bytes,
+            Type::Date => TypeClass::Date,
+            Type::Timestamp(_) => TypeClass::Timestamp,
+            Type::Timestamptz(_) => TypeClass::Instant,
+            Type::Time(_) => TypeClass::Time,
+            Type::Uuid => TypeClass::Uuid,
+            Type::Json => TypeClass::Json,
+            _ if ty.is_integer() => TypeClass::Integer,
+            _ if ty.is_string() => TypeClass::Text,
+            _ => TypeClass::Other,
         }
     }
 
     pub(super) fn is_number(self) -> bool {
-        matches!(self, Kind::Integer | Kind::Decimal | Kind::Float)
+        matches!(
+            self,
+            TypeClass::Integer | TypeClass::Decimal | TypeClass::Float
+        )
     }
 }
 
 impl Term {
-    /// A name, a call or the like.
-    pub(super) fn simple(sql: impl Into<String>, kind: Kind) -> Term {
+    /// Creates a term that needs no parentheses, such as a name or a call.
+    pub(super) fn simple(sql: impl Into<String>, kind: TypeClass) -> Term {
         Term {
             sql: sql.into(),
             kind,
@@ -70,15 +73,15 @@ impl Term {
         }
     }
 
-    pub(super) fn operation(sql: String, kind: Kind) -> Term {
+    pub(super) fn operation(sql: String, kind: TypeClass) -> Term {
         Term {
             needs_parentheses: true,
             ..Term::simple(sql, kind)
         }
     }
 
-    pub(super) fn literal(text: &str, kind: Kind) -> Term {
-        let sql = if kind == Kind::Text {
+    pub(super) fn literal(text: &str, kind: TypeClass) -> Term {
+        let sql = if kind == TypeClass::Text {
             quote_literal(text)
         } else {
             text.to_owned()
@@ -92,36 +95,36 @@ impl Term {
     }
 
     pub(super) fn bytes(hexadecimal: &str) -> Term {
-        Term::literal(&format!("\\x{hexadecimal}"), Kind::Text).cast("bytea", Kind::Bytes)
+        Term::literal(&format!("\\x{hexadecimal}"), TypeClass::Text).cast("bytea", TypeClass::Bytes)
     }
 
-    pub(super) fn cast(&self, ty: &str, kind: Kind) -> Term {
+    pub(super) fn cast(&self, ty: &str, kind: TypeClass) -> Term {
         Term::simple(format!("{self}::{ty}"), kind)
     }
 
     /// The term as a condition: numbers other than zero are true.
     pub(super) fn truth(self) -> Option<Term> {
         match self.kind {
-            Kind::Bool | Kind::Null => Some(self),
+            TypeClass::Bool | TypeClass::Null => Some(self),
             kind => kind
                 .is_number()
-                .then(|| Term::operation(format!("{self} <> 0"), Kind::Bool)),
+                .then(|| Term::operation(format!("{self} <> 0"), TypeClass::Bool)),
         }
     }
 
     /// Turns a boolean into 0 or 1.
     pub(super) fn number(self) -> Term {
         match self.kind {
-            Kind::Bool => self.cast("integer", Kind::Integer),
+            TypeClass::Bool => self.cast("integer", TypeClass::Integer),
             _ => self,
         }
     }
 
-    /// Both databases compute with 64 bits.
-    pub(super) fn widened(&self, kind: Kind) -> Term {
+    /// Widens an integer to 64 bits, with which MySQL and SQLite compute.
+    pub(super) fn widened(&self, kind: TypeClass) -> Term {
         match kind {
-            Kind::Integer => self.cast("bigint", kind),
-            Kind::Float => self.cast("float8", kind),
+            TypeClass::Integer => self.cast("bigint", kind),
+            TypeClass::Float => self.cast("float8", kind),
             _ => self.clone(),
         }
     }
@@ -129,7 +132,7 @@ impl Term {
     pub(super) fn integer(&self) -> Option<i32> {
         self.constant
             .as_ref()
-            .filter(|_| self.kind == Kind::Integer)?
+            .filter(|_| self.kind == TypeClass::Integer)?
             .parse()
             .ok()
     }
@@ -146,22 +149,26 @@ impl fmt::Display for Term {
 }
 
 /// Converts terms that are compared, or of which one is chosen, to their common kind.
-pub(super) fn alike(terms: Vec<Term>) -> Option<(Vec<Term>, Kind)> {
+pub(super) fn alike(terms: Vec<Term>) -> Option<(Vec<Term>, TypeClass)> {
     let kind = terms
         .iter()
         .map(|it| it.kind)
         .max()
-        .filter(|it| *it < Kind::Json)?;
+        .filter(|it| *it < TypeClass::Json)?;
     let converted = terms
         .into_iter()
         .map(|term| match (term.kind, kind, &term.constant) {
             (own, ..) if own == kind => Some(term),
-            (Kind::Null, ..) | (Kind::Date, Kind::Timestamp, _) => Some(term),
-            (Kind::Text, Kind::Date | Kind::Timestamp | Kind::Time, Some(text)) => text
+            (TypeClass::Null, ..) | (TypeClass::Date, TypeClass::Timestamp, _) => Some(term),
+            (
+                TypeClass::Text,
+                TypeClass::Date | TypeClass::Timestamp | TypeClass::Time,
+                Some(text),
+            ) => text
                 .starts_with(|it: char| it.is_ascii_digit())
                 .then_some(term),
             _ if !kind.is_number() => None,
-            (Kind::Text, _, text) => text
+            (TypeClass::Text, _, text) => text
                 .as_ref()
                 .filter(|it| it.parse::<i64>().is_ok())
                 .map(|it| Term::literal(it, kind)),

@@ -8,7 +8,7 @@ use sqlparser::ast::{
 
 use super::function::{call, case, concatenated};
 use super::parse::Dialect;
-use super::term::{Kind, Term, alike, is_number, listed};
+use super::term::{Term, TypeClass, alike, is_number, listed};
 use crate::Column;
 
 /// The maximum depth of the tree. Each operator of a chain counts.
@@ -18,15 +18,15 @@ const DEPTH_MAX: usize = 100;
 const BYTES_MAX: usize = 256 << 10;
 
 #[derive(Clone, Copy)]
-pub(super) struct Walk<'a> {
+pub(super) struct ExpressionTranslator<'a> {
     dialect: Dialect,
     columns: &'a [Column],
     depth: usize,
 }
 
-impl<'a> Walk<'a> {
-    pub(super) fn new(dialect: Dialect, columns: &'a [Column]) -> Walk<'a> {
-        Walk {
+impl<'a> ExpressionTranslator<'a> {
+    pub(super) fn new(dialect: Dialect, columns: &'a [Column]) -> ExpressionTranslator<'a> {
+        ExpressionTranslator {
             dialect,
             columns,
             depth: 0,
@@ -43,7 +43,7 @@ impl<'a> Walk<'a> {
             Expr::Prefixed { prefix, value } => {
                 let is_utf8 = prefix.value.starts_with("_utf8");
                 self.term(value)
-                    .filter(|it| it.kind == Kind::Text && (is_utf8 || it.sql.is_ascii()))
+                    .filter(|it| it.kind == TypeClass::Text && (is_utf8 || it.sql.is_ascii()))
             }
             Expr::UnaryOp { op, expr } => unary(op, self.term(expr)?),
             Expr::BinaryOp { left, op, right } => self.binary(left, op, right),
@@ -69,7 +69,7 @@ impl<'a> Walk<'a> {
                 else_result,
                 ..
             } => self.case(operand.as_deref(), conditions, else_result.as_deref()),
-            _ => Some(Term::operation(self.predicate(expr)?, Kind::Bool)),
+            _ => Some(Term::operation(self.predicate(expr)?, TypeClass::Bool)),
         };
         term.filter(|it| it.sql.len() <= BYTES_MAX)
     }
@@ -80,7 +80,10 @@ impl<'a> Walk<'a> {
 
     /// The operands of an operator. Comparisons among them must be in parentheses, since the
     /// parser does not rank them as the databases do.
-    fn operands<'e>(self, all: impl IntoIterator<Item = &'e Expr>) -> Option<(Vec<Term>, Kind)> {
+    fn operands<'e>(
+        self,
+        all: impl IntoIterator<Item = &'e Expr>,
+    ) -> Option<(Vec<Term>, TypeClass)> {
         let terms = all.into_iter().map(|expr| {
             let is_open = matches!(
                 expr,
@@ -90,7 +93,7 @@ impl<'a> Walk<'a> {
                     | Expr::Like { .. }
             );
             self.term(expr)
-                .filter(|it| !is_open || it.kind != Kind::Bool)
+                .filter(|it| !is_open || it.kind != TypeClass::Bool)
         });
         alike(terms.collect::<Option<_>>()?)
     }
@@ -101,29 +104,36 @@ impl<'a> Walk<'a> {
             // SQLite takes it for a text.
             let is_text = self.columns.is_empty() || name.quote_style == Some('"');
             return (self.dialect == Dialect::Sqlite && is_text)
-                .then(|| Term::literal(&name.value, Kind::Text));
+                .then(|| Term::literal(&name.value, TypeClass::Text));
         };
         let name = quote(&column.name);
         Some(match &column.ty {
-            Some(ty) => Term::simple(name, Kind::of(ty)),
+            Some(ty) => Term::simple(name, TypeClass::of(ty)),
             // MySQL compares an enum with a text by its label.
-            None => Term::simple(format!("{name}::text"), Kind::Text),
+            None => Term::simple(format!("{name}::text"), TypeClass::Text),
         })
     }
 
     fn literal(self, value: &Value) -> Option<Term> {
         Some(match value {
-            Value::Null => Term::simple("NULL", Kind::Null),
-            Value::Boolean(it) => Term::literal(if *it { "1" } else { "0" }, Kind::Integer),
+            Value::Null => Term::simple("NULL", TypeClass::Null),
+            Value::Boolean(it) => Term::literal(if *it { "1" } else { "0" }, TypeClass::Integer),
             Value::Number(text, _) if text.parse::<i64>().is_ok() => {
-                Term::literal(text, Kind::Integer)
+                Term::literal(text, TypeClass::Integer)
             }
             Value::Number(text, _) if is_number(text) => {
                 let is_float = self.dialect == Dialect::Sqlite || text.contains(['e', 'E']);
-                Term::literal(text, if is_float { Kind::Float } else { Kind::Decimal })
+                Term::literal(
+                    text,
+                    if is_float {
+                        TypeClass::Float
+                    } else {
+                        TypeClass::Decimal
+                    },
+                )
             }
             Value::SingleQuotedString(text) if !text.contains('\0') => {
-                Term::literal(text, Kind::Text)
+                Term::literal(text, TypeClass::Text)
             }
             Value::HexStringLiteral(digits) => Term::bytes(digits),
             _ => return None,
@@ -136,13 +146,13 @@ impl<'a> Walk<'a> {
             let right = self.term(right)?.truth()?;
             Some(Term::operation(
                 format!("{left} {sign} {right}"),
-                Kind::Bool,
+                TypeClass::Bool,
             ))
         };
         let compared = |sign: &str| {
             Some(Term::operation(
                 listed(&self.operands([left, right])?.0, &format!(" {sign} ")),
-                Kind::Bool,
+                TypeClass::Bool,
             ))
         };
         match op {
@@ -181,9 +191,11 @@ impl<'a> Walk<'a> {
             (Binary::Minus, _) => "-",
             (Binary::Multiply, _) => "*",
             _ if !divides => return None,
-            (Binary::Modulo, Kind::Integer) => "%",
-            (Binary::MyIntegerDivide, Kind::Integer) | (Binary::Divide, Kind::Float) => "/",
-            (Binary::Divide, Kind::Integer) if self.dialect == Dialect::Sqlite => "/",
+            (Binary::Modulo, TypeClass::Integer) => "%",
+            (Binary::MyIntegerDivide, TypeClass::Integer) | (Binary::Divide, TypeClass::Float) => {
+                "/"
+            }
+            (Binary::Divide, TypeClass::Integer) if self.dialect == Dialect::Sqlite => "/",
             _ => return None,
         };
         Some(Term::operation(
@@ -240,7 +252,8 @@ impl<'a> Walk<'a> {
             } => {
                 let (terms, kind) = self.operands([&**expr, pattern])?;
                 // The databases differ in what a backslash means.
-                let is_plain = kind == Kind::Text && !terms[1].constant.as_ref()?.contains('\\');
+                let is_plain =
+                    kind == TypeClass::Text && !terms[1].constant.as_ref()?.contains('\\');
                 let like = if self.dialect == Dialect::Sqlite {
                     "ILIKE"
                 } else {
@@ -289,7 +302,7 @@ fn unary(op: &Unary, operand: Term) -> Option<Term> {
     match (op, &operand.constant) {
         (Unary::Not, _) => Some(Term::operation(
             format!("NOT {}", operand.truth()?),
-            Kind::Bool,
+            TypeClass::Bool,
         )),
         _ if !kind.is_number() => None,
         (Unary::Plus, _) => Some(operand),

@@ -6,7 +6,7 @@ use pyql_catalog::schema::Table;
 use pyql_parser::keywords::{JoinKind, LockStrength, LockWait, SetOperator};
 use pyql_types::Value;
 
-use super::{Deparser, Named, identifier};
+use super::{Deparser, RelationNames, identifier};
 use crate::expression::{Expression, ExpressionKind};
 use crate::function::names::stored_name;
 use crate::query::{
@@ -150,7 +150,8 @@ impl Deparser<'_> {
             }
         };
         let alias = Some(self.alias(alias));
-        self.relations.insert(relation, Named { alias, columns });
+        self.relations
+            .insert(relation, RelationNames { alias, columns });
     }
 
     fn select(&mut self, select: &Select, columns: &[OutputColumn]) {
@@ -229,7 +230,7 @@ impl Deparser<'_> {
             } => {
                 let name = qualified(table);
                 self.push(&name);
-                self.shown_alias(*relation, &table.name);
+                self.write_alias(*relation, &table.name);
             }
             From::Common {
                 relation, common, ..
@@ -237,7 +238,7 @@ impl Deparser<'_> {
                 let name = self.commons.get(common).map(|(name, _)| name.clone());
                 let name = name.unwrap_or_default();
                 self.push(&identifier(&name));
-                self.shown_alias(*relation, &name);
+                self.write_alias(*relation, &name);
             }
             From::Subquery {
                 relation,
@@ -302,7 +303,7 @@ impl Deparser<'_> {
         self.derived_alias(relation, !same);
     }
 
-    fn shown_alias(&mut self, relation: RelationId, name: &str) {
+    fn write_alias(&mut self, relation: RelationId, name: &str) {
         let alias = self.relation_alias(relation);
         if alias != name {
             let _ = write!(self.out, " AS {}", identifier(&alias));

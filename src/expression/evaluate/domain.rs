@@ -3,7 +3,7 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::Value;
 use pyql_types::json::navigate;
-use pyql_types::json::navigate::Kind;
+use pyql_types::json::navigate::JsonKind;
 
 use super::{RowScope, evaluate};
 use crate::context::Context;
@@ -61,8 +61,8 @@ impl Guard {
                         .iter()
                         .try_for_each(|it| guard.check_parts(it, context))?;
                 }
-                (GuardPart::Field(place, guard), Value::Record(fields)) => {
-                    guard.check_parts(fields.get(*place).unwrap_or(&Value::Null), context)?;
+                (GuardPart::Field(position, guard), Value::Record(fields)) => {
+                    guard.check_parts(fields.get(*position).unwrap_or(&Value::Null), context)?;
                 }
                 (
                     GuardPart::JsonRows { row, has_defaults },
@@ -80,17 +80,17 @@ impl Guard {
     fn check_objects(&self, json: &str, has_defaults: bool, context: &Context) -> Result<()> {
         let ty = self.declared.base();
         let objects: Vec<&str> = match navigate::kind(json) {
-            Kind::Array => navigate::elements(json).collect(),
+            JsonKind::Array => navigate::elements(json).collect(),
             _ => vec![json],
         };
         for object in objects {
-            if navigate::kind(object) != Kind::Object {
+            if navigate::kind(object) != JsonKind::Object {
                 continue;
             }
-            let is_given = |place: usize| {
+            let is_given = |position: usize| {
                 !has_defaults
                     || ty
-                        .field(place)
+                        .field(position)
                         .is_some_and(|(name, _)| navigate::field(object, name).is_some())
             };
             let row = records::from_object(object, &ty, context)?;
@@ -102,10 +102,10 @@ impl Guard {
                 continue;
             }
             for part in &self.parts {
-                if let GuardPart::Field(place, guard) = part
-                    && is_given(*place)
+                if let GuardPart::Field(position, guard) = part
+                    && is_given(*position)
                 {
-                    guard.check_parts(&fields[*place], context)?;
+                    guard.check_parts(&fields[*position], context)?;
                 }
             }
         }

@@ -13,16 +13,20 @@ use crate::context::Context;
 use crate::expression::{Expression, ExpressionKind};
 use crate::function::Volatility;
 
-/// Replaces the parts that are constant at this level: `Immutable` for a plan
-/// that is kept, `Stable` for one execution with this context.
-pub fn fold(mut expression: Expression, steadiness: Volatility, context: &Context) -> Expression {
-    fold_in_place(&mut expression, steadiness, context);
+/// Folds the subexpressions whose volatility is at most `max_volatility`: `Immutable` for a cached
+/// plan, `Stable` for one execution with this context.
+pub fn fold(
+    mut expression: Expression,
+    max_volatility: Volatility,
+    context: &Context,
+) -> Expression {
+    fold_in_place(&mut expression, max_volatility, context);
     expression
 }
 
-fn fold_in_place(expression: &mut Expression, steadiness: Volatility, context: &Context) {
+fn fold_in_place(expression: &mut Expression, max_volatility: Volatility, context: &Context) {
     use ExpressionKind as Kind;
-    fold_children(expression, steadiness, context);
+    fold_children(expression, max_volatility, context);
     let ready = match &expression.kind {
         Kind::Constant(_) | Kind::Parameter(_) | Kind::Column { .. } => return,
         Kind::CaseOperand => return,
@@ -48,7 +52,7 @@ fn fold_in_place(expression: &mut Expression, steadiness: Volatility, context: &
         }
         _ => walk::children(expression).into_iter().all(is_constant),
     };
-    if !ready || expression.is_set_call() || volatility(expression) > steadiness {
+    if !ready || expression.is_set_call() || volatility(expression) > max_volatility {
         return;
     }
     if let Some(value) = computed(expression, context) {
@@ -64,8 +68,8 @@ fn stands_alone(expression: &Expression) -> bool {
     is_evaluable(expression) && walk::all(expression, &mut |part| !is_given(part))
 }
 
-/// Returns the value if it can be computed within the work that remains for
-/// constants.
+/// Evaluates a constant expression. Returns `None` if that fails or exceeds the budget for
+/// constant folding.
 fn computed(expression: &Expression, context: &Context) -> Option<Value> {
     let units = context.folding_units.load(Ordering::Relaxed);
     let entered = scope::enter_brief(units);
@@ -102,12 +106,12 @@ fn simplify_case(expression: &mut Expression) {
     branches.retain(|(condition, _)| {
         !is_constant(condition) || condition.kind == ExpressionKind::Constant(Value::Bool(true))
     });
-    if let Some(place) = branches
+    if let Some(position) = branches
         .iter()
         .position(|(condition, _)| is_constant(condition))
     {
-        let taken = branches.swap_remove(place).1;
-        branches.truncate(place);
+        let taken = branches.swap_remove(position).1;
+        branches.truncate(position);
         *otherwise = Some(Box::new(taken));
     }
     if branches.is_empty() {
@@ -119,23 +123,23 @@ fn simplify_case(expression: &mut Expression) {
     }
 }
 
-fn fold_children(expression: &mut Expression, steadiness: Volatility, context: &Context) {
+fn fold_children(expression: &mut Expression, max_volatility: Volatility, context: &Context) {
     if let ExpressionKind::Case {
         operand: Some(operand),
         branches,
         otherwise,
     } = &mut expression.kind
     {
-        fold_in_place(operand, steadiness, context);
+        fold_in_place(operand, max_volatility, context);
         for (condition, result) in branches {
             // The comparison is kept, since the CASE is printed from it.
-            fold_children(condition, steadiness, context);
-            fold_in_place(result, steadiness, context);
+            fold_children(condition, max_volatility, context);
+            fold_in_place(result, max_volatility, context);
         }
         let otherwise = otherwise.iter_mut();
-        return otherwise.for_each(|other| fold_in_place(other, steadiness, context));
+        return otherwise.for_each(|other| fold_in_place(other, max_volatility, context));
     }
     walk::each_child(expression, &mut |child| {
-        fold_in_place(child, steadiness, context);
+        fold_in_place(child, max_volatility, context);
     });
 }

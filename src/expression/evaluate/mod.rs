@@ -186,7 +186,7 @@ pub fn evaluate(
     }
 }
 
-/// Whether an expression may move a sequence and then take so long that it is started again.
+/// Whether an expression may advance a sequence and then run so long that it is restarted.
 fn may_draw_twice(expression: &Expression) -> bool {
     match &expression.kind {
         ExpressionKind::Cast { operand, .. } => may_draw_twice(operand),
@@ -267,8 +267,7 @@ pub fn call(
     )
 }
 
-/// The work that every function call counts as, in addition to the size of its
-/// arguments.
+/// The work units charged for each function call, in addition to the size of its arguments.
 const CALL_UNITS: usize = 16;
 
 /// Returns roughly the work of a function that takes this value: its bytes, and

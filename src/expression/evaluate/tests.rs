@@ -201,8 +201,8 @@ fn folding_keeps_what_may_fail_or_move() {
         now.result,
     );
     assert_eq!(folded(call.clone()), call);
-    let pinned = fold(call, Volatility::Stable, &context);
-    assert_eq!(pinned.kind, Kind::Constant(Value::Timestamptz(0)));
+    let stable = fold(call, Volatility::Stable, &context);
+    assert_eq!(stable.kind, Kind::Constant(Value::Timestamptz(0)));
     let case = expression(
         Kind::Case {
             operand: None,

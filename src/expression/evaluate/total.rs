@@ -8,7 +8,8 @@ use super::{Scope, evaluate};
 use crate::context::Context;
 use crate::expression::Expression;
 
-/// The size of the values so far. Each fits into the memory of a statement, but a row of them may not.
+/// The total size of the values computed so far. Each fits into the memory of a statement, but a
+/// row of them may not.
 #[derive(Default)]
 pub struct Total(usize);
 
@@ -28,7 +29,7 @@ impl Total {
     pub fn add(&mut self, bytes: usize, context: &Context) -> Result<()> {
         self.0 += bytes;
         if self.0 > STATEMENT_BYTES_MIN {
-            context.limits.check_gathered(self.0)
+            context.limits.check_collected(self.0)
         } else {
             Ok(())
         }

@@ -108,12 +108,12 @@ const BOOLS_AND_BITS: &[Definition] = bits!(fn(int2) -> int2, fn(int4) -> int4, 
 
 #[rustfmt::skip]
 const LISTS: &[Definition] = &[
-    aggregate!("string_agg", fn(text, text) -> text, |_| Box::new(TextList::default())).lenient(),
+    aggregate!("string_agg", fn(text, text) -> text, |_| Box::new(TextList::default())).non_strict(),
     aggregate!("string_agg", fn(bytea, bytea) -> bytea, |_| Box::new(BytesList::default()))
-        .lenient(),
-    aggregate!("array_agg", fn(anynonarray) -> anyarray, ArrayList::start).lenient(),
+        .non_strict(),
+    aggregate!("array_agg", fn(anynonarray) -> anyarray, ArrayList::start).non_strict(),
     aggregate!("array_agg", fn(anyarray) -> anyarray, |_| Box::new(ArrayStack::default()))
-        .lenient(),
+        .non_strict(),
 ];
 
 fn downcast<T: Accumulator>(other: Box<dyn Accumulator>) -> Result<Box<T>> {

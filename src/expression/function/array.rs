@@ -31,17 +31,17 @@ const OPERATORS: &[Definition] = &[
         "array_append",
         fn(Call, raw<anycompatiblearray>, anycompatible) -> anycompatiblearray,
         |call, array, value| push(call, array, value, false),
-    ).operator("||").lenient(),
+    ).operator("||").non_strict(),
     scalar!(
         "array_prepend",
         fn(Call, anycompatible, raw<anycompatiblearray>) -> anycompatiblearray,
         |call, value, array| push(call, array, value, true),
-    ).operator("||").lenient(),
+    ).operator("||").non_strict(),
     scalar!(
         "array_cat",
         fn(raw<anycompatiblearray>, raw<anycompatiblearray>) -> anycompatiblearray,
         concatenate,
-    ).operator("||").lenient(),
+    ).operator("||").non_strict(),
 ];
 
 #[rustfmt::skip]
@@ -65,7 +65,7 @@ const SHAPE: &[Definition] = &[
     }),
     scalar!("array_dims", fn(anyarray) -> text, dimensions),
     scalar!("cardinality", fn(anyarray) -> int4, |array| Ok(array.values.len() as i64)),
-    untyped!("array_fill", fn(anyelement, [int4], optional<[int4]>) -> anyarray, fill).lenient(),
+    untyped!("array_fill", fn(anyelement, [int4], optional<[int4]>) -> anyarray, fill).non_strict(),
     scalar!("width_bucket", fn(anycompatible, anycompatiblearray) -> int4, bucket),
     scalar!("trim_array", fn(raw<anyarray>, int4) -> anyarray, trim),
     scalar!("array_larger", fn(raw<anyarray>, raw<anyarray>) -> anyarray, |left, right| {
@@ -84,19 +84,19 @@ const SEARCH: &[Definition] = &[
         "array_position",
         fn(raw<anycompatiblearray>, anycompatible, optional<raw<int4>>) -> raw<int4>,
         position,
-    ).lenient().intrinsic(Intrinsic::ArraySearch),
+    ).non_strict().intrinsic(Intrinsic::ArraySearch),
     scalar!("array_positions", fn(raw<anycompatiblearray>, anycompatible) -> [int4], positions)
-        .lenient().intrinsic(Intrinsic::ArraySearch),
+        .non_strict().intrinsic(Intrinsic::ArraySearch),
     scalar!(
         "array_remove",
         fn(raw<anycompatiblearray>, anycompatible) -> anycompatiblearray,
         remove,
-    ).lenient().intrinsic(Intrinsic::ArraySearch),
+    ).non_strict().intrinsic(Intrinsic::ArraySearch),
     scalar!(
         "array_replace",
         fn(raw<anycompatiblearray>, anycompatible, anycompatible) -> anycompatiblearray,
         replace,
-    ).lenient().intrinsic(Intrinsic::ArraySearch),
+    ).non_strict().intrinsic(Intrinsic::ArraySearch),
 ];
 
 #[rustfmt::skip]
@@ -104,10 +104,10 @@ const TEXTS: &[Definition] = &[
     untyped!("array_to_string", fn(anyarray, text) -> text, to_string)
         .stable().immutable_for_plain_types(),
     untyped!("array_to_string", fn(anyarray, text, text) -> text, to_string)
-        .stable().lenient().immutable_for_plain_types(),
+        .stable().non_strict().immutable_for_plain_types(),
     untyped!("string_to_array", fn(text, text, optional<text>) -> [text], |_, a| {
         Ok(split(a)?.map_or(Value::Null, |parts| one_dimensional(Type::Text, parts)))
-    }).lenient(),
+    }).non_strict(),
 ];
 
 pub(super) fn one_dimensional(element: Type, values: Vec<Value>) -> Value {

@@ -87,7 +87,7 @@ fn described(call: &Call<'_>, oid: &Value, catalog: &str) -> Result<Value> {
             let mut policies = call
                 .context
                 .schema
-                .rights
+                .privileges
                 .values()
                 .flat_map(|it| &it.policies);
             let found = policies.find(|it| it.id.0 == oid);

@@ -210,22 +210,22 @@ const ZONES: &[Definition] = &[
         zone.to_local(at)
     }).intrinsic(Intrinsic::AtTimeZone),
     untyped!("overlaps", fn(timestamp, timestamp, timestamp, timestamp) -> bool, overlaps)
-        .lenient(),
+        .non_strict(),
     untyped!("overlaps", fn(timestamptz, timestamptz, timestamptz, timestamptz) -> bool, overlaps)
-        .lenient(),
-    untyped!("overlaps", fn(time, time, time, time) -> bool, overlaps).lenient(),
-    untyped!("overlaps", fn(timestamp, interval, timestamp, timestamp) -> bool, overlaps).lenient(),
-    untyped!("overlaps", fn(timestamp, timestamp, timestamp, interval) -> bool, overlaps).lenient(),
-    untyped!("overlaps", fn(timestamp, interval, timestamp, interval) -> bool, overlaps).lenient(),
+        .non_strict(),
+    untyped!("overlaps", fn(time, time, time, time) -> bool, overlaps).non_strict(),
+    untyped!("overlaps", fn(timestamp, interval, timestamp, timestamp) -> bool, overlaps).non_strict(),
+    untyped!("overlaps", fn(timestamp, timestamp, timestamp, interval) -> bool, overlaps).non_strict(),
+    untyped!("overlaps", fn(timestamp, interval, timestamp, interval) -> bool, overlaps).non_strict(),
     untyped!("overlaps", fn(timestamptz, interval, timestamptz, timestamptz) -> bool, overlaps)
-        .lenient(),
+        .non_strict(),
     untyped!("overlaps", fn(timestamptz, timestamptz, timestamptz, interval) -> bool, overlaps)
-        .lenient(),
+        .non_strict(),
     untyped!("overlaps", fn(timestamptz, interval, timestamptz, interval) -> bool, overlaps)
-        .lenient(),
-    untyped!("overlaps", fn(time, interval, time, time) -> bool, overlaps).lenient(),
-    untyped!("overlaps", fn(time, time, time, interval) -> bool, overlaps).lenient(),
-    untyped!("overlaps", fn(time, interval, time, interval) -> bool, overlaps).lenient(),
+        .non_strict(),
+    untyped!("overlaps", fn(time, interval, time, time) -> bool, overlaps).non_strict(),
+    untyped!("overlaps", fn(time, time, time, interval) -> bool, overlaps).non_strict(),
+    untyped!("overlaps", fn(time, interval, time, interval) -> bool, overlaps).non_strict(),
 ];
 
 const SERIES: &[Definition] = &[

@@ -238,7 +238,7 @@ impl Definition {
 
     /// Makes the function non-strict, so that it is also called with NULL
     /// arguments. A table does not compile if a typed body cannot receive them.
-    pub(super) const fn lenient(mut self) -> Definition {
+    pub(super) const fn non_strict(mut self) -> Definition {
         let mut slots = self.signature.slots;
         while let [slot, rest @ ..] = slots {
             assert!(

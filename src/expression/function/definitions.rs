@@ -17,7 +17,7 @@ use super::arguments::{boolean, int};
 use super::definition::{Definition, scalar, untyped};
 use super::partition_text::bound_text;
 use super::quote::{quote_identifier, quote_literal};
-use super::{Call, built_in, names, routine_text, shown};
+use super::{Call, built_in, deparse_stored, names, routine_text};
 use crate::context::Context;
 use crate::procedure::Procedure;
 
@@ -65,7 +65,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     }).stable(),
     scalar!("pg_get_function_sqlbody", fn(Call, oid) -> text, |call, oid| {
         let routine = call.context.schema.routine_with(oid);
-        Ok(routine.and_then(|routine| shown::sql_body(routine, call.context)))
+        Ok(routine.and_then(|routine| deparse_stored::sql_body(routine, call.context)))
     }).stable(),
 ]];
 
@@ -76,7 +76,7 @@ fn expression(
     is_pretty: Option<bool>,
 ) -> Result<Arc<str>> {
     let is_pretty = is_pretty.unwrap_or(false);
-    if let Some(condition) = shown::policy_condition(stored, call.context, is_pretty) {
+    if let Some(condition) = deparse_stored::policy_condition(stored, call.context, is_pretty) {
         return Ok(condition.into());
     }
     let id = TableId(u32::try_from(oid).unwrap_or_default());
@@ -88,7 +88,7 @@ fn expression(
     let mut schemas = schemas(call).into_iter();
     let table = schemas.find_map(|schema| schema.tables.get(&id));
     let table = table.map(|table| &**table);
-    let shown = shown::expression(stored, table, call.context, is_pretty);
+    let shown = deparse_stored::expression(stored, table, call.context, is_pretty);
     Ok(shown.text.into())
 }
 
@@ -143,7 +143,7 @@ fn arguments(call: &Call<'_>, oid: &Value, with_defaults: bool) -> Result<Value>
     let oid = int(oid)?;
     let mut procedures = Procedure::ALL.into_iter();
     let shown = match procedures.find(|it| i64::from(it.oid()) == oid) {
-        Some(procedure) => Some(procedure.shown_parameters(with_defaults)),
+        Some(procedure) => Some(procedure.format_parameters(with_defaults)),
         None => built_in::arguments(oid, call.context),
     };
     Ok(shown.map_or(Value::Null, Value::text))
@@ -163,7 +163,7 @@ pub fn constraint(context: &Context, table: &Table, id: ObjectId) -> Option<Stri
 /// Returns the default of a column, as after SET DEFAULT.
 pub fn default(context: &Context, column: &Column) -> Option<String> {
     let sql = column.default.as_ref()?;
-    Some(shown::definition(sql, None, context, false).text)
+    Some(deparse_stored::definition(sql, None, context, false).text)
 }
 
 fn schemas<'a>(call: &Call<'a>) -> [&'a Schema; 2] {
@@ -236,7 +236,8 @@ fn find_index(context: &Context, oid: i64, is_pretty: bool) -> Option<Shown<'_>>
 }
 
 fn show<'a>(table: &'a Table, index: &'a Index, context: &Context, is_pretty: bool) -> Shown<'a> {
-    let printed = |sql: &StoredSql| shown::definition(sql, Some(table), context, is_pretty);
+    let printed =
+        |sql: &StoredSql| deparse_stored::definition(sql, Some(table), context, is_pretty);
     let columns = index.columns.iter().map(|column| {
         let key = match &column.key {
             IndexKey::Column(id) => column_name(table, *id),
@@ -399,7 +400,7 @@ fn constraint_definition(
     let is_pretty = is_pretty.unwrap_or(false);
     for domain in call.context.schema.types.values() {
         if let Some(check) = domain.checks.iter().find(|it| i64::from(it.id.0) == oid) {
-            let shown = shown::definition(
+            let shown = deparse_stored::definition(
                 &check.expression,
                 Some(&domain.value_table()),
                 call.context,
@@ -434,7 +435,7 @@ fn constraint_of(context: &Context, table: &Table, oid: i64, is_pretty: bool) ->
         return Some(format!("PRIMARY KEY ({columns}){include}"));
     }
     if let Some(check) = table.checks.iter().find(|check| is(&check.id)) {
-        let shown = shown::definition(&check.expression, Some(table), context, is_pretty);
+        let shown = deparse_stored::definition(&check.expression, Some(table), context, is_pretty);
         return Some(format!(
             "CHECK ({}){}",
             shown.text,

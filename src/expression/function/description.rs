@@ -145,10 +145,14 @@ fn trigger(oid: u32, context: &Context) -> Option<String> {
 }
 
 fn policy(oid: u32, context: &Context) -> Option<String> {
-    context.schema.rights.iter().find_map(|(table, rights)| {
-        let policy = rights.policies.iter().find(|it| it.id.0 == oid)?;
-        part("policy", &policy.name, *table, context)
-    })
+    context
+        .schema
+        .privileges
+        .iter()
+        .find_map(|(table, privileges)| {
+            let policy = privileges.policies.iter().find(|it| it.id.0 == oid)?;
+            part("policy", &policy.name, *table, context)
+        })
 }
 
 fn default(oid: u32, context: &Context) -> Option<String> {

@@ -31,13 +31,13 @@ const OTHERS: &[Definition] = &[
     scalar!("pg_notify", fn(Call, raw<text>, raw<text>) -> void, |call, channel, payload| {
         let [channel, payload] = [channel, payload].map(|it| optional(it).unwrap_or_default());
         call.effects()?.notify(channel, payload).map(void)
-    }).lenient().with_effects(),
+    }).non_strict().with_effects(),
     rows!("pg_listening_channels", fn(Call) -> text, |call| {
         let channels = call.effects()?.channels().into_iter();
         Ok(channels.map(|it| vec![Value::text(it)]).collect())
     }).volatile(),
     untyped!("set_config", fn(text, text, bool) -> text, set_config)
-        .lenient().with_effects().outward().intrinsic(Intrinsic::SetConfig),
+        .non_strict().with_effects().outward().intrinsic(Intrinsic::SetConfig),
     scalar!("txid_current", fn(Call) -> int8, number::<true>).with_effects(),
     scalar!("txid_current_if_assigned", fn(Call) -> int8, number::<false>).with_effects(),
     scalar!("pg_current_xact_id", fn(Call) -> int8, number::<true>).with_effects(),

@@ -14,16 +14,16 @@ use super::definition::{Definition, scalar};
 pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar!("enum_first", fn(Call, anyenum) -> anyelement, |call, _| {
         values(call).next().ok_or_else(|| empty(call))
-    }).lenient().stable(),
+    }).non_strict().stable(),
     scalar!("enum_last", fn(Call, anyenum) -> anyelement, |call, _| {
         values(call).next_back().ok_or_else(|| empty(call))
-    }).lenient().stable(),
+    }).non_strict().stable(),
     scalar!("enum_range", fn(Call, anyenum) -> anyarray, |call, _| {
         Ok(range(call, &Value::Null, &Value::Null))
-    }).lenient().stable(),
+    }).non_strict().stable(),
     scalar!("enum_range", fn(Call, anyenum, anyenum) -> anyarray, |call, left, right| {
         Ok(range(call, left, right))
-    }).lenient().stable(),
+    }).non_strict().stable(),
     scalar!("enum_cmp", fn(anyenum, anyenum) -> int4, |left, right| {
         Ok(compare(left, right) as i64)
     }),

@@ -18,12 +18,12 @@ use super::definition::{Definition, rows, scalar};
 
 #[rustfmt::skip]
 pub(super) const TABLE: &[Definition] = &[
-    scalar!("hstore", fn(raw<text>, raw<text>) -> hstore, of_pair).lenient(),
+    scalar!("hstore", fn(raw<text>, raw<text>) -> hstore, of_pair).non_strict(),
     scalar!("hstore", fn([text]) -> hstore, |array| Ok(Hstore::of_array(array)?.to_value())),
-    scalar!("hstore", fn(raw<[text]>, raw<[text]>) -> hstore, of_arrays).lenient(),
+    scalar!("hstore", fn(raw<[text]>, raw<[text]>) -> hstore, of_arrays).non_strict(),
     scalar!("hstore", fn(Call, record) -> hstore, of_record).stable(),
     scalar!("populate_record", fn(Call, anyelement, hstore) -> anyelement, populate)
-        .operator("#=").intrinsic(Intrinsic::PopulateRecord).lenient().stable(),
+        .operator("#=").intrinsic(Intrinsic::PopulateRecord).non_strict().stable(),
     scalar!("fetchval", fn(hstore, raw<text>) -> raw<text>, |store, key| {
         Ok(fetch(&read(store)?, key))
     }).operator("->"),
@@ -45,7 +45,7 @@ pub(super) const TABLE: &[Definition] = &[
     scalar!("pyql_set_key", fn(hstore, raw<text>, raw<text>) -> hstore, |store, key, new| {
         let old = Hstore::parse(if store.is_null() { "" } else { text(store)? })?;
         value([pair(key, new)?].into_iter().chain(old.pairs()))
-    }).lenient().unlisted(),
+    }).non_strict().unlisted(),
     scalar!("hs_contains", fn(hstore, hstore) -> bool, |other, one| {
         Ok(missing(one, other)?.is_empty())
     }).operator("@>"),

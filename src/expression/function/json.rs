@@ -9,7 +9,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
 use pyql_types::json::change::Placement;
-use pyql_types::json::navigate::Kind;
+use pyql_types::json::navigate::JsonKind;
 use pyql_types::json::{Json, navigate};
 use pyql_types::{Type, Value, json};
 
@@ -88,13 +88,13 @@ const CHANGES: &[Definition] = &[
         Ok(jsonb(&parsed(json)?.without_path(&full_path(array)?)?))
     }).operator("#-"),
     untyped!("pyql_set_json", fn(jsonb, jsonb, variadic<any>) -> jsonb, assign)
-        .lenient().unlisted(),
+        .non_strict().unlisted(),
     untyped!("jsonb_set", fn(jsonb, [text], jsonb, optional<bool>) -> jsonb, set),
     untyped!(
         "jsonb_set_lax",
         fn(jsonb, [text], jsonb, optional<bool>, optional<text>) -> jsonb,
         set_lax,
-    ).lenient(),
+    ).non_strict(),
     untyped!("jsonb_insert", fn(jsonb, [text], jsonb, optional<bool>) -> jsonb, insert),
     scalar!("jsonb_strip_nulls", fn(jsonb) -> jsonb, |json| {
         Ok(jsonb(&parsed(json)?.strip_nulls()))
@@ -204,7 +204,7 @@ fn field(call: &Call<'_>, json: &Value, key: &str) -> Result<Value> {
 fn element(call: &Call<'_>, json: &Value, index: i64) -> Result<Value> {
     // PostgreSQL stores a jsonb scalar as an array with one element.
     if let Value::Jsonb(source) = json
-        && !matches!(navigate::kind(source), Kind::Array | Kind::Object)
+        && !matches!(navigate::kind(source), JsonKind::Array | JsonKind::Object)
     {
         let found = matches!(index, 0 | -1).then_some(&**source);
         return Ok(part(call, found));
@@ -341,10 +341,10 @@ fn strip_nulls(part: &str, out: &mut String) {
         }
     };
     match navigate::kind(part) {
-        Kind::Object => {
+        JsonKind::Object => {
             out.push('{');
             for (key, value) in navigate::entries(part) {
-                if navigate::kind(value) == Kind::Null {
+                if navigate::kind(value) == JsonKind::Null {
                     continue;
                 }
                 separate(out);
@@ -354,7 +354,7 @@ fn strip_nulls(part: &str, out: &mut String) {
             }
             out.push('}');
         }
-        Kind::Array => {
+        JsonKind::Array => {
             out.push('[');
             for value in navigate::elements(part) {
                 separate(out);
@@ -383,10 +383,12 @@ fn like(whole: &Value, part: &str) -> Value {
 fn elements(function: &str, value: &Value) -> Result<Vec<Vec<Value>>> {
     let source = text(value)?;
     match (navigate::kind(source), function) {
-        (Kind::Array, _) => one_column(navigate::elements(source).map(|part| like(value, part))),
-        (Kind::Object, "") => Err(invalid("cannot extract elements from an object".to_owned())),
+        (JsonKind::Array, _) => {
+            one_column(navigate::elements(source).map(|part| like(value, part)))
+        }
+        (JsonKind::Object, "") => Err(invalid("cannot extract elements from an object".to_owned())),
         (_, "") => Err(invalid("cannot extract elements from a scalar".to_owned())),
-        (Kind::Object, _) => Err(invalid(format!("cannot call {function} on a non-array"))),
+        (JsonKind::Object, _) => Err(invalid(format!("cannot call {function} on a non-array"))),
         _ => Err(invalid(format!("cannot call {function} on a scalar"))),
     }
 }
@@ -395,7 +397,7 @@ fn each(function: &str, value: &Value) -> Result<Vec<Vec<Value>>> {
     let source = readable(value)?;
     let is_jsonb = matches!(value, Value::Jsonb(_));
     match navigate::kind(source) {
-        Kind::Object => {
+        JsonKind::Object => {
             let row = |(key, part): (Cow<'_, str>, &str)| {
                 spend(32)?;
                 Ok(vec![Value::text(&*key), like(value, part)])
@@ -403,7 +405,7 @@ fn each(function: &str, value: &Value) -> Result<Vec<Vec<Value>>> {
             navigate::entries(source).map(row).collect()
         }
         _ if is_jsonb => Err(invalid(format!("cannot call {function} on a non-object"))),
-        Kind::Array => Err(invalid(
+        JsonKind::Array => Err(invalid(
             "cannot deconstruct an array as an object".to_owned(),
         )),
         _ => Err(invalid("cannot deconstruct a scalar".to_owned())),
@@ -424,8 +426,10 @@ fn texts(entries: Vec<Vec<Value>>) -> Result<Vec<Vec<Value>>> {
 fn keys(function: &str, value: &Value) -> Result<Vec<Vec<Value>>> {
     let source = text(value)?;
     match navigate::kind(source) {
-        Kind::Object => one_column(navigate::entries(source).map(|(key, _)| Value::text(&*key))),
-        Kind::Array => Err(invalid(format!("cannot call {function} on an array"))),
+        JsonKind::Object => {
+            one_column(navigate::entries(source).map(|(key, _)| Value::text(&*key)))
+        }
+        JsonKind::Array => Err(invalid(format!("cannot call {function} on an array"))),
         _ => Err(invalid(format!("cannot call {function} on a scalar"))),
     }
 }

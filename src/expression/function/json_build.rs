@@ -30,12 +30,12 @@ const FUNCTIONS: &[Definition] = &[
     scalar!("row_to_json", fn(Call, record, bool) -> json, value_in_lines).stable(),
     untyped!("json_build_array", fn() -> json, build_array).stable(),
     untyped!("jsonb_build_array", fn() -> jsonb, build_array).stable(),
-    untyped!("json_build_array", fn(variadic<any>) -> json, build_array).stable().lenient(),
-    untyped!("jsonb_build_array", fn(variadic<any>) -> jsonb, build_array).stable().lenient(),
+    untyped!("json_build_array", fn(variadic<any>) -> json, build_array).stable().non_strict(),
+    untyped!("jsonb_build_array", fn(variadic<any>) -> jsonb, build_array).stable().non_strict(),
     untyped!("json_build_object", fn() -> json, build_object).stable(),
     untyped!("jsonb_build_object", fn() -> jsonb, build_object).stable(),
-    untyped!("json_build_object", fn(variadic<any>) -> json, build_object).stable().lenient(),
-    untyped!("jsonb_build_object", fn(variadic<any>) -> jsonb, build_object).stable().lenient(),
+    untyped!("json_build_object", fn(variadic<any>) -> json, build_object).stable().non_strict(),
+    untyped!("jsonb_build_object", fn(variadic<any>) -> jsonb, build_object).stable().non_strict(),
     scalar!("json_object", fn(Call, [text]) -> json, object_of_pairs),
     scalar!("jsonb_object", fn(Call, [text]) -> jsonb, object_of_pairs),
     scalar!("json_object", fn(Call, [text], [text]) -> json, object_of_two),
@@ -43,10 +43,10 @@ const FUNCTIONS: &[Definition] = &[
 ];
 
 const AGGREGATES: &[Definition] = &[
-    aggregate!("json_agg", fn(anyelement) -> json, List::start).lenient(),
-    aggregate!("jsonb_agg", fn(anyelement) -> jsonb, List::start).lenient(),
-    aggregate!("json_object_agg", fn(any, any) -> json, Pairs::start).lenient(),
-    aggregate!("jsonb_object_agg", fn(any, any) -> jsonb, Pairs::start).lenient(),
+    aggregate!("json_agg", fn(anyelement) -> json, List::start).non_strict(),
+    aggregate!("jsonb_agg", fn(anyelement) -> jsonb, List::start).non_strict(),
+    aggregate!("json_object_agg", fn(any, any) -> json, Pairs::start).non_strict(),
+    aggregate!("jsonb_object_agg", fn(any, any) -> jsonb, Pairs::start).non_strict(),
 ];
 
 /// Returns a text as json, or as jsonb in its canonical form.

@@ -9,7 +9,7 @@
 //!
 //! Add a row to the table of its topic, and write the body:
 //!
-//! ```ignore
+//! ```text
 //! scalar!("repeat", fn(text, int4) -> text, repeat),
 //!
 //! fn repeat(source: &str, count: i64) -> Result<String> { … }
@@ -42,6 +42,7 @@ mod decimal;
 mod definition;
 pub mod definitions;
 mod degrees;
+pub mod deparse_stored;
 mod description;
 mod digest;
 mod effects;
@@ -85,7 +86,6 @@ pub mod rows;
 mod sample;
 pub mod search;
 mod sequence;
-pub mod shown;
 mod signature;
 mod sql;
 mod statistics;

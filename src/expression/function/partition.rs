@@ -8,7 +8,7 @@ use pyql_types::{Row, Value};
 
 use super::definition::{Definition, rows, scalar};
 use super::partition_text::{condition_text, part_text};
-use super::{Call, shown};
+use super::{Call, deparse_stored};
 use crate::context::Context;
 
 #[rustfmt::skip]
@@ -21,7 +21,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         let id = TableId(oid as u32);
         let table = context.schema.table(id).map(|it| &**it);
         let shown =
-            |text: String| Value::text(shown::expression(&text, table, context, false).text);
+            |text: String| Value::text(deparse_stored::expression(&text, table, context, false).text);
         Ok(condition_text(&context.schema, id).map_or(Value::Null, shown))
     }).stable(),
     scalar!("pg_partition_root", fn(Call, regclass) -> raw<regclass>, |call, oid| {
@@ -80,7 +80,7 @@ pub fn key_text(id: TableId, context: &Context) -> Option<String> {
     let parts = key.parts.iter().map(|part| match part {
         KeyPart::Column(_) => part_text(table, part, &context.schema),
         KeyPart::Expression(text, _) => {
-            match shown::definition(text, Some(table), context, false) {
+            match deparse_stored::definition(text, Some(table), context, false) {
                 shown if shown.is_call => shown.text,
                 shown => format!("({})", shown.text),
             }

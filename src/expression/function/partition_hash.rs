@@ -18,7 +18,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[untyped!(
     fn(oid, int4, int4, variadic<any>) -> bool,
     satisfies
 )
-.lenient()]];
+.non_strict()]];
 
 const SEED: i64 = 0x7a5b_2236_7996_dcfd;
 /// The constant that is added to the hash of each key column when the hashes are combined.

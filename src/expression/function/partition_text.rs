@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use pyql_catalog::partition::{Bound, KeyPart, Limit};
+use pyql_catalog::partition::{Bound, KeyPart, RangeDatum};
 use pyql_catalog::schema::{Schema, Table};
 use pyql_types::compare::compare;
 use pyql_types::id::TableId;
@@ -24,11 +24,11 @@ pub fn part_text(table: &Table, part: &KeyPart, schema: &Schema) -> String {
 pub fn bound_text(schema: &Schema, table: TableId, io: Io<'_>) -> Option<String> {
     let (parent, bound) = schema.partition_parent(table)?;
     let parts = parts_of(schema, parent)?;
-    let limits = |limits: &[Limit]| {
+    let limits = |limits: &[RangeDatum]| {
         let texts = limits.iter().zip(&parts).map(|(limit, part)| match limit {
-            Limit::Min => "MINVALUE".to_owned(),
-            Limit::Value(value) => part.literal(value, io),
-            Limit::Max => "MAXVALUE".to_owned(),
+            RangeDatum::Min => "MINVALUE".to_owned(),
+            RangeDatum::Value(value) => part.literal(value, io),
+            RangeDatum::Max => "MAXVALUE".to_owned(),
         });
         texts.collect::<Vec<_>>().join(", ")
     };
@@ -110,7 +110,7 @@ fn own_terms(schema: &Schema, table: TableId) -> Option<Vec<String>> {
 }
 
 /// The terms for a key without NULL.
-fn in_range(parts: &[Part<'_>], from: &[Limit], to: &[Limit]) -> Vec<String> {
+fn in_range(parts: &[Part<'_>], from: &[RangeDatum], to: &[RangeDatum]) -> Vec<String> {
     let mut terms = Vec::new();
     for (part, (from, to)) in parts[..parts.len() - 1].iter().zip(from.iter().zip(to)) {
         match from.value() {
@@ -129,18 +129,18 @@ fn in_range(parts: &[Part<'_>], from: &[Limit], to: &[Limit]) -> Vec<String> {
 }
 
 /// The ways in which a key can be on the inner side of the start or the end of a range.
-fn beyond(parts: &[Part<'_>], limits: &[Limit], is_start: bool) -> Vec<String> {
+fn beyond(parts: &[Part<'_>], limits: &[RangeDatum], is_start: bool) -> Vec<String> {
     let mut ways = Vec::new();
     let mut equal = Vec::new();
     for (at, (part, value)) in parts
         .iter()
-        .zip(limits.iter().map_while(Limit::value))
+        .zip(limits.iter().map_while(RangeDatum::value))
         .enumerate()
     {
         let operator = match (is_start, limits.get(at + 1)) {
-            (true, None | Some(Limit::Min)) => ">=",
+            (true, None | Some(RangeDatum::Min)) => ">=",
             (true, _) => ">",
-            (false, Some(Limit::Max)) => "<=",
+            (false, Some(RangeDatum::Max)) => "<=",
             (false, _) => "<",
         };
         let terms = equal

@@ -22,7 +22,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     }).intrinsic(Intrinsic::Slice).unlisted(),
     untyped!("pyql_set_element", fn(anyarray, anyelement, variadic<int8>) -> anyarray, |call, a| {
         assign(call, &a[0], &ranges(&a[2..], 1)?, &a[1..2])
-    }).lenient().unlisted(),
+    }).non_strict().unlisted(),
     scalar!(
         "pyql_set_slice",
         fn(Call, raw<anyarray>, raw<anyarray>, variadic<int8>) -> anyarray,
@@ -37,9 +37,9 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
                 _ => Ok(old.clone()),
             }
         },
-    ).lenient().unlisted(),
+    ).non_strict().unlisted(),
     scalar!("pyql_set_field", fn(Call, anyelement, any, raw<int8>) -> anyelement, set_field)
-        .lenient().unlisted(),
+        .non_strict().unlisted(),
 ]];
 
 /// The first and last subscript in a dimension, unless they are left out.

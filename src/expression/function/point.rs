@@ -56,7 +56,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         Ok(coordinate(&mut Point::of(point), index).map(|it| *it))
     }).unlisted(),
     untyped!("pyql_set_coordinate", fn(point, float8, int4) -> point, set_coordinate)
-        .lenient().unlisted(),
+        .non_strict().unlisted(),
 ]];
 
 fn coordinate(point: &mut Point, index: i64) -> Option<&mut f64> {

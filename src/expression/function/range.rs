@@ -15,9 +15,9 @@ use super::{Accumulator, Call, Intrinsic};
 macro_rules! constructors {
     ($($range:ident $multirange:ident $bound:ident),*) => {
         &[$(
-            scalar!(stringify!($range), fn(Call, raw<$bound>, raw<$bound>, optional<raw<text>>) -> $range, construct).lenient(),
+            scalar!(stringify!($range), fn(Call, raw<$bound>, raw<$bound>, optional<raw<text>>) -> $range, construct).non_strict(),
             untyped!(stringify!($multirange), fn() -> $multirange, unite),
-            scalar!(stringify!($multirange), fn(Call, variadic<$range>) -> $multirange, collect).lenient(),
+            scalar!(stringify!($multirange), fn(Call, variadic<$range>) -> $multirange, collect).non_strict(),
         )*]
     };
 }

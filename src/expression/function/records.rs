@@ -5,7 +5,7 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::array::{check_dimensions, checked};
 use pyql_types::json::navigate;
-use pyql_types::json::navigate::Kind;
+use pyql_types::json::navigate::JsonKind;
 use pyql_types::{Array, Row, Type, Value, json, text as text_io};
 
 use super::arguments::{int, text};
@@ -17,13 +17,13 @@ use crate::context::Context;
 #[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar!("json_populate_record", fn(Call, anyelement, json) -> anyelement, populate)
-        .lenient().stable().intrinsic(Intrinsic::PopulateRecord),
+        .non_strict().stable().intrinsic(Intrinsic::PopulateRecord),
     rows!("json_populate_recordset", fn(Call, anyelement, json) -> anyelement, populate_set)
-        .lenient().stable().intrinsic(Intrinsic::PopulateRecord),
+        .non_strict().stable().intrinsic(Intrinsic::PopulateRecord),
     scalar!("jsonb_populate_record", fn(Call, anyelement, jsonb) -> anyelement, populate)
-        .lenient().stable().intrinsic(Intrinsic::PopulateRecord),
+        .non_strict().stable().intrinsic(Intrinsic::PopulateRecord),
     rows!("jsonb_populate_recordset", fn(Call, anyelement, jsonb) -> anyelement, populate_set)
-        .lenient().stable().intrinsic(Intrinsic::PopulateRecord),
+        .non_strict().stable().intrinsic(Intrinsic::PopulateRecord),
     rows!("pyql_to_records", fn(Call, text, json, [text], [oid], [int4]) -> record, records)
         .unlisted(),
     rows!("pyql_to_records", fn(Call, text, jsonb, [text], [oid], [int4]) -> record, records)
@@ -74,18 +74,18 @@ fn records(
     };
     let is_set = function.ends_with("set");
     match (navigate::kind(source), is_set) {
-        (Kind::Object, false) => Ok(vec![record(call, source, &columns)?]),
-        (Kind::Array, true) => navigate::elements(source)
+        (JsonKind::Object, false) => Ok(vec![record(call, source, &columns)?]),
+        (JsonKind::Array, true) => navigate::elements(source)
             .map(|element| match navigate::kind(element) {
-                Kind::Object => record(call, element, &columns),
+                JsonKind::Object => record(call, element, &columns),
                 _ => Err(Error::new(
                     SqlState::INVALID_PARAMETER_VALUE,
                     format!("argument of {function} must be an array of objects"),
                 )),
             })
             .collect(),
-        (Kind::Object, true) => Err(refused("an object")),
-        (Kind::Array, false) => Err(refused("an array")),
+        (JsonKind::Object, true) => Err(refused("an object")),
+        (JsonKind::Array, false) => Err(refused("an array")),
         _ => Err(refused("a scalar")),
     }
 }
@@ -100,11 +100,11 @@ fn record(call: &Call<'_>, object: &str, columns: &[Column<'_>]) -> Result<Row> 
 
 fn converted(call: &Call<'_>, part: &str, ty: &Type) -> Result<Value> {
     match (ty, navigate::kind(part)) {
-        (_, Kind::Null) => Ok(Value::Null),
+        (_, JsonKind::Null) => Ok(Value::Null),
         (Type::Json, _) => Ok(Value::Json(part.into())),
         (Type::Jsonb, _) => json::canonical(part).map(Value::Jsonb),
-        (Type::Array(element), Kind::Array) => json_array(call, part, element),
-        (_, Kind::Object) if ty.is_composite() => composite(call, part, ty, &Value::Null),
+        (Type::Array(element), JsonKind::Array) => json_array(call, part, element),
+        (_, JsonKind::Object) if ty.is_composite() => composite(call, part, ty, &Value::Null),
         _ => navigate::as_text(part)
             .map_or(Ok(Value::Null), |text| text_io::input(&text, ty, call.io())),
     }
@@ -114,12 +114,14 @@ fn converted(call: &Call<'_>, part: &str, ty: &Type) -> Result<Value> {
 fn json_array(call: &Call<'_>, source: &str, element: &Type) -> Result<Value> {
     let mut level = vec![source];
     let mut dimensions = Vec::new();
-    while let Some(first) = level.first().filter(|it| navigate::kind(it) == Kind::Array) {
+    while let Some(first) = level
+        .first()
+        .filter(|it| navigate::kind(it) == JsonKind::Array)
+    {
         let length = navigate::elements(first).count();
-        if !level
-            .iter()
-            .all(|it| navigate::kind(it) == Kind::Array && navigate::elements(it).count() == length)
-        {
+        if !level.iter().all(|it| {
+            navigate::kind(it) == JsonKind::Array && navigate::elements(it).count() == length
+        }) {
             return Err(Error::new(
                 SqlState::INVALID_TEXT_REPRESENTATION,
                 "malformed JSON array",
@@ -154,14 +156,14 @@ fn composite(call: &Call<'_>, object: &str, ty: &Type, base: &Value) -> Result<V
         ))
     };
     match navigate::kind(object) {
-        Kind::Object => {}
-        Kind::Array => return refused("an array"),
+        JsonKind::Object => {}
+        JsonKind::Array => return refused("an array"),
         _ => return refused("a scalar"),
     }
     let values = fields.iter().enumerate().map(|(index, (name, ty))| {
         match (navigate::field(object, name), base) {
             (Some(part), Value::Record(base))
-                if ty.is_composite() && navigate::kind(part) == Kind::Object =>
+                if ty.is_composite() && navigate::kind(part) == JsonKind::Object =>
             {
                 composite(call, part, ty, base.get(index).unwrap_or(&Value::Null))
             }
@@ -199,7 +201,7 @@ fn populate_set(call: &Call<'_>, base: &Value, json: &Value) -> Result<Vec<Row>>
         return Ok(Vec::new());
     }
     let source = readable(json)?;
-    if navigate::kind(source) != Kind::Array {
+    if navigate::kind(source) != JsonKind::Array {
         return Err(Error::new(
             SqlState::INVALID_PARAMETER_VALUE,
             "cannot populate records from a non-array",

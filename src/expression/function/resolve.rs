@@ -124,7 +124,7 @@ pub fn function_among(
 /// The routine that a call means.
 pub struct Chosen {
     /// Its place among the candidates.
-    pub place: usize,
+    pub position: usize,
     /// The type for each argument of the call.
     pub arguments: Vec<Type>,
     bound: Bound,
@@ -156,10 +156,10 @@ pub fn routine(
             parameters: it.parameters,
         })
         .collect();
-    for (place, parameters) in routines {
+    for (position, parameters) in routines {
         match all.iter().find(|it| it.parameters == parameters) {
             None => all.push(Candidate {
-                function: Some(place),
+                function: Some(position),
                 parameters,
             }),
             Some(same)
@@ -177,7 +177,7 @@ pub fn routine(
     }
     match choose(all, &arguments, &arguments) {
         Choice::One(Candidate {
-            function: Some(place),
+            function: Some(position),
             parameters,
         }) => {
             let bound = Bound::new(&parameters, &arguments)
@@ -187,7 +187,7 @@ pub fn routine(
                 .zip(&arguments)
                 .map(|(parameter, ty)| bound.target(parameter, ty));
             Ok(Some(Chosen {
-                place,
+                position,
                 arguments: types.collect::<Result<_>>()?,
                 bound,
             }))

@@ -61,7 +61,7 @@ impl RoutineCall {
             signature!(fn(oid, variadic<any>) -> text),
             body,
         )
-        .lenient()
+        .non_strict()
         .visibility(Visibility::Internal)
         .intrinsic(Intrinsic::Routine(self));
         match self {

@@ -9,7 +9,7 @@ use pyql_catalog::trigger::{Event, Trigger};
 
 use super::definition::{Definition, scalar};
 use super::quote::{quote_identifier, quote_literal};
-use super::{Call, names, oids, shown, type_names};
+use super::{Call, deparse_stored, names, oids, type_names};
 use crate::context::Context;
 use crate::procedure::Procedure;
 
@@ -81,7 +81,7 @@ fn parameter(parameter: &Parameter, with_default: bool, context: &Context) -> St
 }
 
 pub fn default(parameter: &Parameter, context: &Context) -> Option<String> {
-    Some(shown::definition(parameter.default.as_ref()?, None, context, false).text)
+    Some(deparse_stored::definition(parameter.default.as_ref()?, None, context, false).text)
 }
 
 /// Returns the result type of a routine as the SQL after RETURNS.
@@ -140,7 +140,7 @@ fn definition(routine: &Routine, context: &Context) -> String {
             values.join(", ")
         );
     }
-    if let Some(body) = shown::sql_body(routine, context) {
+    if let Some(body) = deparse_stored::sql_body(routine, context) {
         return format!("{text}{body}\n");
     }
     let mut quote = format!("${}", routine.word());
@@ -218,7 +218,10 @@ pub fn condition(
     context: &Context,
     is_pretty: bool,
 ) -> Option<String> {
-    Some(shown::definition(trigger.condition.as_ref()?, Some(table), context, is_pretty).text)
+    Some(
+        deparse_stored::definition(trigger.condition.as_ref()?, Some(table), context, is_pretty)
+            .text,
+    )
 }
 
 /// EXECUTE FUNCTION with the arguments.

@@ -25,7 +25,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         .intrinsic(Intrinsic::Unnest),
     untyped_rows!("string_to_table", fn(text, text, optional<text>) -> text, |_, a| {
         one_column(split(a)?.unwrap_or_default())
-    }).lenient(),
+    }).non_strict(),
     // Returns a field of a record. The binder determines its type.
     scalar!("pyql_field", fn(record, int4) -> raw<text>, |value, index| {
         let Value::Record(fields) = value else {

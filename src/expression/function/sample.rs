@@ -13,7 +13,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[untyped!(
     fn(float4, float8, record) -> bool,
     is_sampled
 )
-.lenient()
+.non_strict()
 .unlisted()]];
 
 fn is_sampled(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {

@@ -10,7 +10,7 @@ use pyql_types::id::ObjectId;
 use super::arguments::int;
 use super::definition::{Definition, scalar};
 use super::{Call, Intrinsic, Visibility};
-use crate::draws::Sequences;
+use crate::sequences::Sequences;
 
 #[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[

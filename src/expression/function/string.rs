@@ -36,8 +36,8 @@ const CASE: &[Definition] = &[
     scalar!("quote_literal", fn(Call, anyelement) -> text, |call, value| {
         checked_literal(&as_text(call, value, 0)?)
     }).stable(),
-    scalar!("quote_nullable", fn(Call, raw<text>) -> text, quote_nullable).lenient(),
-    scalar!("quote_nullable", fn(Call, anyelement) -> text, quote_nullable).lenient().stable(),
+    scalar!("quote_nullable", fn(Call, raw<text>) -> text, quote_nullable).non_strict(),
+    scalar!("quote_nullable", fn(Call, anyelement) -> text, quote_nullable).non_strict().stable(),
 ];
 
 #[rustfmt::skip]
@@ -133,13 +133,13 @@ const JOINS: &[Definition] = &[
     }).operator("||").stable(),
     scalar!("concat", fn(Call, variadic<any>) -> raw<text>, |call, values| {
         concat(call, values, 0, "")
-    }).lenient().stable().immutable_for_plain_types(),
+    }).non_strict().stable().immutable_for_plain_types(),
     untyped!("concat_ws", fn(text, variadic<any>) -> text, |call, a| {
         match &a[0] {
             Value::Null => Ok(Value::Null),
             separator => concat(call, a, 1, text(separator)?),
         }
-    }).lenient().stable().immutable_for_plain_types(),
+    }).non_strict().stable().immutable_for_plain_types(),
 ];
 
 /// Casts the argument with this index to text. The result is empty for NULL.

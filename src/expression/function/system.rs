@@ -89,8 +89,8 @@ fn sleep(_: &Value) -> Result<Value> {
 const TYPES: &[Definition] = &[
     scalar!("pg_typeof", fn(Call, any) -> regtype, |call, _| {
         Ok(i64::from(call.argument_type(0).oid()))
-    }).lenient().stable(),
-    scalar!("format_type", fn(Call, raw<oid>, raw<int4>) -> text, format_type).lenient().stable(),
+    }).non_strict().stable(),
+    scalar!("format_type", fn(Call, raw<oid>, raw<int4>) -> text, format_type).non_strict().stable(),
     scalar!("oidvectortypes", fn(Call, oidvector) -> text, |call, value| {
         let oids = array(value)?.values.iter();
         let names = oids.map(|oid| Ok(type_names::of_oid(int(oid)?, call.context)));
@@ -123,13 +123,13 @@ const TYPES: &[Definition] = &[
         } else {
             None
         })
-    }).lenient().stable(),
+    }).non_strict().stable(),
     scalar!("num_nulls", fn(variadic<any>) -> int4, |values| {
         Ok(values.iter().filter(|value| value.is_null()).count() as i64)
-    }).lenient(),
+    }).non_strict(),
     scalar!("num_nonnulls", fn(variadic<any>) -> int4, |values| {
         Ok(values.iter().filter(|value| !value.is_null()).count() as i64)
-    }).lenient(),
+    }).non_strict(),
 ];
 
 #[rustfmt::skip]

@@ -21,13 +21,13 @@ use crate::invocation::Invocation;
 #[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
     aggregate!("pyql_gather", fn(variadic<any>) -> [record], |_| Box::new(Gathered::default()))
-        .lenient().unlisted(),
+        .non_strict().unlisted(),
     untyped!("pyql_aggregate", fn(oid, any, variadic<any>) -> text, |call, a| fold(call, a, true))
-        .lenient().stable().unlisted(),
+        .non_strict().stable().unlisted(),
     // The caller passes its result to a final function that needs the session.
     untyped!("pyql_aggregate_state", fn(oid, any, variadic<any>) -> text, |call, a| {
         fold(call, a, false)
-    }).lenient().stable().unlisted(),
+    }).non_strict().stable().unlisted(),
 ]];
 
 /// The work that one row counts as, besides that of the functions.

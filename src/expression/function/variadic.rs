@@ -12,7 +12,7 @@ use super::{ArgumentTypes, Call, FunctionBody, Intrinsic, json_build, string, sy
 pub(super) const TABLES: &[&[Definition]] =
     &[&[
         untyped!("pyql_spread", fn(text, variadic<any>) -> text, spread)
-            .lenient().stable().unlisted(),
+            .non_strict().stable().unlisted(),
     ]];
 
 /// The topics that have functions of any number of any values.

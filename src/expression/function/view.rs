@@ -7,7 +7,7 @@ use pyql_types::id::{ColumnId, TableId};
 
 use super::arguments::int;
 use super::definition::{Definition, scalar, untyped};
-use super::{Call, names, shown};
+use super::{Call, deparse_stored, names};
 
 #[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
@@ -45,7 +45,12 @@ fn definition(call: &Call<'_>, id: TableId, style: Option<&Value>) -> Value {
     };
     let view = call.context.schema.views.get(&id);
     view.map_or(Value::Null, |view| {
-        Value::text(shown::view_query(view, call.context, pretty, width))
+        Value::text(deparse_stored::view_query(
+            view,
+            call.context,
+            pretty,
+            width,
+        ))
     })
 }
 
@@ -61,7 +66,7 @@ fn rule(call: &Call<'_>, oid: i64, is_pretty: Option<&Value>) -> Result<Option<S
     } else {
         names::full_name(heading.namespace, &heading.name)
     };
-    let query = shown::view_query(view, call.context, pretty, 0);
+    let query = deparse_stored::view_query(view, call.context, pretty, 0);
     Ok(Some(format!(
         "CREATE RULE \"_RETURN\" AS\n    ON SELECT TO {name} DO INSTEAD {query}"
     )))

@@ -15,8 +15,8 @@ use pyql_catalog::schema::{FIRST_USER_OID, Table};
 use pyql_catalog::stored_sql::{Fragment, RangeEntry, StoredSql};
 use pyql_parser::parse;
 use pyql_parser::syntax::{
-    Alias, CommonBody, Distinct, Expr, FromItem, GroupItem, JoinCondition, Name, Node, Place,
-    Query, QueryBody, Select, Target, TypeName, With,
+    Alias, CommonBody, Distinct, Expr, FromItem, GroupItem, JoinCondition, Location, Name, Node,
+    Query, QueryBody, Select, SelectItem, TypeName, With,
 };
 use pyql_types::id::{ColumnId, TableId};
 use pyql_types::settings::Io;
@@ -52,7 +52,7 @@ struct NameResolver<'a> {
     text: &'a str,
     table: Option<&'a Table>,
     context: &'a Context,
-    /// By the first byte of the text that they replace: the end of that text, and the fragments.
+    /// The end offset and the fragments of each replaced text, by its start offset.
     replacements: BTreeMap<usize, (usize, Vec<Fragment>)>,
     range_table: Vec<RangeEntry>,
     /// The positions in the range table of the items of the current query and those around it.
@@ -103,13 +103,13 @@ impl<'a> NameResolver<'a> {
     }
 
     /// Replaces a name, or a path of several.
-    fn replace_path(&mut self, place: Place, names: usize, fragment: Fragment) -> Result<()> {
-        self.replace(self.path_bytes(place, names)?, vec![fragment]);
+    fn replace_path(&mut self, location: Location, names: usize, fragment: Fragment) -> Result<()> {
+        self.replace(self.path_bytes(location, names)?, vec![fragment]);
         Ok(())
     }
 
-    fn path_bytes(&self, place: Place, names: usize) -> Result<Range<usize>> {
-        parse::token_bytes(self.text, place, 2 * names - 1)
+    fn path_bytes(&self, location: Location, names: usize) -> Result<Range<usize>> {
+        parse::token_bytes(self.text, location, 2 * names - 1)
     }
 
     fn expression(&mut self, expr: &mut Expr) -> Result<()> {
@@ -121,7 +121,7 @@ impl<'a> NameResolver<'a> {
                 if let Some(name) = call.name.last()
                     && let Some(id) = stored_id(&name.text)
                 {
-                    self.replace_path(name.place, 1, Fragment::Routine(id))?;
+                    self.replace_path(name.location, 1, Fragment::Routine(id))?;
                 }
             }
             _ => {}
@@ -139,14 +139,14 @@ impl<'a> NameResolver<'a> {
         if let Some((table, name)) = self.table.zip(path.last())
             && let Some((_, column)) = table.column_named(&name.text)
         {
-            return self.replace_path(name.place, 1, Fragment::Column(column.id));
+            return self.replace_path(name.location, 1, Fragment::Column(column.id));
         }
         match path {
             [row] if !self.whole_rows.contains(&row.text) => self.whole_rows.push(row.text.clone()),
             [qualifier, name] => {
                 self.qualifier(qualifier)?;
                 if let Some((at, id)) = self.range_column(path) {
-                    self.replace_path(name.place, 1, Fragment::RangeColumn(at, id))?;
+                    self.replace_path(name.location, 1, Fragment::RangeColumn(at, id))?;
                 }
             }
             _ => {}
@@ -156,7 +156,7 @@ impl<'a> NameResolver<'a> {
 
     fn qualifier(&mut self, name: &Name) -> Result<()> {
         match self.range_named(name) {
-            Some(at) => self.replace_path(name.place, 1, Fragment::RangeAlias(at)),
+            Some(at) => self.replace_path(name.location, 1, Fragment::RangeAlias(at)),
             None => Ok(()),
         }
     }
@@ -191,7 +191,10 @@ impl<'a> NameResolver<'a> {
             None => self.object_constant(value, name),
         };
         if let Some(fragments) = fragments {
-            self.replace(parse::token_bytes(self.text, operand.place, 1)?, fragments);
+            self.replace(
+                parse::token_bytes(self.text, operand.location, 1)?,
+                fragments,
+            );
         }
         Ok(())
     }
@@ -200,7 +203,7 @@ impl<'a> NameResolver<'a> {
     fn type_name(&mut self, name: &TypeName) -> Result<Option<u32>> {
         let oid = self.type_oid(name);
         if let Some(oid) = oid {
-            self.replace_path(name.place, name.path.len(), Fragment::Type(oid))?;
+            self.replace_path(name.location, name.path.len(), Fragment::Type(oid))?;
         }
         Ok(oid)
     }
@@ -301,28 +304,28 @@ impl<'a> NameResolver<'a> {
         self.expressions(select.filter.iter_mut().chain(&mut select.having))
     }
 
-    fn targets(&mut self, targets: &mut [Target]) -> Result<()> {
+    fn targets(&mut self, targets: &mut [SelectItem]) -> Result<()> {
         targets.iter_mut().try_for_each(|target| {
             self.label(target)?;
             self.expression(&mut target.expr)
         })
     }
 
-    /// Lets a column in a select list keep the name that it has there.
-    fn label(&mut self, target: &Target) -> Result<()> {
+    /// Adds an alias where a column of a select list must keep its current name.
+    fn label(&mut self, target: &SelectItem) -> Result<()> {
         if let Node::Column(path) = &target.expr.node
             && let Some(((at, id), column)) = self.range_column(path).zip(path.last())
         {
             let label = target.alias.as_ref().unwrap_or(column);
-            let start = self.path_bytes(column.place, 1)?.end;
-            let end = self.path_bytes(label.place, 1)?.end;
+            let start = self.path_bytes(column.location, 1)?.end;
+            let end = self.path_bytes(label.location, 1)?.end;
             let fragment = Fragment::Label(at, id, label.text.clone());
             self.replace(start..end, vec![fragment]);
         }
         Ok(())
     }
 
-    /// `using` has the names in the USING clauses of the joins around the item.
+    /// Resolves a FROM item. `using` has the names in the USING clauses of the joins around it.
     fn item(&mut self, item: &mut FromItem, using: &[String]) -> Result<()> {
         let alias = match item {
             FromItem::Join {
@@ -391,11 +394,11 @@ impl<'a> NameResolver<'a> {
             && let Some(relation) = schema.relation_named(namespace, &name.text)
         {
             if alias.is_some_and(|alias| !alias.columns.is_empty()) {
-                self.replace_path(first.place, 2, Fragment::Relation(relation.oid))?;
+                self.replace_path(first.location, 2, Fragment::Relation(relation.oid))?;
             } else {
                 entry.relation = Some(relation.oid);
                 entry.unqualified = using.to_vec();
-                let bytes = first.place.0 as usize..self.path_bytes(own.place, 1)?.end;
+                let bytes = first.location.0 as usize..self.path_bytes(own.location, 1)?.end;
                 self.replace(bytes, vec![Fragment::Range(self.range_table.len())]);
             }
         }

@@ -1,7 +1,7 @@
 //! The web console: its files, and the routes that its pages call.
 //!
 //! The pages are plain ES modules in `web/`, which are part of the program. They show what SQL
-//! returns ([`query`]), so a user has the same rights here as in any other client.
+//! returns ([`query`]), so a user has the same privileges here as in any other client.
 //!
 //! The leader answers the routes under `/console/leader`. All others are answered by the node
 //! that is asked, so that the console also works without a quorum.
@@ -47,7 +47,7 @@ pub(super) fn routes() -> Router<Arc<Http>> {
         .route("/", any(root))
 }
 
-/// Leads browsers to the console. For REST clients the path does not exist.
+/// Redirects browsers to the console. For REST clients the path does not exist.
 async fn root(headers: HeaderMap) -> Response {
     let accepted = headers.get(ACCEPT).and_then(|it| it.to_str().ok());
     if accepted.is_some_and(|it| it.starts_with("text/html")) {
@@ -57,7 +57,8 @@ async fn root(headers: HeaderMap) -> Response {
     }
 }
 
-/// The location is relative, since a proxy may have added a prefix to the path.
+/// Redirects to the console. The location is relative, since a proxy may have added a prefix to
+/// the path.
 fn to_console() -> Redirect {
     Redirect::temporary("console/")
 }

@@ -15,16 +15,16 @@ use axum::response::Response;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_dispatch::Dispatch;
 use pyql_expression::evaluate::cast;
-use pyql_planner::pyql::{Change, Json, Translation};
+use pyql_planner::pyql::{Json, Translation, WriteKind};
 use pyql_planner::{Plan, pyql};
 use pyql_session::{Canceller, Session, TransactionStatus};
 use pyql_types::{Type, Value, text};
 use serde::Deserialize;
 
-use super::results::Results;
+use super::results::QueryResults;
 use crate::body::{Body, with_io};
 use crate::error::Failure;
-use crate::request::Caller;
+use crate::request::RestCaller;
 use crate::{Http, request_id};
 
 /// The maximum length of a request. Longer scripts are for psql.
@@ -38,11 +38,11 @@ const FIRST_PROCESS: i32 = 3 << 29;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Request {
+struct QueryRequest {
     database: String,
     /// SQL, or with `pyql` the body of a REST request.
     text: String,
-    pyql: Option<Target>,
+    pyql: Option<PyqlTarget>,
     /// The values of `$1` and so on, for all statements.
     #[serde(default)]
     parameters: Vec<Option<String>>,
@@ -55,10 +55,10 @@ struct Request {
     rows: usize,
 }
 
-/// What the path of a REST request would say.
+/// The table and operation of a PYQL request, which a REST request has in its path.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Target {
+struct PyqlTarget {
     table: String,
     action: String,
 }
@@ -75,14 +75,14 @@ impl Drop for CancelOnDrop {
 /// Returns the results. If a statement fails, its error follows them, and the status is still 200.
 pub(super) async fn answer(
     State(http): State<Arc<Http>>,
-    caller: Caller,
+    caller: RestCaller,
     body: Body,
 ) -> Result<Response, Failure> {
     if body.0.len() > REQUEST_BYTES_MAX {
         let text = format!("the request is longer than {REQUEST_BYTES_MAX} bytes; use psql");
         return Err(Failure::error(StatusCode::PAYLOAD_TOO_LARGE, text));
     }
-    let request: Request = serde_json::from_slice(&body.0)
+    let request: QueryRequest = serde_json::from_slice(&body.0)
         .map_err(|error| Failure::error(StatusCode::BAD_REQUEST, error.to_string()))?;
     let dispatch = &http.dispatch;
     let results = match open(dispatch, &caller, &request) {
@@ -102,7 +102,7 @@ pub(super) async fn answer(
             };
             ended.map_err(|_| Failure::request(&Error::internal("the statement has panicked")))?
         }
-        Err(error) => Results::new(0).failed(error),
+        Err(error) => QueryResults::new(0).failed(error),
     };
     if let Some(error) = results.error() {
         dispatch.metrics().sql_error(error.kind().label());
@@ -111,7 +111,7 @@ pub(super) async fn answer(
 }
 
 /// Opens a session like that of a PostgreSQL client, which admins can see and end.
-fn open(dispatch: &Arc<Dispatch>, caller: &Caller, request: &Request) -> Result<Session> {
+fn open(dispatch: &Arc<Dispatch>, caller: &RestCaller, request: &QueryRequest) -> Result<Session> {
     let mut startup = vec![("application_name".to_owned(), "console".to_owned())];
     if let Some(path) = &request.search_path {
         refuse_zero(path)?;
@@ -122,7 +122,7 @@ fn open(dispatch: &Arc<Dispatch>, caller: &Caller, request: &Request) -> Result<
         Session::open_with(dispatch.clone(), user, &request.database, &startup, true)?;
     let process = loop {
         let process = FIRST_PROCESS | (dispatch.runtime().random_u64() >> 35) as i32;
-        if dispatch.presences().get(process).is_none() {
+        if dispatch.registry().get(process).is_none() {
             break process;
         }
     };
@@ -133,8 +133,8 @@ fn open(dispatch: &Arc<Dispatch>, caller: &Caller, request: &Request) -> Result<
     Ok(session)
 }
 
-async fn run(mut session: Session, request: Request, id: Option<String>) -> Results {
-    let mut results = Results::new(request.rows);
+async fn run(mut session: Session, request: QueryRequest, id: Option<String>) -> QueryResults {
+    let mut results = QueryResults::new(request.rows);
     let ran = match &request.pyql {
         Some(target) => run_pyql(&mut session, &request, target, &mut results).await,
         None => run_sql(&mut session, &request, &mut results).await,
@@ -152,7 +152,11 @@ async fn run(mut session: Session, request: Request, id: Option<String>) -> Resu
     results
 }
 
-async fn run_sql(session: &mut Session, request: &Request, results: &mut Results) -> Result<()> {
+async fn run_sql(
+    session: &mut Session,
+    request: &QueryRequest,
+    results: &mut QueryResults,
+) -> Result<()> {
     let text = &request.text;
     let mut from = 0;
     refuse_zero(text)?;
@@ -181,9 +185,9 @@ async fn run_sql(session: &mut Session, request: &Request, results: &mut Results
 
 async fn run_pyql(
     session: &mut Session,
-    request: &Request,
-    target: &Target,
-    results: &mut Results,
+    request: &QueryRequest,
+    target: &PyqlTarget,
+    results: &mut QueryResults,
 ) -> Result<()> {
     let statement = translate(session, &request.text, target)?;
     session.activity().log_statement(&statement.sql, None);
@@ -202,14 +206,14 @@ async fn run_pyql(
     Ok(())
 }
 
-fn translate(session: &Session, text: &str, target: &Target) -> Result<Translation> {
+fn translate(session: &Session, text: &str, target: &PyqlTarget) -> Result<Translation> {
     let wrong = |message| Error::new(SqlState::SYNTAX_ERROR, message);
     let body =
         Json::parse(text.as_bytes()).map_err(|error| wrong(format!("invalid JSON: {error}")))?;
     let schema = session.env().schema()?;
     let table = pyql::table(&schema, &target.table)?;
     with_io(
-        |io| match (target.action.as_str(), Change::named(&target.action)) {
+        |io| match (target.action.as_str(), WriteKind::named(&target.action)) {
             ("select", _) => pyql::select(&schema, table, &body, io),
             (_, Some(change)) => change.statement(table, &body, io),
             (other, None) => Err(wrong(format!("unknown action {other}"))),
@@ -255,7 +259,7 @@ fn parameters(session: &Session, types: &[Type], given: &[Option<String>]) -> Re
         .read_values(types, || given.iter().zip(types).map(read).collect())
 }
 
-/// JSON can carry a zero byte, which no text of PostgreSQL has.
+/// Fails if a text has a zero byte, which JSON can carry but PostgreSQL's text cannot.
 fn refuse_zero(text: &str) -> Result<()> {
     let message = "invalid byte sequence for encoding \"UTF8\": 0x00";
     if text.contains('\0') {
@@ -268,7 +272,7 @@ fn refuse_zero(text: &str) -> Result<()> {
 async fn execute(
     session: &mut Session,
     (sql, plan, values): (&str, &Arc<Plan>, Vec<Value>),
-    results: &mut Results,
+    results: &mut QueryResults,
 ) -> Result<()> {
     session.activity().show_statement(sql, plan);
     let described = session.described(plan)?;

@@ -4,7 +4,7 @@
 
 use axum::response::Response;
 use pyql_base::error::{Error, Result};
-use pyql_base::limits::apart_if_large;
+use pyql_base::limits::offload_if_large;
 use pyql_endpoint::RowStream;
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::cast;
@@ -19,14 +19,14 @@ use crate::error::ok;
 
 /// When the results of a request have this size, no further rows are added.
 const RESULT_BYTES_MAX: usize = 8 << 20;
-/// What a value counts in addition to its text, and what a column counts.
+/// The bytes that are counted for each value in addition to its text, and for each column.
 const VALUE_BYTES: usize = 32;
 const COLUMN_BYTES: usize = 512;
 /// Longer values are cut, and end with an ellipsis.
 const SHOWN_BYTES_MAX: usize = 16 << 10;
 
 /// The answer to a request.
-pub(super) struct Results {
+pub(super) struct QueryResults {
     results: Vec<Json>,
     notices: Vec<Json>,
     error: Option<Error>,
@@ -36,9 +36,9 @@ pub(super) struct Results {
     bytes: usize,
 }
 
-impl Results {
-    pub(super) fn new(rows_max: usize) -> Results {
-        Results {
+impl QueryResults {
+    pub(super) fn new(rows_max: usize) -> QueryResults {
+        QueryResults {
             results: Vec::new(),
             notices: Vec::new(),
             error: None,
@@ -107,12 +107,13 @@ impl Results {
                     return Ok((rows, true));
                 }
                 let io = session.env().io_for(&[]);
-                let texts: Vec<_> = apart_if_large(&session.user().name, row_bytes(&row), || {
-                    let values = row.iter().zip(columns);
-                    values
-                        .map(|(value, it)| shown(value, &it.ty, io, names.as_deref()))
-                        .collect()
-                })?;
+                let texts: Vec<_> =
+                    offload_if_large(&session.user().name, row_bytes(&row), || {
+                        let values = row.iter().zip(columns);
+                        values
+                            .map(|(value, it)| shown(value, &it.ty, io, names.as_deref()))
+                            .collect()
+                    })?;
                 self.bytes += (texts.len() + 1) * VALUE_BYTES;
                 self.bytes += texts.iter().flatten().map(String::len).sum::<usize>();
                 rows.push(json!(texts));
@@ -131,7 +132,8 @@ impl Results {
         }
     }
 
-    /// Adds to the last result the SQL that PYQL JSON has become, and the keys of its columns.
+    /// Adds to the last result the SQL into which PYQL JSON was translated, and the keys of its
+    /// columns.
     pub(super) fn translated(&mut self, sql: String, keys: impl Iterator<Item = String>) {
         let Some(result) = self.results.last_mut() else {
             return;
@@ -149,12 +151,12 @@ impl Results {
     }
 
     /// Records that a transaction was left open.
-    pub(super) fn rolled_back(mut self) -> Results {
+    pub(super) fn rolled_back(mut self) -> QueryResults {
         self.is_rolled_back = true;
         self
     }
 
-    pub(super) fn failed(mut self, error: Error) -> Results {
+    pub(super) fn failed(mut self, error: Error) -> QueryResults {
         self.error = Some(error);
         self
     }

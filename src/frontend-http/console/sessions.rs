@@ -7,19 +7,19 @@ use axum::http::StatusCode;
 use axum::http::header::{ORIGIN, SET_COOKIE};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
-use pyql_auth::rights;
+use pyql_auth::account;
 use pyql_auth::ticket::Ticket;
 use pyql_catalog::Cluster;
-use pyql_session::Client;
+use pyql_session::ClientInfo;
 use serde::Deserialize;
 use serde_json::json;
 
 use crate::body::Body;
 use crate::error::{Failure, ok};
-use crate::request::{Observer, check_password, ticket, token_key};
+use crate::request::{KnownUser, check_password, ticket, token_key};
 use crate::{Http, audit, now};
 
-/// The maximum length of a session in seconds: a long day's work.
+/// The maximum duration of a console session in seconds.
 const SESSION_SECONDS_MAX: u64 = 12 * 3600;
 
 #[derive(Deserialize)]
@@ -60,7 +60,7 @@ pub(super) async fn begin(
     Ok(([(SET_COOKIE, cookie)], ok(&json!({"ticket": ticket.0}))).into_response())
 }
 
-/// Makes the browser forget the signature.
+/// Signs out by deleting the cookie with the signature.
 pub(super) async fn end(parts: Parts) -> Response {
     let removal = ticket(&parts.headers).map(|it| [(SET_COOKIE, cookie(&parts, &it, "", 0))]);
     (removal, ok(&json!({}))).into_response()
@@ -69,7 +69,7 @@ pub(super) async fn end(parts: Parts) -> Response {
 fn cookie(parts: &Parts, ticket: &Ticket, value: &str, seconds: u64) -> String {
     // Only the browser knows whether a proxy serves the page over TLS.
     let origin = parts.headers.get(ORIGIN).map(|it| it.as_bytes());
-    let client = parts.extensions.get::<Client>();
+    let client = parts.extensions.get::<ClientInfo>();
     let is_secure = client.is_some_and(|client| client.is_encrypted)
         || origin.is_some_and(|it| it.starts_with(b"https:"));
     let secure = if is_secure { "; Secure" } else { "" };
@@ -78,7 +78,10 @@ fn cookie(parts: &Parts, ticket: &Ticket, value: &str, seconds: u64) -> String {
 }
 
 /// Tells who is signed in, and what this user can do with each data cluster.
-pub(super) async fn describe(State(http): State<Arc<Http>>, Observer(user): Observer) -> Response {
+pub(super) async fn describe(
+    State(http): State<Arc<Http>>,
+    KnownUser(user): KnownUser,
+) -> Response {
     let catalog = http.dispatch.catalog();
     let described = |cluster: &Arc<Cluster>| {
         json!({
@@ -95,7 +98,7 @@ pub(super) async fn describe(State(http): State<Arc<Http>>, Observer(user): Obse
         .filter(|it| it.is_visible_to(&user));
     ok(&json!({
         "user": user.name,
-        "is_admin": rights::is_admin(&user),
+        "is_admin": account::is_admin(&user),
         "node": http.dispatch.node().0,
         "clusters": visible.map(described).collect::<Vec<_>>(),
     }))

@@ -13,7 +13,7 @@ use pyql_types::id::NodeId;
 use serde_json::{Map, Value as Json, json};
 
 use crate::error::ok;
-use crate::request::Observer;
+use crate::request::KnownUser;
 use crate::{Http, metrics};
 
 /// The time limit for a node to tell its metrics.
@@ -27,8 +27,9 @@ const WANTED: [&str; 4] = [
     "pyql_http_errors_total",
 ];
 
-/// Returns those lines by the ids of the nodes. Nodes that do not answer are left out.
-pub(super) async fn of_all_nodes(State(http): State<Arc<Http>>, _: Observer) -> Response {
+/// Returns the lines of [`WANTED`] for each node, by node id. Nodes that do not answer are left
+/// out.
+pub(super) async fn of_all_nodes(State(http): State<Arc<Http>>, _: KnownUser) -> Response {
     let nodes: Vec<NodeId> = http.dispatch.catalog().nodes.keys().copied().collect();
     let answers = join_all(nodes.into_iter().map(|node| lines_of(&http, node))).await;
     let all: Map<String, Json> = answers.into_iter().flatten().collect();

@@ -21,11 +21,11 @@ pub(super) fn label(name: &'static str, value: impl ToString) -> Labels {
 
 /// The metrics of one scrape. Names get the prefix `pyql_`, those of counters also the suffix
 /// `_total`, and help texts a full stop.
-pub(super) struct Page(Registry);
+pub(super) struct MetricsPage(Registry);
 
-impl Page {
-    pub(super) fn new() -> Page {
-        Page(Registry::with_prefix("pyql"))
+impl MetricsPage {
+    pub(super) fn new() -> MetricsPage {
+        MetricsPage(Registry::with_prefix("pyql"))
     }
 
     /// Adds a gauge without labels.

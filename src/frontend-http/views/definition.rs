@@ -26,7 +26,7 @@ static QUORUM: [(&str, Type); 7] = [
 
 /// A table of the data cluster `pyql`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum View {
+pub(crate) enum RestSystemTable {
     Clusters,
     Endpoints,
     Tables,
@@ -34,25 +34,25 @@ pub(crate) enum View {
     Transactions,
     Jobs,
     Auth,
-    /// As in the original, it is not listed among the tables.
+    /// The quorum of each node. As in the original, this table is not listed.
     Quorum,
 }
 
-impl View {
-    pub(crate) const ALL: [View; 7] = [
-        View::Clusters,
-        View::Endpoints,
-        View::Tables,
-        View::State,
-        View::Transactions,
-        View::Jobs,
-        View::Auth,
+impl RestSystemTable {
+    pub(crate) const ALL: [RestSystemTable; 7] = [
+        RestSystemTable::Clusters,
+        RestSystemTable::Endpoints,
+        RestSystemTable::Tables,
+        RestSystemTable::State,
+        RestSystemTable::Transactions,
+        RestSystemTable::Jobs,
+        RestSystemTable::Auth,
     ];
 
-    pub(crate) fn named(name: &str) -> Result<View, Failure> {
-        let found = View::ALL
+    pub(crate) fn named(name: &str) -> Result<RestSystemTable, Failure> {
+        let found = RestSystemTable::ALL
             .into_iter()
-            .chain([View::Quorum])
+            .chain([RestSystemTable::Quorum])
             .find(|view| view.name() == name);
         found.ok_or_else(|| {
             Failure::message(
@@ -64,14 +64,14 @@ impl View {
 
     pub(crate) fn name(self) -> &'static str {
         match self {
-            View::Clusters => "clusters",
-            View::Endpoints => "endpoints",
-            View::Tables => "tables",
-            View::State => "state",
-            View::Transactions => "transactions",
-            View::Jobs => "jobs",
-            View::Auth => "auth",
-            View::Quorum => "quorum",
+            RestSystemTable::Clusters => "clusters",
+            RestSystemTable::Endpoints => "endpoints",
+            RestSystemTable::Tables => "tables",
+            RestSystemTable::State => "state",
+            RestSystemTable::Transactions => "transactions",
+            RestSystemTable::Jobs => "jobs",
+            RestSystemTable::Auth => "auth",
+            RestSystemTable::Quorum => "quorum",
         }
     }
 
@@ -79,7 +79,7 @@ impl View {
     pub(super) fn columns(self) -> &'static [(&'static str, Type)] {
         use Type::{Bool, Float8, Text};
         match self {
-            View::Clusters => &[
+            RestSystemTable::Clusters => &[
                 ("id", Text),
                 ("name", Text),
                 ("owner", Text),
@@ -88,14 +88,14 @@ impl View {
                 ("created_by_endpoint", Text),
                 ("create_date", Text),
             ],
-            View::Endpoints => &[
+            RestSystemTable::Endpoints => &[
                 ("uuid", Text),
                 ("db_name", Text),
                 ("path", Text),
                 ("token", Text),
                 ("cluster", Text),
             ],
-            View::Tables => &[
+            RestSystemTable::Tables => &[
                 ("id", Text),
                 ("name", Text),
                 ("database", Text),
@@ -104,7 +104,7 @@ impl View {
                 ("consistency", Bool),
                 ("is_paused", Bool),
             ],
-            View::State => &[
+            RestSystemTable::State => &[
                 ("name", Text),
                 ("state", Text),
                 ("in_sync", Bool),
@@ -113,7 +113,7 @@ impl View {
                 ("uuid", Text),
                 ("last_mod_time", Float8),
             ],
-            View::Transactions => &[
+            RestSystemTable::Transactions => &[
                 ("uuid", Text),
                 ("endpoint", Text),
                 ("table_name", Text),
@@ -121,7 +121,7 @@ impl View {
                 ("timestamp", Float8),
                 ("txn", Text),
             ],
-            View::Jobs => &[
+            RestSystemTable::Jobs => &[
                 ("id", Text),
                 ("name", Text),
                 ("type", Text),
@@ -133,8 +133,8 @@ impl View {
                 ("next_run_time", Float8),
                 ("last_error", Text),
             ],
-            View::Quorum => &QUORUM,
-            View::Auth => &[
+            RestSystemTable::Quorum => &QUORUM,
+            RestSystemTable::Auth => &[
                 ("id", Text),
                 ("username", Text),
                 ("email", Text),

@@ -18,7 +18,7 @@ use pyql_base::error::{Error, Result};
 use pyql_catalog::schema::Table;
 use pyql_catalog::{Catalog, SYSTEM_CLUSTER};
 use pyql_planner::pyql;
-use pyql_planner::pyql::{Condition, Json, Scope, Wanted};
+use pyql_planner::pyql::{Condition, Json, RowSelection, Scope};
 use pyql_types::Row;
 
 use super::Http;
@@ -26,19 +26,19 @@ use super::body::with_io;
 use super::encode::RowEncoder;
 use super::error::Failure;
 
-pub(super) use definition::{View, describe};
+pub(super) use definition::{RestSystemTable, describe};
 pub(super) use share::write;
 
 /// Handles a read of one of the tables.
 pub(super) async fn read(
     http: &Http,
     table: &str,
-    wanted: &Wanted<'_>,
+    wanted: &RowSelection<'_>,
 ) -> Result<Response, Failure> {
-    let view = View::named(table)?;
+    let view = RestSystemTable::named(table)?;
     let live = match view {
-        View::Jobs => rows::other_job_rows(&http.dispatch),
-        View::Quorum => rows::quorum_rows(http).await,
+        RestSystemTable::Jobs => rows::other_job_rows(&http.dispatch),
+        RestSystemTable::Quorum => rows::quorum_rows(http).await,
         _ => Vec::new(),
     };
     let text = answer(view, wanted, &http.dispatch.catalog(), &live)?;
@@ -46,28 +46,28 @@ pub(super) async fn read(
 }
 
 /// Returns the rows that follow from the catalog.
-fn catalog_rows(view: View, catalog: &Catalog) -> Result<Vec<Row>> {
+fn catalog_rows(view: RestSystemTable, catalog: &Catalog) -> Result<Vec<Row>> {
     Ok(match view {
-        View::Clusters => rows::cluster_rows(catalog),
-        View::Endpoints => rows::endpoint_rows(catalog),
-        View::Tables => rows::table_rows(catalog),
-        View::State => rows::state_rows(catalog),
-        View::Transactions if rows::everything_in_sync(catalog) => Vec::new(),
-        View::Transactions => {
+        RestSystemTable::Clusters => rows::cluster_rows(catalog),
+        RestSystemTable::Endpoints => rows::endpoint_rows(catalog),
+        RestSystemTable::Tables => rows::table_rows(catalog),
+        RestSystemTable::State => rows::state_rows(catalog),
+        RestSystemTable::Transactions if rows::everything_in_sync(catalog) => Vec::new(),
+        RestSystemTable::Transactions => {
             return Err(Error::unsupported(
                 "listing the writes that an endpoint lacks",
             ));
         }
-        View::Jobs => rows::job_rows(catalog),
-        View::Auth => rows::user_rows(catalog),
-        View::Quorum => Vec::new(),
+        RestSystemTable::Jobs => rows::job_rows(catalog),
+        RestSystemTable::Auth => rows::user_rows(catalog),
+        RestSystemTable::Quorum => Vec::new(),
     })
 }
 
-/// `live` has the rows of which the catalog knows nothing.
+/// Returns the response to a read. `live` has the rows that do not come from the catalog.
 fn answer(
-    view: View,
-    wanted: &Wanted<'_>,
+    view: RestSystemTable,
+    wanted: &RowSelection<'_>,
     catalog: &Catalog,
     live: &[Row],
 ) -> Result<String, Failure> {
@@ -95,20 +95,20 @@ fn answer(
 }
 
 /// The JSON keys, column positions and conditions of a read.
-type Asked = (Vec<String>, Vec<usize>, Vec<Condition>);
+type ViewRead = (Vec<String>, Vec<usize>, Vec<Condition>);
 
-fn asked(table: &Arc<Table>, wanted: &Wanted<'_>) -> Result<Asked> {
+fn asked(table: &Arc<Table>, wanted: &RowSelection<'_>) -> Result<ViewRead> {
     let scope = Scope::of(table);
     let everything = Json::List(vec![Json::Text("*".to_owned())]);
     let (selected, conditions) = match wanted {
-        Wanted::All => (&everything, Vec::new()),
-        Wanted::Key(key) => {
+        RowSelection::All => (&everything, Vec::new()),
+        RowSelection::Key(key) => {
             let key = Json::Text((*key).to_owned());
             let named = Json::Object(vec![(table.columns[0].name.clone(), key)]);
             let found = with_io(|io| pyql::conditions(&named, &scope, io))?;
             (&everything, found)
         }
-        Wanted::Some(body) => {
+        RowSelection::Some(body) => {
             body.check_members(pyql::SELECT_MEMBERS)?;
             if body.get("join").is_some_and(|join| *join != Json::Null) {
                 return Err(Error::unsupported("joining tables of cluster pyql"));
@@ -121,11 +121,11 @@ fn asked(table: &Arc<Table>, wanted: &Wanted<'_>) -> Result<Asked> {
         }
     };
     let columns = pyql::selection(&scope, selected)?;
-    let (keys, places) = columns
+    let (keys, positions) = columns
         .into_iter()
-        .map(|(key, _, place)| (key, place))
+        .map(|(key, _, position)| (key, position))
         .unzip();
-    Ok((keys, places, conditions))
+    Ok((keys, positions, conditions))
 }
 
 pub(super) fn read_only(table: &str) -> Failure {

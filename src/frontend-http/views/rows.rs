@@ -10,7 +10,7 @@ use pyql_planner::pyql;
 use pyql_types::{Row, Value};
 use serde_json::{Value as JsonValue, json};
 
-use super::definition::{View, describe};
+use super::definition::{RestSystemTable, describe};
 use crate::quorum::quorum_json;
 use crate::{Http, system};
 
@@ -96,7 +96,7 @@ pub(super) fn table_rows(catalog: &Catalog) -> Vec<Row> {
     };
     let mut rows = Vec::new();
     if let Some(system) = catalog.system_cluster {
-        for view in View::ALL {
+        for view in RestSystemTable::ALL {
             let id = format!("{system}.{}", view.name());
             let config = describe(&view.table());
             rows.push(row(
@@ -147,7 +147,7 @@ pub(super) fn state_rows(catalog: &Catalog) -> Vec<Row> {
     let mut rows = Vec::new();
     if let Some(system) = catalog.system_cluster {
         for node in catalog.nodes.values() {
-            for view in View::ALL {
+            for view in RestSystemTable::ALL {
                 let name = node.name.clone();
                 let id = system.to_string();
                 rows.push(row(name, view.name(), id, "loaded", true));
@@ -187,7 +187,7 @@ pub(super) fn job_rows(catalog: &Catalog) -> Vec<Row> {
                 ReplicaState::InSync => continue,
                 ReplicaState::Copying | ReplicaState::CatchingUp => "running",
                 ReplicaState::New | ReplicaState::OutOfSync => "queued",
-                ReplicaState::Barred => "waiting",
+                ReplicaState::Quarantined => "waiting",
             };
             let config = json!({
                 "cluster": cluster.id.to_string(),
@@ -258,7 +258,7 @@ async fn quorum_row(http: &Http, node: &Node) -> Row {
     } else {
         system::quorum_of(http, node.id).await.unwrap_or_default()
     };
-    let values = View::Quorum
+    let values = RestSystemTable::Quorum
         .columns()
         .iter()
         .map(|(column, _)| match &said[*column] {

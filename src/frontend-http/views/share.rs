@@ -6,11 +6,11 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::Catalog;
 use pyql_log::command::Command;
 use pyql_planner::pyql;
-use pyql_planner::pyql::{Change, Json, Scope};
+use pyql_planner::pyql::{Json, Scope, WriteKind};
 use pyql_types::id::{ClusterId, UserId};
 
 use super::rows::cluster_row;
-use super::{View, read_only};
+use super::{RestSystemTable, read_only};
 use crate::body::{Body, with_io};
 use crate::error::{Failure, ok};
 use crate::write::acknowledged;
@@ -20,15 +20,15 @@ use crate::{Http, audit};
 pub(crate) async fn write(
     http: &Http,
     table: &str,
-    change: &Change<'_>,
+    change: &WriteKind<'_>,
     body: &Body,
 ) -> Result<Response, Failure> {
-    let view = View::named(table)?;
-    if view != View::Clusters {
+    let view = RestSystemTable::named(table)?;
+    if view != RestSystemTable::Clusters {
         return Err(read_only(table));
     }
     let input = match change {
-        Change::Update | Change::UpdateKey(_) => body.json_or_error()?,
+        WriteKind::Update | WriteKind::UpdateKey(_) => body.json_or_error()?,
         _ => return Err(read_only(table)),
     };
     let catalog = http.dispatch.catalog();
@@ -47,8 +47,8 @@ pub(crate) async fn write(
     Ok(ok(&acknowledged(&nodes, "OK")))
 }
 
-/// Gives a data cluster its name for those who share it and cannot connect by that name, as an
-/// admin's GRANT does. Only admins can write here.
+/// Binds the name of a data cluster for the users who share it and cannot connect by that name, as
+/// an admin's GRANT does. Only admins can write here.
 async fn offer_name(http: &Http, cluster: ClusterId) -> Result<()> {
     let catalog = http.dispatch.catalog();
     let Some(shared) = catalog.cluster(cluster) else {
@@ -66,15 +66,15 @@ async fn offer_name(http: &Http, cluster: ClusterId) -> Result<()> {
 /// with access to each after it.
 pub(super) fn sharing(
     catalog: &Catalog,
-    change: &Change<'_>,
+    change: &WriteKind<'_>,
     input: &Json,
 ) -> Result<Vec<(ClusterId, Vec<UserId>)>> {
     let wrong = |text: &str| Error::new(SqlState::SYNTAX_ERROR, text);
     change.check_members(input)?;
-    let table = View::Clusters.table();
+    let table = RestSystemTable::Clusters.table();
     let scope = Scope::of(&table);
     let (set, condition) = match change {
-        Change::UpdateKey(key) => {
+        WriteKind::UpdateKey(key) => {
             let key = Json::Text((*key).to_owned());
             (
                 Some(input),

@@ -3,9 +3,9 @@
 use pyql_auth::password::verifier;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{
-    Cluster, EngineKind, Node, Place, Replica, ReplicaState, TokenKey, User, UserKind,
+    Cluster, EngineKind, Node, Replica, ReplicaLocation, ReplicaState, TokenKey, User, UserKind,
 };
-use pyql_planner::pyql::Change;
+use pyql_planner::pyql::WriteKind;
 use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId, UserId};
 use serde_json::{Value as JsonValue, json};
 use uuid::Uuid;
@@ -35,11 +35,11 @@ fn replica(number: u64, state: ReplicaState) -> Replica {
         id: ReplicaId(number),
         endpoint: Uuid::from_u128(500 + u128::from(number)),
         engine: EngineKind::Sqlite,
-        place: Place::Embedded(NodeId(1)),
+        location: ReplicaLocation::Embedded(NodeId(1)),
         state,
         incarnation: None,
         since: Index(3),
-        lost_votes_at: Vec::new(),
+        diverged_at: Vec::new(),
         reason: Some("the disk is full".to_owned()),
     }
 }
@@ -82,14 +82,14 @@ fn catalog(last: ReplicaState) -> Catalog {
         created: "2026-11-22".to_owned(),
         created_by: "node".to_owned(),
         schema: Arc::new(Schema::empty()),
-        counters: Default::default(),
+        sequence_values: Default::default(),
         replicas: replicas.into_iter().map(|it| (it.id, it)).collect(),
         no_embedded: false,
         settled: None,
-        voids: Default::default(),
-        void_spans: Vec::new(),
+        skips: Default::default(),
+        skip_spans: Vec::new(),
         undo: None,
-        voided_versions: Vec::new(),
+        skipped_versions: Vec::new(),
         created_at: Index(1),
         last_write: Index(9),
     };
@@ -97,15 +97,21 @@ fn catalog(last: ReplicaState) -> Catalog {
     catalog
 }
 
-fn shown(view: View, wanted: &Wanted<'_>, catalog: &Catalog) -> JsonValue {
+fn shown(view: RestSystemTable, wanted: &RowSelection<'_>, catalog: &Catalog) -> JsonValue {
     let text = answer(view, wanted, catalog, &[]).unwrap();
     serde_json::from_str(&text).unwrap()
 }
 
 #[test]
 fn no_view_shows_a_secret() {
-    for view in View::ALL {
-        let text = answer(view, &Wanted::All, &catalog(ReplicaState::InSync), &[]).unwrap();
+    for view in RestSystemTable::ALL {
+        let text = answer(
+            view,
+            &RowSelection::All,
+            &catalog(ReplicaState::InSync),
+            &[],
+        )
+        .unwrap();
         for secret in ["secret", "salt", "storedkey"] {
             assert!(!text.to_lowercase().contains(secret), "{view:?}: {text}");
         }
@@ -121,7 +127,11 @@ fn views_show_what_is() {
         br#"{"select":["username","parent"],"where":[["type","in",["user","service"]]]}"#,
     );
     assert_eq!(
-        shown(View::Auth, &Wanted::Some(&users.unwrap()), &catalog),
+        shown(
+            RestSystemTable::Auth,
+            &RowSelection::Some(&users.unwrap()),
+            &catalog
+        ),
         json!({"data": [
             {"username": "demo", "parent": null},
             {"username": "", "parent": id(DEMO)},
@@ -129,7 +139,11 @@ fn views_show_what_is() {
     );
     let key = id(COMPANY);
     assert_eq!(
-        shown(View::Clusters, &Wanted::Key(&key), &catalog),
+        shown(
+            RestSystemTable::Clusters,
+            &RowSelection::Key(&key),
+            &catalog
+        ),
         json!({"data": [{
             "id": id(COMPANY), "name": "company", "owner": id(DEMO),
             "access": {"allow": [id(DEMO)]}, "key": null,
@@ -137,13 +151,18 @@ fn views_show_what_is() {
         }]})
     );
     assert_eq!(
-        shown(View::Jobs, &Wanted::All, &catalog)["data"][0]["status"],
+        shown(RestSystemTable::Jobs, &RowSelection::All, &catalog)["data"][0]["status"],
         "running"
     );
     assert_eq!(
-        answer(View::Transactions, &Wanted::All, &catalog, &[])
-            .unwrap_err()
-            .body["code"],
+        answer(
+            RestSystemTable::Transactions,
+            &RowSelection::All,
+            &catalog,
+            &[]
+        )
+        .unwrap_err()
+        .body["code"],
         "0A000"
     );
 }
@@ -155,7 +174,7 @@ fn sharing_names_users() {
     let share = |set: JsonValue, condition: JsonValue| {
         let body = json!({"set": set, "where": condition}).to_string();
         let body = Json::parse(body.as_bytes()).unwrap();
-        sharing(&catalog, &Change::Update, &body).map_err(|error| error.state().to_string())
+        sharing(&catalog, &WriteKind::Update, &body).map_err(|error| error.state().to_string())
     };
     let allow = |users: &[u128]| {
         let users: Vec<String> = users.iter().map(|user| id(*user)).collect();

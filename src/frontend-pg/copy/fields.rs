@@ -12,7 +12,7 @@ use pyql_planner::statement::Copy;
 pub(super) type Field<'a> = Option<Cow<'a, [u8]>>;
 
 /// The syntax of the lines.
-pub(super) struct Layout {
+pub(super) struct LineSyntax {
     csv: bool,
     delimiter: u8,
     null: Vec<u8>,
@@ -21,9 +21,9 @@ pub(super) struct Layout {
     forced: BTreeSet<(CopyForce, usize)>,
 }
 
-impl Layout {
-    pub(super) fn new(copy: &Copy, csv: bool) -> Layout {
-        Layout {
+impl LineSyntax {
+    pub(super) fn new(copy: &Copy, csv: bool) -> LineSyntax {
+        LineSyntax {
             csv,
             delimiter: copy.delimiter,
             null: copy.null.clone().into_bytes(),
@@ -35,8 +35,8 @@ impl Layout {
 
     /// Returns PostgreSQL's default syntax.
     #[cfg(test)]
-    pub(super) fn of(csv: bool) -> Layout {
-        Layout {
+    pub(super) fn of(csv: bool) -> LineSyntax {
+        LineSyntax {
             csv,
             delimiter: if csv { b',' } else { b'\t' },
             null: if csv { Vec::new() } else { b"\\N".to_vec() },
@@ -68,15 +68,15 @@ impl Layout {
     /// Finds the first newline outside quotes.
     fn csv_newline(&self, bytes: &[u8]) -> Option<usize> {
         let mut quoted = false;
-        let mut place = 0;
-        while let Some(byte) = bytes.get(place) {
+        let mut offset = 0;
+        while let Some(byte) = bytes.get(offset) {
             match *byte {
-                b'\n' if !quoted => return Some(place),
-                byte if quoted && byte == self.escape && byte != self.quote => place += 1,
+                b'\n' if !quoted => return Some(offset),
+                byte if quoted && byte == self.escape && byte != self.quote => offset += 1,
                 byte if byte == self.quote => quoted = !quoted,
                 _ => {}
             }
-            place += 1;
+            offset += 1;
         }
         None
     }
@@ -95,19 +95,19 @@ impl Layout {
         }
         let mut fields = Vec::new();
         let mut start = 0;
-        let mut place = 0;
+        let mut offset = 0;
         loop {
-            match line.get(place) {
-                Some(b'\\') => place += 2,
-                Some(byte) if *byte != self.delimiter => place += 1,
+            match line.get(offset) {
+                Some(b'\\') => offset += 2,
+                Some(byte) if *byte != self.delimiter => offset += 1,
                 at_end => {
-                    let raw = &line[start..place.min(line.len())];
+                    let raw = &line[start..offset.min(line.len())];
                     fields.push(self.unescaped(raw));
                     if at_end.is_none() {
                         return Ok(fields);
                     }
-                    place += 1;
-                    start = place;
+                    offset += 1;
+                    start = offset;
                 }
             }
         }
@@ -158,16 +158,16 @@ impl Layout {
     fn quoted_field<'a>(&self, line: &'a [u8]) -> Result<(Field<'a>, &'a [u8])> {
         let mut field = Vec::new();
         let mut quoted = false;
-        let mut place = 0;
-        while let Some(&byte) = line.get(place) {
-            let next = line.get(place + 1).copied();
+        let mut offset = 0;
+        while let Some(&byte) = line.get(offset) {
+            let next = line.get(offset + 1).copied();
             if quoted {
                 let escapes = byte == self.escape
                     && next.is_some_and(|next| next == self.quote || next == self.escape);
                 match next {
                     Some(next) if escapes => {
                         field.push(next);
-                        place += 1;
+                        offset += 1;
                     }
                     _ if byte == self.quote => quoted = false,
                     _ => field.push(byte),
@@ -179,12 +179,12 @@ impl Layout {
             } else {
                 field.push(byte);
             }
-            place += 1;
+            offset += 1;
         }
         if quoted {
             return Err(bad("unterminated CSV quoted field"));
         }
-        Ok((Some(Cow::Owned(field)), &line[place..]))
+        Ok((Some(Cow::Owned(field)), &line[offset..]))
     }
 }
 
@@ -268,7 +268,7 @@ mod tests {
     use super::*;
 
     fn fields(csv: bool, line: &str) -> Vec<Option<String>> {
-        let fields = Layout::of(csv).fields(line.as_bytes()).unwrap();
+        let fields = LineSyntax::of(csv).fields(line.as_bytes()).unwrap();
         let text = |field: Cow<'_, [u8]>| String::from_utf8(field.into_owned()).unwrap();
         fields.into_iter().map(|field| field.map(text)).collect()
     }
@@ -286,7 +286,7 @@ mod tests {
         ] {
             assert_eq!(fields(false, line), expected, "{line}");
         }
-        assert!(Layout::of(false).fields(b"a\rb").is_err());
+        assert!(LineSyntax::of(false).fields(b"a\rb").is_err());
     }
 
     #[test]
@@ -301,12 +301,12 @@ mod tests {
         ] {
             assert_eq!(fields(true, line), expected, "{line}");
         }
-        assert!(Layout::of(true).fields(b"\"a").is_err());
+        assert!(LineSyntax::of(true).fields(b"\"a").is_err());
     }
 
     #[test]
     fn line_ends() {
-        let line = |csv, bytes: &str, closed| Layout::of(csv).line(bytes.as_bytes(), closed);
+        let line = |csv, bytes: &str, closed| LineSyntax::of(csv).line(bytes.as_bytes(), closed);
         assert_eq!(line(false, "ab\ncd", false), Some((2, 3)));
         assert_eq!(line(false, "ab\r\ncd", false), Some((2, 4)));
         assert_eq!(line(false, "a\\\nb\n", false), Some((4, 5)));

@@ -11,8 +11,8 @@ use pyql_types::modifier::fit;
 use pyql_types::settings::Io;
 use pyql_types::{Row, Type, Value, binary};
 
-use super::fields::{Field, Layout};
-use crate::message::{Reader, text_value};
+use super::fields::{Field, LineSyntax};
+use crate::message::{MessageReader, text_value};
 
 /// The signature at the start of a binary stream.
 pub(super) const SIGNATURE: &[u8] = b"PGCOPY\n\xff\r\n\0";
@@ -32,20 +32,20 @@ const BATCH_SIZE: usize = 256 * 1024;
 const MAX_CONTEXT: usize = 100;
 
 /// A column of the COPY.
-pub(super) struct Column {
+pub(super) struct CopyColumn {
     pub(super) name: String,
     pub(super) ty: Type,
 }
 
 /// The received bytes that were not parsed yet, and the state of the parser.
-pub(super) struct Input {
+pub(super) struct CopyParser {
     pending: BytesMut,
     /// The length of the part of `pending` that is known to contain no complete
     /// row.
     searched: usize,
     table: String,
-    columns: Vec<Column>,
-    format: Format,
+    columns: Vec<CopyColumn>,
+    format: InputFormat,
     header: CopyHeader,
     /// The number of lines or binary rows so far, including the header.
     line: u64,
@@ -60,17 +60,17 @@ pub(super) struct Input {
     failure: Option<Error>,
 }
 
-enum Format {
-    Lines(Layout),
+enum InputFormat {
+    Lines(LineSyntax),
     Binary,
 }
 
-impl Input {
-    pub(super) fn new(copy: &Copy, columns: Vec<Column>, of_client: Encoding) -> Input {
+impl CopyParser {
+    pub(super) fn new(copy: &Copy, columns: Vec<CopyColumn>, of_client: Encoding) -> CopyParser {
         let format = match copy.format {
-            CopyFormat::Text => Format::Lines(Layout::new(copy, false)),
-            CopyFormat::Csv => Format::Lines(Layout::new(copy, true)),
-            CopyFormat::Binary => Format::Binary,
+            CopyFormat::Text => InputFormat::Lines(LineSyntax::new(copy, false)),
+            CopyFormat::Csv => InputFormat::Lines(LineSyntax::new(copy, true)),
+            CopyFormat::Binary => InputFormat::Binary,
         };
         let table = match &copy.direction {
             CopyDirection::In { table, .. } => table.name.clone(),
@@ -78,7 +78,7 @@ impl Input {
         };
         // As in PostgreSQL, the option has no effect on the binary format.
         let option = copy.encoding.filter(|_| copy.format != CopyFormat::Binary);
-        Input {
+        CopyParser {
             encoding: option.unwrap_or(of_client),
             incomplete: Vec::new(),
             failure: None,
@@ -98,7 +98,7 @@ impl Input {
         if self.ended || self.failure.is_some() {
             return;
         }
-        if !self.encoding.converts() || matches!(self.format, Format::Binary) {
+        if !self.encoding.converts() || matches!(self.format, InputFormat::Binary) {
             return self.pending.extend_from_slice(bytes);
         }
         // Lines are found after this, since later bytes of a character may look like a backslash.
@@ -122,7 +122,7 @@ impl Input {
         self.pending.len()
     }
 
-    /// Whether the waiting bytes may take long to read even if they are few.
+    /// Whether the buffered bytes may take long to parse even if they are few.
     pub(super) fn may_take_long(&self) -> bool {
         self.waiting() > 0 && self.columns.iter().any(|it| it.ty.is_costly_to_read())
     }
@@ -139,8 +139,8 @@ impl Input {
         let mut rows = Vec::new();
         while rows.len() < limit && !self.ended {
             let row = match self.format {
-                Format::Lines(_) => self.line(io)?,
-                Format::Binary => self.tuple()?,
+                InputFormat::Lines(_) => self.line(io)?,
+                InputFormat::Binary => self.tuple()?,
             };
             match row {
                 Some(Some(row)) => rows.push(row),
@@ -163,13 +163,13 @@ impl Input {
     /// Parses the next line. `Some(None)` is a line without a row, such as the
     /// header.
     fn line(&mut self, io: Io<'_>) -> Result<Option<Option<Row>>> {
-        let Format::Lines(layout) = &self.format else {
+        let InputFormat::Lines(layout) = &self.format else {
             return Ok(None);
         };
         let is_complete = self.closed && self.failure.is_none();
         let Some((length, with_end)) = layout.line(&self.pending, is_complete) else {
             let failure = self.failure.clone();
-            return failure.map_or(Ok(None), |error| Err(error.context(self.next_place())));
+            return failure.map_or(Ok(None), |error| Err(error.context(self.next_location())));
         };
         let line = self.pending.split_to(with_end);
         let line = &line[..length];
@@ -188,11 +188,11 @@ impl Input {
         self.row(layout, line, io).map(|row| Some(Some(row)))
     }
 
-    fn row(&self, layout: &Layout, line: &[u8], io: Io<'_>) -> Result<Row> {
+    fn row(&self, layout: &LineSyntax, line: &[u8], io: Io<'_>) -> Result<Row> {
         let whole_line = |error: Error| {
             let line = String::from_utf8_lossy(line);
             let line = shortened(&line);
-            error.context(format!("{}: \"{line}\"", self.place()))
+            error.context(format!("{}: \"{line}\"", self.location()))
         };
         let fields = layout.fields(line).map_err(whole_line)?;
         let row = fields
@@ -210,16 +210,16 @@ impl Input {
         Ok(row)
     }
 
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         format!("COPY {}, line {}", self.table, self.line)
     }
 
     /// Describes the position of the next row for an error's context.
-    pub(super) fn next_place(&self) -> String {
+    pub(super) fn next_location(&self) -> String {
         format!("COPY {}, line {}", self.table, self.line + 1)
     }
 
-    fn value(&self, field: &Field<'_>, column: &Column, io: Io<'_>) -> Result<Value> {
+    fn value(&self, field: &Field<'_>, column: &CopyColumn, io: Io<'_>) -> Result<Value> {
         let Some(bytes) = field else {
             return Ok(Value::Null);
         };
@@ -228,7 +228,7 @@ impl Input {
             let text = shortened(&text);
             error.context(format!(
                 "{}, column {}: \"{text}\"",
-                self.place(),
+                self.location(),
                 column.name
             ))
         })
@@ -242,12 +242,12 @@ impl Input {
                 self.columns.len()
             )));
         }
-        for (place, (field, column)) in fields.iter().zip(&self.columns).enumerate() {
+        for (position, (field, column)) in fields.iter().zip(&self.columns).enumerate() {
             let name = field.as_ref().map(|name| String::from_utf8_lossy(name));
             if name.as_deref() != Some(&column.name) {
                 return Err(bad(format!(
                     "column name mismatch in header line field {}: got {}, expected \"{}\"",
-                    place + 1,
+                    position + 1,
                     name.map_or("null value".to_owned(), |name| format!("\"{name}\"")),
                     column.name
                 )));
@@ -259,7 +259,7 @@ impl Input {
     /// Parses the next binary row. `Some(None)` is the header or the trailer.
     fn tuple(&mut self) -> Result<Option<Option<Row>>> {
         let before = self.pending.len();
-        let mut reader = Reader::new(&self.pending);
+        let mut reader = MessageReader::new(&self.pending);
         let read = if self.line == 0 {
             header(&mut reader).map(|()| None)
         } else {
@@ -286,7 +286,7 @@ impl Input {
     }
 }
 
-fn header(reader: &mut Reader<'_>) -> Result<()> {
+fn header(reader: &mut MessageReader<'_>) -> Result<()> {
     if reader.bytes(SIGNATURE.len())? != SIGNATURE {
         return Err(bad("COPY file signature not recognized"));
     }
@@ -300,7 +300,11 @@ fn header(reader: &mut Reader<'_>) -> Result<()> {
 }
 
 /// Parses one row. Returns `None` for the trailer.
-fn tuple(reader: &mut Reader<'_>, columns: &[Column], encoding: Encoding) -> Result<Option<Row>> {
+fn tuple(
+    reader: &mut MessageReader<'_>,
+    columns: &[CopyColumn],
+    encoding: Encoding,
+) -> Result<Option<Row>> {
     let count = reader.i16()?;
     if count == -1 {
         return Ok(None);
@@ -361,9 +365,9 @@ mod tests {
 
     use super::*;
 
-    fn input(csv: bool, header: CopyHeader) -> Input {
-        let layout = Layout::of(csv);
-        Input {
+    fn input(csv: bool, header: CopyHeader) -> CopyParser {
+        let layout = LineSyntax::of(csv);
+        CopyParser {
             encoding: Encoding::UTF8,
             incomplete: Vec::new(),
             failure: None,
@@ -371,12 +375,12 @@ mod tests {
             searched: 0,
             table: "t".to_owned(),
             columns: ["a", "b"]
-                .map(|name| Column {
+                .map(|name| CopyColumn {
                     name: name.to_owned(),
                     ty: Type::Text,
                 })
                 .into(),
-            format: Format::Lines(layout),
+            format: InputFormat::Lines(layout),
             header,
             line: 0,
             closed: false,
@@ -384,17 +388,17 @@ mod tests {
         }
     }
 
-    /// Returns the rows in the format `a|b` when the bytes arrive in pieces of
+    /// Returns the rows in the format `a|b` when the bytes arrive in chunks of
     /// this size.
-    fn rows(mut input: Input, bytes: &[u8], piece: usize) -> Result<Vec<String>> {
+    fn rows(mut input: CopyParser, bytes: &[u8], chunk: usize) -> Result<Vec<String>> {
         let settings = Settings::default();
         let io = Io {
             settings: &settings,
             transaction_time: 0,
         };
         let mut rows = Vec::new();
-        for piece in bytes.chunks(piece) {
-            input.push(piece);
+        for chunk in bytes.chunks(chunk) {
+            input.push(chunk);
             rows.extend(input.rows(2, io)?);
         }
         input.close();
@@ -415,16 +419,16 @@ mod tests {
     }
 
     #[test]
-    fn pieces_mean_nothing() {
-        for piece in 1..40 {
+    fn chunks_mean_nothing() {
+        for chunk in 1..40 {
             let text = input(false, CopyHeader::No);
             assert_eq!(
-                rows(text, b"1\tx\\\ny\r\n\\N\tz\n3\tlast", piece).unwrap(),
+                rows(text, b"1\tx\\\ny\r\n\\N\tz\n3\tlast", chunk).unwrap(),
                 ["1|x\ny", "Null|z", "3|last"]
             );
             let csv = input(true, CopyHeader::Match);
             assert_eq!(
-                rows(csv, b"a,b\n1,\"x\n\"\"y\"\n,z\n\\.\nrest", piece).unwrap(),
+                rows(csv, b"a,b\n1,\"x\n\"\"y\"\n,z\n\\.\nrest", chunk).unwrap(),
                 ["1|x\n\"y", "Null|z"]
             );
         }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use pgwire::messages::copy::{CopyDone, CopyInResponse, CopyOutResponse};
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::apart_if_large;
+use pyql_base::limits::offload_if_large;
 use pyql_endpoint::RowStream;
 use pyql_parser::keywords::CopyFormat;
 use pyql_planner::statement::{Copy, CopyDirection};
@@ -25,14 +25,14 @@ use super::message::{lone_string, with_utf8};
 use super::row_source::RowSource;
 use super::wire::{FLUSH_SIZE, protocol_fatal};
 
-use input::{Column, Input};
-use output::Output;
+use input::{CopyColumn, CopyParser};
+use output::CopyEncoder;
 
 /// The maximum number of rows that are passed to the session at a time.
 const BATCH_ROWS: usize = 1000;
 
 /// The way in which a client has ended its stream.
-enum End {
+enum CopyEnd {
     Done,
     Failed(String),
 }
@@ -50,14 +50,14 @@ impl Connection {
             while !matches!(self.next_frame().await?.tag, b'c' | b'f') {}
             return Ok(rows);
         }
-        let mut input = Input::new(copy, columns, self.encoding());
+        let mut input = CopyParser::new(copy, columns, self.encoding());
         let failure = match self.receive(&mut input).await {
-            Ok(End::Done) => return Ok(self.copy_end(None).await?),
-            Ok(End::Failed(message)) => Error::new(
+            Ok(CopyEnd::Done) => return Ok(self.copy_end(None).await?),
+            Ok(CopyEnd::Failed(message)) => Error::new(
                 SqlState::QUERY_CANCELED,
                 format!("COPY from stdin failed: {message}"),
             )
-            .context(input.next_place()),
+            .context(input.next_location()),
             Err(Stop::Statement(error)) => error,
             Err(stop) => return Err(stop),
         };
@@ -73,14 +73,14 @@ impl Connection {
         cancel_on_disconnect(&mut self.wire, &canceller, end).await
     }
 
-    async fn receive(&mut self, input: &mut Input) -> Result<End, Stop> {
+    async fn receive(&mut self, input: &mut CopyParser) -> Result<CopyEnd, Stop> {
         let mut stopped = std::pin::pin!(self.session.control().copy_stopped());
         // A row may arrive in many messages.
-        let mut unfinished = self.session.control().keep(0)?;
+        let mut unfinished = self.session.control().reserve(0)?;
         loop {
             let frame = tokio::select! {
                 biased;
-                error = &mut stopped => return Err(error.context(input.next_place()).into()),
+                error = &mut stopped => return Err(error.context(input.next_location()).into()),
                 frame = self.next_frame() => frame?,
             };
             let end = match frame.tag {
@@ -91,11 +91,11 @@ impl Connection {
                 }
                 b'c' => {
                     input.close();
-                    Some(End::Done)
+                    Some(CopyEnd::Done)
                 }
                 b'f' => {
                     let body = with_utf8(&frame.body, 1, self.encoding())?;
-                    return Ok(End::Failed(lone_string(&body)?.to_owned()));
+                    return Ok(CopyEnd::Failed(lone_string(&body)?.to_owned()));
                 }
                 // Some drivers send Sync or Flush too early. PostgreSQL ignores
                 // this as well.
@@ -104,7 +104,7 @@ impl Connection {
                     let error = protocol_violation(format!(
                         "unexpected message type 0x{other:02X} during COPY from stdin"
                     ));
-                    self.fail(&error.context(input.next_place()));
+                    self.fail(&error.context(input.next_location()));
                     return Err(protocol_fatal(
                         "terminating connection because protocol synchronization was lost",
                     ));
@@ -119,7 +119,7 @@ impl Connection {
 
     /// Passes rows to the session once there are enough of them, or all rows at
     /// the end.
-    async fn take_batches(&mut self, input: &mut Input, all: bool) -> Result<(), Stop> {
+    async fn take_batches(&mut self, input: &mut CopyParser, all: bool) -> Result<(), Stop> {
         let user = self.session.user().clone();
         while input.is_due() || all {
             let settings = Arc::clone(self.session.settings());
@@ -132,7 +132,7 @@ impl Connection {
                     .control()
                     .read_copied(|| input.rows(BATCH_ROWS, io))?
             } else {
-                apart_if_large(&user.name, input.waiting(), || input.rows(BATCH_ROWS, io))??
+                offload_if_large(&user.name, input.waiting(), || input.rows(BATCH_ROWS, io))??
             };
             if rows.is_empty() {
                 return Ok(());
@@ -164,7 +164,7 @@ impl Connection {
             settings: &settings,
             transaction_time: self.session.env().transaction_time(),
         };
-        let mut output = Output::new(copy, &query.columns, io);
+        let mut output = CopyEncoder::new(copy, &query.columns, io);
         if output.has_header_line() {
             try_message(&mut self.wire.out, b'd', |out| output.put_header_line(out))?;
         }
@@ -176,7 +176,7 @@ impl Connection {
                 let bytes = row_bytes(&row);
                 self.wire.check_room(bytes)?;
                 let out = &mut self.wire.out;
-                apart_if_large(&user.name, bytes, || {
+                offload_if_large(&user.name, bytes, || {
                     try_message(out, b'd', |out| output.put_row(out, &row))
                 })??;
                 count += 1;
@@ -201,18 +201,18 @@ fn format_code(copy: &Copy) -> i8 {
     i8::from(copy.format == CopyFormat::Binary)
 }
 
-fn columns_in(copy: &Copy) -> Result<Vec<Column>> {
+fn columns_in(copy: &Copy) -> Result<Vec<CopyColumn>> {
     let CopyDirection::In { table, columns, .. } = &copy.direction else {
         return Err(Error::internal("COPY TO STDOUT asks for rows"));
     };
     columns
         .iter()
-        .map(|place| {
+        .map(|position| {
             let column = table
                 .columns
-                .get(*place)
+                .get(*position)
                 .ok_or_else(|| Error::internal("COPY names a column that the table lacks"))?;
-            Ok(Column {
+            Ok(CopyColumn {
                 name: column.name.clone(),
                 ty: column.ty.clone(),
             })

@@ -9,7 +9,7 @@ use pyql_types::{Row, Type, Value, binary, text};
 
 use super::input::SIGNATURE;
 
-pub(super) struct Output<'a> {
+pub(super) struct CopyEncoder<'a> {
     copy: &'a Copy,
     columns: &'a [OutputColumn],
     io: Io<'a>,
@@ -19,9 +19,9 @@ pub(super) struct Output<'a> {
     scratch: String,
 }
 
-impl<'a> Output<'a> {
-    pub(super) fn new(copy: &'a Copy, columns: &'a [OutputColumn], io: Io<'a>) -> Output<'a> {
-        Output {
+impl<'a> CopyEncoder<'a> {
+    pub(super) fn new(copy: &'a Copy, columns: &'a [OutputColumn], io: Io<'a>) -> CopyEncoder<'a> {
+        CopyEncoder {
             copy,
             columns,
             io,
@@ -36,8 +36,8 @@ impl<'a> Output<'a> {
 
     pub(super) fn put_header_line(&self, out: &mut Vec<u8>) -> Result<()> {
         let start = out.len();
-        for (place, column) in self.columns.iter().enumerate() {
-            self.put_delimiter(out, place);
+        for (position, column) in self.columns.iter().enumerate() {
+            self.put_delimiter(out, position);
             self.put_field(out, &column.name, false);
         }
         self.end_line(out, start)
@@ -56,13 +56,13 @@ impl<'a> Output<'a> {
             return self.put_tuple(out, row);
         }
         let start = out.len();
-        for (place, (value, column)) in row.iter().zip(self.columns).enumerate() {
-            self.put_delimiter(out, place);
+        for (position, (value, column)) in row.iter().zip(self.columns).enumerate() {
+            self.put_delimiter(out, position);
             if value.is_null() {
                 out.extend_from_slice(self.copy.null.as_bytes());
                 continue;
             }
-            let quoted = self.copy.forced.contains(&(CopyForce::Quote, place));
+            let quoted = self.copy.forced.contains(&(CopyForce::Quote, position));
             if let (Value::Text(text), Type::Text | Type::Varchar(_)) = (value, &column.ty) {
                 self.put_field(out, text, quoted);
                 continue;
@@ -89,8 +89,8 @@ impl<'a> Output<'a> {
         out.extend_from_slice(&(-1_i16).to_be_bytes());
     }
 
-    fn put_delimiter(&self, out: &mut Vec<u8>, place: usize) {
-        if place > 0 {
+    fn put_delimiter(&self, out: &mut Vec<u8>, position: usize) {
+        if position > 0 {
             out.push(self.copy.delimiter);
         }
     }
@@ -203,7 +203,7 @@ mod tests {
             settings: &settings,
             transaction_time: 0,
         };
-        let mut output = Output::new(&copy, &columns, io);
+        let mut output = CopyEncoder::new(&copy, &columns, io);
         let mut out = Vec::new();
         if output.has_header_line() {
             output.put_header_line(&mut out).unwrap();

@@ -1,22 +1,22 @@
-//! An answer that the leader has sent ahead of its commit.
+//! Holds a provisional answer, which the leader has sent before its commit.
 
 use bytes::{Buf, BytesMut};
 use pyql_base::msgpack;
 use pyql_types::id::Index;
 
-use crate::introduction::Ahead;
+use crate::introduction::ProvisionalAnswer;
 
-/// What is left of such an answer while the real one arrives.
+/// The part of a provisional answer that the real responses have not replaced yet.
 pub(super) struct HeldAnswer {
     pub(super) after: Index,
-    /// `None` if the client has got something else.
+    /// The remaining responses; `None` if the client has received different ones.
     responses: Option<BytesMut>,
     end: Vec<u8>,
 }
 
 impl HeldAnswer {
     pub(super) fn decode(body: &[u8]) -> Option<HeldAnswer> {
-        let ahead: Ahead = msgpack::decode(body).ok()?;
+        let ahead: ProvisionalAnswer = msgpack::decode(body).ok()?;
         Some(HeldAnswer {
             after: ahead.after,
             responses: Some(ahead.responses[..].into()),
@@ -24,7 +24,7 @@ impl HeldAnswer {
         })
     }
 
-    /// Notes a part of a message for the client.
+    /// Records a part of a message for the client, and removes it from the provisional answer.
     pub(super) fn note_answer(&mut self, bytes: &[u8]) {
         match &mut self.responses {
             Some(responses) if responses.starts_with(bytes) => responses.advance(bytes.len()),

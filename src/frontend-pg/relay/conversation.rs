@@ -1,4 +1,4 @@
-//! What a node knows of a session that it passes on to the leader.
+//! Tracks the protocol state of a session that this node relays to the leader.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -9,12 +9,12 @@ use pyql_types::id::Index;
 use pyql_types::signal::Turn;
 
 use super::ahead::HeldAnswer;
-use super::frames::{Frames, Part};
-use super::journal::{Journal, Rewound};
+use super::frames::{FrameScanner, MessagePart};
+use super::journal::{ResumeJournal, UnansweredRequests};
 use crate::error::too_many_clients;
 use crate::frame::HEADER_BYTES;
-use crate::introduction::{AHEAD, NEWS, News, Progress, Resumption};
-use crate::message::{Parse, Target};
+use crate::introduction::{AHEAD, NEWS, ResumePoint, Resumption, SessionUpdate};
+use crate::message::{Parse, StatementOrPortal};
 
 /// Prepared statements with a longer message are not remembered.
 const STATEMENT_BYTES_MAX: usize = 16 << 10;
@@ -22,32 +22,32 @@ const STATEMENT_BYTES_MAX: usize = 16 << 10;
 /// The maximum number of statements that are remembered for a session.
 const STATEMENTS_MAX: usize = 256;
 
-/// Longer messages from the leader are not looked into.
+/// Longer messages from the leader are not inspected.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 
-/// A larger buffer for such a message is not used again.
+/// A larger buffer for an inspected message is not reused.
 const KEPT_BYTES_MAX: usize = 256;
 
-/// Which end has closed the session. `None` stands for the client.
+/// The side that has closed a relayed session. As an `Option`, `None` stands for the client.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Ended {
+pub(super) enum ClosedBy {
     Leader,
     Here,
     /// This node, which has no room for another session.
     Full,
 }
 
-/// How far client and leader are, and what they have agreed on.
+/// The protocol state of a relayed session, as derived from the messages in both directions.
 #[derive(Default)]
 pub(super) struct Conversation {
-    from_client: Frames,
-    from_leader: Frames,
-    /// The message of the client that is being received, if it matters.
-    said: Vec<u8>,
-    /// The same for the leader's message.
+    from_client: FrameScanner,
+    from_leader: FrameScanner,
+    /// The client's message that is being received, if it has to be inspected.
+    client_message: Vec<u8>,
+    /// The leader's message that is being received, if it has to be inspected.
     answered: Vec<u8>,
-    /// The number of requests that end with ReadyForQuery, and of these messages.
-    /// The first one ends the startup phase, which is no request.
+    /// The number of requests that end with ReadyForQuery, and the number of ReadyForQuery
+    /// messages. The first such message ends the startup phase, which is no request.
     requests: u64,
     ready: u64,
     /// Whether the client has sent messages after its last complete request.
@@ -59,54 +59,53 @@ pub(super) struct Conversation {
     explained: bool,
     /// The number of Parse messages of the client.
     parsed: u64,
-    /// Whether the leader prepares a statement of which the client is told nothing.
+    /// Whether the leader is preparing a statement whose responses are hidden from the client.
     is_hidden: bool,
     /// Statements that the leader may still refuse, with the number of their request.
     /// `None` stands for one that cannot be remembered.
-    preparing: VecDeque<(u64, Option<Statement>)>,
+    preparing: VecDeque<(u64, Option<RelayedStatement>)>,
     /// The bodies of the Parse messages that the leader has accepted, by name.
-    pub(super) statements: HashMap<String, Statement>,
-    /// Whether one was added since this was last set to false.
+    pub(super) statements: HashMap<String, RelayedStatement>,
+    /// Whether a statement was added since this was last reset.
     pub(super) has_new_statement: bool,
     /// The state of the session. `None` if the leader answers all reads.
     pub(super) state: Option<SessionState>,
-    /// Whether the leader has told another state since this was last set to false.
+    /// Whether the leader has sent a new state since this was last reset.
     pub(super) has_new_state: bool,
-    /// How far all replicas have applied the log, if the leader has told it since this
-    /// was last taken.
+    /// The stable index, if the leader has sent it since it was last taken.
     pub(super) stable: Option<Index>,
     /// The process id and the secret with which the client cancels statements.
     pub(super) cancel_key: Option<(i32, Vec<u8>)>,
-    pub(super) journal: Journal,
-    /// What the leader has told about the request that is about to end.
-    progress: Option<Progress>,
+    pub(super) journal: ResumeJournal,
+    /// The resume point that the leader has sent for the request that is about to end.
+    progress: Option<ResumePoint>,
     /// Whether the client may have ended a COPY FROM since all its requests were answered.
     may_have_ended_copy: bool,
     /// Whether the only unanswered statement is a COPY FROM whose last rows are still to come.
     awaits_rows: bool,
     /// Whether the client has sent Terminate.
     has_left: bool,
-    pub(super) heard: Option<Turn>,
-    /// The last answer that the leader has sent ahead during this request.
+    pub(super) notified_upto: Option<Turn>,
+    /// The last provisional answer that the leader has sent during this request.
     ahead: Option<HeldAnswer>,
 }
 
 /// A statement that the leader has prepared for the client.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Statement {
+pub(super) struct RelayedStatement {
     pub(super) name: String,
     /// The body of the Parse message.
     pub(super) parse: Vec<u8>,
-    /// Differs from that of a later statement with the same name.
+    /// Distinguishes the statement from later ones with the same name.
     pub(super) number: u64,
 }
 
-impl Statement {
+impl RelayedStatement {
     /// Returns `None` if the Parse message is too long or cannot be read.
-    fn decode(parse: &[u8], number: u64) -> Option<Statement> {
+    fn decode(parse: &[u8], number: u64) -> Option<RelayedStatement> {
         let is_short = HEADER_BYTES + parse.len() <= STATEMENT_BYTES_MAX;
         let name = Parse::decode(parse).ok().filter(|_| is_short)?.name;
-        Some(Statement {
+        Some(RelayedStatement {
             name: name.to_owned(),
             parse: parse.to_vec(),
             number,
@@ -120,7 +119,7 @@ impl Conversation {
         state: SessionState,
         status: u8,
         cancel_key: (i32, Vec<u8>),
-        progress: Progress,
+        progress: ResumePoint,
     ) -> Conversation {
         let mut conversation = Conversation {
             state: Some(state),
@@ -140,15 +139,16 @@ impl Conversation {
         let journal = &mut self.journal;
         let (requests, only_answers) = match journal.rewind() {
             _ if self.has_left || self.from_leader.is_within() => return None,
-            Rewound::ToRun(requests) => (Some(requests), false),
+            UnansweredRequests::ToRun(requests) => (Some(requests), false),
             _ if !is_waiting => return None,
-            Rewound::ToAnswer(requests) => (Some(requests), true),
-            Rewound::Lost => (None, true),
+            UnansweredRequests::ToAnswer(requests) => (Some(requests), true),
+            UnansweredRequests::Lost => (None, true),
         };
         Some((self.resumption_with(only_answers)?, requests))
     }
 
-    /// Takes the answer that the lost leader has sent ahead, with the question whether it is true.
+    /// Takes the provisional answer of the lost leader, with the resumption that asks whether it
+    /// was committed.
     pub(super) fn take_ahead(&mut self) -> Option<(HeldAnswer, Resumption)> {
         if matches!(self.from_leader.partial_tag(), Some(NEWS | AHEAD)) {
             (self.from_leader, self.answered) = Default::default();
@@ -162,7 +162,8 @@ impl Conversation {
         Some((ahead, question))
     }
 
-    /// Whether the client has got only a part of a message, after which it can get no error.
+    /// Whether the client has received only a part of a message, so that no error can be sent to
+    /// it.
     pub(super) fn is_cut_off(&self) -> bool {
         self.from_leader.is_within()
     }
@@ -184,18 +185,18 @@ impl Conversation {
             since: journal.since,
             modes: journal.modes,
             is_cancelled: false,
-            heard: self.heard,
+            notified_upto: self.notified_upto,
         })
     }
 
-    /// Takes note of bytes from the client before the leader gets them.
+    /// Inspects bytes from the client before they are sent to the leader.
     pub(super) fn sent(&mut self, bytes: &[u8]) {
         let mut frames = std::mem::take(&mut self.from_client);
         frames.pass(bytes, |part| self.hear_client(bytes, &part));
         self.from_client = frames;
     }
 
-    fn hear_client(&mut self, bytes: &[u8], part: &Part) {
+    fn hear_client(&mut self, bytes: &[u8], part: &MessagePart) {
         // The other messages are those of the authentication.
         let is_request = part.tag != b'p';
         if is_request {
@@ -206,13 +207,14 @@ impl Conversation {
         self.may_have_ended_copy |= matches!(part.tag, b'c' | b'f');
         self.awaits_rows &= part.tag == b'd';
         let matters = matches!(part.tag, b'P' | b'C') && is_request;
-        if matters && self.said.len() <= STATEMENT_BYTES_MAX {
-            self.said.extend_from_slice(&bytes[part.range.clone()]);
+        if matters && self.client_message.len() <= STATEMENT_BYTES_MAX {
+            self.client_message
+                .extend_from_slice(&bytes[part.range.clone()]);
         }
         if !part.is_end {
             return;
         }
-        let message = std::mem::take(&mut self.said);
+        let message = std::mem::take(&mut self.client_message);
         match part.tag {
             b'Q' | b'F' => {
                 self.requests += 1;
@@ -222,7 +224,7 @@ impl Conversation {
             b'S' => self.requests += 1,
             b'P' if matters => {
                 self.parsed += 1;
-                let statement = Statement::decode(body(&message), self.parsed);
+                let statement = RelayedStatement::decode(body(&message), self.parsed);
                 // A new unnamed statement replaces the old one, even if it is refused.
                 // What cannot be remembered may be one.
                 if statement.as_ref().is_none_or(|it| it.name.is_empty()) {
@@ -231,7 +233,9 @@ impl Conversation {
                 self.preparing.push_back((self.requests, statement));
             }
             b'C' if matters => {
-                if let Ok(Target::Statement(name)) = Target::decode(body(&message), "CLOSE") {
+                if let Ok(StatementOrPortal::Statement(name)) =
+                    StatementOrPortal::decode(body(&message), "CLOSE")
+                {
                     self.statements.remove(name);
                 }
             }
@@ -240,7 +244,8 @@ impl Conversation {
         self.is_open = is_request && !matches!(part.tag, b'Q' | b'F' | b'S');
     }
 
-    /// Removes the beginning of a message that is to wait for its rest, and returns it.
+    /// Removes and returns an incomplete message at the end of `bytes` that must wait for its
+    /// rest.
     pub(super) fn hold_back(&self, bytes: &mut BytesMut) -> Vec<u8> {
         let passable = self.from_leader.passable(bytes);
         let held = bytes[passable..].to_vec();
@@ -248,15 +253,14 @@ impl Conversation {
         held
     }
 
-    /// Takes note of bytes from the leader, and removes those that are not for the
-    /// client.
+    /// Inspects bytes from the leader, and removes those that are not for the client.
     pub(super) fn received(&mut self, bytes: &mut BytesMut) {
         let mut frames = std::mem::take(&mut self.from_leader);
         let mut at = 0;
         let mut kept = 0;
         while let Some(part) = frames.next(bytes, at) {
             at = part.range.end;
-            if self.hear_leader(bytes, &part) {
+            if self.note_leader_message(bytes, &part) {
                 if kept < part.range.start {
                     bytes.copy_within(part.range.clone(), kept);
                 }
@@ -267,8 +271,8 @@ impl Conversation {
         bytes.truncate(kept);
     }
 
-    /// Returns whether the message is for the client.
-    fn hear_leader(&mut self, bytes: &[u8], part: &Part) -> bool {
+    /// Inspects a part of a message from the leader. Returns whether it is for the client.
+    fn note_leader_message(&mut self, bytes: &[u8], part: &MessagePart) -> bool {
         let matters = matches!(part.tag, NEWS | AHEAD | b'C' | b'K' | b'Z');
         if matters && self.answered.len() <= ANSWER_BYTES_MAX {
             self.answered.extend_from_slice(&bytes[part.range.clone()]);
@@ -296,7 +300,7 @@ impl Conversation {
             self.ahead = None;
         }
         match part.tag {
-            NEWS => self.learn(News::decode(body(&message))),
+            NEWS => self.learn(SessionUpdate::decode(body(&message))),
             AHEAD => self.ahead = HeldAnswer::decode(body(&message)),
             b'K' => {
                 let key = body(&message).split_first_chunk::<4>();
@@ -326,11 +330,11 @@ impl Conversation {
         is_for_client
     }
 
-    /// Takes what the leader has told, or `None` if that cannot be read.
-    fn learn(&mut self, mut news: Option<News>) {
+    /// Applies a [`SessionUpdate`] from the leader. `None` stands for one that cannot be decoded.
+    fn learn(&mut self, mut news: Option<SessionUpdate>) {
         self.progress = news.as_mut().and_then(|it| it.progress.take());
-        self.heard = news.as_ref().and_then(|it| it.heard);
-        if self.heard.is_some() && self.progress.is_none() {
+        self.notified_upto = news.as_ref().and_then(|it| it.notified_upto);
+        if self.notified_upto.is_some() && self.progress.is_none() {
             self.journal.begin_answer();
         }
         self.stable = news.as_ref().map(|news| news.stable);
@@ -356,8 +360,8 @@ impl Conversation {
         }
     }
 
-    /// Notes that the leader gets a Parse message and Sync which the client has not
-    /// sent. It is not told of the answer, even if that is an error.
+    /// Records that the leader gets a Parse message and Sync which the client has not sent. The
+    /// client does not receive the response, even if that is an error.
     pub(super) fn hide_parse(&mut self, messages: &[u8]) {
         self.journal.note_request(b'P', messages);
         self.is_hidden = true;
@@ -388,18 +392,18 @@ impl Conversation {
         complete && !self.is_waiting() && !self.from_leader.is_within() && self.status == b'I'
     }
 
-    /// What to tell the client at the end. `None` if it has left, if the leader has said it, or if
-    /// an answer was cut off, after which nothing can be said.
-    pub(super) fn error(&self, ended: Ended) -> Option<Error> {
-        let explained = ended == Ended::Leader && self.explained;
+    /// Returns the error for the client at the end of the session. `None` if the client has left,
+    /// if the leader has sent one, or if a response was cut off.
+    pub(super) fn error(&self, ended: ClosedBy) -> Option<Error> {
+        let explained = ended == ClosedBy::Leader && self.explained;
         let may_have_committed = self.may_have_committed();
         if self.has_left && !self.is_waiting() {
             None
-        } else if ended == Ended::Full && !may_have_committed {
+        } else if ended == ClosedBy::Full && !may_have_committed {
             Some(too_many_clients())
         } else if self.from_leader.is_within() || explained {
             None
-        } else if ended == Ended::Here && !may_have_committed {
+        } else if ended == ClosedBy::Here && !may_have_committed {
             Some(Error::new(
                 SqlState::ADMIN_SHUTDOWN,
                 "terminating connection due to administrator command",
@@ -411,9 +415,9 @@ impl Conversation {
                 Error::new(
                     SqlState::OUTCOME_UNKNOWN,
                     match ended {
-                        Ended::Leader => "the leader was lost while it ran the statement",
-                        Ended::Here => "the node has stopped while the statement ran",
-                        Ended::Full => "the node has too many clients to wait for the statement",
+                        ClosedBy::Leader => "the leader was lost while it ran the statement",
+                        ClosedBy::Here => "the node has stopped while the statement ran",
+                        ClosedBy::Full => "the node has too many clients to wait for the statement",
                     },
                 )
                 .detail("If the statement was a commit, or a write outside of a transaction block, it may have taken effect."),
@@ -445,7 +449,7 @@ mod tests {
     const PARSED: &[u8] = b"1\0\0\0\x04";
     const ERROR: &[u8] = b"E\0\0\0\x05\0";
 
-    fn state(conversation: &Conversation, ended: Ended) -> Option<SqlState> {
+    fn state(conversation: &Conversation, ended: ClosedBy) -> Option<SqlState> {
         conversation.error(ended).map(|error| error.state())
     }
 
@@ -463,7 +467,7 @@ mod tests {
     #[test]
     fn a_lost_leader_is_explained_by_what_was_running() {
         let mut conversation = Conversation::default();
-        let told = |conversation: &Conversation| state(conversation, Ended::Leader);
+        let told = |conversation: &Conversation| state(conversation, ClosedBy::Leader);
         receive(&mut conversation, 9, &[b"R\0\0\0\x08\0\0\0\0"]);
         assert_eq!(told(&conversation), Some(SqlState::CANNOT_CONNECT_NOW));
         receive(&mut conversation, 9, &[READY]);
@@ -475,7 +479,7 @@ mod tests {
         receive(&mut conversation, 9, &[&READY[..3]]);
         assert_eq!(told(&conversation), None, "a message was cut off");
         receive(&mut conversation, 9, &[&READY[3..]]);
-        let here = state(&conversation, Ended::Here);
+        let here = state(&conversation, ClosedBy::Here);
         assert_eq!(here, Some(SqlState::ADMIN_SHUTDOWN));
         receive(&mut conversation, 9, &[ERROR]);
         assert_eq!(told(&conversation), None, "the leader has said why");
@@ -485,7 +489,7 @@ mod tests {
     fn a_statement_that_was_sent_with_the_login_may_have_run() {
         let mut conversation = Conversation::default();
         receive(&mut conversation, 9, &[READY]);
-        let told = |conversation: &Conversation| state(conversation, Ended::Full);
+        let told = |conversation: &Conversation| state(conversation, ClosedBy::Full);
         assert_eq!(told(&conversation), Some(SqlState::TOO_MANY_CONNECTIONS));
         conversation.sent(QUERY);
         assert_eq!(told(&conversation), Some(SqlState::OUTCOME_UNKNOWN));
@@ -519,7 +523,7 @@ mod tests {
             receive(&mut conversation, 3, answer);
             conversation.sent(after);
             assert_eq!(
-                state(&conversation, Ended::Leader),
+                state(&conversation, ClosedBy::Leader),
                 Some(expected),
                 "{before:?} {answer:?} {after:?}"
             );

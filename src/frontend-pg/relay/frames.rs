@@ -7,9 +7,9 @@ use crate::frame::HEADER_BYTES;
 /// A longer message is passed on in parts.
 const HELD_BYTES_MAX: usize = 256 << 10;
 
-/// Follows where messages begin and end.
+/// Tracks the boundaries of messages in a byte stream.
 #[derive(Clone, Default)]
-pub(super) struct Frames {
+pub(super) struct FrameScanner {
     /// The type and length of the current message, as far as they have arrived.
     header: [u8; HEADER_BYTES],
     known: usize,
@@ -18,17 +18,17 @@ pub(super) struct Frames {
 }
 
 /// A message, or the part of it that has arrived.
-pub(super) struct Part {
+pub(super) struct MessagePart {
     pub(super) tag: u8,
-    /// Where it is in the bytes, with its header.
+    /// The position of the part in the bytes, including its header.
     pub(super) range: Range<usize>,
     /// Whether this is the end of the message.
     pub(super) is_end: bool,
 }
 
-impl Frames {
+impl FrameScanner {
     /// Calls `see` with the messages in the next bytes of the stream.
-    pub(super) fn pass(&mut self, bytes: &[u8], mut see: impl FnMut(Part)) {
+    pub(super) fn pass(&mut self, bytes: &[u8], mut see: impl FnMut(MessagePart)) {
         let mut at = 0;
         while let Some(part) = self.next(bytes, at) {
             at = part.range.end;
@@ -37,7 +37,7 @@ impl Frames {
     }
 
     /// Returns the message, or its part, with which the stream continues at `start`.
-    pub(super) fn next(&mut self, bytes: &[u8], start: usize) -> Option<Part> {
+    pub(super) fn next(&mut self, bytes: &[u8], start: usize) -> Option<MessagePart> {
         let mut at = Some(start).filter(|it| *it < bytes.len())?;
         if self.known < HEADER_BYTES {
             let count = (bytes.len() - at).min(HEADER_BYTES - self.known);
@@ -60,15 +60,15 @@ impl Frames {
             self.known = 0;
         }
         let [tag, ..] = self.header;
-        Some(Part {
+        Some(MessagePart {
             tag,
             range: start..at,
             is_end,
         })
     }
 
-    /// How many of the next bytes to pass on. A short message waits until it is complete, so that
-    /// an error can follow if its rest never comes.
+    /// Returns how many of the next bytes can be forwarded. A short message waits until it is
+    /// complete, so that an error can follow if its rest never comes.
     pub(super) fn passable(&self, bytes: &[u8]) -> usize {
         let mut frames = self.clone();
         let mut at = 0;
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn only_long_messages_are_passed_in_parts() {
-        let mut frames = Frames::default();
+        let mut frames = FrameScanner::default();
         assert_eq!(frames.passable(b"S\0\0\0\x04D\0"), 5);
         assert_eq!(frames.passable(b"D\0\0\0\x09AB"), 0);
         let long = b"D\x01\0\0\0AB";
@@ -113,7 +113,7 @@ mod tests {
         let query = b"Q\0\0\0\x09ABCD\0";
         let stream = [query, &b"S\0\0\0\x04"[..], query, b"X\0\0\0\x04"].concat();
         for size in 1..=stream.len() {
-            let mut frames = Frames::default();
+            let mut frames = FrameScanner::default();
             let mut tags = Vec::new();
             let mut seen = Vec::new();
             for bytes in stream.chunks(size) {

@@ -4,18 +4,18 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BytesMut};
-use pyql_base::limits::Kept;
+use pyql_base::limits::Reservation;
 use pyql_parser::command::TransactionModes;
 use pyql_types::id::Index;
 
-use super::frames::Frames;
-use crate::introduction::{Described, Progress};
+use super::frames::FrameScanner;
+use crate::introduction::{ResumePoint, StatementDescription};
 
 /// The rows of a COPY are not kept once the unanswered requests have more bytes. Other messages
 /// are, while the node has memory for sessions.
 const COPY_BYTES_MAX: usize = 1 << 20;
 
-/// A longer beginning of an answer is not kept.
+/// The maximum size of a partial response that is kept for comparison after a failover.
 const ANSWER_BYTES_MAX: usize = 256 << 10;
 
 /// The type of the message CopyData.
@@ -28,49 +28,51 @@ const IDLE_BYTES_MAX: usize = 4 << 10;
 const STATEMENT_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Default)]
-pub(super) struct Journal {
+pub(super) struct ResumeJournal {
     /// The number of bytes of all requests that were sent, and of those that are answered.
     pub(super) sent: u64,
     pub(super) answered: u64,
     /// The last bytes that were sent. They are the unanswered ones, unless those are too many.
     requests: BytesMut,
-    /// Whether they are all unanswered ones except for the rows of a COPY.
+    /// Whether `requests` has all unanswered messages except for the rows of a COPY.
     lacks_rows: bool,
-    /// What all this counts towards the memory of sessions.
-    pub(super) memory: Option<Kept>,
-    /// How far this node had applied the log before it sent those.
+    /// The reservation that charges the journal to the memory of sessions.
+    pub(super) memory: Option<Reservation>,
+    /// The index up to which this node had applied the log before it sent the unanswered requests.
     pub(super) since: Index,
-    /// The number of cancel requests that it had received then.
+    /// The number of cancel requests that this node had received when it sent the unanswered
+    /// requests.
     pub(super) cancels: u64,
     pub(super) modes: Option<TransactionModes>,
-    pub(super) statements: BTreeMap<String, Described>,
+    pub(super) statements: BTreeMap<String, StatementDescription>,
     statement_bytes: usize,
-    /// Whether the leader's last news allow to resume the session.
+    /// Whether the leader's last update allows the session to be resumed.
     is_free: bool,
-    /// Whether news were missed.
+    /// Whether an update from the leader was missed.
     is_incomplete: bool,
-    /// What the client has got of the next answer. Another leader must begin with the same.
+    /// The part of the next response that the client has received. Another leader must begin with
+    /// the same bytes.
     begun: Vec<u8>,
-    /// How many of these bytes the present leader has yet to send.
+    /// How many bytes of `begun` the current leader has yet to send.
     due: usize,
-    /// Whether the client has also got results, on which its later messages may depend.
+    /// Whether the client has also received results, on which its later messages may depend.
     pub(super) has_results: bool,
-    /// Whether it has got more than `begun`.
+    /// Whether the client has received more than `begun`.
     has_got_more: bool,
 }
 
 /// The unanswered requests of a session whose leader was lost.
 #[derive(Debug, PartialEq)]
-pub(super) enum Rewound {
-    /// Another leader can run them and continue the session.
+pub(super) enum UnansweredRequests {
+    /// Another leader can run the requests and continue the session.
     ToRun(BytesMut),
-    /// It can only answer the first one, if that was committed.
+    /// Another leader can only answer the first request, if that was committed.
     ToAnswer(BytesMut),
-    /// It can only tell whether that was committed.
+    /// Another leader can only tell whether the first request was committed.
     Lost,
 }
 
-impl Journal {
+impl ResumeJournal {
     pub(super) fn is_answered(&self) -> bool {
         self.answered == self.sent
     }
@@ -99,7 +101,7 @@ impl Journal {
 
     fn drop_rows(&mut self) {
         let all = std::mem::take(&mut self.requests);
-        Frames::default().pass(&all, |part| {
+        FrameScanner::default().pass(&all, |part| {
             if part.tag != COPY_DATA {
                 self.requests.extend_from_slice(&all[part.range]);
             }
@@ -111,7 +113,7 @@ impl Journal {
         (self.requests, self.lacks_rows) = (BytesMut::new(), false);
     }
 
-    /// Returns whether the node has room for what is kept.
+    /// Updates the memory reservation. Returns whether the node has enough memory for the journal.
     fn count_memory(&mut self) -> bool {
         let bytes = self.requests.len() + self.begun.len() + self.statement_bytes;
         self.memory
@@ -128,15 +130,16 @@ impl Journal {
         }
     }
 
-    /// Notes that the client has got nothing since ReadyForQuery but notifications whose turn is known.
+    /// Records that since ReadyForQuery the client has received only notifications whose position
+    /// is known.
     pub(super) fn begin_answer(&mut self) {
         self.begun.clear();
         self.begun.shrink_to(IDLE_BYTES_MAX);
         (self.has_results, self.has_got_more) = (false, false);
     }
 
-    /// Notes ReadyForQuery, and what the leader has told before it.
-    pub(super) fn note_ready(&mut self, progress: Option<Progress>) {
+    /// Records ReadyForQuery, and the resume point that the leader has sent before it.
+    pub(super) fn note_ready(&mut self, progress: Option<ResumePoint>) {
         self.begin_answer();
         self.is_incomplete |= progress.is_none() || self.statement_bytes > STATEMENT_BYTES_MAX;
         self.answered = progress
@@ -155,7 +158,7 @@ impl Journal {
         self.is_free = !progress.is_bound;
         self.modes = progress.modes;
         for (name, statement) in progress.statements {
-            let bytes = |it: &Described| name.len() + it.sql.len();
+            let bytes = |it: &StatementDescription| name.len() + it.sql.len();
             self.statement_bytes -= self.statements.remove(&name).as_ref().map_or(0, bytes);
             self.statement_bytes += statement.as_ref().map_or(0, bytes);
             self.statements.extend(statement.map(|it| (name, it)));
@@ -173,20 +176,20 @@ impl Journal {
     }
 
     /// Returns the requests to send again.
-    pub(super) fn rewind(&mut self) -> Rewound {
+    pub(super) fn rewind(&mut self) -> UnansweredRequests {
         self.due = self.begun.len();
         if !(self.has_all() || self.lacks_rows) || self.is_incomplete || self.has_got_more {
-            return Rewound::Lost;
+            return UnansweredRequests::Lost;
         }
         if self.can_run_again() {
-            Rewound::ToRun(self.requests.clone())
+            UnansweredRequests::ToRun(self.requests.clone())
         } else {
-            Rewound::ToAnswer(self.requests.clone())
+            UnansweredRequests::ToAnswer(self.requests.clone())
         }
     }
 
-    /// Removes what the client has got already from the leader's bytes. Returns `false` if they
-    /// differ, which ends the session.
+    /// Removes the bytes that the client has already received from the leader's response. Returns
+    /// `false` if they differ, which ends the session.
     pub(super) fn skip_known(&mut self, bytes: &mut BytesMut) -> bool {
         let count = self.due.min(bytes.len());
         let is_same = self.begun[self.begun.len() - self.due..].starts_with(&bytes[..count]);
@@ -201,8 +204,8 @@ impl Journal {
 mod tests {
     use super::*;
 
-    fn answered(answered: u64) -> Option<Progress> {
-        Some(Progress {
+    fn answered(answered: u64) -> Option<ResumePoint> {
+        Some(ResumePoint {
             answered,
             is_bound: false,
             modes: None,
@@ -212,40 +215,43 @@ mod tests {
 
     #[test]
     fn requests_run_again_until_the_client_has_results() {
-        let mut journal = Journal::default();
+        let mut journal = ResumeJournal::default();
         journal.note_request(b'Q', b"onetwo");
         journal.note_ready(answered(3));
         journal.note_answer(b'1', b"parsed");
-        assert_eq!(journal.rewind(), Rewound::ToRun("two".into()));
+        assert_eq!(journal.rewind(), UnansweredRequests::ToRun("two".into()));
         let mut answer = BytesMut::from("parsedrow");
         assert!(journal.skip_known(&mut answer) && answer == "row");
         journal.note_answer(b'D', b"row");
-        assert_eq!(journal.rewind(), Rewound::ToAnswer("two".into()));
+        assert_eq!(journal.rewind(), UnansweredRequests::ToAnswer("two".into()));
         journal.note_answer(b'D', &vec![0; ANSWER_BYTES_MAX]);
-        assert_eq!(journal.rewind(), Rewound::Lost);
+        assert_eq!(journal.rewind(), UnansweredRequests::Lost);
     }
 
     #[test]
     fn a_copy_without_its_rows_never_runs_again() {
         let query = b"Q\0\0\0\x05\0";
         let end = b"c\0\0\0\x04";
-        let mut journal = Journal::default();
+        let mut journal = ResumeJournal::default();
         journal.note_ready(answered(0));
         journal.note_request(b'Q', query);
         journal.note_answer(b'G', b"begin");
         journal.note_request(b'd', b"d\0\x20\0\x04");
-        assert!(matches!(journal.rewind(), Rewound::ToRun(_)));
+        assert!(matches!(journal.rewind(), UnansweredRequests::ToRun(_)));
         journal.note_request(b'd', &vec![0; 2 * COPY_BYTES_MAX]);
         journal.note_request(b'c', end);
         let without_rows = [&query[..], end].concat();
-        assert_eq!(journal.rewind(), Rewound::ToAnswer(without_rows[..].into()));
+        assert_eq!(
+            journal.rewind(),
+            UnansweredRequests::ToAnswer(without_rows[..].into())
+        );
         // A request that was sent before the answer is not told apart from the COPY.
         let copied = journal.sent;
         journal.note_request(b'Q', query);
         journal.note_ready(answered(copied));
-        assert_eq!(journal.rewind(), Rewound::Lost);
+        assert_eq!(journal.rewind(), UnansweredRequests::Lost);
         journal.note_request(b'Q', b"next");
         journal.note_ready(answered(copied + query.len() as u64));
-        assert_eq!(journal.rewind(), Rewound::ToRun("next".into()));
+        assert_eq!(journal.rewind(), UnansweredRequests::ToRun("next".into()));
     }
 }

@@ -24,9 +24,9 @@ use bytes::BytesMut;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::{Kept, Limits};
+use pyql_base::limits::{Limits, Reservation};
 use pyql_base::msgpack;
-use pyql_frontend::waiting::Place;
+use pyql_frontend::waiting::ConnectionSlot;
 use pyql_peer::SessionStream;
 use pyql_types::id::NodeId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
@@ -43,8 +43,8 @@ use super::introduction::{
 };
 use super::wire::{self, Stream, Wire};
 
-use conversation::{Conversation, Ended};
-use reads::Reads;
+use conversation::{ClosedBy, Conversation};
+use reads::LocalReads;
 
 /// The time limit for finding a leader that resumes a session, and the pause between attempts.
 const RESUME_MAX: Duration = Duration::from_secs(8);
@@ -62,41 +62,42 @@ const NO_EFFECT: &str = "The statements without an answer had no effect.";
 pub(super) struct Relay {
     server: Arc<Server>,
     client: Wire,
-    standing: Standing,
-    reads: Reads,
+    standing: ClientSlot,
+    reads: LocalReads,
     conversation: Mutex<Conversation>,
-    /// What every leader is told about the session.
+    /// The description of the client that is sent to every leader.
     introduction: Introduction,
-    leader: Option<Leader>,
-    /// A token of its own saves the lock that all connections would share.
+    leader: Option<LeaderConnection>,
+    /// Cancelled at shutdown. Each relay has its own token, to avoid a lock that all connections
+    /// would share.
     shutdown: CancellationToken,
     closing: CancellationToken,
 }
 
-/// The limit against which a client counts.
-pub(super) enum Standing {
-    /// Anybody can be one, so it loses its place to a newer client if there are too many.
-    LoggingIn(Arc<Place>),
+/// The connection limit against which a relayed client counts.
+pub(super) enum ClientSlot {
+    /// The client has not logged in yet, so a newer one may evict it if there are too many.
+    LoggingIn(Arc<ConnectionSlot>),
     Session {
         _permit: OwnedSemaphorePermit,
     },
 }
 
-impl Standing {
-    /// Completes when the client has lost its place.
+impl ClientSlot {
+    /// Completes when the client is evicted.
     async fn lost(&self) {
         match self {
-            Standing::LoggingIn(place) => place.dropped().await,
-            Standing::Session { .. } => std::future::pending().await,
+            ClientSlot::LoggingIn(slot) => slot.dropped().await,
+            ClientSlot::Session { .. } => std::future::pending().await,
         }
     }
 
     /// Counts the client as a session once the leader has accepted it.
-    fn follow(&mut self, conversation: &Conversation, server: &Server) -> Result<(), End> {
-        if matches!(self, Standing::LoggingIn(_)) && conversation.has_logged_in() {
+    fn follow(&mut self, conversation: &Conversation, server: &Server) -> Result<(), RelayEnd> {
+        if matches!(self, ClientSlot::LoggingIn(_)) && conversation.has_logged_in() {
             let permit = server.sessions.clone().try_acquire_owned();
-            *self = Standing::Session {
-                _permit: permit.map_err(|_| Ended::Full)?,
+            *self = ClientSlot::Session {
+                _permit: permit.map_err(|_| ClosedBy::Full)?,
             };
         }
         Ok(())
@@ -104,7 +105,7 @@ impl Standing {
 }
 
 /// A connection to the leader.
-struct Leader {
+struct LeaderConnection {
     from: ReadHalf<SessionStream>,
     to: WriteHalf<SessionStream>,
     received: BytesMut,
@@ -112,24 +113,24 @@ struct Leader {
     replaced: BoxFuture<'static, ()>,
 }
 
-/// Why a connection ends. `None`: there is nothing more to tell the client.
-type End = Option<Ended>;
+/// Why a relayed connection ends; `None` if there is nothing more to tell the client.
+type RelayEnd = Option<ClosedBy>;
 
 impl Relay {
     pub(super) fn new(
         server: &Arc<Server>,
         mut client: Wire,
         socket: ClientSocket,
-        standing: Standing,
+        standing: ClientSlot,
     ) -> Relay {
         let limits = &server.serving.parts().space.limits;
         client.open(limits.clone());
         client.watch(socket.clone());
         let mut conversation = Conversation::default();
-        conversation.journal.memory = Some(Kept::new(&Arc::new(Limits::shared(limits))));
+        conversation.journal.memory = Some(Reservation::new(&Arc::new(Limits::shared(limits))));
         Relay {
             server: server.clone(),
-            reads: Reads::new(server.clone(), socket, &client),
+            reads: LocalReads::new(server.clone(), socket, &client),
             client,
             standing,
             conversation: Mutex::new(conversation),
@@ -143,7 +144,7 @@ impl Relay {
         }
     }
 
-    /// Adds the connection on which the leader has got the startup message.
+    /// Adds the connection on which the leader has received the startup message.
     pub(super) fn with_leader(
         self,
         introduction: &Introduction,
@@ -151,7 +152,7 @@ impl Relay {
     ) -> Relay {
         Relay {
             introduction: introduction.clone(),
-            leader: Some(Leader::new(&self.server, node, stream)),
+            leader: Some(LeaderConnection::new(&self.server, node, stream)),
             ..self
         }
     }
@@ -172,13 +173,13 @@ impl Relay {
             key,
             connection.progress(),
         );
-        conversation.heard = connection.session.failover().heard();
+        conversation.notified_upto = connection.session.failover().notified_upto();
         let client = connection.session.activity().client();
         let mut relay = Relay::new(
             server,
             connection.wire,
             socket,
-            Standing::Session {
+            ClientSlot::Session {
                 _permit: connection.permit?,
             },
         );
@@ -200,7 +201,7 @@ impl Relay {
         }
     }
 
-    async fn serve(&mut self) -> End {
+    async fn serve(&mut self) -> RelayEnd {
         let mut answered = 0;
         let mut resumptions = 0;
         loop {
@@ -216,7 +217,7 @@ impl Relay {
                         break ended;
                     }
                 };
-                if ended != Some(Ended::Leader) {
+                if ended != Some(ClosedBy::Leader) {
                     return ended;
                 }
             }
@@ -228,7 +229,7 @@ impl Relay {
                 && (self.conversation.get_mut().may_have_run() || began.elapsed() < REFUSAL_MAX);
             resumptions = if is_stuck { resumptions + 1 } else { 0 };
             if resumptions > RESUMPTIONS_MAX {
-                return Some(Ended::Leader);
+                return Some(ClosedBy::Leader);
             }
             if let Err(ended) = Box::pin(self.resume()).await {
                 return ended;
@@ -236,14 +237,14 @@ impl Relay {
         }
     }
 
-    /// Gives the client the answer that the lost leader has sent ahead, if its transaction was
+    /// Sends the client the provisional answer of the lost leader, if its transaction was
     /// committed. Fails if the session cannot continue.
-    async fn answer_from_ahead(&mut self) -> Result<(), End> {
+    async fn answer_from_ahead(&mut self) -> Result<(), RelayEnd> {
         let conversation = self.conversation.get_mut();
         let Some((ahead, question)) = conversation.take_ahead() else {
             return Ok(());
         };
-        let found = Leader::find(&self.server, &self.introduction, question, 0).await;
+        let found = LeaderConnection::find(&self.server, &self.introduction, question, 0).await;
         let error = match (found.map(|(answer, _)| answer), ahead.into_rest()) {
             (Ok(AHEAD_IS_TRUE), Some(mut rest)) => {
                 let answered = conversation.journal.answered;
@@ -258,7 +259,7 @@ impl Relay {
             (Ok(AHEAD_IS_TRUE), None) => Error::lost_answer(),
             (Ok(AHEAD_IS_FALSE), _) if conversation.journal.can_run_again() => return Ok(()),
             (Ok(AHEAD_IS_FALSE), _) => Error::session_lost().detail(NO_EFFECT),
-            (Ok(_), _) => return Err(Some(Ended::Leader)),
+            (Ok(_), _) => return Err(Some(ClosedBy::Leader)),
             (Err(error), _) => outcome_unknown(&error),
         };
         if !conversation.is_cut_off() {
@@ -268,19 +269,20 @@ impl Relay {
     }
 
     /// Connects to the next leader as soon as the client needs one.
-    async fn resume(&mut self) -> Result<(), End> {
+    async fn resume(&mut self) -> Result<(), RelayEnd> {
         let conversation = self.conversation.get_mut();
-        let (resumption, unsent) = conversation.resumption().ok_or(Some(Ended::Leader))?;
+        let (resumption, unsent) = conversation.resumption().ok_or(Some(ClosedBy::Leader))?;
         let is_idle = resumption.unanswered.is_empty();
         let only_answers = resumption.only_answers;
         if is_idle && !resumption.state.has_signals() && self.client.received().is_empty() {
             tokio::select! {
                 filled = self.client.fill() => filled.map_err(|_| None)?,
-                () = self.shutdown.cancelled() => return Err(Some(Ended::Here)),
+                () = self.shutdown.cancelled() => return Err(Some(ClosedBy::Here)),
             }
         }
         let cancels = conversation.journal.cancels;
-        let found = Leader::find(&self.server, &self.introduction, resumption, cancels).await;
+        let found =
+            LeaderConnection::find(&self.server, &self.introduction, resumption, cancels).await;
         let is_harmless = is_idle
             || !conversation.may_have_committed()
             || unsent
@@ -289,7 +291,7 @@ impl Relay {
         let accepted = if only_answers { COMMITTED } else { RESUMES };
         let error = match (found, unsent) {
             (Ok((answer, leader)), Some(unsent)) if answer == accepted => {
-                self.leader = Some(Leader { unsent, ..leader });
+                self.leader = Some(LeaderConnection { unsent, ..leader });
                 return Ok(());
             }
             (Ok((COMMITTED, _)), _) => Error::lost_answer(),
@@ -300,7 +302,7 @@ impl Relay {
                 conversation.journal.bind();
                 return Ok(());
             }
-            (Ok(_), _) => return Err(Some(Ended::Leader)),
+            (Ok(_), _) => return Err(Some(ClosedBy::Leader)),
             (Err(error), _) if is_harmless => error,
             (Err(error), _) => outcome_unknown(&error),
         };
@@ -309,7 +311,7 @@ impl Relay {
     }
 
     /// Answers reads here until the client has sent another request.
-    async fn answer_reads(&mut self, leader: &mut Leader) -> Result<(), End> {
+    async fn answer_reads(&mut self, leader: &mut LeaderConnection) -> Result<(), RelayEnd> {
         let conversation = self.conversation.get_mut();
         let mut stopped = std::pin::pin!(self.shutdown.cancelled());
         self.reads.learn(conversation);
@@ -331,10 +333,10 @@ impl Relay {
             }
             tokio::select! {
                 biased;
-                () = &mut stopped => return Err(Some(Ended::Here)),
+                () = &mut stopped => return Err(Some(ClosedBy::Here)),
                 read = leader.from.read_buf(&mut leader.received) => {
                     if !matches!(read, Ok(1..)) {
-                        return Err(Some(Ended::Leader));
+                        return Err(Some(ClosedBy::Leader));
                     }
                     conversation.received(&mut leader.received);
                     self.client.out.extend_from_slice(&leader.received);
@@ -346,17 +348,17 @@ impl Relay {
                     }
                 }
                 filled = self.client.fill() => filled.map_err(|_| None)?,
-                () = &mut leader.replaced => return Err(Some(Ended::Leader)),
+                () = &mut leader.replaced => return Err(Some(ClosedBy::Leader)),
             }
         }
     }
 
     /// Passes bytes on until the leader has answered all requests and no transaction is
     /// open.
-    async fn pass(&mut self, leader: &mut Leader) -> Result<(), End> {
+    async fn pass(&mut self, leader: &mut LeaderConnection) -> Result<(), RelayEnd> {
         let conversation = &self.conversation;
         let closing = &self.closing;
-        let Leader {
+        let LeaderConnection {
             from,
             to,
             received: buffer,
@@ -379,11 +381,11 @@ impl Relay {
                     biased;
                     read = from.read_buf(buffer) => read,
                     () = &mut *replaced => Ok(0),
-                    () = closing.cancelled() => return Err(Some(Ended::Here)),
+                    () = closing.cancelled() => return Err(Some(ClosedBy::Here)),
                     () = self.standing.lost() => return Err(None),
                 };
                 if !matches!(read, Ok(1..)) || !conversation.lock().journal.skip_known(buffer) {
-                    return Err(Some(Ended::Leader));
+                    return Err(Some(ClosedBy::Leader));
                 }
                 let held = conversation.lock().hold_back(buffer);
                 conversation.lock().received(buffer);
@@ -408,11 +410,11 @@ impl Relay {
     }
 }
 
-impl Leader {
-    fn new(server: &Server, node: NodeId, stream: SessionStream) -> Leader {
+impl LeaderConnection {
+    fn new(server: &Server, node: NodeId, stream: SessionStream) -> LeaderConnection {
         let (from, to) = tokio::io::split(stream);
         let serving = server.serving.clone();
-        Leader {
+        LeaderConnection {
             from,
             to,
             received: BytesMut::new(),
@@ -428,7 +430,7 @@ impl Leader {
         introduction: &Introduction,
         mut resumption: Resumption,
         cancels: u64,
-    ) -> Result<(u8, Leader)> {
+    ) -> Result<(u8, LeaderConnection)> {
         let serving = &server.serving;
         let parts = server.serving.parts();
         let peers = parts.peers.as_ref().ok_or_else(Error::session_lost)?;
@@ -452,7 +454,9 @@ impl Leader {
                     () = serving.replaced(node) => Err(io::Error::other("it was replaced")),
                 };
                 match opened {
-                    Ok((answer, stream)) => return Ok((answer, Leader::new(server, node, stream))),
+                    Ok((answer, stream)) => {
+                        return Ok((answer, LeaderConnection::new(server, node, stream)));
+                    }
                     Err(_) => tokio::time::sleep(RESUME_RETRY).await,
                 }
             }
@@ -473,7 +477,7 @@ async fn pass_up(
     (client, received): (&mut ReadHalf<&mut Stream>, &mut BytesMut),
     (leader, unsent): (&mut WriteHalf<SessionStream>, &mut BytesMut),
     conversation: &Mutex<Conversation>,
-    reads: &mut Reads,
+    reads: &mut LocalReads,
     server: &Server,
 ) -> io::Result<()> {
     loop {

@@ -9,11 +9,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use pyql_base::error::SqlState;
-use pyql_session::{Client, Session};
+use pyql_session::{ClientInfo, Session};
 use tokio_util::sync::CancellationToken;
 
-use super::conversation::{Conversation, Statement};
-use super::request::{Kind, first, is_query};
+use super::conversation::{Conversation, RelayedStatement};
+use super::request::{CandidateKind, first, is_query};
 use crate::Server;
 use crate::client_socket::ClientSocket;
 use crate::connection::Connection;
@@ -22,16 +22,16 @@ use crate::frame::{HEADER_BYTES, put_message};
 use crate::message::Parse;
 use crate::wire::Wire;
 
-/// The reads of one client.
-pub(super) struct Reads {
+/// Answers the follower reads of one relayed client.
+pub(super) struct LocalReads {
     server: Arc<Server>,
     client: ClientSocket,
-    /// That of the client's [`Wire`].
+    /// The termination token of the client's [`Wire`].
     terminated: CancellationToken,
     /// The session for reads; `None` if there is none yet.
     connection: Option<Box<Connection>>,
-    /// For each statement that the leader has prepared its number, and whether it was
-    /// prepared here as well. If not, the leader must run it.
+    /// For each statement that the leader has prepared: its number, and whether it was prepared
+    /// here as well. If not, the leader must run it.
     prepared: HashMap<String, (u64, bool)>,
     /// The Parse message of the unnamed statement, if only this node has got it.
     unnamed: Option<Vec<u8>>,
@@ -39,9 +39,9 @@ pub(super) struct Reads {
     passed_on: Option<Vec<u8>>,
 }
 
-impl Reads {
-    pub(super) fn new(server: Arc<Server>, client: ClientSocket, wire: &Wire) -> Reads {
-        Reads {
+impl LocalReads {
+    pub(super) fn new(server: Arc<Server>, client: ClientSocket, wire: &Wire) -> LocalReads {
+        LocalReads {
             server,
             client,
             terminated: wire.terminated.clone(),
@@ -80,9 +80,9 @@ impl Reads {
         }
         let length = request.length;
         let unnamed = match request.kind {
-            Kind::Simple(_) => None,
-            Kind::Unnamed { parse } => Some(parse.to_vec()),
-            Kind::Prepared { name } => {
+            CandidateKind::Simple(_) => None,
+            CandidateKind::Unnamed { parse } => Some(parse.to_vec()),
+            CandidateKind::Prepared { name } => {
                 let known = name.is_empty() && self.unnamed.is_some();
                 if !known && !self.prepare(conversation.statements.get(name)) {
                     return Ok(false);
@@ -110,7 +110,7 @@ impl Reads {
         answered
     }
 
-    /// Whether unanswered requests are known to change nothing.
+    /// Whether the unanswered requests are known to be reads without side effects.
     pub(super) fn is_last_plain(&self, bytes: &[u8]) -> bool {
         self.passed_on.as_deref() == Some(bytes)
     }
@@ -140,12 +140,12 @@ impl Reads {
         let mut connection = Connection::for_reads(dispatch, session, registration);
         connection.wire.terminated = self.terminated.clone();
         // The leader knows the client's address.
-        connection.register(Client::default());
+        connection.register(ClientInfo::default());
         self.connection = Some(Box::new(connection));
         true
     }
 
-    /// Follows what the leader and the client have agreed on since the last read.
+    /// Applies the changes of session state and prepared statements since the last read.
     pub(super) fn learn(&mut self, conversation: &mut Conversation) {
         if std::mem::take(&mut conversation.has_new_state) {
             let state = conversation.state.as_ref();
@@ -172,7 +172,7 @@ impl Reads {
 
     /// Prepares a statement here as the leader has. Returns `false` if this fails or it
     /// is no query.
-    fn prepare(&mut self, statement: Option<&Statement>) -> bool {
+    fn prepare(&mut self, statement: Option<&RelayedStatement>) -> bool {
         let (Some(statement), Some(connection)) = (statement, &mut self.connection) else {
             return false;
         };
@@ -210,8 +210,8 @@ impl Reads {
 }
 
 impl Connection {
-    /// Answers a request of so many bytes that may be a read. Returns `false` without
-    /// any effect if this node cannot answer it.
+    /// Answers a request of `length` bytes that may be a read. Returns `false` without any effect
+    /// if this node cannot answer it.
     async fn answer_read(&mut self, length: usize) -> Result<bool, Stop> {
         let request = self.wire.received()[..length].to_vec();
         let sent = self.wire.sent();

@@ -1,7 +1,7 @@
 //! Finds requests that may be reads among the bytes that a client has sent.
 
 use crate::frame::HEADER_BYTES;
-use crate::message::{Execute, Parse, Reader, lone_string};
+use crate::message::{Execute, MessageReader, Parse, lone_string};
 
 /// Longer requests go to the leader.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
@@ -12,14 +12,14 @@ const MESSAGES_MAX: usize = 5;
 
 /// A complete request that runs one statement outside of a transaction block.
 #[derive(Debug, PartialEq)]
-pub(super) struct Request<'a> {
-    /// Its size in bytes.
+pub(super) struct ReadCandidate<'a> {
+    /// The size of the request in bytes.
     pub(super) length: usize,
-    pub(super) kind: Kind<'a>,
+    pub(super) kind: CandidateKind<'a>,
 }
 
 #[derive(Debug, PartialEq)]
-pub(super) enum Kind<'a> {
+pub(super) enum CandidateKind<'a> {
     /// The text of a simple query.
     Simple(&'a str),
     /// The unnamed statement, which is prepared by the same request.
@@ -29,32 +29,32 @@ pub(super) enum Kind<'a> {
 }
 
 /// Returns the request at the beginning of the bytes if it may be a read.
-pub(super) fn first(bytes: &[u8]) -> Option<Request<'_>> {
+pub(super) fn first(bytes: &[u8]) -> Option<ReadCandidate<'_>> {
     let mut messages: [(u8, &[u8]); MESSAGES_MAX] = [(0, &[]); MESSAGES_MAX];
     let mut length = 0;
-    for place in 0..MESSAGES_MAX {
+    for position in 0..MESSAGES_MAX {
         let rest = bytes.get(length..)?;
         let [tag, size @ ..] = *rest.first_chunk::<HEADER_BYTES>()?;
         let size = u32::from_be_bytes(size) as usize + 1;
         if length + size > REQUEST_BYTES_MAX {
             return None;
         }
-        messages[place] = (tag, rest.get(HEADER_BYTES..size)?);
+        messages[position] = (tag, rest.get(HEADER_BYTES..size)?);
         length += size;
         if matches!(tag, b'Q' | b'S') {
-            let kind = kind(&messages[..=place])?;
-            return Some(Request { length, kind });
+            let kind = kind(&messages[..=position])?;
+            return Some(ReadCandidate { length, kind });
         }
     }
     None
 }
 
-fn kind<'a>(messages: &[(u8, &'a [u8])]) -> Option<Kind<'a>> {
+fn kind<'a>(messages: &[(u8, &'a [u8])]) -> Option<CandidateKind<'a>> {
     let (parse, rest) = match messages {
         [(b'Q', text)] => {
             let text = lone_string(text).ok()?;
             let is_one = !text.trim_end().trim_end_matches(';').contains(';');
-            return (is_query(text) && is_one).then_some(Kind::Simple(text));
+            return (is_query(text) && is_one).then_some(CandidateKind::Simple(text));
         }
         [(b'P', parse), rest @ ..] => (Some(*parse), rest),
         rest => (None, rest),
@@ -64,7 +64,7 @@ fn kind<'a>(messages: &[(u8, &'a [u8])]) -> Option<Kind<'a>> {
         | [(b'B', bind), (b'D', _), (b'E', execute), (b'S', _)] => (bind, execute),
         _ => return None,
     };
-    let mut bind = Reader::new(bind);
+    let mut bind = MessageReader::new(bind);
     let portal = bind.string().ok()?;
     let name = bind.string().ok()?;
     let execute = Execute::decode(execute).ok()?;
@@ -72,11 +72,11 @@ fn kind<'a>(messages: &[(u8, &'a [u8])]) -> Option<Kind<'a>> {
         return None;
     }
     let Some(parse) = parse else {
-        return Some(Kind::Prepared { name });
+        return Some(CandidateKind::Prepared { name });
     };
     let statement = Parse::decode(parse).ok()?;
     let is_used = statement.name.is_empty() && name.is_empty();
-    (is_used && is_query(statement.sql)).then_some(Kind::Unnamed { parse })
+    (is_used && is_query(statement.sql)).then_some(CandidateKind::Unnamed { parse })
 }
 
 /// Whether a statement may be a query, from its first word. Comments before it are not

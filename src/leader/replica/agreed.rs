@@ -1,12 +1,11 @@
-//! The hashes on which all in-sync replicas last agreed, for each piece of each
-//! table.
+//! The hashes on which all in-sync replicas last agreed, for each chunk of each table.
 //!
-//! Rows to which no log entry has written since must still have the same hash.
-//! This shows which replica is damaged where a vote cannot: between two replicas,
-//! or if most replicas are damaged.
+//! Rows to which no log entry has written since must still have the same hash. This shows which
+//! replica is damaged where a majority cannot: between two replicas, or if most replicas are
+//! damaged.
 //!
-//! The hashes are kept in memory. After a start, only votes decide until each
-//! piece has been compared once.
+//! The hashes are kept in memory. After a start, only the majority decides until each chunk has
+//! been compared once.
 
 use std::collections::HashMap;
 
@@ -15,45 +14,45 @@ use pyql_types::Row;
 use pyql_types::encode::encode_key;
 use pyql_types::id::{Index, TableId};
 
-/// The number of pieces that are kept, which is enough for 64 million rows.
-const PIECES_MAX: usize = 16_384;
+/// The number of chunks that are kept, which is enough for 64 million rows.
+const CHUNKS_MAX: usize = 16_384;
 
-/// The pieces of all tables, by the key after which each begins.
+/// The last agreed hashes of the chunks of all tables, by the key after which each chunk begins.
 #[derive(Debug, Default)]
-pub(super) struct Agreed {
-    pieces: HashMap<(TableId, Option<Vec<u8>>), Piece>,
+pub(super) struct AgreedHashes {
+    chunks: HashMap<(TableId, Option<Vec<u8>>), AgreedChunk>,
 }
 
 /// The hash that all in-sync replicas had at one index of the log.
 #[derive(Clone, Debug)]
-pub(super) struct Piece {
+pub(super) struct AgreedChunk {
     pub(super) index: Index,
     pub(super) hash: TableHash,
 }
 
-impl Agreed {
-    pub(super) fn note(&mut self, table: TableId, after: Option<&Row>, piece: Piece) {
+impl AgreedHashes {
+    pub(super) fn note(&mut self, table: TableId, after: Option<&Row>, chunk: AgreedChunk) {
         let key = (table, after.map(|row| encode_key(row)));
-        if self.pieces.len() < PIECES_MAX || self.pieces.contains_key(&key) {
-            self.pieces.insert(key, piece);
+        if self.chunks.len() < CHUNKS_MAX || self.chunks.contains_key(&key) {
+            self.chunks.insert(key, chunk);
         }
     }
 
-    pub(super) fn piece(&self, table: TableId, after: Option<&Row>) -> Option<Piece> {
+    pub(super) fn chunk(&self, table: TableId, after: Option<&Row>) -> Option<AgreedChunk> {
         let key = (table, after.map(|row| encode_key(row)));
-        self.pieces.get(&key).cloned()
+        self.chunks.get(&key).cloned()
     }
 
-    /// Removes the pieces of a table that a complete comparison since this index
-    /// did not contain: the table is divided in another way now.
+    /// Removes a table's chunks that were last compared before this index, since their boundaries
+    /// are outdated.
     pub(super) fn keep_since(&mut self, table: TableId, index: Index) {
-        let is_current = |of: &TableId, piece: &Piece| *of != table || piece.index >= index;
-        self.pieces.retain(|(of, _), piece| is_current(of, piece));
+        let is_current = |of: &TableId, chunk: &AgreedChunk| *of != table || chunk.index >= index;
+        self.chunks.retain(|(of, _), chunk| is_current(of, chunk));
     }
 
-    /// Removes the pieces of tables that no longer exist.
+    /// Removes the chunks of tables that no longer exist.
     pub(super) fn keep_tables(&mut self, exists: impl Fn(TableId) -> bool) {
-        self.pieces.retain(|(table, _), _| exists(*table));
+        self.chunks.retain(|(table, _), _| exists(*table));
     }
 }
 
@@ -64,10 +63,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_are_found_until_their_table_is_cut_otherwise() {
+    fn chunks_are_found_until_their_table_is_cut_otherwise() {
         let one = TableId(1);
         let other = TableId(2);
-        let piece = |index, hash| Piece {
+        let chunk = |index, hash| AgreedChunk {
             index: Index(index),
             hash: TableHash {
                 rows: 1,
@@ -76,13 +75,13 @@ mod tests {
             },
         };
         let key = vec![Value::Int(7)];
-        let mut agreed = Agreed::default();
-        agreed.note(one, None, piece(5, 50));
-        agreed.note(one, Some(&key), piece(5, 51));
-        agreed.note(other, None, piece(5, 52));
-        agreed.note(one, None, piece(9, 53));
+        let mut agreed = AgreedHashes::default();
+        agreed.note(one, None, chunk(5, 50));
+        agreed.note(one, Some(&key), chunk(5, 51));
+        agreed.note(other, None, chunk(5, 52));
+        agreed.note(one, None, chunk(9, 53));
         let hash =
-            |agreed: &Agreed, table, after| agreed.piece(table, after).map(|it| it.hash.hash);
+            |agreed: &AgreedHashes, table, after| agreed.chunk(table, after).map(|it| it.hash.hash);
         assert_eq!(hash(&agreed, one, None), Some(53));
         assert_eq!(hash(&agreed, one, Some(&key)), Some(51));
         agreed.keep_since(one, Index(9));

@@ -1,39 +1,39 @@
-//! Compares one piece of a table between replicas, at one index of the log.
+//! Compares one chunk of a table between replicas, at one index of the log.
 //!
-//! The index is chosen slightly ahead of the replicas' applied indexes, so that
-//! every replica reaches it and no write waits. If no log entry has written to
-//! the table since the replicas last agreed on the piece, the hash of that time
-//! decides which replica is right; otherwise the majority decides.
+//! The index is chosen slightly ahead of the replicas' applied indexes, so that every replica
+//! reaches it and no write waits. If no log entry has written to the table since the replicas last
+//! agreed on the chunk, the hash of that time decides which replica is right; otherwise the
+//! majority decides.
 //!
-//! Not handled: two of three replicas that were damaged in the same way before
-//! the first comparison. The third replica is then outvoted. Its rows are kept
-//! before it is copied; see `kept`.
+//! Not handled: two of three replicas that were damaged in the same way before the first
+//! comparison. The third replica then counts as divergent. Its rows are kept before it is copied;
+//! see `kept`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use pyql_catalog::{Cluster, ReplicaState};
-use pyql_endpoint::{Fault, HashRequest, Subject, TableHash};
+use pyql_endpoint::{Fault, HashRequest, HashSubject, TableHash};
 use pyql_log::command::Command;
 use pyql_types::Row;
 use pyql_types::id::{Incarnation, Index, ReplicaId, TableId};
 
-use super::agreed::Piece;
-use super::tally::{Voter, minority};
+use super::agreed::AgreedChunk;
+use super::results::{Reporter, minority};
 use super::{Member, Replicas};
 
-/// The number of rows in one piece.
-pub(super) const PIECE_ROWS: u64 = 4096;
+/// The number of rows in one chunk.
+pub(super) const CHUNK_ROWS: u64 = 4096;
 
-/// The number of log indexes that are tried for one piece.
-const PLACES_MAX: u32 = 8;
+/// The number of log indexes that are tried for one chunk.
+const ATTEMPTS_MAX: u32 = 8;
 
 /// The largest distance of the chosen index from the applied indexes.
 const LEAD_MAX: u64 = 4096;
 
-/// The time limit for a replica to hash one piece.
-const PIECE_MAX: Duration = Duration::from_secs(30);
+/// The time limit for a replica to hash one chunk.
+const CHUNK_MAX: Duration = Duration::from_secs(30);
 
 /// The number of bytes of the log that are read at once to find the tables that
 /// were written to.
@@ -41,21 +41,21 @@ const READ_BYTES: usize = 4 << 20;
 
 /// A replica whose rows differ from the right ones or cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Loser {
+pub(super) struct DivergentReplica {
     pub(super) replica: ReplicaId,
     pub(super) incarnation: Incarnation,
     pub(super) readable: bool,
 }
 
-/// The result of comparing one piece.
+/// The result of comparing one chunk.
 #[derive(Debug)]
-pub(super) enum Compared {
-    /// All replicas were compared at this index.
+pub(super) enum ChunkVerdict {
+    /// All replicas were compared at the same index.
     Seen {
         at: Index,
         /// The replicas whose rows are wrong.
-        losers: Vec<Loser>,
-        /// The key after which the next piece begins; `None` if this was the
+        divergent: Vec<DivergentReplica>,
+        /// The key after which the next chunk begins; `None` if this was the
         /// last.
         next: Option<Row>,
     },
@@ -64,27 +64,28 @@ pub(super) enum Compared {
 }
 
 /// A replica that is compared.
-struct Peer {
+struct ComparedReplica {
     member: Arc<Member>,
-    voter: Voter,
+    reporter: Reporter,
     incarnation: Incarnation,
-    /// `false` for a copy, which only repeats the rows of its source.
-    votes: bool,
+    /// Whether the replica counts towards the majority. A new copy does not, since it only repeats
+    /// its source.
+    is_in_sync: bool,
 }
 
-/// The answer of a replica.
-enum Heard {
-    /// `None`: its rows cannot be read.
+/// A replica's answer to a request for a hash.
+enum HashAnswer {
+    /// The hash, or `None` if the replica's rows cannot be read.
     Hash(Option<TableHash>),
-    /// The number of entries that it had already applied beyond the index.
+    /// The replica had already applied this many entries beyond the index.
     Passed(u64),
     Nothing,
 }
 
 /// Which rows to compare between which replicas.
 #[derive(Clone, Copy)]
-pub(super) struct Compare<'a> {
-    pub(super) subject: Subject,
+pub(super) struct ChunkComparison<'a> {
+    pub(super) subject: HashSubject,
     /// The key after which the rows begin; `None` for the first rows.
     pub(super) after: Option<&'a Row>,
     /// A replica that is compared before it becomes in sync.
@@ -96,8 +97,8 @@ pub(super) struct Compare<'a> {
 }
 
 /// A comparison at one index of the log.
-struct Request<'a> {
-    subject: Subject,
+struct ComparisonAtIndex<'a> {
+    subject: HashSubject,
     after: Option<&'a Row>,
     urgent: bool,
     rows: u64,
@@ -106,36 +107,36 @@ struct Request<'a> {
 }
 
 impl Replicas {
-    /// Compares one piece between the replicas.
-    pub(super) async fn compare(&self, piece: Compare<'_>) -> Compared {
+    /// Compares one chunk between the replicas.
+    pub(super) async fn compare(&self, chunk: ChunkComparison<'_>) -> ChunkVerdict {
         let mut lead = 0;
-        for place in 0..PLACES_MAX {
-            let peers = self.peers(piece.copy);
+        for attempt in 0..ATTEMPTS_MAX {
+            let peers = self.peers(chunk.copy);
             if peers.len() < 2 {
-                return Compared::Unknown;
+                return ChunkVerdict::Unknown;
             }
-            let (from, at) = self.place(&peers, lead);
-            let request = Request {
-                subject: piece.subject,
-                after: piece.after,
-                urgent: piece.urgent,
-                rows: piece.rows,
+            let (from, at) = self.comparable_range(&peers, lead);
+            let request = ComparisonAtIndex {
+                subject: chunk.subject,
+                after: chunk.after,
+                urgent: chunk.urgent,
+                rows: chunk.rows,
                 from,
                 at,
             };
             let heard = join_all(peers.iter().map(|peer| self.hear(peer, &request))).await;
             let passed = heard.iter().filter_map(|heard| match heard {
-                Heard::Passed(by) => Some(*by),
+                HashAnswer::Passed(by) => Some(*by),
                 _ => None,
             });
             // The first try assumes that nothing is written: the replicas would
             // never reach a later index.
             lead = match passed.max() {
-                Some(by) if place > 0 => (2 * (lead + by.max(1))).min(LEAD_MAX),
+                Some(by) if attempt > 0 => (2 * (lead + by.max(1))).min(LEAD_MAX),
                 _ => 0,
             };
             let hashes = heard.into_iter().map(|heard| match heard {
-                Heard::Hash(hash) => Some(hash),
+                HashAnswer::Hash(hash) => Some(hash),
                 _ => None,
             });
             let hashes: Option<Vec<Option<TableHash>>> = hashes.collect();
@@ -143,36 +144,36 @@ impl Replicas {
                 return self.decide_difference(&request, &peers, hashes).await;
             }
         }
-        Compared::Unknown
+        ChunkVerdict::Unknown
     }
 
     /// The replicas that can be compared now.
-    fn peers(&self, copy: Option<&Arc<Member>>) -> Vec<Peer> {
+    fn peers(&self, copy: Option<&Arc<Member>>) -> Vec<ComparedReplica> {
         let Some(definition) = self.definition() else {
             return Vec::new();
         };
-        let peer = |member: Arc<Member>, votes: bool| {
+        let peer = |member: Arc<Member>, is_in_sync: bool| {
             let replica = definition.replicas.get(&member.id)?;
             let status = member.status();
             let position = status.position.filter(|_| status.leaving.is_none())?;
             let incarnation = replica.incarnation;
-            Some(Peer {
-                voter: Voter::of(replica, position.applied),
+            Some(ComparedReplica {
+                reporter: Reporter::of(replica, position.applied),
                 incarnation: incarnation.filter(|known| *known == position.incarnation)?,
-                votes,
+                is_in_sync,
                 member,
             })
         };
         let in_sync = definition.in_sync();
         let members = in_sync.filter_map(|replica| self.member(replica.id));
-        let voters = members.filter_map(|member| peer(member, true));
+        let reporters = members.filter_map(|member| peer(member, true));
         let copy = copy.and_then(|member| peer(member.clone(), false));
-        voters.chain(copy).collect()
+        reporters.chain(copy).collect()
     }
 
     /// The range of applied indexes at which the replicas hold the same rows.
-    fn place(&self, peers: &[Peer], lead: u64) -> (Index, Index) {
-        let furthest = peers.iter().map(|peer| peer.voter.applied).max();
+    fn comparable_range(&self, peers: &[ComparedReplica], lead: u64) -> (Index, Index) {
+        let furthest = peers.iter().map(|peer| peer.reporter.applied).max();
         let furthest = furthest.unwrap_or_default();
         // This must be read after the positions, so that it covers every write
         // that they contain.
@@ -186,7 +187,7 @@ impl Replicas {
         }
     }
 
-    async fn hear(&self, peer: &Peer, request: &Request<'_>) -> Heard {
+    async fn hear(&self, peer: &ComparedReplica, request: &ComparisonAtIndex<'_>) -> HashAnswer {
         let replica = peer.member.id;
         let hashed = peer.member.endpoint.table_hash(HashRequest {
             incarnation: peer.incarnation,
@@ -197,94 +198,95 @@ impl Replicas {
             at: request.at,
             urgent: request.urgent,
         });
-        match self.runtime.timeout(PIECE_MAX, hashed).await {
-            Ok(Ok(hash)) => Heard::Hash(Some(hash)),
+        match self.runtime.timeout(CHUNK_MAX, hashed).await {
+            Ok(Ok(hash)) => HashAnswer::Hash(Some(hash)),
             Ok(Err(Fault::Tampered(reason))) => {
                 self.warn(&peer.member, "rows cannot be read", &reason);
-                Heard::Hash(None)
+                HashAnswer::Hash(None)
             }
             Ok(Err(Fault::WrongPosition(position))) => {
-                Heard::Passed(position.applied.0.saturating_sub(request.at.0))
+                HashAnswer::Passed(position.applied.0.saturating_sub(request.at.0))
             }
             Ok(Err(fault)) => {
                 tracing::debug!(cluster = %self.cluster, %replica, %fault, "not hashed");
-                Heard::Nothing
+                HashAnswer::Nothing
             }
-            Err(_) => Heard::Nothing,
+            Err(_) => HashAnswer::Nothing,
         }
     }
 
     async fn decide_difference(
         &self,
-        request: &Request<'_>,
-        peers: &[Peer],
+        request: &ComparisonAtIndex<'_>,
+        peers: &[ComparedReplica],
         hashes: Vec<Option<TableHash>>,
-    ) -> Compared {
+    ) -> ChunkVerdict {
         // Replicas that left since then are ignored.
         let definition = self.definition();
-        let counts = |peer: &Peer| definition.as_ref().is_some_and(|it| is_there(it, peer));
-        let seen: Vec<(&Peer, Option<TableHash>)> = peers
+        let counts =
+            |peer: &ComparedReplica| definition.as_ref().is_some_and(|it| is_there(it, peer));
+        let seen: Vec<(&ComparedReplica, Option<TableHash>)> = peers
             .iter()
             .zip(hashes)
             .filter(|(peer, _)| counts(peer))
             .collect();
-        let votes: Vec<(Voter, &TableHash)> = seen
+        let reports: Vec<(Reporter, &TableHash)> = seen
             .iter()
-            .filter(|(peer, _)| peer.votes)
-            .filter_map(|(peer, hash)| Some((peer.voter, hash.as_ref()?)))
+            .filter(|(peer, _)| peer.is_in_sync)
+            .filter_map(|(peer, hash)| Some((peer.reporter, hash.as_ref()?)))
             .collect();
-        if seen.len() < 2 || votes.is_empty() {
-            return Compared::Unknown;
+        if seen.len() < 2 || reports.is_empty() {
+            return ChunkVerdict::Unknown;
         }
-        let outvoted = minority(&votes, |a, b| a == b);
-        let mut right = votes
+        let divergent = minority(&reports, |a, b| a == b);
+        let mut right = reports
             .iter()
-            .find(|(voter, _)| !outvoted.contains(&voter.replica))
+            .find(|(reporter, _)| !divergent.contains(&reporter.replica))
             .map(|(_, hash)| *hash);
-        if !outvoted.is_empty()
+        if !divergent.is_empty()
             && let Some(known) = self.unwritten(request).await
         {
-            let known = votes.iter().find(|(_, hash)| **hash == known);
+            let known = reports.iter().find(|(_, hash)| **hash == known);
             right = known.map(|(_, hash)| *hash).or(right);
         }
         let Some(right) = right.cloned() else {
-            return Compared::Unknown;
+            return ChunkVerdict::Unknown;
         };
-        let losers = seen
+        let divergent = seen
             .iter()
             .filter(|(_, hash)| hash.as_ref() != Some(&right));
-        let losers: Vec<Loser> = losers
-            .map(|(peer, hash)| Loser {
-                replica: peer.voter.replica,
+        let divergent: Vec<DivergentReplica> = divergent
+            .map(|(peer, hash)| DivergentReplica {
+                replica: peer.reporter.replica,
                 incarnation: peer.incarnation,
                 readable: hash.is_some(),
             })
             .collect();
         let next = right.last.clone();
-        let is_known_piece = losers.is_empty() && request.rows == PIECE_ROWS;
-        if let (Subject::Table(table), true) = (request.subject, is_known_piece) {
-            let piece = Piece {
+        let is_known_chunk = divergent.is_empty() && request.rows == CHUNK_ROWS;
+        if let (HashSubject::Table(table), true) = (request.subject, is_known_chunk) {
+            let chunk = AgreedChunk {
                 index: request.at,
                 hash: right,
             };
-            self.agreed.lock().note(table, request.after, piece);
+            self.agreed.lock().note(table, request.after, chunk);
         }
-        Compared::Seen {
+        ChunkVerdict::Seen {
             at: request.at,
-            losers,
+            divergent,
             next,
         }
     }
 
     /// The hash on which all replicas agreed, if nothing was written to the table
     /// since.
-    async fn unwritten(&self, request: &Request<'_>) -> Option<TableHash> {
-        let Subject::Table(table) = request.subject else {
+    async fn unwritten(&self, request: &ComparisonAtIndex<'_>) -> Option<TableHash> {
+        let HashSubject::Table(table) = request.subject else {
             return None;
         };
-        let piece = self.agreed.lock().piece(table, request.after)?;
-        let written = self.may_be_written(table, piece.index, request.at).await;
-        (!written).then_some(piece.hash)
+        let chunk = self.agreed.lock().chunk(table, request.after)?;
+        let written = self.may_be_written(table, chunk.index, request.at).await;
+        (!written).then_some(chunk.hash)
     }
 
     /// Whether an entry after `after`, up to `upto`, may have written to a table.
@@ -314,7 +316,7 @@ impl Replicas {
             Command::Batch(batch) if batch.cluster == self.cluster => {
                 let writes = batch.transactions.iter().flat_map(|it| &it.writes);
                 let mut tables = writes.flat_map(|write| write.tables());
-                batch.pieces.is_some() || tables.any(|written| *written == table)
+                batch.chunks.is_some() || tables.any(|written| *written == table)
             }
             Command::Schema(schema) => schema.cluster == self.cluster,
             _ => false,
@@ -323,10 +325,10 @@ impl Replicas {
 }
 
 /// Whether a replica has the same state and incarnation as when it was asked.
-fn is_there(definition: &Cluster, peer: &Peer) -> bool {
-    let replica = definition.replicas.get(&peer.voter.replica);
+fn is_there(definition: &Cluster, peer: &ComparedReplica) -> bool {
+    let replica = definition.replicas.get(&peer.reporter.replica);
     replica.is_some_and(|replica| {
         let in_sync = replica.state == ReplicaState::InSync;
-        in_sync == peer.votes && replica.incarnation == Some(peer.incarnation)
+        in_sync == peer.is_in_sync && replica.incarnation == Some(peer.incarnation)
     })
 }

@@ -10,24 +10,26 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pyql_base::runtime::Instant;
-use pyql_catalog::{Place, Replica, ReplicaState};
-use pyql_endpoint::{Applied, Apply, Delivery, DeliveryContent, Fault, Position, Queries};
+use pyql_catalog::{Replica, ReplicaLocation, ReplicaState};
+use pyql_endpoint::{
+    Apply, ApplyResult, Delivery, DeliveryContent, Fault, QueryMode, ReplicaPosition,
+};
 use pyql_host::delivery::{DELIVERY_BYTES_MAX, delivery};
 use pyql_types::id::Index;
 
-use super::lease::Leadership;
-use super::void::Poison;
+use super::lease::LeadershipProof;
+use super::skip::Poison;
 use super::{Member, Replicas};
 
 /// The interval at which an idle replica gets a delivery without entries, which
 /// renews its lease.
 const TICK: Duration = Duration::from_millis(100);
 
-/// The interval at which a replica is checked when its data cluster has begun to rest.
-const RESTING_TICK: Duration = Duration::from_secs(2);
+/// The initial interval at which the replicas of an idle data cluster are checked.
+const IDLE_CLUSTER_TICK: Duration = Duration::from_secs(2);
 
-/// The time after which an idle replica on another node gets the stable index. Others
-/// may follow within it, and under load the next delivery is sooner.
+/// The delay before the stable index is sent to an idle replica on another node. It combines
+/// successive updates, and under load the next delivery comes sooner.
 const NEWS_WAIT: Duration = Duration::from_millis(3);
 
 /// The time within which a replica that is applying a delivery must respond.
@@ -69,15 +71,17 @@ impl Replicas {
             // The data cluster may have been dropped.
             last = self.definition().or(last);
             if self.replica(member.id).is_none() {
-                let counters = last.map(|it| it.counters.clone()).unwrap_or_default();
-                return self.removed(&member, counters).await;
+                let sequence_values = last
+                    .map(|it| it.sequence_values.clone())
+                    .unwrap_or_default();
+                return self.removed(&member, sequence_values).await;
             }
             if busy {
                 continue;
             }
-            if self.rest.is_resting() {
-                let pause = self.rest.pause(RESTING_TICK, self.runtime.now());
-                let woken = self.runtime.timeout(pause, self.rest.awake());
+            if self.idle.is_idle() {
+                let pause = self.idle.pause(IDLE_CLUSTER_TICK, self.runtime.now());
+                let woken = self.runtime.timeout(pause, self.idle.awake());
                 stopped.run_until_cancelled(woken).await;
                 // A lease that was asked for so long ago would be over.
                 member.update(|status| status.lease_request = None);
@@ -91,17 +95,17 @@ impl Replicas {
                 biased;
                 () = stopped.cancelled() => return,
                 changed = changed => if !changed { return },
-                () = self.prepare_ahead(&member, &mut appended) => {}
+                () = self.speculate_on_next(&member, &mut appended) => {}
                 () = self.news(&member) => {}
                 () = self.runtime.sleep(TICK) => {}
             }
         }
     }
 
-    /// Completes soon after the stable index has moved, if a replica on another node
-    /// does not know that yet. Reads there wait for it.
+    /// Completes soon after the stable index has advanced beyond what a replica on another node
+    /// knows. Reads on that node wait for the update.
     async fn news(&self, member: &Member) {
-        if member.endpoint.queries() != Queries::OnItsNode {
+        if member.endpoint.queries() != QueryMode::OnItsNode {
             return std::future::pending().await;
         }
         let told = member.status().told_stable;
@@ -117,13 +121,13 @@ impl Replicas {
         let Some(replica) = self.replica(member.id) else {
             return false;
         };
-        if self.log.check_tenure().is_err() {
+        if self.log.check_leading().is_err() {
             return false;
         }
         match replica.state {
             ReplicaState::InSync => self.keep_in_sync(member, &replica).await,
-            ReplicaState::Barred => false,
-            _ if self.log.state().catalog.is_leaving(&replica.place) => false,
+            ReplicaState::Quarantined => false,
+            _ if self.log.state().catalog.is_leaving(&replica.location) => false,
             _ => self.repair(member, &replica).await,
         }
     }
@@ -137,7 +141,7 @@ impl Replicas {
                     fault,
                     Fault::Unreachable(_) | Fault::PairedElsewhere(_) | Fault::StaleTerm(_)
                 );
-                return self.failed_for_good(member, fault.to_string(), copy).await;
+                return self.fail_permanently(member, fault.to_string(), copy).await;
             }
         };
         if replica.incarnation != Some(position.incarnation) {
@@ -151,7 +155,7 @@ impl Replicas {
     }
 
     /// Logs that a replica is in sync in its current incarnation.
-    pub(super) async fn log_in_sync(&self, member: &Member, position: &Position) -> bool {
+    pub(super) async fn log_in_sync(&self, member: &Member, position: &ReplicaPosition) -> bool {
         let incarnation = Some(position.incarnation);
         let state = ReplicaState::InSync;
         let logged = self
@@ -170,17 +174,17 @@ impl Replicas {
     }
 
     /// The position that was last reported. If there is none, asks the replica.
-    pub(super) async fn known_position(&self, member: &Member) -> Result<Position, Fault> {
+    pub(super) async fn known_position(&self, member: &Member) -> Result<ReplicaPosition, Fault> {
         if let Some(position) = member.status().position {
             return Ok(position);
         }
-        if let Some(Place::Embedded(node)) = self.replica(member.id).map(|it| it.place)
+        if let Some(ReplicaLocation::Embedded(node)) = self.replica(member.id).map(|it| it.location)
             && self.log.is_quiet(node)
         {
             return Err(Fault::Unreachable(format!("node {node} does not answer")));
         }
         // A distant database has more time if no other replica could take its place.
-        let limit = if member.endpoint.queries() == Queries::Run || self.has_source(member) {
+        let limit = if member.endpoint.queries() == QueryMode::Run || self.has_source(member) {
             SILENT_MAX
         } else {
             SILENT_TOGETHER_MAX
@@ -202,12 +206,14 @@ impl Replicas {
         Ok(position)
     }
 
-    pub(super) fn note_position(&self, member: &Member, position: Position) {
+    pub(super) fn note_position(&self, member: &Member, position: ReplicaPosition) {
         let now = self.runtime.now();
         let replica = self.replica(member.id);
-        // An incarnation that is not in the log has no vote yet.
+        // The results of an incarnation that is not in the log are not compared yet.
         if replica.is_some_and(|it| it.incarnation == Some(position.incarnation)) {
-            self.with_tally(|tally| tally.chain(member.id, position.applied, position.chain));
+            self.with_results(|results| {
+                results.report_checksum(member.id, position.applied, position.checksum)
+            });
         }
         member.update(|status| {
             if status.last_reported != Some(position.applied) {
@@ -223,22 +229,24 @@ impl Replicas {
     pub(super) async fn deliver(
         self: &Arc<Self>,
         member: &Arc<Member>,
-        position: &Position,
+        position: &ReplicaPosition,
         replica: &Replica,
     ) -> bool {
         let (request, more) = match self.request(member, position, replica).await {
             Ok(prepared) => prepared,
             Err(error) if !self.reaches(position) => {
-                return self.failed_for_good(member, error.to_string(), true).await;
+                return self.fail_permanently(member, error.to_string(), true).await;
             }
             Err(error) => {
                 tracing::error!(cluster = %self.cluster, %error, "entries cannot be read");
                 return false;
             }
         };
-        // This must follow the request, so that it covers every void that the request passes.
-        if replica.state != ReplicaState::InSync && self.may_contain_voided(position) {
-            return self.failed_for_good(member, VOIDED.to_owned(), true).await;
+        // This must follow the request, so that it covers all skip commands in the request.
+        if replica.state != ReplicaState::InSync && self.may_contain_skipped(position) {
+            return self
+                .fail_permanently(member, SKIPPED.to_owned(), true)
+                .await;
         }
         member.update(|status| status.poisoned = None);
         let mut wait = RETRY_WAIT;
@@ -249,7 +257,7 @@ impl Replicas {
                     // Its first request for a lease is answered at once.
                     let has_asked = member.update(|status| status.lease_request.is_some());
                     self.accept(member, &request, applied);
-                    return more || !has_asked && !self.rest.is_resting();
+                    return more || !has_asked && !self.idle.is_idle();
                 }
                 Err(fault) => {
                     // Each try may take long, for example to wait for a lock.
@@ -271,7 +279,7 @@ impl Replicas {
     async fn request(
         &self,
         member: &Member,
-        position: &Position,
+        position: &ReplicaPosition,
         replica: &Replica,
     ) -> pyql_base::error::Result<(Apply, bool)> {
         let target = *self.log.applied().borrow();
@@ -297,13 +305,13 @@ impl Replicas {
             .iter()
             .flat_map(|definition| definition.in_sync())
             .map(|other| other.since);
-        let opening = self.opening().unwrap_or_default();
-        // One that stayed before a void would have to be copied if it were taken out.
-        let voids = definition.iter().filter_map(|it| it.void_spans.last());
+        let fencing_index = self.fencing_index().unwrap_or_default();
+        // A replica that stayed before a skip command would need a copy if it were taken out.
+        let skips = definition.iter().filter_map(|it| it.skip_spans.last());
         let must_reach = joined
-            .chain(voids.map(|span| span.end))
+            .chain(skips.map(|span| span.end))
             .chain([Index(self.to_pass.load(Ordering::Relaxed))])
-            .fold(opening.max(replica.since), Index::max);
+            .fold(fencing_index.max(replica.since), Index::max);
         let idle = entries.is_empty()
             && position.applied >= must_reach
             && upto.0.saturating_sub(position.applied.0) < IDLE_ENTRIES_MAX;
@@ -331,7 +339,7 @@ impl Replicas {
     /// The index after which the next delivery begins. It is the applied index, unless
     /// the answer to an earlier delivery was lost: then that delivery is repeated, since
     /// clients wait for its outcomes, and the answers of the other replicas may be lost too.
-    fn heard(&self, member: &Member, position: &Position) -> Index {
+    fn heard(&self, member: &Member, position: &ReplicaPosition) -> Index {
         let heard = member.status().heard;
         #[cfg(any(test, feature = "testing"))]
         let heard = heard.filter(|_| !pyql_base::runtime::Rule::Repeat.is_off());
@@ -339,12 +347,12 @@ impl Replicas {
             let is_kept = index.0.saturating_add(1) >= self.log.first_index().0;
             *incarnation == position.incarnation && is_kept
         });
-        let votes = || {
+        let is_compared = || {
             self.replica(member.id)
                 .is_some_and(|it| it.state == ReplicaState::InSync)
         };
         match heard {
-            Some((_, index)) if index < position.applied && votes() => index,
+            Some((_, index)) if index < position.applied && is_compared() => index,
             _ => position.applied,
         }
     }
@@ -358,7 +366,7 @@ impl Replicas {
     ) -> pyql_base::error::Result<(Vec<Delivery>, Index)> {
         let mut deliveries = Vec::new();
         let mut upto = after;
-        // If only pieces and entries of other data clusters were read,
+        // If only chunks and entries of other data clusters were read,
         // continue.
         while deliveries.is_empty() && upto < target {
             let read = self
@@ -383,10 +391,13 @@ impl Replicas {
         self: &Arc<Self>,
         member: &Arc<Member>,
         request: &Apply,
-    ) -> Result<Applied, Fault> {
+    ) -> Result<ApplyResult, Fault> {
         let began = self.runtime.now();
         let numbered = Apply {
-            attempt: self.leadership.as_deref().map(Leadership::next_attempt),
+            attempt: self
+                .leadership
+                .as_deref()
+                .map(LeadershipProof::next_attempt),
             ..request.clone()
         };
         let applied = tokio::select! {
@@ -463,7 +474,7 @@ impl Replicas {
             .filter(|replica| replica.id != member.id)
             .filter_map(|replica| self.member(replica.id))
             .peekable();
-        let is_file = member.endpoint.queries() == Queries::Run;
+        let is_file = member.endpoint.queries() == QueryMode::Run;
         match others.peek() {
             None => is_file,
             Some(_) => others.any(|other| waits(&other)),
@@ -497,21 +508,21 @@ impl Replicas {
         fastest.is_some_and(|fastest| elapsed.as_secs_f64() > SLOWER_MAX * fastest.as_secs_f64())
     }
 
-    fn accept(self: &Arc<Self>, member: &Member, request: &Apply, applied: Applied) {
+    fn accept(self: &Arc<Self>, member: &Member, request: &Apply, applied: ApplyResult) {
         let last = request.entries.last().map(|entry| entry.index);
-        let chain = applied.position.chain;
+        let checksum = applied.position.checksum;
         if !applied.is_unread {
-            self.rest.note_use();
+            self.idle.note_use();
         }
         let mut outcomes = applied.outcomes.into_iter();
         let mut decidable = Vec::with_capacity(request.entries.len());
         for entry in &request.entries {
             let expected = match &entry.content {
-                DeliveryContent::Batch(batch) | DeliveryContent::Pieced(batch, _) => {
+                DeliveryContent::Batch(batch) | DeliveryContent::Chunked(batch, _) => {
                     let sent = batch.transactions.iter();
                     sent.filter(|t| !entry.skip.contains(&t.id)).count()
                 }
-                DeliveryContent::Schema(schema) | DeliveryContent::PiecedSchema(schema, _) => {
+                DeliveryContent::Schema(schema) | DeliveryContent::ChunkedSchema(schema, _) => {
                     usize::from(!entry.skip.contains(&schema.id))
                 }
             };
@@ -520,14 +531,14 @@ impl Replicas {
                 outcomes.by_ref().take(expected).collect::<Vec<_>>(),
             ));
         }
-        self.with_tally(|tally| {
+        self.with_results(|results| {
             for (index, outcomes) in decidable {
-                tally.report(member.id, index, outcomes);
+                results.report(member.id, index, outcomes);
             }
             // The replicas may stop at different indexes, but after the same
             // entries.
             if let Some(last) = last {
-                tally.chain(member.id, last, chain);
+                results.report_checksum(member.id, last, checksum);
             }
         });
         member.update(|status| {
@@ -539,7 +550,7 @@ impl Replicas {
             status.heard = Some((applied.position.incarnation, applied.position.applied));
         });
         self.note_position(member, applied.position);
-        self.decide_votes();
+        self.compare_results();
     }
 
     fn is_transient(&self, member: &Member, fault: &Fault) -> bool {
@@ -553,7 +564,7 @@ impl Replicas {
                 // Something else has moved the replica's position, so deliver
                 // from there.
                 member.update(|status| status.heard = None);
-                self.note_position(member, Position::clone(position));
+                self.note_position(member, ReplicaPosition::clone(position));
                 false
             }
             // The database has already waited.
@@ -589,10 +600,11 @@ impl Replicas {
                 ref message,
             } => match self.await_poison(member, index, transaction).await {
                 Poison::Everywhere if self.is_acknowledged(index, is_locked) => {
-                    self.failed_for_good(member, fault.to_string(), false).await
+                    self.fail_permanently(member, fault.to_string(), false)
+                        .await
                 }
                 Poison::Everywhere => {
-                    self.void_poison(index, transaction, is_locked, message)
+                    self.skip_poison(index, transaction, is_locked, message)
                         .await
                 }
                 Poison::Unknown => true,
@@ -600,25 +612,28 @@ impl Replicas {
                     // Something in the user's own database is in the way of the
                     // transaction, and would be again. A copy would need the same locks.
                     let replica = self.replica(member.id);
-                    let copy = !is_locked && replica.is_some_and(|it| it.place.is_remote());
-                    self.failed_for_good(member, fault.to_string(), copy).await
+                    let copy = !is_locked && replica.is_some_and(|it| it.location.is_remote());
+                    self.fail_permanently(member, fault.to_string(), copy).await
                 }
             },
             Fault::Tampered(ref message) => {
-                self.void_if_refused_again(member, request, message).await;
-                self.failed_for_good(member, fault.to_string(), true).await
+                self.skip_if_refused_again(member, request, message).await;
+                self.fail_permanently(member, fault.to_string(), true).await
             }
-            Fault::WrongPosition(_) => self.failed_for_good(member, fault.to_string(), true).await,
+            Fault::WrongPosition(_) => self.fail_permanently(member, fault.to_string(), true).await,
             Fault::Failed(_)
             | Fault::Abandoned(_)
             | Fault::Unreachable(_)
             | Fault::PairedElsewhere(_)
-            | Fault::Locked { .. } => self.failed_for_good(member, fault.to_string(), false).await,
+            | Fault::Locked { .. } => {
+                self.fail_permanently(member, fault.to_string(), false)
+                    .await
+            }
         }
     }
 
     /// Takes the replica out of sync, or waits if it is the last one.
-    async fn failed_for_good(
+    async fn fail_permanently(
         self: &Arc<Self>,
         member: &Arc<Member>,
         reason: String,
@@ -626,7 +641,7 @@ impl Replicas {
     ) -> bool {
         member.update(|status| {
             status.must_copy |= copy;
-            status.keep_differences |= copy;
+            status.save_differences |= copy;
             status.position = None;
         });
         let state = self.replica(member.id).map(|replica| replica.state);
@@ -642,7 +657,7 @@ impl Replicas {
         if self.take_out(member, reason.clone(), false).await {
             return true;
         }
-        if self.log.check_tenure().is_err() {
+        if self.log.check_leading().is_err() {
             // It could not be taken out because the term is over.
             return false;
         }
@@ -668,9 +683,9 @@ impl Replicas {
     }
 }
 
-/// The index that every replica reaches that applies the entries of a delivery. Those
-/// up to its end may belong to other data clusters, and an idle replica stays before
-/// them.
+/// The index of the last entry in a delivery, which every replica that applies it reaches. The
+/// delivery's range may extend further over entries of other data clusters, which an idle replica
+/// does not pass.
 fn last_entry(request: &Apply) -> Index {
     let last = request.entries.last();
     last.map_or(request.upto, |entry| entry.index)
@@ -678,4 +693,4 @@ fn last_entry(request: &Apply) -> Index {
 
 const SILENT: &str = "it was silent for too long";
 const SLOW: &str = "it was much slower than the others";
-const VOIDED: &str = "it may have applied a transaction that was voided";
+const SKIPPED: &str = "it may have applied a transaction that was skipped";

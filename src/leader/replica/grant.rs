@@ -7,7 +7,7 @@ use std::time::Duration;
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Instant;
 use pyql_catalog::ReplicaState;
-use pyql_endpoint::{Grant, Queries};
+use pyql_endpoint::{LeaseGrant, QueryMode};
 use pyql_types::id::{Index, ReplicaId};
 
 use super::lease::{AFTER_PROOF_MAX, LEASE, LEASE_MAX};
@@ -17,9 +17,9 @@ use super::{Member, Replicas};
 const REVOKE_WAIT: Duration = Duration::from_millis(50);
 
 impl Replicas {
-    /// The entry with which this node's leadership began; `None` if it follows.
-    pub(super) fn opening(&self) -> Option<Index> {
-        Some(self.leadership.as_ref()?.opening)
+    /// The index of this leader's fencing entry; `None` on a follower.
+    pub(super) fn fencing_index(&self) -> Option<Index> {
+        Some(self.leadership.as_ref()?.fencing_index)
     }
 
     /// Fails with 57P03 unless it is certain that no other leader has acknowledged a write.
@@ -31,8 +31,9 @@ impl Replicas {
         }
     }
 
-    /// Makes a strong read of an evaluation that logs nothing. Evaluations need no lease, and see
-    /// entries that other replicas still lack. This waits no longer than a write would.
+    /// Makes an evaluation that logs nothing as consistent as a strong read. Evaluations need no
+    /// lease and see entries that other replicas still lack. This waits no longer than a write
+    /// would.
     pub async fn confirm_evaluation(&self) -> Result<()> {
         if !self.leads() {
             return Ok(());
@@ -52,10 +53,10 @@ impl Replicas {
 
     /// The lease to send with the next delivery, if the replica may have one. `log` is
     /// how far this node has applied the log.
-    pub(super) fn grant(&self, member: &Member, log: Index) -> Option<Grant> {
-        let opening = self.leadership.as_ref()?.may_grant()?;
+    pub(super) fn grant(&self, member: &Member, log: Index) -> Option<LeaseGrant> {
+        let fencing_index = self.leadership.as_ref()?.may_grant()?;
         let definition = self.definition()?;
-        let on_its_node = member.endpoint.queries() == Queries::OnItsNode;
+        let on_its_node = member.endpoint.queries() == QueryMode::OnItsNode;
         if !on_its_node && !self.answers_queries(&definition, member) {
             // It would not use the lease, and its removal would have to wait for
             // the end.
@@ -70,14 +71,14 @@ impl Replicas {
             let position = status.position.as_ref()?;
             let entitled = replica.state == ReplicaState::InSync
                 && replica.incarnation == Some(position.incarnation)
-                && position.applied >= opening.max(replica.since)
+                && position.applied >= fencing_index.max(replica.since)
                 && status.leaving.is_none();
             let asked = status.lease_request.filter(|_| entitled)?;
             status.lease_granted_at = Some(self.runtime.now());
-            Some(Grant {
+            Some(LeaseGrant {
                 asked,
                 for_time: LEASE,
-                opening,
+                fencing_index,
                 log,
                 incarnation: position.incarnation,
             })
@@ -87,7 +88,7 @@ impl Replicas {
     /// The time from which a replica that was taken out of sync can no longer
     /// answer strong reads: now if it confirms that, otherwise the latest
     /// possible end of its last lease.
-    pub(super) async fn lease_void(&self, member: &Member) -> Instant {
+    pub(super) async fn lease_expiry(&self, member: &Member) -> Instant {
         let revoked = self
             .runtime
             .timeout(REVOKE_WAIT, member.endpoint.revoke())

@@ -1,24 +1,23 @@
-//! Decides whether an in-sync replica with a new incarnation remains in sync:
-//! after a start of the node, or after its file was modified.
+//! Decides whether an in-sync replica with a new incarnation remains in sync: after a start of the
+//! node, or after its file was modified.
 //!
-//! It remains in sync if its applied index is near the others' and its chain
-//! hash is the same. After a start, the chain hashes of all replicas are
-//! compared first, and the majority decides. A replica that has applied entries
-//! which the log does not contain is copied from the others, and its differing
-//! rows are stored.
+//! It remains in sync if its applied index is near the others' and its running checksum is the
+//! same. After a start, the running checksums of all replicas are compared first, and the majority
+//! decides. A replica that has applied entries which the log does not contain is copied from the
+//! others, and its differing rows are stored.
 //!
-//! If no replica has the entries that were deleted from the log, the data cluster
-//! is lost. Its reads and writes fail with a hint for the operator until a file
-//! is restored or the data cluster is dropped.
+//! If no replica has the entries that were deleted from the log, the data cluster is lost. Its
+//! reads and writes fail with a hint for the operator until a file is restored or the data cluster
+//! is dropped.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::Error;
-use pyql_endpoint::{Position, Queries};
+use pyql_endpoint::{QueryMode, ReplicaPosition};
 use pyql_types::id::Index;
 
-use super::tally::{Voter, minority};
+use super::results::{Reporter, minority};
 use super::{Member, Replicas};
 
 /// A replica that lacks more entries than this is repaired before it becomes in
@@ -28,7 +27,7 @@ const NEAR_ENTRIES: u64 = 256;
 /// The time limit for all replicas to report their position after a start.
 const START_MAX: Duration = Duration::from_secs(2);
 
-/// The interval between checks whether all have reported it.
+/// The interval between checks whether all replicas have reported their position.
 const START_LOOK: Duration = Duration::from_millis(2);
 
 /// The interval between checks of a lost data cluster.
@@ -40,9 +39,9 @@ impl Replicas {
     pub(super) async fn check_new_incarnation(
         self: &Arc<Self>,
         member: &Arc<Member>,
-        position: &Position,
+        position: &ReplicaPosition,
     ) -> bool {
-        if member.endpoint.queries() != Queries::Run {
+        if member.endpoint.queries() != QueryMode::Run {
             // Its process may have been killed between a commit and the answer, for which clients still wait.
             let kept = |(_, heard): (_, Index)| (position.incarnation, heard.min(position.applied));
             member.update(|status| status.heard = status.heard.map(kept));
@@ -57,7 +56,7 @@ impl Replicas {
         let replayable = self.reaches(position);
         let near = self.behind(position.applied, *self.log.applied().borrow()) <= NEAR_ENTRIES;
         let agrees = match status.last_synced_incarnation {
-            Some(_) => self.chain_agrees(member, position),
+            Some(_) => self.checksum_agrees(member, position),
             None => match self.starts_alike(member, position) {
                 None => {
                     self.runtime.sleep(START_LOOK).await;
@@ -78,7 +77,7 @@ impl Replicas {
         if self.take_out(member, reason.to_owned(), false).await {
             member.update(|status| {
                 status.must_copy |= copy;
-                status.keep_differences |= agrees == Some(false);
+                status.save_differences |= agrees == Some(false);
                 status.position = None;
             });
             return true;
@@ -98,9 +97,9 @@ impl Replicas {
         true
     }
 
-    /// After a start: whether the replica has the chain hash of the majority.
-    /// Returns `None` while the positions of other replicas are missing.
-    fn starts_alike(&self, member: &Member, position: &Position) -> Option<bool> {
+    /// Whether, after a start, the replica has the running checksum of the majority. Returns
+    /// `None` while the positions of other replicas are missing.
+    fn starts_alike(&self, member: &Member, position: &ReplicaPosition) -> Option<bool> {
         let definition = self.definition()?;
         if position.applied <= definition.created_at {
             // A new file is empty, and the log contains everything that it
@@ -123,25 +122,27 @@ impl Replicas {
         // This must be read after the positions, so that it covers every write
         // that they contain.
         let last = self.definition().map_or(own, |it| it.last_write);
-        // Entries of other data clusters do not change the chain hash.
+        // Entries of other data clusters do not change the running checksum.
         let together = |applied: Index| applied == own || (applied >= last && own >= last);
-        let votes: Vec<(Voter, &u128)> = known
+        let reports: Vec<(Reporter, &u128)> = known
             .iter()
             .filter(|(_, position)| together(position.applied))
-            .map(|(replica, position)| (Voter::of(replica, position.applied), &position.chain))
+            .map(|(replica, position)| {
+                (Reporter::of(replica, position.applied), &position.checksum)
+            })
             .collect();
-        let losers = minority(&votes, |a, b| a == b);
+        let divergent = minority(&reports, |a, b| a == b);
         // Replicas that lag behind will reach the index soon and may change the
         // majority.
-        let complete = votes.len() == definition.in_sync().count();
-        if !losers.is_empty() && !complete && waits {
+        let complete = reports.len() == definition.in_sync().count();
+        if !divergent.is_empty() && !complete && waits {
             return None;
         }
-        Some(!losers.contains(&member.id))
+        Some(!divergent.contains(&member.id))
     }
 
-    /// The index after which a replica cannot have had entries of this log when this node began to lead.
-    pub(super) fn common_end(&self, member: &Member, position: &Position) -> Index {
+    /// The highest index of this log that a replica can have applied when this node began to lead.
+    pub(super) fn common_end(&self, member: &Member, position: &ReplicaPosition) -> Index {
         let is_unchecked = self
             .replica(member.id)
             .is_some_and(|it| it.incarnation.is_none());
@@ -152,7 +153,7 @@ impl Replicas {
 
     /// Checks the first position that a replica reports after a start: whether it
     /// has applied entries that the log did not contain then.
-    pub(super) fn note_if_ahead(&self, member: &Member, position: &Position) {
+    pub(super) fn note_if_ahead(&self, member: &Member, position: &ReplicaPosition) {
         let end = self.common_end(member, position);
         let applied = position.applied;
         let born = self.definition().map_or(Index(0), |it| it.created_at);
@@ -161,7 +162,7 @@ impl Replicas {
             return;
         }
         tracing::error!(
-            cluster = %self.cluster, replica = %member.id, place = member.endpoint.place(),
+            cluster = %self.cluster, replica = %member.id, location = member.endpoint.location(),
             "the replica has applied entry {applied}, but the log ended at entry {end}: an older log \
              was put back, or the replica's file comes from elsewhere. It is copied from the other \
              replicas; the rows in which it differs are kept first (SELECT * FROM pyql.differences)"
@@ -169,32 +170,32 @@ impl Replicas {
         member.update(|status| {
             status.ahead = true;
             status.must_copy = true;
-            status.keep_differences = true;
+            status.save_differences = true;
         });
     }
 
     /// Reports that the data cluster is lost, with what an operator can do: the
     /// last replica in sync lacks entries that were deleted from the log, or has
     /// applied entries that the log does not contain.
-    fn note_loss(&self, member: &Member, position: &Position) {
+    fn note_loss(&self, member: &Member, position: &ReplicaPosition) {
         let known = member.update(|status| std::mem::replace(&mut status.lost, true));
         let definition = self.definition();
         let name = definition.map_or_else(String::new, |it| it.name.clone());
         let needed = self.log.first_index().0.saturating_sub(1);
-        let place = member.endpoint.place();
+        let location = member.endpoint.location();
         let advice = match position.applied.0 > needed {
             true => format!(
                 "Its last replica has applied entries that the log does not have. Stop pyql and put \
-                 back the log that belongs to {place}, or drop the database (DROP DATABASE {name})."
+                 back the log that belongs to {location}, or drop the database (DROP DATABASE {name})."
             ),
-            false if member.endpoint.queries() == Queries::FetchRows => format!(
+            false if member.endpoint.queries() == QueryMode::FetchRows => format!(
                 "Its last replica is older than the log, which begins behind entry {needed}. Stop the \
-                 program at {place} and restore a backup that has applied that entry, or drop the \
+                 agent at {location} and restore a backup that has applied that entry, or drop the \
                  database (DROP DATABASE {name}) and let the old tables found it again."
             ),
             false => format!(
                 "The files of its replicas are lost, and the log begins only behind entry {needed}. \
-                 Stop pyql and put back a replica's file that has applied that entry, as {place}, or \
+                 Stop pyql and put back a replica's file that has applied that entry, as {location}, or \
                  drop the database (DROP DATABASE {name})."
             ),
         };

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use pyql_base::error::Result;
 use pyql_base::runtime::{Instant, Runtime};
-use pyql_endpoint::Attempt;
+use pyql_endpoint::DeliveryAttempt;
 use pyql_log::Log;
 use pyql_types::id::Index;
 
@@ -25,7 +25,7 @@ pub const LEASE_MAX: Duration = LEASE.saturating_add(LEASE.checked_div(10).unwra
 /// The maximum age of a proof of leadership when a lease is granted.
 pub const PROOF_AGE_MAX: Duration = Duration::from_millis(150);
 
-/// The time after a proof of leadership at which all leases that rest on it have ended.
+/// The time after a proof of leadership at which all leases that depend on it have expired.
 pub(super) const AFTER_PROOF_MAX: Duration = LEASE_MAX
     .saturating_add(PROOF_AGE_MAX)
     .saturating_add(PROOF_AGE_MAX.checked_div(10).unwrap());
@@ -36,12 +36,12 @@ const PROOF_EVERY: Duration = Duration::from_millis(60);
 /// The time limit for a proof on which the answer to a client depends.
 const CONFIRM_MAX: Duration = Duration::from_secs(5);
 
-/// The leadership of this node: when it began and when it was last proven.
-pub struct Leadership {
+/// When this node's leadership began, and when a majority last confirmed it.
+pub struct LeadershipProof {
     runtime: Runtime,
-    /// The log entry with which the leadership began.
-    pub(super) opening: Index,
-    /// The time at which that entry was applied.
+    /// The index of the fencing entry with which the leadership began.
+    pub(super) fencing_index: Index,
+    /// The time at which the fencing entry was applied.
     pub(super) opened_at: Instant,
     /// The number of deliveries that were sent.
     attempts: AtomicU64,
@@ -50,11 +50,11 @@ pub struct Leadership {
     proven_until: AtomicU64,
 }
 
-impl Leadership {
-    /// Begins a leadership whose opening entry was just applied.
-    pub fn new(runtime: Runtime, opening: Index) -> Arc<Leadership> {
-        Arc::new(Leadership {
-            opening,
+impl LeadershipProof {
+    /// Begins a leadership whose fencing entry was just applied.
+    pub fn new(runtime: Runtime, fencing_index: Index) -> Arc<LeadershipProof> {
+        Arc::new(LeadershipProof {
+            fencing_index,
             opened_at: runtime.now(),
             runtime,
             attempts: AtomicU64::new(0),
@@ -62,10 +62,10 @@ impl Leadership {
         })
     }
 
-    /// Returns a later attempt than any before.
-    pub(super) fn next_attempt(&self) -> Attempt {
-        Attempt {
-            opening: self.opening,
+    /// Returns a new delivery attempt, ordered after all earlier ones.
+    pub(super) fn next_attempt(&self) -> DeliveryAttempt {
+        DeliveryAttempt {
+            fencing_index: self.fencing_index,
             number: self.attempts.fetch_add(1, Ordering::Relaxed) + 1,
         }
     }
@@ -113,16 +113,16 @@ impl Leadership {
                     break;
                 }
                 Err(error) if self.runtime.now() >= deadline => return Err(error),
-                Err(_) => log.check_tenure()?,
+                Err(_) => log.check_leading()?,
             }
             self.runtime.sleep(PROOF_EVERY).await;
         }
         Ok(())
     }
 
-    /// The entry with which the leadership began, if leases may be granted now.
+    /// The index of the fencing entry, if leases may be granted now.
     pub(super) fn may_grant(&self) -> Option<Index> {
-        self.is_proven().then_some(self.opening)
+        self.is_proven().then_some(self.fencing_index)
     }
 }
 

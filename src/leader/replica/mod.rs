@@ -1,28 +1,28 @@
-//! Keeps the replicas of one data cluster in sync and counts their votes.
+//! Keeps the replicas of one data cluster in sync and compares their results.
 //!
-//! There is one task for each replica. It delivers committed entries in log
-//! order, grants leases, and repairs the replica when it is out of sync. The
-//! [`tally`] compares the outcomes that the replicas report. A write is
-//! answered once every in-sync replica has applied it and they agree. A failure
-//! of a replica leads to a command in the log, not to an error for the client.
+//! Each replica has a task, its replication sender. It delivers committed entries in log order,
+//! grants leases, and repairs the replica when it is out of sync. [`results`] compares the
+//! outcomes that the replicas report. A write is answered once every in-sync replica has applied
+//! it and they agree. A failure of a replica leads to a command in the log, not to an error for
+//! the client.
 
 mod agreed;
-mod ahead_of_log;
 mod compare;
 pub(crate) mod deliver;
-pub mod floor;
+mod differences;
 mod grant;
+mod idle;
 mod incarnation;
-mod kept;
 pub mod lease;
 mod operator;
 mod outcome;
 mod progress;
 pub(crate) mod repair;
-mod rest;
-pub(crate) mod tally;
+pub(crate) mod results;
+mod skip;
+mod speculative;
+pub mod truncation;
 mod verify;
-mod void;
 mod warnings;
 
 use std::collections::{BTreeMap, HashMap};
@@ -33,9 +33,9 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use pyql_base::metrics::Metrics;
 use pyql_base::runtime::{Instant, Runtime, TaskSet};
-use pyql_catalog::{Cluster, Counters, Replica, ReplicaState, Settled};
+use pyql_catalog::{Cluster, Replica, ReplicaState, SequenceValues, Settled};
 use pyql_endpoint::shared_index::SharedIndex;
-use pyql_endpoint::{Endpoint, Position, Queries, Stamp};
+use pyql_endpoint::{Endpoint, QueryMode, ReplicaPosition, Stamp};
 use pyql_log::Log;
 use pyql_log::command::Command;
 use pyql_types::id::{ClusterId, Incarnation, Index, ReplicaId, TransactionId};
@@ -43,13 +43,13 @@ use pyql_types::write::Outcome;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::recurring::Recurring;
+use super::recurring::RecurringJob;
 
-use agreed::Agreed;
-use lease::Leadership;
-pub use outcome::{Effect, Stored};
-pub use progress::{Pace, Progress};
-use tally::{Tally, Voter};
+use agreed::AgreedHashes;
+use lease::LeadershipProof;
+pub use outcome::{StoredOutcome, TransactionEffect};
+pub use progress::{RepairPace, RepairProgress};
+use results::{Reporter, ResultComparison};
 
 /// All replicas of one data cluster, on the node that leads.
 pub struct Replicas {
@@ -58,22 +58,23 @@ pub struct Replicas {
     opened: Instant,
     pub log: Arc<Log>,
     pub cluster: ClusterId,
-    /// `None` on a node that follows, which only reads its own replicas.
-    leadership: Option<Arc<Leadership>>,
+    /// The proof of leadership; `None` on a follower, which only reads its own replicas.
+    leadership: Option<Arc<LeadershipProof>>,
     pub metrics: Arc<Metrics>,
-    /// Replaced as a whole when a replica is added, since every read uses it.
+    /// The replicas by id. The map is replaced as a whole when one is added, since every read uses
+    /// it.
     members: ArcSwap<BTreeMap<ReplicaId, Arc<Member>>>,
-    tally: Mutex<Tally>,
-    waiters: Mutex<HashMap<TransactionId, Waiter>>,
+    results: Mutex<ResultComparison>,
+    waiters: Mutex<HashMap<TransactionId, OutcomeWaiter>>,
     stable: SharedIndex,
     settled: Mutex<Option<Settled>>,
-    agreed: Mutex<Agreed>,
-    /// Held from the decision to void a transaction, or to put a replica back in sync, until
+    agreed: Mutex<AgreedHashes>,
+    /// Held from the decision to skip a transaction, or to put a replica back in sync, until
     /// the log has it. Each of the two depends on the other.
     deciding: tokio::sync::Mutex<()>,
     /// The comparison of the replicas in the background.
-    pub comparison: Recurring,
-    pub rest: rest::Rest,
+    pub comparison: RecurringJob,
+    pub idle: idle::IdleState,
     /// Whether the last in-sync replica fails. No new write may enter the log
     /// then.
     stalled: watch::Sender<bool>,
@@ -88,7 +89,7 @@ pub struct Replicas {
 
 /// A client's request that waits for the outcome of a transaction, and since
 /// when.
-struct Waiter {
+struct OutcomeWaiter {
     since: Instant,
     answer: oneshot::Sender<Decided>,
 }
@@ -103,65 +104,65 @@ pub struct Member {
     pub endpoint: Arc<dyn Endpoint>,
     /// The number of reads in progress, used to find the least busy replica.
     pub in_flight: AtomicUsize,
-    /// Whether its rows are damaged. It will be taken out of sync, and reads use
-    /// other replicas.
+    /// Whether the replica's rows are damaged. It will be taken out of sync, and reads use other
+    /// replicas.
     pub damaged: AtomicBool,
-    status: Mutex<Status>,
+    status: Mutex<ReplicaStatus>,
     warnings: warnings::Warnings,
     /// The incarnation in `status`, which every read needs; 0 while it is
     /// unknown.
     incarnation: AtomicU64,
-    /// Whether the leader delivers to it from another node, so that nothing is
-    /// known of it here.
+    /// Whether the leader is on another node, so that this node does not know the replica's
+    /// status.
     is_followed: bool,
 }
 
 /// What this node knows of a replica.
 #[derive(Clone, Debug, Default)]
-pub struct Status {
-    /// `None` until the replica has reported it.
-    pub position: Option<Position>,
-    /// The time at which its applied index last changed.
+pub struct ReplicaStatus {
+    /// The replica's position; `None` until it has reported one.
+    pub position: Option<ReplicaPosition>,
+    /// When the replica's applied index last changed.
     pub progressed_at: Option<Instant>,
-    /// Its latest request for a lease.
+    /// The replica's latest request for a lease.
     pub lease_request: Option<Stamp>,
     /// The time at which the last lease was granted.
     pub lease_granted_at: Option<Instant>,
-    /// Set while it is being taken out of sync. Until that is done, it may
-    /// still answer reads.
+    /// Set while the replica is being taken out of sync. Until that is done, it may still answer
+    /// reads.
     pub leaving: Option<Leaving>,
-    /// Whether it must be copied, because its data may be wrong.
+    /// Whether the replica must be copied, because its data may be wrong.
     pub must_copy: bool,
-    /// Whether to store its differing rows before it is copied, because it lost
-    /// a vote.
-    pub keep_differences: bool,
+    /// Whether to store the replica's differing rows before it is copied, because its results
+    /// diverged.
+    pub save_differences: bool,
     /// The progress of a repair, for status displays.
-    pub progress: Option<Progress>,
-    /// The last applied index that it reported.
+    pub progress: Option<RepairProgress>,
+    /// The last applied index that the replica reported.
     pub last_reported: Option<Index>,
     /// The stable index of the last delivery.
     pub told_stable: Index,
     /// How far this node had applied the log when it granted the last lease that the
     /// replica has received.
     pub log_at_grant: Index,
-    /// The incarnation and the applied index up to which it has reported outcomes.
+    /// The incarnation and the applied index up to which the replica has reported outcomes.
     pub heard: Option<(Incarnation, Index)>,
-    /// The incarnation in which it was last in sync while this node led.
+    /// The incarnation in which the replica was last in sync while this node led.
     pub last_synced_incarnation: Option<Incarnation>,
     /// The index of a copy in progress, which needs the log entries after it.
     pub copying_after: Option<Index>,
-    /// A transaction that it cannot apply.
+    /// A transaction that the replica cannot apply.
     pub poisoned: Option<(Index, TransactionId)>,
-    /// The applied index at which it last refused a delivery, and how often.
+    /// The applied index at which the replica last refused a delivery, and how often.
     pub refusals: (Index, u32),
-    /// Whether it has applied entries that the log does not contain.
+    /// Whether the replica has applied entries that the log does not contain.
     pub ahead: bool,
-    /// Whether it is the last replica in sync and lacks entries that were deleted
-    /// from the log.
+    /// Whether this is the last replica in sync and it lacks entries that were deleted from the
+    /// log.
     pub lost: bool,
-    /// The source of its last copy.
+    /// The source of the replica's last copy.
     pub copied_from: Option<ReplicaId>,
-    /// The comparison of its rows before it becomes in sync.
+    /// The comparison of the replica's rows before it becomes in sync.
     pub row_check: RowCheck,
     /// The number of successive copies that failed or had wrong rows.
     pub failed_copies: u32,
@@ -170,10 +171,11 @@ pub struct Status {
 /// The comparison of a replica's rows with those of the replicas in sync.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum RowCheck {
-    /// Not needed: it was in sync under this leader and has replayed the log.
+    /// No comparison is needed: the replica was in sync under this leader and has replayed the
+    /// log.
     #[default]
     Unneeded,
-    /// Needed: it was copied, or was not in sync under this leader.
+    /// A comparison is needed: the replica was copied, or was not in sync under this leader.
     Due,
     UnderWay,
     Equal,
@@ -191,11 +193,11 @@ pub enum Leaving {
 }
 
 impl Member {
-    pub fn status(&self) -> Status {
+    pub fn status(&self) -> ReplicaStatus {
         self.status.lock().clone()
     }
 
-    pub fn update<T>(&self, change: impl FnOnce(&mut Status) -> T) -> T {
+    pub fn update<T>(&self, change: impl FnOnce(&mut ReplicaStatus) -> T) -> T {
         let mut status = self.status.lock();
         let changed = change(&mut status);
         let incarnation = status.position.as_ref().map_or(0, |it| it.incarnation.0);
@@ -227,7 +229,7 @@ impl Replicas {
         runtime: Runtime,
         log: Arc<Log>,
         cluster: ClusterId,
-        leadership: Option<Arc<Leadership>>,
+        leadership: Option<Arc<LeadershipProof>>,
         metrics: Arc<Metrics>,
         tasks: TaskSet,
     ) -> Arc<Replicas> {
@@ -239,14 +241,14 @@ impl Replicas {
             leadership,
             metrics,
             members: ArcSwap::default(),
-            tally: Mutex::default(),
+            results: Mutex::default(),
             waiters: Mutex::default(),
             stable: SharedIndex::new(Index(0)),
             settled: Mutex::default(),
             agreed: Mutex::default(),
             deciding: tokio::sync::Mutex::default(),
-            comparison: Recurring::default(),
-            rest: rest::Rest::default(),
+            comparison: RecurringJob::default(),
+            idle: idle::IdleState::default(),
             stalled: watch::Sender::new(false),
             to_pass: 0.into(),
             stall_reason: Mutex::default(),
@@ -281,12 +283,12 @@ impl Replicas {
                 || self.may_have_earlier_lease(now);
             has_lease
                 && status.log_at_grant < index
-                && member.endpoint.queries() == Queries::OnItsNode
+                && member.endpoint.queries() == QueryMode::OnItsNode
         })
     }
 
-    /// Whether this node knows as much as the leader did when it granted the last
-    /// leases to the replicas here.
+    /// Whether this node has applied the log as far as the leader had when it last granted leases
+    /// to the local replicas.
     pub fn is_informed(&self) -> bool {
         let applied = self.log.with_state(|state| state.applied);
         let members = self.members.load();
@@ -331,23 +333,23 @@ impl Replicas {
         let runs = |id: ReplicaId| {
             let members = self.members.load();
             let other = members.get(&id);
-            other.is_some_and(|other| other.endpoint.queries() == Queries::Run)
+            other.is_some_and(|other| other.endpoint.queries() == QueryMode::Run)
         };
         match member.endpoint.queries() {
-            Queries::Run => true,
-            Queries::FetchRows => !definition.in_sync().any(|replica| runs(replica.id)),
-            Queries::OnItsNode | Queries::Refuse => false,
+            QueryMode::Run => true,
+            QueryMode::FetchRows => !definition.in_sync().any(|replica| runs(replica.id)),
+            QueryMode::OnItsNode | QueryMode::Refuse => false,
         }
     }
 
-    /// The in-sync replica that runs queries and has the fewest reads in flight, the
-    /// first of several.
+    /// The in-sync replica that runs queries and has the fewest reads in flight. The first one
+    /// wins a tie.
     pub fn least_busy(&self, definition: &Cluster) -> Option<Arc<Member>> {
         let members = self.members.load();
         let in_sync = definition.in_sync();
         let served = in_sync.filter_map(|replica| members.get(&replica.id));
         served
-            .filter(|member| member.endpoint.queries() == Queries::Run)
+            .filter(|member| member.endpoint.queries() == QueryMode::Run)
             .min_by_key(|member| member.in_flight.load(Ordering::Relaxed))
             .cloned()
     }
@@ -369,13 +371,14 @@ impl Replicas {
     }
 
     /// The index that a replica must have applied for a write to be evaluated on it. Writes of
-    /// earlier leaders have no claims here, and may not be stable yet.
-    pub fn unclaimed(&self) -> Index {
+    /// earlier leaders have no locks here, and may not be stable yet.
+    pub fn evaluation_index(&self) -> Index {
         #[cfg(any(test, feature = "testing"))]
-        if pyql_base::runtime::Rule::Unclaimed.is_off() {
+        if pyql_base::runtime::Rule::EvaluationIndex.is_off() {
             return self.stable();
         }
-        self.stable().max(self.log.opening().unwrap_or_default())
+        self.stable()
+            .max(self.log.fencing_index().unwrap_or_default())
     }
 
     /// Tells the replicas how far all of them have applied the log.
@@ -389,7 +392,7 @@ impl Replicas {
         self.stable.subscribe()
     }
 
-    /// The index and chain hash on which the in-sync replicas last agreed. The
+    /// The index and running checksum on which the in-sync replicas last agreed. The
     /// next log entry contains them.
     pub fn settled(&self) -> Option<Settled> {
         *self.settled.lock()
@@ -418,7 +421,10 @@ impl Replicas {
     /// before the transaction is proposed.
     pub fn expect(&self, id: TransactionId, since: Instant) -> oneshot::Receiver<Decided> {
         let (answer, receiver) = oneshot::channel();
-        let earlier = self.waiters.lock().insert(id, Waiter { since, answer });
+        let earlier = self
+            .waiters
+            .lock()
+            .insert(id, OutcomeWaiter { since, answer });
         debug_assert!(earlier.is_none(), "transaction {id:?} is submitted twice");
         receiver
     }
@@ -447,20 +453,20 @@ impl Replicas {
 
     /// Forgets a replica that is no longer in the catalog. If that is because the
     /// data cluster was dropped, all waiting requests end.
-    async fn removed(self: &Arc<Self>, member: &Member, counters: Counters) {
+    async fn removed(self: &Arc<Self>, member: &Member, sequence_values: SequenceValues) {
         if self.definition().is_none() {
             self.abandon();
-            return member.endpoint.release(counters).await;
+            return member.endpoint.release(sequence_values).await;
         }
         self.members.rcu(|members| {
             let mut members = BTreeMap::clone(members);
             members.remove(&member.id);
             members
         });
-        self.with_tally(|tally| tally.forget(member.id));
+        self.with_results(|results| results.forget(member.id));
         // Writes no longer wait for it.
-        self.decide_votes();
-        member.endpoint.release(counters).await;
+        self.compare_results();
+        member.endpoint.release(sequence_values).await;
     }
 
     /// Ends all waiting requests, because the data cluster was dropped.
@@ -472,30 +478,33 @@ impl Replicas {
         self.tasks.token()
     }
 
-    pub(crate) fn with_tally<T>(&self, act: impl FnOnce(&mut Tally) -> T) -> T {
-        act(&mut self.tally.lock())
+    pub(crate) fn with_results<T>(&self, act: impl FnOnce(&mut ResultComparison) -> T) -> T {
+        act(&mut self.results.lock())
     }
 
-    /// Counts the votes on all entries that can be decided: answers writes,
-    /// raises the stable index, and starts to take out replicas that lost a
-    /// vote.
-    pub(crate) fn decide_votes(self: &Arc<Self>) {
+    /// Compares the replicas' results for all entries that can be decided: answers writes, raises
+    /// the stable index, and starts to take out divergent replicas.
+    pub(crate) fn compare_results(self: &Arc<Self>) {
         let Some(definition) = self.definition() else {
             return;
         };
-        let (voters, hold) = self.voters(&definition);
-        if voters.is_empty() {
+        let (reporters, hold) = self.reporters(&definition);
+        if reporters.is_empty() {
             return;
         }
         // The lock is held until the answers are sent, so that they are sent in
         // log order.
-        let mut tally = self.tally.lock();
-        let decision = tally.decide(&voters, hold);
-        if let Some((index, chain)) = decision.chain {
-            *self.settled.lock() = Some(Settled { index, chain });
+        let mut results = self.results.lock();
+        let decision = results.decide(&reporters, hold);
+        if let Some((index, checksum)) = decision.checksum {
+            *self.settled.lock() = Some(Settled { index, checksum });
         }
-        if decision.losers.is_empty() {
-            let reached = voters.iter().map(|voter| voter.applied).chain(hold).min();
+        if decision.divergent.is_empty() {
+            let reached = reporters
+                .iter()
+                .map(|reporter| reporter.applied)
+                .chain(hold)
+                .min();
             let moved = self
                 .stable
                 .update(|stable| reached.map_or(stable, |reached| reached.max(stable)));
@@ -522,18 +531,18 @@ impl Replicas {
                 }
             }
         }
-        drop(tally);
-        for loser in decision.losers {
+        drop(results);
+        for loser in decision.divergent {
             self.start_taking_out(loser, "its answer differs from the others'", true);
         }
     }
 
     /// The in-sync replicas, and the lowest applied index of replicas that are
     /// being taken out and may still have a lease.
-    fn voters(&self, definition: &Cluster) -> (Vec<Voter>, Option<Index>) {
+    fn reporters(&self, definition: &Cluster) -> (Vec<Reporter>, Option<Index>) {
         let now = self.runtime.now();
         let members = self.members.load();
-        let mut voters = Vec::with_capacity(members.len());
+        let mut reporters = Vec::with_capacity(members.len());
         let mut hold: Option<Index> = None;
         for (id, replica) in &definition.replicas {
             let Some(member) = members.get(id) else {
@@ -545,7 +554,7 @@ impl Replicas {
                 .as_ref()
                 .map_or(Index(0), |position| position.applied);
             if replica.state == ReplicaState::InSync {
-                voters.push(Voter::of(replica, applied));
+                reporters.push(Reporter::of(replica, applied));
             } else if status.leaving.map_or_else(
                 // The earlier leader may have been lost while it waited for the end of the lease.
                 || self.may_have_earlier_lease(now),
@@ -554,18 +563,18 @@ impl Replicas {
                 hold = Some(hold.map_or(applied, |hold| hold.min(applied)));
             }
         }
-        (voters, hold)
+        (reporters, hold)
     }
 
     /// Starts a task that takes a replica out of sync, unless there is one
     /// already.
-    pub fn start_taking_out(self: &Arc<Self>, id: ReplicaId, reason: &str, vote: bool) {
+    pub fn start_taking_out(self: &Arc<Self>, id: ReplicaId, reason: &str, has_diverged: bool) {
         let Some(member) = self.member(id) else {
             return;
         };
         let first = member.update(|status| {
-            status.must_copy |= vote;
-            status.keep_differences |= vote;
+            status.must_copy |= has_diverged;
+            status.save_differences |= has_diverged;
             let first = status.leaving.is_none();
             status.leaving.get_or_insert(Leaving::Held);
             first
@@ -574,14 +583,19 @@ impl Replicas {
             let replicas = self.clone();
             let reason = reason.to_owned();
             self.tasks.spawn("take out", async move {
-                replicas.take_out(&member, reason, vote).await;
+                replicas.take_out(&member, reason, has_diverged).await;
             });
         }
     }
 
     /// Logs that a replica is out of sync and waits until its lease has
     /// expired. Returns `false` if it is the last one, which stays in sync.
-    pub async fn take_out(self: &Arc<Self>, member: &Member, reason: String, vote: bool) -> bool {
+    pub async fn take_out(
+        self: &Arc<Self>,
+        member: &Member,
+        reason: String,
+        has_diverged: bool,
+    ) -> bool {
         let is_last = self.definition().is_none_or(|definition| {
             let mut in_sync = definition.in_sync();
             in_sync.all(|replica| replica.id == member.id)
@@ -591,20 +605,20 @@ impl Replicas {
             member.damaged.store(false, Ordering::Relaxed);
             return false;
         }
-        let barred = vote && self.loses_once_too_often(member.id);
-        let state = if barred {
-            ReplicaState::Barred
+        let quarantined = has_diverged && self.reaches_divergence_limit(member.id);
+        let state = if quarantined {
+            ReplicaState::Quarantined
         } else {
             ReplicaState::OutOfSync
         };
-        if barred {
-            tracing::error!(cluster = %self.cluster, replica = %member.id, reason, "lost its third vote within an hour: it stays out until an operator has it repaired");
+        if quarantined {
+            tracing::error!(cluster = %self.cluster, replica = %member.id, reason, "a replica diverged for the third time within an hour, and is quarantined until an operator has it repaired");
         } else {
             self.warn(member, "out of sync", &reason);
         }
         member.update(|status| status.leaving.get_or_insert(Leaving::Held).to_owned());
         let logged = self
-            .log_state(member.id, state, None, vote, Some(reason))
+            .log_state(member.id, state, None, has_diverged, Some(reason))
             .await;
         if !logged {
             member.update(|status| status.leaving = None);
@@ -612,14 +626,14 @@ impl Replicas {
             return false;
         }
         *self.metrics.taken_out.entry(member.id.0).or_default() += 1;
-        let void = self.lease_void(member).await;
-        member.update(|status| status.leaving = Some(Leaving::Until(void)));
+        let expiry = self.lease_expiry(member).await;
+        member.update(|status| status.leaving = Some(Leaving::Until(expiry)));
         let now = self.runtime.now();
-        if void > now {
-            self.runtime.sleep(void.since(now)).await;
+        if expiry > now {
+            self.runtime.sleep(expiry.since(now)).await;
         }
         member.update(|status| status.leaving = None);
-        self.decide_votes();
+        self.compare_results();
         true
     }
 
@@ -637,17 +651,17 @@ impl Replicas {
         replica: ReplicaId,
         state: ReplicaState,
         incarnation: Option<Incarnation>,
-        lost_vote: bool,
+        has_diverged: bool,
         reason: Option<String>,
     ) -> bool {
-        let lost_vote_at = lost_vote.then(|| self.runtime.unix_micros());
+        let diverged_at = has_diverged.then(|| self.runtime.unix_micros());
         let cluster = self.cluster;
         let command = Command::Replica {
             cluster,
             replica,
             state,
             incarnation,
-            lost_vote_at,
+            diverged_at,
             reason,
         };
         match self.log.propose(command).await {
@@ -665,13 +679,12 @@ impl Replicas {
         }
     }
 
-    /// Whether another lost vote reaches the limit that bars a replica. The log
-    /// stores the earlier lost votes, so that restarts and changes of
-    /// leadership do not matter.
-    fn loses_once_too_often(&self, replica: ReplicaId) -> bool {
+    /// Whether another divergence would quarantine a replica. The log stores earlier divergences,
+    /// so the count survives restarts and changes of leadership.
+    fn reaches_divergence_limit(&self, replica: ReplicaId) -> bool {
         let now = self.runtime.unix_micros();
-        let lost = self.replica(replica).map_or(0, |it| it.lost_votes(now));
-        lost + 1 >= LOST_VOTES_MAX
+        let lost = self.replica(replica).map_or(0, |it| it.divergences(now));
+        lost + 1 >= DIVERGENCES_MAX
     }
 }
 
@@ -679,15 +692,15 @@ impl Replicas {
 /// Then its client gets error 08007.
 const STALLED_ANSWER_MAX: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// The number of lost votes within an hour after which a replica
-/// is barred until an operator starts a repair.
-const LOST_VOTES_MAX: usize = 3;
+/// The number of divergences within an hour after which a replica is quarantined until an operator
+/// starts a repair.
+const DIVERGENCES_MAX: usize = 3;
 
 impl Leaving {
     fn holds(self, now: Instant) -> bool {
         match self {
             Leaving::Held => true,
-            Leaving::Until(void) => void > now,
+            Leaving::Until(expiry) => expiry > now,
         }
     }
 }

@@ -17,7 +17,7 @@ const COMPARE_MAX: Duration = Duration::from_secs(20);
 
 impl Replicas {
     /// Starts the repair of a replica. An in-sync replica is taken out of sync
-    /// first, and a barred replica is admitted again. `copy` requests a new
+    /// first, and a quarantined replica is admitted again. `copy` requests a new
     /// copy even if the log would suffice. Fails with 55000 if this is the last
     /// in-sync replica.
     pub async fn request_repair(self: &Arc<Self>, replica: ReplicaId, copy: bool) -> Result<()> {
@@ -50,13 +50,13 @@ impl Replicas {
                     "the replica is the last one in sync",
                 ))
             }
-            ReplicaState::Barred => {
+            ReplicaState::Quarantined => {
                 let command = Command::Replica {
                     cluster: self.cluster,
                     replica,
                     state: ReplicaState::OutOfSync,
                     incarnation: None,
-                    lost_vote_at: None,
+                    diverged_at: None,
                     reason: Some(reason),
                 };
                 self.log.propose(command).await?.answer.check()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_endpoint::{Apply, Queries};
+use pyql_endpoint::{Apply, QueryMode};
 use pyql_host::delivery::delivery;
 use pyql_types::id::{Index, TransactionId};
 use pyql_types::write::Outcome;
@@ -17,41 +17,41 @@ const STABLE_MAX: Duration = Duration::from_secs(10);
 /// The time limit for a replica to return a stored outcome.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// What a transaction has done.
+/// The effect of a logged transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Effect {
-    /// It has written so many rows.
+pub enum TransactionEffect {
+    /// The transaction wrote this many rows.
     Wrote(u64),
-    /// It has failed or was voided.
+    /// The transaction failed or was skipped.
     Nothing,
-    /// It is too old for the log or the replicas to tell.
+    /// The transaction is too old for the log or the replicas to know its outcome.
     Forgotten,
 }
 
 /// What the log and the replicas know of a transaction.
 #[derive(Serialize, Deserialize)]
-pub enum Stored {
+pub enum StoredOutcome {
     Outcome(Outcome),
-    /// It was refused or voided.
+    /// The transaction was refused or skipped.
     Skipped,
     Forgotten,
 }
 
 impl Replicas {
     /// Like [`Replicas::outcome_of`], without the details.
-    pub async fn effect_of(&self, index: Index, id: TransactionId) -> Result<Effect> {
+    pub async fn effect_of(&self, index: Index, id: TransactionId) -> Result<TransactionEffect> {
         Ok(match self.outcome_of(index, id).await? {
-            Stored::Outcome(Outcome {
+            StoredOutcome::Outcome(Outcome {
                 result: Ok(applied),
                 ..
-            }) => Effect::Wrote(applied.rows.iter().sum()),
-            Stored::Outcome(_) | Stored::Skipped => Effect::Nothing,
-            Stored::Forgotten => Effect::Forgotten,
+            }) => TransactionEffect::Wrote(applied.rows.iter().sum()),
+            StoredOutcome::Outcome(_) | StoredOutcome::Skipped => TransactionEffect::Nothing,
+            StoredOutcome::Forgotten => TransactionEffect::Forgotten,
         })
     }
 
     /// Waits until a transaction may be acknowledged. Fails with 08007 if that takes too long.
-    pub async fn outcome_of(&self, index: Index, id: TransactionId) -> Result<Stored> {
+    pub async fn outcome_of(&self, index: Index, id: TransactionId) -> Result<StoredOutcome> {
         let mut stable = self.stable_watch();
         let applied = self.runtime.timeout(STABLE_MAX, async {
             stable.wait_for(|it| *it >= index).await.is_ok()
@@ -65,20 +65,23 @@ impl Replicas {
                 "the request is in the log, but the replicas have not applied it yet",
             ));
         }
-        Ok(self.stored(index, id).await.unwrap_or(Stored::Forgotten))
+        Ok(self
+            .stored(index, id)
+            .await
+            .unwrap_or(StoredOutcome::Forgotten))
     }
 
     /// Delivers an entry again, which a replica answers with the outcomes that it has stored.
-    async fn stored(&self, index: Index, id: TransactionId) -> Option<Stored> {
+    async fn stored(&self, index: Index, id: TransactionId) -> Option<StoredOutcome> {
         let entry = self.log.entries(index, 1).await.ok()?.into_iter().next()?;
         if entry.skip.contains(&id) {
-            return Some(Stored::Skipped);
+            return Some(StoredOutcome::Skipped);
         }
         let definition = self.definition()?;
         let in_sync = definition.in_sync().filter_map(|it| self.member(it.id));
         let member = in_sync
             .filter(|it| it.applied() >= index)
-            .max_by_key(|it| it.endpoint.queries() == Queries::Run)?;
+            .max_by_key(|it| it.endpoint.queries() == QueryMode::Run)?;
         let request = Apply {
             cluster: self.cluster,
             term: self.log.own_term(),
@@ -97,6 +100,6 @@ impl Replicas {
             .ok()?
             .ok()?;
         let outcome = applied.outcomes.into_iter().find(|it| it.id == id);
-        outcome.map(Stored::Outcome)
+        outcome.map(StoredOutcome::Outcome)
     }
 }

@@ -4,47 +4,47 @@
 use std::sync::Arc;
 
 use pyql_base::runtime::Instant;
-use pyql_endpoint::Copied;
+use pyql_endpoint::CopyProgress;
 use pyql_types::id::Index;
 
 use super::{Member, Replicas};
 
 /// The phase of a repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Phase {
+pub enum RepairPhase {
     /// Another replica writes a copy.
     Copying,
-    /// The replica takes over the rows of the copy.
+    /// The replica loads the rows of the copy.
     Loading,
     CatchingUp,
 }
 
-impl Phase {
+impl RepairPhase {
     pub fn name(self) -> &'static str {
         match self {
-            Phase::Copying => "copying",
-            Phase::Loading => "loading",
-            Phase::CatchingUp => "catching up",
+            RepairPhase::Copying => "copying",
+            RepairPhase::Loading => "loading",
+            RepairPhase::CatchingUp => "catching up",
         }
     }
 }
 
 /// The progress of a repair.
 #[derive(Clone, Debug)]
-pub struct Progress {
-    pub phase: Phase,
+pub struct RepairProgress {
+    pub phase: RepairPhase,
     /// When the phase began.
     began: Instant,
     /// The number of entries left to replay, now and when the phase began.
     behind: u64,
     behind_at_first: u64,
     /// The progress of the copy, if there was one.
-    copied: Option<Arc<Copied>>,
+    copied: Option<Arc<CopyProgress>>,
 }
 
 /// The progress of a repair in numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Pace {
+pub struct RepairPace {
     /// The number of rows copied, and the total number of rows.
     pub rows: Option<u64>,
     pub of_rows: Option<u64>,
@@ -52,22 +52,22 @@ pub struct Pace {
     pub seconds_left: Option<f64>,
 }
 
-impl Progress {
-    pub fn pace(&self, now: Instant) -> Pace {
+impl RepairProgress {
+    pub fn pace(&self, now: Instant) -> RepairPace {
         let seconds = now.since(self.began).as_secs_f64();
         let rows = self.copied.as_ref().map(|copied| copied.get());
         let (done, left) = match (self.phase, rows) {
-            (Phase::Copying | Phase::Loading, Some((done, all))) => {
+            (RepairPhase::Copying | RepairPhase::Loading, Some((done, all))) => {
                 (done, all.saturating_sub(done))
             }
-            (Phase::Copying | Phase::Loading, None) => (0, 0),
-            (Phase::CatchingUp, _) => {
+            (RepairPhase::Copying | RepairPhase::Loading, None) => (0, 0),
+            (RepairPhase::CatchingUp, _) => {
                 let done = self.behind_at_first.saturating_sub(self.behind);
                 (done, self.behind)
             }
         };
-        let copies = self.phase != Phase::CatchingUp && seconds > 0.0;
-        Pace {
+        let copies = self.phase != RepairPhase::CatchingUp && seconds > 0.0;
+        RepairPace {
             rows: rows.map(|(done, _)| done),
             of_rows: rows.map(|(_, all)| all),
             rows_per_second: rows
@@ -80,9 +80,9 @@ impl Progress {
 
 impl Replicas {
     /// Records that a phase of a copy begins, and returns the counters for its progress.
-    pub(super) fn copy_begins(&self, member: &Member, phase: Phase) -> Arc<Copied> {
-        let copied = Arc::new(Copied::default());
-        let progress = Progress {
+    pub(super) fn copy_begins(&self, member: &Member, phase: RepairPhase) -> Arc<CopyProgress> {
+        let copied = Arc::new(CopyProgress::default());
+        let progress = RepairProgress {
             phase,
             began: self.runtime.now(),
             behind: 0,
@@ -98,11 +98,11 @@ impl Replicas {
         let behind = self.behind(applied, *self.log.applied().borrow());
         let now = self.runtime.now();
         member.update(|status| match &mut status.progress {
-            Some(known) if known.phase == Phase::CatchingUp => known.behind = behind,
+            Some(known) if known.phase == RepairPhase::CatchingUp => known.behind = behind,
             other => {
                 let copied = other.take().and_then(|known| known.copied);
-                *other = Some(Progress {
-                    phase: Phase::CatchingUp,
+                *other = Some(RepairProgress {
+                    phase: RepairPhase::CatchingUp,
                     began: now,
                     behind,
                     behind_at_first: behind,

@@ -2,18 +2,18 @@
 //!
 //! If the replica's database contains a correct prefix of the log, the replica
 //! replays the rest. Otherwise it is copied from an in-sync replica. Before it
-//! becomes in sync, its chain hash is compared with that of the others at the
+//! becomes in sync, its running checksum is compared with that of the others at the
 //! same index. If it was copied, all of its rows are compared too.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use pyql_catalog::{Place, Replica, ReplicaState};
-use pyql_endpoint::{Fault, Position};
+use pyql_catalog::{Replica, ReplicaLocation, ReplicaState};
+use pyql_endpoint::{Fault, ReplicaPosition};
 use pyql_types::id::Index;
 
-use super::progress::Phase;
+use super::progress::RepairPhase;
 use super::{Member, Replicas, RowCheck};
 
 /// The pause after a failed repair.
@@ -53,7 +53,7 @@ impl Replicas {
                     Fault::Unreachable(_) | Fault::PairedElsewhere(_) | Fault::StaleTerm(_)
                 );
                 if !self.is_stalled() && !away {
-                    self.warn(member, "repair failed", &fault.to_string());
+                    self.warn(member, "the repair of a replica failed", &fault.to_string());
                 }
                 // A replica with a new incarnation, or one that returns, may still
                 // replay the log. After any other failure it must be copied.
@@ -95,12 +95,12 @@ impl Replicas {
                 fault @ (Fault::Unreachable(_) | Fault::PairedElsewhere(_) | Fault::StaleTerm(_)),
             ) => return Err(fault),
             Err(Fault::Tampered(_)) => {
-                member.update(|status| (status.must_copy, status.keep_differences) = (true, true));
+                member.update(|status| (status.must_copy, status.save_differences) = (true, true));
                 self.copy(member).await?
             }
             _ => self.copy(member).await?,
         };
-        self.with_tally(|tally| tally.forget(member.id));
+        self.with_results(|results| results.forget(member.id));
         member.update(|status| {
             if status.last_synced_incarnation.is_none() {
                 status.row_check = RowCheck::Due;
@@ -121,12 +121,12 @@ impl Replicas {
 
     /// Whether the replica can be repaired from the log. A replica that should be
     /// copied can be, too, if there is no source because the others are lost.
-    fn may_replay(&self, member: &Member, position: &Position) -> bool {
+    fn may_replay(&self, member: &Member, position: &ReplicaPosition) -> bool {
         let status = member.status();
         let is_alone = self.others_are_lost(member);
         let trusted = !status.must_copy || !status.ahead && is_alone;
         let lacks_much = || self.behind(position.applied, Index(u64::MAX)) > NEW_ENTRIES_MAX;
-        let copies = position.chain == 0 && lacks_much() && !is_alone && self.has_source(member);
+        let copies = position.checksum == 0 && lacks_much() && !is_alone && self.has_source(member);
         trusted && self.can_replay(position) && !copies
     }
 
@@ -143,21 +143,21 @@ impl Replicas {
 
     /// Whether the log contains the entries after a position, and nothing suggests that
     /// the position's rows are wrong.
-    fn can_replay(&self, position: &Position) -> bool {
+    fn can_replay(&self, position: &ReplicaPosition) -> bool {
         let differs = self.settled().is_some_and(|settled| {
-            settled.index == position.applied && settled.chain != position.chain
+            settled.index == position.applied && settled.checksum != position.checksum
         });
-        self.reaches(position) && !differs && !self.may_contain_voided(position)
+        self.reaches(position) && !differs && !self.may_contain_skipped(position)
     }
 
     /// Whether the log contains every write that a position lacks.
-    pub(super) fn reaches(&self, position: &Position) -> bool {
+    pub(super) fn reaches(&self, position: &ReplicaPosition) -> bool {
         let first = self.log.first_index();
         let last = self.definition().map_or(first, |it| it.last_write);
         position.applied >= last || position.applied.0 + 1 >= first.0
     }
 
-    async fn copy(self: &Arc<Self>, member: &Arc<Member>) -> Result<Position, Fault> {
+    async fn copy(self: &Arc<Self>, member: &Arc<Member>) -> Result<ReplicaPosition, Fault> {
         let definition = self.definition();
         let in_sync = definition.iter().flat_map(|cluster| cluster.in_sync());
         let status = member.status();
@@ -170,7 +170,7 @@ impl Replicas {
                 let differs = Some(source.id) != unlike;
                 // The files of embedded replicas are copied as they are, and come
                 // from a node.
-                let is_embedded = !replica.place.is_remote();
+                let is_embedded = !replica.location.is_remote();
                 (!damaged, differs, is_embedded, source.applied())
             });
         let source = source.map(|(_, source)| source);
@@ -186,8 +186,8 @@ impl Replicas {
             self.reason_of(member),
         )
         .await;
-        let told = self.copy_begins(member, Phase::Copying);
-        tracing::info!(cluster = %self.cluster, replica = %member.id, source = %source.id, "copying");
+        let told = self.copy_begins(member, RepairPhase::Copying);
+        tracing::info!(cluster = %self.cluster, replica = %member.id, source = %source.id, "a replica is being copied");
         let stood = source.applied();
         member.update(|status| {
             status.copying_after = Some(stood);
@@ -199,7 +199,7 @@ impl Replicas {
             // used.
             let checked = source.endpoint.check().await;
             if let Err(Fault::Tampered(_)) = checked {
-                source.update(|it| (it.must_copy, it.keep_differences) = (true, true));
+                source.update(|it| (it.must_copy, it.save_differences) = (true, true));
             }
             let went_back = || Fault::Tampered("the source went back".to_owned());
             let there = (chunks.index >= stood).then_some(()).ok_or_else(went_back);
@@ -207,11 +207,11 @@ impl Replicas {
                 let _ = self.runtime.disk().remove(&chunks.path);
                 return Err(fault);
             }
-            if member.status().keep_differences {
-                self.keep_differences(member, &chunks).await;
+            if member.status().save_differences {
+                self.save_differences(member, &chunks).await;
             }
             let (_, rows) = told.get();
-            let loaded = self.copy_begins(member, Phase::Loading);
+            let loaded = self.copy_begins(member, RepairPhase::Loading);
             loaded.set(0, rows);
             let position = member.endpoint.copy_in(chunks, loaded.clone()).await?;
             loaded.set(rows, rows);
@@ -223,22 +223,23 @@ impl Replicas {
         self.note_position(member, position.clone());
         member.update(|status| {
             status.must_copy = false;
-            status.keep_differences = false;
+            status.save_differences = false;
             status.copying_after = None;
             status.row_check = RowCheck::Due;
         });
         Ok(position)
     }
 
-    /// Fails unless a majority confirms this leader. A deposed one would take the work of its
-    /// successor for damage, on a replica that the successor has not called since its restart.
+    /// Fails unless a majority confirms this leader. A deposed leader would mistake its
+    /// successor's writes for damage, on a replica that the successor has not called since its
+    /// restart.
     async fn still_leads(&self) -> Result<(), Fault> {
         let confirmed = self.confirm_lead().await;
         confirmed.map_err(|error| Fault::Unreachable(error.to_string()))
     }
 
     /// Delivers the missing entries. Marks the replica as in sync once only a
-    /// few are missing and its chain hash agrees.
+    /// few are missing and its running checksum agrees.
     async fn catch_up(
         self: &Arc<Self>,
         member: &Arc<Member>,
@@ -261,9 +262,12 @@ impl Replicas {
             return Ok(more || has_moved);
         }
         let succeeds = behind == 0 && self.may_succeed_the_others(member, replica);
-        match self.chain_agrees(member, &now).or(succeeds.then_some(true)) {
+        match self
+            .checksum_agrees(member, &now)
+            .or(succeeds.then_some(true))
+        {
             Some(false) => Err(Fault::Tampered(
-                "its chain differs from the others'".to_owned(),
+                "its running checksum differs from the others'".to_owned(),
             )),
             // No other replica was seen at the same index. That may change with
             // the next entry or delivery.
@@ -274,9 +278,9 @@ impl Replicas {
     }
 
     /// Logs that a replica which has caught up is in sync. Returns `false` if it is not.
-    async fn put_back(&self, member: &Member, position: &Position) -> bool {
+    async fn put_back(&self, member: &Member, position: &ReplicaPosition) -> bool {
         let _deciding = self.deciding.lock().await;
-        let back = !self.may_contain_voided(position) && self.log_in_sync(member, position).await;
+        let back = !self.may_contain_skipped(position) && self.log_in_sync(member, position).await;
         if back {
             tracing::info!(cluster = %self.cluster, replica = %member.id, "in sync again");
             member.update(|status| {
@@ -288,9 +292,9 @@ impl Replicas {
         back
     }
 
-    /// The last entry that a replica may get while it catches up: a later one might still be
-    /// voided, and then the replica could not take the place of the others. `None` if it is in
-    /// sync, or those that are cannot go on.
+    /// The last entry that a replica may receive while it catches up. A later entry might still be
+    /// skipped, and the replica could then not replace the others. `None` if it is in sync, or if
+    /// the in-sync replicas cannot proceed.
     pub(super) fn catch_up_limit(&self, member: &Member, replica: &Replica) -> Option<Index> {
         #[cfg(any(test, feature = "testing"))]
         if pyql_base::runtime::Rule::CatchUpLimit.is_off() {
@@ -315,11 +319,10 @@ impl Replicas {
     fn may_succeed_the_others(&self, member: &Member, replica: &Replica) -> bool {
         let missing = self.log.missing();
         let status = member.status();
-        let is_missing =
-            |it: &Replica| matches!(it.place, Place::Embedded(node) if missing.contains_key(&node));
+        let is_missing = |it: &Replica| matches!(it.location, ReplicaLocation::Embedded(node) if missing.contains_key(&node));
         let is_suspect = status.must_copy
             || matches!(status.row_check, RowCheck::Different(_))
-            || replica.lost_votes(self.runtime.unix_micros()) > 0;
+            || replica.divergences(self.runtime.unix_micros()) > 0;
         !is_suspect
             && self
                 .definition()
@@ -398,9 +401,13 @@ impl Replicas {
         last.min(target).0.saturating_sub(applied.0)
     }
 
-    /// Compares the chain hash with that of an in-sync replica at the same
+    /// Compares the running checksum with that of an in-sync replica at the same
     /// index. `None` if there is none at that index.
-    pub(super) fn chain_agrees(&self, member: &Member, position: &Position) -> Option<bool> {
+    pub(super) fn checksum_agrees(
+        &self,
+        member: &Member,
+        position: &ReplicaPosition,
+    ) -> Option<bool> {
         let in_sync: Vec<_> = {
             let definition = self.definition()?;
             definition.in_sync().map(|replica| replica.id).collect()
@@ -408,7 +415,7 @@ impl Replicas {
         if in_sync.iter().all(|id| *id == member.id) || self.others_are_lost(member) {
             return Some(true);
         }
-        let positions: Vec<Position> = self
+        let positions: Vec<ReplicaPosition> = self
             .members()
             .into_iter()
             .filter(|other| other.id != member.id && in_sync.contains(&other.id))
@@ -418,11 +425,11 @@ impl Replicas {
         // that they contain.
         let last = self.definition()?.last_write;
         let direct = positions.into_iter().find_map(|other| {
-            // Entries of other data clusters do not change the chain hash.
+            // Entries of other data clusters do not change the running checksum.
             let together = other.applied == position.applied
                 || (other.applied >= last && position.applied >= last);
-            together.then_some(other.chain == position.chain)
+            together.then_some(other.checksum == position.checksum)
         });
-        direct.or_else(|| self.with_tally(|tally| tally.compare(member.id, &in_sync)))
+        direct.or_else(|| self.with_results(|results| results.compare(member.id, &in_sync)))
     }
 }

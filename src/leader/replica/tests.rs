@@ -7,20 +7,20 @@ use std::time::Duration;
 
 use pyql_types::id::SchemaVersion;
 
-use super::floor::Reach;
+use super::truncation::LogExtent;
 use super::*;
 
-use bench::{Bench, Ills, simulate};
+use bench::{Bench, InjectedFaults, simulate};
 
 #[test]
 fn slow_and_silent_replicas_leave_and_come_back() {
-    let slow = Ills {
+    let slow = InjectedFaults {
         slow: Duration::from_secs(6),
-        ..Ills::default()
+        ..InjectedFaults::default()
     };
-    let silent = Ills {
+    let silent = InjectedFaults {
         silent: true,
-        ..Ills::default()
+        ..InjectedFaults::default()
     };
     for (ills, least, most) in [(slow, 2000, 3000), (silent, 500, 1500)] {
         simulate(3, async |bench| {
@@ -31,20 +31,20 @@ fn slow_and_silent_replicas_leave_and_come_back() {
             let least = Duration::from_millis(least);
             let most = Duration::from_millis(most);
             assert!(took >= least && took <= most, "{ills:?}: {took:?}");
-            bench.fakes[1].ill(Ills::default());
+            bench.fakes[1].ill(InjectedFaults::default());
             bench.heals().await;
         });
     }
 }
 
-/// This happens when the disk that they share is busy.
+/// All replicas fall silent when the disk that they share is busy.
 #[test]
 fn replicas_that_are_silent_together_stay() {
     simulate(3, async |bench| {
-        let mute = Ills {
+        let mute = InjectedFaults {
             mute: true,
             slow: Duration::from_secs(4),
-            ..Ills::default()
+            ..InjectedFaults::default()
         };
         bench.fakes.iter().for_each(|fake| fake.ill(mute));
         let (took, rows) = bench.write().await;
@@ -56,18 +56,18 @@ fn replicas_that_are_silent_together_stay() {
 }
 
 #[test]
-fn a_liar_is_outvoted_copied_and_barred_at_the_third_time() {
+fn a_divergent_replica_is_copied_and_quarantined_the_third_time() {
     simulate(3, async |bench| {
         for time in 1..=3 {
-            bench.fakes[0].ill(Ills {
+            bench.fakes[0].ill(InjectedFaults {
                 lies: true,
-                ..Ills::default()
+                ..InjectedFaults::default()
             });
             assert_eq!(bench.write().await.1, [1], "the majority is right");
-            bench.fakes[0].ill(Ills::default());
-            bench.rest().await;
+            bench.fakes[0].ill(InjectedFaults::default());
+            bench.settle().await;
             match time {
-                3 => assert_eq!(bench.states()[0], ReplicaState::Barred),
+                3 => assert_eq!(bench.states()[0], ReplicaState::Quarantined),
                 _ => bench.heals().await,
             }
         }
@@ -76,24 +76,24 @@ fn a_liar_is_outvoted_copied_and_barred_at_the_third_time() {
 }
 
 #[test]
-fn another_chain_is_found_and_replaced() {
+fn another_checksum_is_found_and_replaced() {
     simulate(3, async |bench| {
-        bench.fakes[2].ill(Ills {
-            wrong_chain: true,
-            ..Ills::default()
+        bench.fakes[2].ill(InjectedFaults {
+            wrong_checksum: true,
+            ..InjectedFaults::default()
         });
         bench.write().await;
-        bench.fakes[2].ill(Ills::default());
-        bench.rest().await;
+        bench.fakes[2].ill(InjectedFaults::default());
+        bench.settle().await;
         bench.heals().await;
         bench.write().await;
-        bench.rest().await;
-        let chains: Vec<u128> = bench
+        bench.settle().await;
+        let checksums: Vec<u128> = bench
             .fakes
             .iter()
-            .map(|fake| fake.position.lock().chain)
+            .map(|fake| fake.position.lock().checksum)
             .collect();
-        assert_eq!(chains, [3, 3, 3]);
+        assert_eq!(checksums, [3, 3, 3]);
     });
 }
 
@@ -110,7 +110,7 @@ fn new_replicas_replay_little_and_are_copied_otherwise() {
             // A copy begins a new incarnation.
             let now = added.position.lock().clone();
             assert_eq!(now.incarnation != incarnation, is_copied, "{writes}");
-            assert_eq!(now.chain, writes + 1);
+            assert_eq!(now.checksum, writes + 1);
         });
     }
 }
@@ -119,16 +119,16 @@ fn new_replicas_replay_little_and_are_copied_otherwise() {
 fn a_tie_keeps_the_one_longest_in_sync() {
     simulate(2, async |bench| {
         // The first replica has not been reachable since then.
-        bench.fakes[0].ill(Ills {
+        bench.fakes[0].ill(InjectedFaults {
             silent: true,
-            ..Ills::default()
+            ..InjectedFaults::default()
         });
         bench.write().await;
-        bench.fakes[0].ill(Ills::default());
+        bench.fakes[0].ill(InjectedFaults::default());
         bench.heals().await;
-        bench.fakes[1].ill(Ills {
+        bench.fakes[1].ill(InjectedFaults {
             lies: true,
-            ..Ills::default()
+            ..InjectedFaults::default()
         });
         assert_eq!(bench.write().await.1, [2], "it is in sync for longer");
         assert_eq!(bench.states()[1], ReplicaState::InSync);
@@ -139,10 +139,10 @@ fn a_tie_keeps_the_one_longest_in_sync() {
 fn removal_waits_for_a_lease_that_is_not_given_up() {
     for (keeps_lease, least, most) in [(true, 500, 600), (false, 250, 400)] {
         simulate(3, async |bench| {
-            bench.fakes[1].ill(Ills {
+            bench.fakes[1].ill(InjectedFaults {
                 fails: true,
                 keeps_lease,
-                ..Ills::default()
+                ..InjectedFaults::default()
             });
             let (took, _) = bench.write().await;
             let range = Duration::from_millis(least)..Duration::from_millis(most);
@@ -157,7 +157,7 @@ fn without_a_proof_no_lease_is_granted() {
         let runtime = Runtime::simulated(7);
         let run = async {
             let mut bench = Bench::start(runtime.clone(), 3, proves).await;
-            bench.rest().await;
+            bench.settle().await;
             bench.write().await;
             for member in bench.replicas.members() {
                 assert_eq!(bench.replicas.grant(&member, Index(0)).is_some(), proves);
@@ -177,35 +177,35 @@ fn the_log_is_kept_for_who_needs_it() {
     simulate(3, async |bench| {
         let end = *bench.replicas.log.applied().borrow();
         let applied = bench.fakes[0].position.lock().applied;
-        let mut reach = Reach {
+        let mut reach = LogExtent {
             end,
             bytes_after: Index(0),
         };
-        assert_eq!(bench.replicas.floor(reach), Some(applied));
+        assert_eq!(bench.replicas.truncation_index(reach), Some(applied));
         let member = &bench.replicas.members()[1];
         member.update(|status| {
             if let Some(position) = &mut status.position {
                 position.durable = Index(3);
             }
         });
-        assert_eq!(bench.replicas.floor(reach), Some(Index(3)));
+        assert_eq!(bench.replicas.truncation_index(reach), Some(Index(3)));
         member.update(|status| status.position = None);
-        assert_eq!(bench.replicas.floor(reach), None, "nobody knows");
+        assert_eq!(bench.replicas.truncation_index(reach), None, "nobody knows");
         // The replica is out of sync for longer than its part of the log is
         // kept.
         let out = ReplicaState::OutOfSync;
-        bench.fakes[1].ill(Ills {
+        bench.fakes[1].ill(InjectedFaults {
             fails: true,
             silent: true,
-            ..Ills::default()
+            ..InjectedFaults::default()
         });
         let logged = bench.replicas.log_state(member.id, out, None, false, None);
         assert!(logged.await);
         member.update(|status| status.last_reported = Some(Index(3)));
         reach.end = applied;
-        assert_eq!(bench.replicas.floor(reach), Some(Index(3)));
+        assert_eq!(bench.replicas.truncation_index(reach), Some(Index(3)));
         reach.bytes_after = Index(5);
-        assert_eq!(bench.replicas.floor(reach), Some(Index(5)));
+        assert_eq!(bench.replicas.truncation_index(reach), Some(Index(5)));
     });
 }
 
@@ -213,9 +213,9 @@ fn the_log_is_kept_for_who_needs_it() {
 fn a_schema_change_that_no_replica_can_apply_is_taken_back() {
     simulate(3, async |bench| {
         bench.fakes.iter().for_each(|fake| {
-            fake.ill(Ills {
+            fake.ill(InjectedFaults {
                 chokes: true,
-                ..Ills::default()
+                ..InjectedFaults::default()
             });
         });
         let outcome = bench.change(Vec::new()).await;
@@ -230,9 +230,9 @@ fn a_schema_change_that_no_replica_can_apply_is_taken_back() {
 #[test]
 fn writes_in_the_log_end_while_the_last_replica_fails() {
     simulate(3, async |bench| {
-        let failing = Ills {
+        let failing = InjectedFaults {
             fails: true,
-            ..Ills::default()
+            ..InjectedFaults::default()
         };
         bench.fakes.iter().for_each(|fake| fake.ill(failing));
         let began = bench.runtime.now();
@@ -251,11 +251,11 @@ fn writes_in_the_log_end_while_the_last_replica_fails() {
         bench
             .fakes
             .iter()
-            .for_each(|fake| fake.ill(Ills::default()));
+            .for_each(|fake| fake.ill(InjectedFaults::default()));
         bench.heals().await;
         assert!(!bench.replicas.is_stalled());
         assert_eq!(bench.write().await.1, [1]);
-        let applied = bench.fakes.iter().map(|fake| fake.position.lock().chain);
+        let applied = bench.fakes.iter().map(|fake| fake.position.lock().checksum);
         assert_eq!(
             applied.collect::<Vec<_>>(),
             [3, 3, 3],
@@ -267,13 +267,13 @@ fn writes_in_the_log_end_while_the_last_replica_fails() {
 #[test]
 fn the_stable_index_waits_for_the_slowest_and_for_agreement() {
     simulate(3, async |bench| {
-        bench.fakes[2].ill(Ills {
+        bench.fakes[2].ill(InjectedFaults {
             slow: Duration::from_millis(900),
-            ..Ills::default()
+            ..InjectedFaults::default()
         });
         let before = bench.replicas.stable();
         let decided = bench.log_write().await;
-        bench.rest().await;
+        bench.settle().await;
         let entry = bench.fakes[0].position.lock().applied;
         assert!(entry > before, "the others have it");
         assert_eq!(bench.replicas.stable(), before, "one in sync lacks it");
@@ -281,10 +281,10 @@ fn the_stable_index_waits_for_the_slowest_and_for_agreement() {
         assert_eq!(bench.replicas.stable(), entry);
         // A replica that is being taken out also holds back the stable index,
         // until its lease has expired.
-        bench.fakes[2].ill(Ills {
+        bench.fakes[2].ill(InjectedFaults {
             fails: true,
             keeps_lease: true,
-            ..Ills::default()
+            ..InjectedFaults::default()
         });
         let decided = bench.log_write().await;
         bench.runtime.sleep(Duration::from_millis(400)).await;
@@ -302,7 +302,7 @@ fn leases_are_for_those_the_log_has_in_sync() {
         let grants = |member: &Member| bench.replicas.grant(member, Index(0)).is_some();
         assert!(grants(&members[0]));
         // An incarnation that is not in the log.
-        let changes: [fn(&mut Status); 4] = [
+        let changes: [fn(&mut ReplicaStatus); 4] = [
             |status| {
                 if let Some(position) = &mut status.position {
                     position.incarnation = Incarnation(1);
@@ -323,8 +323,8 @@ fn leases_are_for_those_the_log_has_in_sync() {
             members[0].update(|status| *status = kept);
         }
         assert!(grants(&members[0]));
-        // Barred replicas are not repaired.
-        let out = ReplicaState::Barred;
+        // Quarantined replicas are not repaired.
+        let out = ReplicaState::Quarantined;
         let logged = bench
             .replicas
             .log_state(members[0].id, out, None, false, None);
@@ -334,29 +334,29 @@ fn leases_are_for_those_the_log_has_in_sync() {
         // previous leader.
         let never = &members[1];
         never.update(|status| status.lease_granted_at = None);
-        bench.fakes[1].ill(Ills {
+        bench.fakes[1].ill(InjectedFaults {
             keeps_lease: true,
-            ..Ills::default()
+            ..InjectedFaults::default()
         });
         let opened = bench.replicas.leadership.as_ref().unwrap().opened_at;
-        let void = bench.replicas.lease_void(never).await;
+        let expiry = bench.replicas.lease_expiry(never).await;
         let longest = lease::LEASE + lease::PROOF_AGE_MAX;
-        assert_eq!(void, opened + longest.mul_f64(1.1));
+        assert_eq!(expiry, opened + longest.mul_f64(1.1));
     });
 }
 
 #[test]
-fn other_rows_are_found_at_rest() {
-    let other_rows = Ills {
+fn other_rows_are_found_while_idle() {
+    let other_rows = InjectedFaults {
         other_rows: true,
-        ..Ills::default()
+        ..InjectedFaults::default()
     };
-    let unreadable = Ills {
+    let unreadable = InjectedFaults {
         unreadable: true,
-        ..Ills::default()
+        ..InjectedFaults::default()
     };
     // The number of replicas, the faulty replica and its fault, the replica
-    // that is taken out, and whether that is a lost vote.
+    // that is taken out, and whether that is a divergence.
     let cases = [
         (3, 0, other_rows, 0, 1),
         (3, 1, unreadable, 1, 0),
@@ -377,37 +377,37 @@ fn other_rows_are_found_at_rest() {
             };
             let before = lives(bench);
             bench.replicas.verify().await;
-            bench.fakes[ill].ill(Ills::default());
-            bench.rest().await;
+            bench.fakes[ill].ill(InjectedFaults::default());
+            bench.settle().await;
             bench.heals().await;
             let after = lives(bench);
-            for place in 0..count {
-                let copied = before[place] != after[place];
-                assert_eq!(copied, place == loser, "{ills:?}: {place}");
+            for position in 0..count {
+                let copied = before[position] != after[position];
+                assert_eq!(copied, position == loser, "{ills:?}: {position}");
             }
             let definition = bench.replicas.definition().expect("it is there");
-            let votes: usize = definition
+            let reports: usize = definition
                 .replicas
                 .values()
-                .map(|it| it.lost_votes_at.len())
+                .map(|it| it.diverged_at.len())
                 .sum();
-            assert_eq!(votes, lost);
+            assert_eq!(reports, lost);
         });
     }
 }
 
 /// Changes the rows of some replicas.
 fn damage(bench: &Bench, damaged: &[usize]) {
-    for place in damaged {
-        *bench.fakes[*place].rows.lock() = 7;
+    for position in damaged {
+        *bench.fakes[*position].rows.lock() = 7;
     }
 }
 
 async fn rows_after_healing(bench: &Bench) -> Vec<u128> {
-    bench.rest().await;
+    bench.settle().await;
     bench.heals().await;
     bench.replicas.verify().await;
-    bench.rest().await;
+    bench.settle().await;
     bench.heals().await;
     bench.fakes.iter().map(|fake| *fake.rows.lock()).collect()
 }
@@ -451,13 +451,13 @@ fn damage_does_not_spread_by_a_copy() {
 
 /// Comparing thousands of small tables must not cause a high load either.
 #[test]
-fn comparing_rests_after_every_table() {
+fn comparing_pauses_after_every_table() {
     simulate(3, async |bench| {
         bench.make_table().await;
         let began = bench.runtime.now();
         bench.replicas.verify().await;
         let took = bench.runtime.now().since(began);
-        assert!(took >= verify::REST_MIN * 2, "{took:?}");
+        assert!(took >= verify::THROTTLE_MIN * 2, "{took:?}");
     });
 }
 
@@ -465,24 +465,24 @@ fn comparing_rests_after_every_table() {
 fn nobody_is_judged_who_cannot_be_compared() {
     simulate(3, async |bench| {
         bench.make_table().await;
-        bench.fakes[0].ill(Ills {
+        bench.fakes[0].ill(InjectedFaults {
             other_rows: true,
-            ..Ills::default()
+            ..InjectedFaults::default()
         });
-        bench.fakes[1].ill(Ills {
+        bench.fakes[1].ill(InjectedFaults {
             elsewhere: true,
-            ..Ills::default()
+            ..InjectedFaults::default()
         });
         bench.replicas.verify().await;
-        bench.rest().await;
+        bench.settle().await;
         assert!(bench.states().iter().all(|it| *it == ReplicaState::InSync));
     });
 }
 
-/// While an entry is being logged, replicas that have applied everything before
-/// it prepare it. Schema changes are not prepared.
+/// While an entry is being logged, replicas that are up to date apply it speculatively, unless it
+/// is a schema change.
 #[test]
-fn entries_are_prepared_while_they_are_logged() {
+fn entries_are_speculatively_applied_while_they_are_logged() {
     simulate(3, async |bench| {
         for _ in 0..20 {
             bench.write().await;
@@ -490,10 +490,10 @@ fn entries_are_prepared_while_they_are_logged() {
         for fake in &bench.fakes {
             let foreseen = fake.foreseen.load(Ordering::Relaxed);
             assert!(foreseen >= 20, "{foreseen} of 21");
-            assert_eq!(fake.prepared.lock().len(), 0);
+            assert_eq!(fake.speculative.lock().len(), 0);
         }
         bench.make_table().await;
-        let ahead = bench.fakes.iter().map(|fake| fake.prepared.lock().len());
+        let ahead = bench.fakes.iter().map(|fake| fake.speculative.lock().len());
         assert_eq!(ahead.sum::<usize>(), 0);
     });
 }

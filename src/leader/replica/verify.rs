@@ -1,49 +1,48 @@
 //! Compares the data of in-sync replicas in the background.
 //!
-//! Tables are compared in pieces (see [`super::compare`]), with a pause after
-//! each piece. This detects modifications of a file that preserve its size and
-//! time: in rows, in index entries and in stored outcomes.
+//! Tables are compared in chunks (see [`super::compare`]), with a pause after each chunk. This
+//! detects modifications of a file that preserve its size and time: in rows, in index entries and
+//! in stored outcomes.
 //!
-//! Damaged replicas are taken out of sync at the end of a round. Until then they
-//! still have a vote on the other pieces. Therefore two replicas that are damaged
-//! in different rows are both detected, and copies are made from a replica that
-//! agreed with the others on all pieces. Damaged replicas answer no reads
-//! meanwhile.
+//! Damaged replicas are taken out of sync at the end of a round. Until then they still count
+//! towards the majority for the other chunks. Therefore two replicas that are damaged in different
+//! rows are both detected, and copies are made from a replica that agreed with the others on all
+//! chunks. Damaged replicas answer no reads meanwhile.
 //!
-//! A replica that was copied is compared in the same way, without a vote, before
-//! it becomes in sync, so that damage at its source does not spread.
+//! A replica that was copied is compared in the same way before it becomes in sync, without
+//! counting towards the majority, so that damage at its source does not spread.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pyql_base::runtime::Instant;
-use pyql_endpoint::Subject;
+use pyql_endpoint::HashSubject;
 use pyql_types::Row;
 use pyql_types::id::{Index, TableId};
 
-use super::compare::{Compare, Compared, Loser, PIECE_ROWS};
+use super::compare::{CHUNK_ROWS, ChunkComparison, ChunkVerdict, DivergentReplica};
 use super::{Member, Replicas, RowCheck};
 
 /// The pause between two rounds.
 const ROUND_PAUSE: Duration = Duration::from_secs(5);
 
-/// So much longer it is when the data cluster has begun to rest.
-const RESTING_PAUSE: Duration = Duration::from_secs(75);
+/// The initial pause between two rounds while the data cluster is idle.
+const IDLE_PAUSE: Duration = Duration::from_secs(75);
 
-/// The length of the pause after a piece, as a multiple of the time it took.
-const REST_FACTOR: f64 = 30.0;
-pub(super) const REST_MIN: Duration = Duration::from_millis(2);
-const REST_MAX: Duration = Duration::from_secs(2);
+/// The length of the pause after a chunk, as a multiple of the time it took.
+const THROTTLE_FACTOR: f64 = 30.0;
+pub(super) const THROTTLE_MIN: Duration = Duration::from_millis(2);
+const THROTTLE_MAX: Duration = Duration::from_secs(2);
 
-/// The same for a round whose result is waited for, while clients write.
-const HURRY_REST_FACTOR: f64 = 0.25;
+/// The pause after a chunk as a multiple of its duration, in an urgent round while clients write.
+const HURRY_THROTTLE_FACTOR: f64 = 0.25;
 
-/// The number of rows in a piece while a copy is compared. Each piece needs a snapshot,
+/// The number of rows in a chunk while a copy is compared. Each chunk needs a snapshot,
 /// which takes a database server some milliseconds.
-const COPY_PIECE_ROWS: u64 = 16 * PIECE_ROWS;
+const COPY_CHUNK_ROWS: u64 = 16 * CHUNK_ROWS;
 
-/// The number of tries for a piece; then the round skips the rest of its table.
+/// The number of tries for a chunk; then the round skips the rest of its table.
 const TRIES_MAX: u32 = 4;
 
 /// The time limit for the rest of a round after damage was found.
@@ -51,38 +50,38 @@ const FINISH_MAX: Duration = Duration::from_secs(20);
 
 /// One comparison of all tables.
 #[derive(Default)]
-struct Round {
+struct VerificationRound {
     /// A copied replica that is compared before it becomes in sync.
     copy: Option<Arc<Member>>,
     /// The damaged replicas and what is damaged.
-    found: Vec<(Loser, Subject)>,
+    found: Vec<(DivergentReplica, HashSubject)>,
     /// When the first damage was found.
     found_at: Option<Instant>,
-    /// Whether a piece could not be compared.
+    /// Whether a chunk could not be compared.
     incomplete: bool,
     /// Whether a repair or an operator waits for the result.
     hurries: bool,
-    /// Whether to compare in pieces of the usual size, also a copy. Only of these is it
-    /// known on which hash the replicas agreed before.
+    /// Whether a copy is also compared in chunks of the usual size. Earlier agreed hashes exist
+    /// only for that size.
     is_careful: bool,
 }
 
-impl Round {
+impl VerificationRound {
     /// Whether to continue without long pauses.
     fn is_urgent(&self) -> bool {
         self.hurries || self.found_at.is_some()
     }
 
-    /// The maximum number of rows in a piece.
-    fn piece_rows(&self) -> u64 {
+    /// The maximum number of rows in a chunk.
+    fn chunk_rows(&self) -> u64 {
         if self.copy.is_some() && !self.is_careful {
-            COPY_PIECE_ROWS
+            COPY_CHUNK_ROWS
         } else {
-            PIECE_ROWS
+            CHUNK_ROWS
         }
     }
 
-    fn has_found(&self, loser: &Loser) -> bool {
+    fn has_found(&self, loser: &DivergentReplica) -> bool {
         self.found.iter().any(|(known, _)| known == loser)
     }
 }
@@ -115,16 +114,16 @@ impl Replicas {
     async fn pause(&self) {
         self.runtime.sleep(ROUND_PAUSE).await;
         // The time limit ends the pause as well.
-        let pause = self.rest.pause(RESTING_PAUSE, self.runtime.now());
-        let _ = self.runtime.timeout(pause, self.rest.awake()).await;
+        let pause = self.idle.pause(IDLE_PAUSE, self.runtime.now());
+        let _ = self.runtime.timeout(pause, self.idle.awake()).await;
     }
 
     /// Compares all tables once, and then the stored outcomes.
     pub(super) async fn verify(self: &Arc<Self>) {
-        let mut round = Round::default();
+        let mut round = VerificationRound::default();
         let began = self.runtime.now();
         self.compare_all(&mut round).await;
-        self.take_out_losers(&round);
+        self.take_out_divergent(&round);
         let outcome = if round.incomplete {
             Err("the last run could not compare everything".to_owned())
         } else {
@@ -139,24 +138,24 @@ impl Replicas {
 
     /// Compares all replicas without long pauses.
     pub async fn compare_now(self: &Arc<Self>) {
-        let mut round = Round {
+        let mut round = VerificationRound {
             hurries: true,
-            ..Round::default()
+            ..VerificationRound::default()
         };
         self.compare_all(&mut round).await;
-        self.take_out_losers(&round);
+        self.take_out_divergent(&round);
     }
 
     /// Compares a copied replica with those in sync, and takes damaged ones out of
-    /// sync. Returns `None` if a piece could not be compared.
+    /// sync. Returns `None` if a chunk could not be compared.
     pub(super) async fn check_copy(self: &Arc<Self>, copy: &Arc<Member>) -> Option<RowCheck> {
-        let mut round = Round {
+        let mut round = VerificationRound {
             copy: Some(copy.clone()),
             hurries: true,
-            ..Round::default()
+            ..VerificationRound::default()
         };
         self.compare_all(&mut round).await;
-        self.take_out_losers(&round);
+        self.take_out_divergent(&round);
         let own = round.found.iter().find(|(it, _)| it.replica == copy.id);
         match own {
             Some((loser, subject)) => Some(RowCheck::Different(self.reason(loser, *subject))),
@@ -164,7 +163,7 @@ impl Replicas {
         }
     }
 
-    async fn compare_all(&self, round: &mut Round) {
+    async fn compare_all(&self, round: &mut VerificationRound) {
         let tables: Vec<TableId> = match self.definition() {
             Some(definition) => definition.schema.tables.keys().copied().collect(),
             None => return,
@@ -173,8 +172,8 @@ impl Replicas {
             .lock()
             .keep_tables(|table| tables.binary_search(&table).is_ok());
         let total = tables.len() as u64;
-        let subjects = tables.into_iter().map(Subject::Table);
-        for (done, subject) in (0..).zip(subjects.chain([Subject::Outcomes])) {
+        let subjects = tables.into_iter().map(HashSubject::Table);
+        for (done, subject) in (0..).zip(subjects.chain([HashSubject::Outcomes])) {
             if !round.hurries {
                 self.comparison.advance(done, total, self.runtime.now());
             }
@@ -187,24 +186,24 @@ impl Replicas {
         }
     }
 
-    async fn compare_subject(&self, subject: Subject, round: &mut Round) {
+    async fn compare_subject(&self, subject: HashSubject, round: &mut VerificationRound) {
         let mut after: Option<Row> = None;
         let mut began: Option<Index> = None;
         let mut tries = 0;
         loop {
             let asked = self.runtime.now();
             let stable = self.stable();
-            let compared = self.compare_piece(subject, after.as_ref(), round).await;
+            let compared = self.compare_chunk(subject, after.as_ref(), round).await;
             let took = self.runtime.now().since(asked);
             let factor = match round.is_urgent() {
-                false => REST_FACTOR,
+                false => THROTTLE_FACTOR,
                 true if self.stable() == stable => 0.0,
-                true => HURRY_REST_FACTOR,
+                true => HURRY_THROTTLE_FACTOR,
             };
-            // There is also a pause after the last piece of a table, because
+            // There is also a pause after the last chunk of a table, because
             // there may be thousands of small tables.
-            let rest = took.mul_f64(factor).clamp(REST_MIN, REST_MAX);
-            self.runtime.sleep(rest).await;
+            let throttle = took.mul_f64(factor).clamp(THROTTLE_MIN, THROTTLE_MAX);
+            self.runtime.sleep(throttle).await;
             match compared {
                 None => {
                     tries += 1;
@@ -221,7 +220,7 @@ impl Replicas {
                         // If replicas differ, the earlier hashes are still
                         // needed.
                         let is_usual = round.copy.is_none() && round.found_at.is_none();
-                        if let (Subject::Table(table), true) = (subject, is_usual) {
+                        if let (HashSubject::Table(table), true) = (subject, is_usual) {
                             self.agreed.lock().keep_since(table, began);
                         }
                         return;
@@ -231,46 +230,52 @@ impl Replicas {
         }
     }
 
-    /// Compares one piece and records the damaged replicas. Returns the index of
-    /// the comparison and the key after which the next piece begins.
-    async fn compare_piece(
+    /// Compares one chunk and records the damaged replicas. Returns the index of
+    /// the comparison and the key after which the next chunk begins.
+    async fn compare_chunk(
         &self,
-        subject: Subject,
+        subject: HashSubject,
         after: Option<&Row>,
-        round: &mut Round,
+        round: &mut VerificationRound,
     ) -> Option<(Index, Option<Row>)> {
         let copy = round.copy.clone();
-        let mut piece = Compare {
+        let mut chunk = ChunkComparison {
             subject,
             after,
             copy: copy.as_ref(),
             urgent: round.is_urgent(),
-            rows: round.piece_rows(),
+            rows: round.chunk_rows(),
         };
-        let mut compared = self.compare(piece).await;
-        let is_equal = matches!(&compared, Compared::Seen { losers, .. } if losers.is_empty());
-        if !is_equal && piece.rows > PIECE_ROWS {
+        let mut compared = self.compare(chunk).await;
+        let is_equal =
+            matches!(&compared, ChunkVerdict::Seen { divergent, .. } if divergent.is_empty());
+        if !is_equal && chunk.rows > CHUNK_ROWS {
             round.is_careful = true;
-            piece.rows = PIECE_ROWS;
-            compared = self.compare(piece).await;
+            chunk.rows = CHUNK_ROWS;
+            compared = self.compare(chunk).await;
         }
-        let Compared::Seen { at, losers, next } = compared else {
+        let ChunkVerdict::Seen {
+            at,
+            divergent,
+            next,
+        } = compared
+        else {
             return None;
         };
-        let compare = || self.compare(piece);
-        if losers.iter().all(|loser| round.has_found(loser)) {
+        let compare = || self.compare(chunk);
+        if divergent.iter().all(|loser| round.has_found(loser)) {
             return Some((at, next));
         }
         // A difference counts only if it is found twice.
-        let Compared::Seen {
-            losers: again,
+        let ChunkVerdict::Seen {
+            divergent: again,
             next,
             ..
         } = compare().await
         else {
             return None;
         };
-        for loser in again.into_iter().filter(|loser| losers.contains(loser)) {
+        for loser in again.into_iter().filter(|loser| divergent.contains(loser)) {
             if round.has_found(&loser) {
                 continue;
             }
@@ -278,7 +283,7 @@ impl Replicas {
                 member.damaged.store(true, Ordering::Relaxed);
                 // The replica gives up its lease now, or the lease expires
                 // soon.
-                self.lease_void(&member).await;
+                self.lease_expiry(&member).await;
             }
             round.found_at.get_or_insert_with(|| self.runtime.now());
             round.found.push((loser, subject));
@@ -287,23 +292,24 @@ impl Replicas {
     }
 
     /// Takes the damaged replicas out of sync.
-    fn take_out_losers(self: &Arc<Self>, round: &Round) {
-        let is_copy = |loser: &Loser| round.copy.as_ref().is_some_and(|it| it.id == loser.replica);
+    fn take_out_divergent(self: &Arc<Self>, round: &VerificationRound) {
+        let is_copy =
+            |loser: &DivergentReplica| round.copy.as_ref().is_some_and(|it| it.id == loser.replica);
         for (loser, subject) in round.found.iter().filter(|(loser, _)| !is_copy(loser)) {
             let Some(member) = self.member(loser.replica) else {
                 continue;
             };
             member.update(|status| status.must_copy = true);
             let reason = self.reason(loser, *subject);
-            // An unreadable file does not count as a lost vote.
+            // An unreadable file does not count as a divergence.
             self.start_taking_out(loser.replica, &reason, loser.readable);
         }
     }
 
-    fn reason(&self, loser: &Loser, subject: Subject) -> String {
+    fn reason(&self, loser: &DivergentReplica, subject: HashSubject) -> String {
         let what = match subject {
-            Subject::Outcomes => "its stored outcomes".to_owned(),
-            Subject::Table(table) => {
+            HashSubject::Outcomes => "its stored outcomes".to_owned(),
+            HashSubject::Table(table) => {
                 let name = self.definition().and_then(|definition| {
                     let table = definition.schema.table(table)?;
                     Some(table.name.clone())

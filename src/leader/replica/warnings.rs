@@ -29,9 +29,10 @@ impl Warnings {
     pub(super) fn admit(&self, message: &'static str, reason: &str, now: Instant) -> Option<u64> {
         let mut all = self.0.lock();
         if let Some(last) = all.get_mut(message) {
-            let pause = match last.reason == reason {
-                true => SAME_REASON_PAUSE,
-                false => OTHER_REASON_PAUSE,
+            let pause = if last.reason == reason {
+                SAME_REASON_PAUSE
+            } else {
+                OTHER_REASON_PAUSE
             };
             if now.since(last.at) < pause {
                 last.omitted += 1;

@@ -10,10 +10,10 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The maximum number of statements. Beyond it, the tenth with the fewest calls is forgotten.
 const STATEMENTS_MAX: usize = 5000;
 
-/// So many bytes of a statement's text are kept.
+/// The maximum number of bytes that are kept of a statement's text.
 const TEXT_BYTES_MAX: usize = 4 << 10;
 
-/// By the oid of the user and the hash of the text.
+/// The counters of statements, by the oid of the user and the hash of the text.
 type Counts = HashMap<(u32, i64), StatementCounts>;
 
 #[derive(Default)]

@@ -1,6 +1,6 @@
 //! The temporary objects of a session. Only the leader has them, and nothing is logged.
 //!
-//! No other session sees them, so statements change them in place and claim nothing. Their
+//! No other session sees them, so statements change them in place and lock nothing. Their
 //! state is cloned in constant time: transactions and savepoints keep a clone to which they
 //! return, and queries one that they read.
 
@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use pyql_base::error::Result;
 use pyql_base::limits::Limits;
-use pyql_catalog::Counter;
+use pyql_catalog::SequenceValue;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::temporary::OnCommit;
@@ -28,17 +28,17 @@ use pyql_types::value::{Row, Value};
 
 use super::cluster::DataCluster;
 use super::conversion::TableConversion;
-use super::sequence::Counters;
+use super::sequence::SequenceAllocator;
 
-use snapshot::{Snapshot, Tables, missing};
-use store::{Counted, Store};
+use snapshot::{Snapshot, SnapshotTables, missing};
+use store::{CountedMemory, Store};
 pub use table::TemporaryTable;
 
 /// The approximate memory that the definition of a relation or column takes.
 const DEFINITION_BYTES: usize = 512;
 
 pub struct Temporary {
-    objects: Mutex<Objects>,
+    objects: Mutex<TemporaryObjects>,
     /// Whether an object was ever created. Until then, statements need not lock `objects`.
     was_used: AtomicBool,
     /// The temporary definitions and the result of the last [`Temporary::over`].
@@ -46,17 +46,17 @@ pub struct Temporary {
     /// Compiled constraints, and the planning version for which they are valid.
     rules: Mutex<(SchemaVersion, BTreeMap<TableId, Arc<Rules>>)>,
     /// The positions of the sequences, which are not rolled back.
-    pub counters: Arc<Counters>,
+    pub allocator: Arc<SequenceAllocator>,
     store: Arc<Store>,
 }
 
-/// A state of the temporary objects.
+/// A snapshot of a session's temporary objects.
 #[derive(Clone, Default)]
-pub struct Objects {
-    /// `None` until the first object is created.
+pub struct TemporaryObjects {
+    /// The definitions of the temporary objects; `None` until the first is created.
     schema: Option<Arc<Schema>>,
-    memory: Option<Arc<Counted>>,
-    tables: Tables,
+    memory: Option<Arc<CountedMemory>>,
+    tables: SnapshotTables,
 }
 
 impl Temporary {
@@ -66,7 +66,7 @@ impl Temporary {
             was_used: AtomicBool::new(false),
             combined: Mutex::default(),
             rules: Mutex::default(),
-            counters: Arc::default(),
+            allocator: Arc::default(),
             store: Arc::new(Store::new(cluster, limits)),
         }
     }
@@ -174,7 +174,7 @@ impl Temporary {
             (schema.relations().count() + others + columns) * DEFINITION_BYTES + queries + bodies;
         let earlier = objects
             .memory
-            .replace(Arc::new(Counted::new(&self.store, bytes)));
+            .replace(Arc::new(CountedMemory::new(&self.store, bytes)));
         objects.schema = Some(Arc::new(schema));
         self.was_used.store(true, Ordering::Release);
         // Objects can be dropped even if there is no room.
@@ -232,11 +232,11 @@ impl Temporary {
     }
 
     /// Returns a state for [`Temporary::return_to`].
-    pub fn objects(&self) -> Objects {
+    pub fn objects(&self) -> TemporaryObjects {
         self.objects.lock().clone()
     }
 
-    pub fn return_to(&self, objects: Objects) {
+    pub fn return_to(&self, objects: TemporaryObjects) {
         let was_used = std::mem::replace(&mut *self.objects.lock(), objects)
             .schema
             .is_some();
@@ -246,7 +246,7 @@ impl Temporary {
     }
 }
 
-impl Objects {
+impl TemporaryObjects {
     fn table_mut(&mut self, id: TableId) -> Option<&mut TemporaryTable> {
         Arc::make_mut(&mut self.tables)
             .get_mut(&id)
@@ -262,7 +262,7 @@ impl Objects {
 /// A transaction's changes of temporary objects. Dropping this rolls them back.
 pub struct Uncommitted {
     temporary: Arc<Temporary>,
-    before: Option<Objects>,
+    before: Option<TemporaryObjects>,
 }
 
 impl Uncommitted {
@@ -273,18 +273,18 @@ impl Uncommitted {
         }
     }
 
-    /// Keeps the changes. `counters` are those of created and restarted sequences.
-    pub fn commit(mut self, counters: &[(ObjectId, Counter)]) {
+    /// Keeps the changes. `sequence_values` are those of created and restarted sequences.
+    pub fn commit(mut self, sequence_values: &[(ObjectId, SequenceValue)]) {
         let was_used = self.before.take().is_some_and(|it| it.schema.is_some());
         let schema = self.temporary.objects.lock().schema.clone();
         if was_used || schema.is_some() {
             self.temporary.store.count();
         }
         if let Some(schema) = schema
-            && !counters.is_empty()
+            && !sequence_values.is_empty()
         {
-            self.temporary.counters.adopt(counters);
-            self.temporary.counters.retain(&schema);
+            self.temporary.allocator.adopt(sequence_values);
+            self.temporary.allocator.retain(&schema);
         }
     }
 }

@@ -11,31 +11,31 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::id::TableId;
-use pyql_types::overlay::{FoundRows, Search, TemporaryRows};
+use pyql_types::overlay::{FoundRows, RowSearch, TemporaryRows};
 
 use super::table::TemporaryTable;
 
-/// An index is built when lookups have read a table so many times in vain.
+/// The number of full table scans by lookups after which an index is built.
 const SCANS_BEFORE_INDEX: u64 = 4;
 
-pub(super) type Tables = Arc<BTreeMap<TableId, Arc<TemporaryTable>>>;
+pub(super) type SnapshotTables = Arc<BTreeMap<TableId, Arc<TemporaryTable>>>;
 
-/// The numbers of rows that were read in vain, by table and columns of the lookups.
+/// The number of rows that lookups read without a match, by table and columns.
 type Misses = BTreeMap<(TableId, Vec<usize>), Arc<AtomicU64>>;
 
-pub(super) struct Snapshot(Mutex<(Tables, Misses)>);
+pub(super) struct Snapshot(Mutex<(SnapshotTables, Misses)>);
 
 impl Snapshot {
-    pub(super) fn of(tables: Tables) -> Snapshot {
+    pub(super) fn of(tables: SnapshotTables) -> Snapshot {
         Snapshot(Mutex::new((tables, Misses::new())))
     }
 }
 
 impl TemporaryRows for Snapshot {
-    fn rows(&self, id: TableId, search: Search) -> Result<FoundRows> {
+    fn rows(&self, id: TableId, search: RowSearch) -> Result<FoundRows> {
         let (tables, misses) = &mut *self.0.lock();
         let mut table = tables.get(&id).cloned().ok_or_else(|| missing(id))?;
-        let columns: Vec<usize> = search.equal.iter().map(|(place, _)| *place).collect();
+        let columns: Vec<usize> = search.equal.iter().map(|(position, _)| *position).collect();
         let misses = misses.entry((id, columns.clone())).or_default();
         if misses.load(Ordering::Relaxed) > SCANS_BEFORE_INDEX * table.count {
             table = Arc::new(table.with_index(columns)?);

@@ -1,7 +1,7 @@
 //! The memory and the file that a session's temporary tables use.
 //!
-//! The file has no name, and is closed when no table or snapshot has a page in it. The room
-//! of dropped pages is used again.
+//! The file has no name, and is closed when no table or snapshot has a page in it. The space of
+//! dropped pages is reused.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,21 +13,21 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::{Kept, Limits, TemporaryFile};
+use pyql_base::limits::{Limits, Reservation, TemporaryFile};
 
 use crate::cluster::DataCluster;
 
-/// Temporary tables keep so many times as much in memory as a transaction does.
+/// The memory limit of temporary tables, as a multiple of that of a transaction.
 const MEMORY_FACTOR: usize = 4;
 
 pub(super) struct Store {
     pub cluster: Arc<DataCluster>,
     pub limits: Arc<Limits>,
-    /// The bytes in memory, with those that only savepoints and cursors still need.
+    /// The bytes in memory, including those that only savepoints and cursors still need.
     bytes: AtomicUsize,
     /// The least value of `bytes` since rows were last moved to the file.
     least_bytes: AtomicUsize,
-    kept: Mutex<Kept>,
+    reservation: Mutex<Reservation>,
     file: Mutex<Weak<PageFile>>,
 }
 
@@ -38,14 +38,17 @@ impl Store {
             limits: limits.clone(),
             bytes: AtomicUsize::new(0),
             least_bytes: AtomicUsize::new(0),
-            kept: Mutex::new(Kept::new(limits)),
+            reservation: Mutex::new(Reservation::new(limits)),
             file: Mutex::default(),
         }
     }
 
     /// Counts the memory towards the limits of the user. Returns whether it fits.
     pub(super) fn count(&self) -> bool {
-        self.kept.lock().resize(self.bytes.load(Relaxed)).is_ok()
+        self.reservation
+            .lock()
+            .resize(self.bytes.load(Relaxed))
+            .is_ok()
     }
 
     /// Calls `spill` if too many rows are in memory. Fails with 53200 if that does not help.
@@ -57,11 +60,11 @@ impl Store {
         }
         spill()?;
         let bytes = self.bytes.load(Relaxed);
-        let mut kept = self.kept.lock();
+        let mut reservation = self.reservation.lock();
         self.least_bytes.store(bytes, Relaxed);
         // The limits are only checked for a size that grows.
-        kept.clear();
-        kept.resize(bytes)
+        reservation.clear();
+        reservation.resize(bytes)
     }
 
     /// Writes a page to the file. Fails with 53400 if the file gets too large.
@@ -93,7 +96,7 @@ impl Store {
         ));
         let file = File::create_new(&path)?;
         std::fs::remove_file(&path)?;
-        let room = Mutex::new(Room {
+        let room = Mutex::new(FreeSpace {
             length: TemporaryFile::new(&self.limits),
             free: BTreeMap::new(),
         });
@@ -107,16 +110,16 @@ impl Store {
     }
 }
 
-/// Memory that counts until this is dropped. A clone counts again.
-pub(super) struct Counted {
+/// Memory that counts towards the limit until this is dropped. A clone counts separately.
+pub(super) struct CountedMemory {
     store: Arc<Store>,
     bytes: usize,
 }
 
-impl Counted {
-    pub(super) fn new(store: &Arc<Store>, bytes: usize) -> Counted {
+impl CountedMemory {
+    pub(super) fn new(store: &Arc<Store>, bytes: usize) -> CountedMemory {
         store.bytes.fetch_add(bytes, Relaxed);
-        Counted {
+        CountedMemory {
             store: store.clone(),
             bytes,
         }
@@ -127,22 +130,22 @@ impl Counted {
     }
 }
 
-impl Clone for Counted {
-    fn clone(&self) -> Counted {
-        Counted::new(&self.store, self.bytes)
+impl Clone for CountedMemory {
+    fn clone(&self) -> CountedMemory {
+        CountedMemory::new(&self.store, self.bytes)
     }
 }
 
-impl Drop for Counted {
+impl Drop for CountedMemory {
     fn drop(&mut self) {
         self.store.bytes.fetch_sub(self.bytes, Relaxed);
     }
 }
 
 struct PageFile {
-    /// `None` while it is dropped.
+    /// The file; `None` only during `drop`.
     file: Option<File>,
-    room: Mutex<Room>,
+    room: Mutex<FreeSpace>,
     cluster: Arc<DataCluster>,
 }
 
@@ -167,13 +170,13 @@ impl Drop for PageFile {
     }
 }
 
-struct Room {
+struct FreeSpace {
     length: TemporaryFile,
     /// The offsets of unused parts by their sizes, which are powers of two.
     free: BTreeMap<usize, Vec<u64>>,
 }
 
-impl Room {
+impl FreeSpace {
     fn take(&mut self, size: usize) -> Result<u64> {
         if let Some(offset) = self.free.get_mut(&size).and_then(Vec::pop) {
             return Ok(offset);
@@ -183,7 +186,7 @@ impl Room {
     }
 }
 
-/// Bytes in the file, which never change.
+/// An immutable range of bytes in the spill file.
 pub(super) struct Page {
     file: Arc<PageFile>,
     offset: u64,

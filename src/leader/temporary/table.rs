@@ -9,9 +9,9 @@ use pyql_catalog::schema::{IndexKey, Table};
 use pyql_catalog::temporary::OnCommit;
 use pyql_expression::context::Context;
 use pyql_planner::constraints::{Rules, UniqueKey};
-use pyql_types::claim::ClaimKey;
 use pyql_types::compare::compare;
-use pyql_types::overlay::{FoundRows, Search};
+use pyql_types::lock::LockKey;
+use pyql_types::overlay::{FoundRows, RowSearch};
 use pyql_types::value::{Row, Value};
 
 use super::store::Store;
@@ -22,7 +22,7 @@ use crate::conversion::TableConversion;
 const ROW_UNITS: usize = 64;
 
 /// The number of rows that [`TemporaryTable::next_rows`] returns at a time.
-const PORTION_ROWS: usize = 64;
+const BATCH_ROWS: usize = 64;
 
 #[derive(Clone)]
 pub struct TemporaryTable {
@@ -36,7 +36,7 @@ pub struct TemporaryTable {
     indexes: Vec<Index>,
 }
 
-/// The values of some columns, each followed by the primary key.
+/// A secondary index. Each entry has the values of some columns, followed by the primary key.
 #[derive(Clone)]
 struct Index {
     columns: Vec<usize>,
@@ -52,7 +52,7 @@ impl Index {
     }
 
     fn set(&mut self, key: &[Value], row: &Row, exists: bool) -> Result<()> {
-        let values = self.columns.iter().map(|place| &row[*place]);
+        let values = self.columns.iter().map(|position| &row[*position]);
         let entry: Entry = values.chain(key).cloned().collect();
         self.tree
             .set(&entry, exists.then(|| entry.clone()))
@@ -93,7 +93,7 @@ impl TemporaryTable {
         }
         let mut altered = TemporaryTable::new(rules, store);
         altered.on_commit = self.on_commit;
-        for (row, number) in self.search(Search::default(), None).zip(1..) {
+        for (row, number) in self.search(RowSearch::default(), None).zip(1..) {
             let row = match conversion {
                 Some(it) => it.row(&row?, number)?,
                 None => row?,
@@ -112,7 +112,7 @@ impl TemporaryTable {
     pub(super) fn with_index(&self, columns: Vec<usize>) -> Result<TemporaryTable> {
         let store = &self.rows.store;
         let mut index = Index::new(columns, &self.rules, store);
-        for row in self.search(Search::default(), None) {
+        for row in self.search(RowSearch::default(), None) {
             let row = row?;
             index.set(&self.rules.key_of(&row), &row, true)?;
             store.make_room(|| index.tree.spill())?;
@@ -148,7 +148,7 @@ impl TemporaryTable {
                 .iter()
                 .filter(|it| !it.is_primary())
             {
-                let entry: Entry = [hash(unique.claim)].iter().chain(key).cloned().collect();
+                let entry: Entry = [hash(unique.lock)].iter().chain(key).cloned().collect();
                 self.uniques.set(&entry, exists.then(|| entry.clone()))?;
             }
         }
@@ -172,7 +172,7 @@ impl TemporaryTable {
     }
 
     /// Returns the rows with a unique key. `key` has the values if it is the primary key.
-    pub fn rows_with(&self, unique: ClaimKey, key: Option<&[Value]>) -> Result<Vec<Row>> {
+    pub fn rows_with(&self, unique: LockKey, key: Option<&[Value]>) -> Result<Vec<Row>> {
         if let Some(key) = key {
             return Ok(self
                 .rows
@@ -194,7 +194,7 @@ impl TemporaryTable {
         for key in self.rules.unique_keys(row)? {
             let primary = key.is_primary().then_some(&*key.values);
             if !self.rules.unique(&key).may_be_shared()
-                && !self.rows_with(key.claim, primary)?.is_empty()
+                && !self.rows_with(key.lock, primary)?.is_empty()
             {
                 return Ok(Some(key));
             }
@@ -202,12 +202,16 @@ impl TemporaryTable {
         Ok(None)
     }
 
-    pub fn rows_equal(&self, places: &[usize], values: &[Value]) -> Result<Vec<Row>> {
-        let equal = places.iter().copied().zip(values.iter().cloned()).collect();
+    pub fn rows_equal(&self, positions: &[usize], values: &[Value]) -> Result<Vec<Row>> {
+        let equal = positions
+            .iter()
+            .copied()
+            .zip(values.iter().cloned())
+            .collect();
         self.search(
-            Search {
+            RowSearch {
                 equal,
-                ..Search::default()
+                ..RowSearch::default()
             },
             None,
         )
@@ -222,13 +226,13 @@ impl TemporaryTable {
             .scan(from, Vec::new(), false)
             .skip(after.is_some().into());
         entries
-            .take(PORTION_ROWS)
+            .take(BATCH_ROWS)
             .map(|it| Ok(it?[self.rules.key.len()..].to_vec()))
             .collect()
     }
 
-    /// Finds rows by the best index. `misses` counts those that were read in vain.
-    pub(super) fn search(&self, search: Search, misses: Option<Arc<AtomicU64>>) -> FoundRows {
+    /// Finds rows by the best index. `misses` counts the rows that were read without a match.
+    pub(super) fn search(&self, search: RowSearch, misses: Option<Arc<AtomicU64>>) -> FoundRows {
         let key_length = self.rules.key.len();
         let rows = self.rows.clone();
         let mut best = bounds(&self.rules.key, &search);
@@ -255,7 +259,7 @@ impl TemporaryTable {
             let matches = search
                 .equal
                 .iter()
-                .all(|(place, it)| compare(&row[*place], it).is_eq());
+                .all(|(position, it)| compare(&row[*position], it).is_eq());
             if !matches && let Some(misses) = &misses {
                 misses.fetch_add(1, Ordering::Relaxed);
             }
@@ -266,7 +270,7 @@ impl TemporaryTable {
 }
 
 /// The least and the greatest prefix that a search allows in an index.
-fn bounds(columns: &[usize], search: &Search) -> (Row, Row) {
+fn bounds(columns: &[usize], search: &RowSearch) -> (Row, Row) {
     let find = |list: &[(usize, Value)], column: &usize| {
         list.iter()
             .find(|it| it.0 == *column)
@@ -315,6 +319,6 @@ fn indexed_row(rows: &Tree, key: &[Value]) -> Result<Row> {
     Ok(entry[key.len()..].to_vec())
 }
 
-fn hash(unique: ClaimKey) -> Value {
+fn hash(unique: LockKey) -> Value {
     Value::Uuid(unique.bits().to_be_bytes())
 }

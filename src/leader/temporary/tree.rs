@@ -12,7 +12,7 @@ use pyql_types::compare::compare;
 use pyql_types::encode;
 use pyql_types::value::{Value, row_bytes};
 
-use super::store::{Counted, Page, Store};
+use super::store::{CountedMemory, Page, Store};
 
 /// The maximum number of entries or children of a node.
 const WIDTH_MAX: usize = 32;
@@ -38,13 +38,13 @@ pub(super) struct Tree {
 
 #[derive(Clone)]
 enum Node {
-    /// At least one child, each with the least key that it may have. That of the first is
-    /// ignored.
+    /// An inner node with at least one child, each with its lowest possible key. The key of the
+    /// first child is ignored.
     Inner(Vec<(Entry, Arc<Node>)>),
-    Leaf(Vec<Entry>, Counted),
+    Leaf(Vec<Entry>, CountedMemory),
     Spilled {
         page: Arc<Page>,
-        _memory: Counted,
+        _memory: CountedMemory,
     },
 }
 
@@ -100,7 +100,7 @@ impl Tree {
 
 impl Node {
     fn leaf(entries: Vec<Entry>, store: &Arc<Store>) -> Node {
-        let memory = Counted::new(store, entries.iter().map(size).sum());
+        let memory = CountedMemory::new(store, entries.iter().map(size).sum());
         Node::Leaf(entries, memory)
     }
 
@@ -126,8 +126,8 @@ impl Node {
         match self {
             Node::Inner(children) => children[last_with(children, key)].1.get(key, store),
             Node::Leaf(entries, _) => {
-                let place = entries.binary_search_by(|it| order(it, key)).ok();
-                Ok(place.map(|place| entries[place].clone()))
+                let position = entries.binary_search_by(|it| order(it, key)).ok();
+                Ok(position.map(|position| entries[position].clone()))
             }
             Node::Spilled { page, .. } => Node::load(page, store)?.get(key, store),
         }
@@ -141,25 +141,25 @@ impl Node {
     ) -> Result<Option<Entry>> {
         match self {
             Node::Inner(children) => {
-                let place = last_with(children, key);
-                let child = Arc::make_mut(&mut children[place].1);
+                let position = last_with(children, key);
+                let child = Arc::make_mut(&mut children[position].1);
                 let old = child.set(key, entry, store)?;
                 if let Some(right) = child.split(key.len(), store) {
-                    children.insert(place + 1, right);
+                    children.insert(position + 1, right);
                 } else if child.is_empty() {
-                    children.remove(place);
+                    children.remove(position);
                 }
                 Ok(old)
             }
             Node::Leaf(entries, memory) => {
-                let (place, old) = match entries.binary_search_by(|it| order(it, key)) {
-                    Ok(place) => (place, Some(entries.remove(place))),
-                    Err(place) => (place, None),
+                let (position, old) = match entries.binary_search_by(|it| order(it, key)) {
+                    Ok(position) => (position, Some(entries.remove(position))),
+                    Err(position) => (position, None),
                 };
                 let others = memory.bytes() - old.as_ref().map_or(0, size);
-                *memory = Counted::new(store, others + entry.as_ref().map_or(0, size));
+                *memory = CountedMemory::new(store, others + entry.as_ref().map_or(0, size));
                 if let Some(entry) = entry {
-                    entries.insert(place, entry);
+                    entries.insert(position, entry);
                 }
                 Ok(old)
             }
@@ -201,7 +201,7 @@ impl Node {
             entries
                 .iter()
                 .for_each(|entry| encode::encode_row(entry, &mut bytes));
-            let memory = Counted::new(store, PAGE_OVERHEAD + row_bytes(&first[..key_length]));
+            let memory = CountedMemory::new(store, PAGE_OVERHEAD + row_bytes(&first[..key_length]));
             *node = Arc::new(Node::Spilled {
                 page: Arc::new(store.write(&bytes)?),
                 _memory: memory,
@@ -231,7 +231,7 @@ pub(super) struct Scan {
 impl Scan {
     fn enter(&mut self, node: Arc<Node>) -> Result<()> {
         let is_before = |entry: &Entry| order(entry, &self.from).is_lt();
-        let places = match &*node {
+        let positions = match &*node {
             Node::Inner(children) => {
                 children[1..].partition_point(|(key, _)| is_before(key))
                     ..last_with(children, &self.to) + 1
@@ -244,7 +244,7 @@ impl Scan {
                 return self.enter(Arc::new(Node::load(page, &self.store)?));
             }
         };
-        self.path.push((node, places));
+        self.path.push((node, positions));
         Ok(())
     }
 }
@@ -259,17 +259,19 @@ impl Iterator for Scan {
             {
                 return Some(Err(error));
             }
-            let (node, places) = self.path.last_mut()?;
-            let place = if self.descending {
-                places.next_back()
+            let (node, positions) = self.path.last_mut()?;
+            let position = if self.descending {
+                positions.next_back()
             } else {
-                places.next()
+                positions.next()
             };
-            match (&**node, place) {
-                (Node::Inner(children), Some(place)) => {
-                    self.entering = Some(children[place].1.clone())
+            match (&**node, position) {
+                (Node::Inner(children), Some(position)) => {
+                    self.entering = Some(children[position].1.clone())
                 }
-                (Node::Leaf(entries, _), Some(place)) => return Some(Ok(entries[place].clone())),
+                (Node::Leaf(entries, _), Some(position)) => {
+                    return Some(Ok(entries[position].clone()));
+                }
                 _ => drop(self.path.pop()),
             }
         }

@@ -2,15 +2,15 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::{SchemaChange, SchemaStep};
-use pyql_log::command::{PieceList, SchemaEntry};
+use pyql_log::command::{ChunkList, SchemaEntry};
 use pyql_parser::command::Isolation;
 use pyql_types::id::Index;
 use pyql_types::write::Write;
 use tokio_util::sync::CancellationToken;
 
 use super::OpenTransaction;
-use crate::claim::{ClaimKey, Held, Mode};
-use crate::order::{Completed, Content, Order, ReadSet};
+use crate::lock::{HeldLocks, LockKey, Mode};
+use crate::order::{ChunkedCommit, CommitContent, CommitRequest, ReadSet};
 use crate::refused::Refused;
 use crate::submit::submit;
 
@@ -19,18 +19,22 @@ impl OpenTransaction {
     /// The caller has already checked deferred constraints. `cancel` has an
     /// effect only until the transaction is proposed to the log.
     pub async fn commit(mut self, cancel: &CancellationToken) -> Result<Option<Index>> {
-        let mut written = std::mem::take(&mut self.written);
-        let bulk = match written.take_bulk() {
+        let mut write_set = std::mem::take(&mut self.write_set);
+        let bulk = match write_set.take_bulk() {
             Some(bulk) => Some(bulk.complete().await?),
             None => None,
         };
-        let writes = written.into_writes();
+        let writes = write_set.into_writes();
         let logged = !writes.is_empty() || !self.changes.is_empty() || bulk.is_some();
         // A write that found no rows uses up its request id, since a repetition might find some.
-        let receipt = self.receipt.take().filter(|it| {
+        let idempotency_record = self.idempotency_record.take().filter(|it| {
             logged || it.signal.is_some() || it.client.is_some() && !it.results.is_empty()
         });
-        if !logged && receipt.is_none() && !self.used_sequence && self.sequences.is_empty() {
+        if !logged
+            && idempotency_record.is_none()
+            && !self.used_sequence
+            && self.sequences.is_empty()
+        {
             self.rollback();
             return Ok(None);
         }
@@ -41,12 +45,12 @@ impl OpenTransaction {
             None => self.cluster.definition()?.schema.clone(),
         };
         let id = self.cluster.ids.next();
-        let tables_in_pieces = bulk.iter().flat_map(|it| &it.tables).copied().collect();
+        let tables_in_chunks = bulk.iter().flat_map(|it| &it.tables).copied().collect();
         let content = match (self.changes.is_empty(), bulk) {
-            (true, None) => Content::Writes(writes),
-            (true, Some(completed)) => Content::Pieced(completed),
+            (true, None) => CommitContent::Writes(writes),
+            (true, Some(completed)) => CommitContent::Chunked(completed),
             (false, bulk) => {
-                let (mut steps, pieces) = self.take_steps(writes, bulk);
+                let (mut steps, chunks) = self.take_steps(writes, bulk);
                 let then = steps.split_off(1);
                 let first = steps.pop().unwrap_or_default();
                 let entry = Box::new(SchemaEntry {
@@ -56,52 +60,56 @@ impl OpenTransaction {
                     changes: first.changes,
                     writes: first.writes,
                     then,
-                    pieces,
-                    counters: Vec::new(),
+                    chunks,
+                    sequence_values: Vec::new(),
                     settled: None,
-                    receipts: Vec::new(),
+                    idempotency_records: Vec::new(),
                 });
-                Content::Schema {
+                CommitContent::Schema {
                     entry,
-                    tables_in_pieces,
+                    tables_in_chunks,
                 }
             }
         };
         self.submitted = true;
-        let order = Order {
+        let order = CommitRequest {
             id,
             content,
             growth: self.growth,
             user: self.user,
             schema,
             read,
-            counters: self.sequences.moved(),
-            receipt,
+            sequence_values: self.sequences.moved(),
+            idempotency_record,
         };
-        let decided = submit(&self.cluster, Held::Of(self.owner), order, cancel).await;
+        let decided = submit(&self.cluster, HeldLocks::Of(self.owner), order, cancel).await;
         self.snapshot = None;
         let (index, _) = decided.map_err(Refused::into_error)?;
         Ok(Some(index))
     }
 
-    /// Logs changes that the caller has put together under the claims of this transaction.
-    pub async fn commit_order(mut self, order: Order, cancel: &CancellationToken) -> Result<()> {
+    /// Logs changes that the caller has put together under the locks of this transaction.
+    pub async fn commit_order(
+        mut self,
+        order: CommitRequest,
+        cancel: &CancellationToken,
+    ) -> Result<()> {
         self.submitted = true;
-        let decided = submit(&self.cluster, Held::Of(self.owner), order, cancel).await;
+        let decided = submit(&self.cluster, HeldLocks::Of(self.owner), order, cancel).await;
         decided.map(drop).map_err(Refused::into_error)
     }
 
     /// Takes the rows for PREPARE TRANSACTION; `None` if they are not all in memory. Fails with 0A000 if
-    /// the claims alone would not ensure that they can be committed later.
+    /// the locks alone would not ensure that they can be committed later.
     pub fn take_writes_to_prepare(&mut self) -> Result<Option<Vec<Write>>> {
         let refused = if !self.changes.is_empty() || !self.sequences.is_empty() {
             "has changed the schema or restarted a sequence"
-        } else if self.isolation == Isolation::Serializable && !self.written.is_empty() {
+        } else if self.isolation == Isolation::Serializable && !self.write_set.is_empty() {
             "is SERIALIZABLE"
-        } else if self.written.bulk().is_some() {
+        } else if self.write_set.bulk().is_some() {
             return Ok(None);
         } else {
-            return Ok(Some(std::mem::take(&mut self.written).into_writes()));
+            return Ok(Some(std::mem::take(&mut self.write_set).into_writes()));
         };
         Err(cannot_prepare(refused))
     }
@@ -111,20 +119,20 @@ impl OpenTransaction {
     fn take_steps(
         &mut self,
         writes: Vec<Write>,
-        bulk: Option<Completed>,
-    ) -> (Vec<SchemaStep>, Option<PieceList>) {
-        // Groups of rows, each with the number of schema changes and of pieces
+        bulk: Option<ChunkedCommit>,
+    ) -> (Vec<SchemaStep>, Option<ChunkList>) {
+        // Groups of rows, each with the number of schema changes and of chunks
         // before it.
         let mut rows = Vec::new();
         for earlier in std::mem::take(&mut self.earlier) {
-            rows.push((earlier.changes, 0, earlier.written.into_writes()));
+            rows.push((earlier.changes, 0, earlier.write_set.into_writes()));
         }
         let all = self.changes.len();
-        let mut pieces = None;
+        let mut chunks = None;
         match bulk {
             None => rows.push((all, 0, writes)),
             Some(completed) => {
-                let all = completed.pieced.pieces.len();
+                let all = completed.chunked.chunks.len();
                 let ends = completed.steps.iter().skip(1).map(|(_, before)| *before);
                 for ((changes, from), to) in completed.steps.iter().zip(ends.chain([all])) {
                     rows.push((*changes, to - from, Vec::new()));
@@ -132,38 +140,38 @@ impl OpenTransaction {
                 if let Some((_, _, last)) = rows.last_mut() {
                     *last = completed.last;
                 }
-                pieces = Some(completed.pieced);
+                chunks = Some(completed.chunked);
             }
         }
         let mut changes = std::mem::take(&mut self.changes).into_iter();
         let mut steps: Vec<SchemaStep> = Vec::new();
         let mut taken = 0;
-        for (until, pieces, writes) in rows {
+        for (until, chunks, writes) in rows {
             let next: Vec<SchemaChange> = changes.by_ref().take(until - taken).collect();
             taken += next.len();
             match steps.last_mut() {
                 // No rows were written between the schema changes.
-                Some(last) if last.pieces == 0 && last.writes.is_empty() => {
+                Some(last) if last.chunks == 0 && last.writes.is_empty() => {
                     last.changes.extend(next);
-                    (last.pieces, last.writes) = (pieces, writes);
+                    (last.chunks, last.writes) = (chunks, writes);
                 }
                 _ => steps.push(SchemaStep {
                     changes: next,
-                    pieces,
+                    chunks,
                     writes,
                 }),
             }
         }
-        (steps, pieces)
+        (steps, chunks)
     }
 
     /// Lets concurrent transactions see which tables this one has read; see
     /// [`OpenTransaction::duplicate`].
     fn mark_reads(&self, read: Option<&ReadSet>) {
-        let claims = &self.cluster.claims;
+        let locks = &self.cluster.locks;
         for table in read.iter().flat_map(|read| &read.tables) {
-            // These keys are only claimed in this mode, so that never fails.
-            claims.try_claim(self.owner, ClaimKey::readers(*table), Mode::Point);
+            // These keys are only locked in this mode, so that never fails.
+            locks.try_acquire(self.owner, LockKey::readers(*table), Mode::Point);
         }
     }
 
@@ -179,7 +187,7 @@ impl OpenTransaction {
     }
 }
 
-/// 0A000, with a reason that continues "a transaction that".
+/// The error 0A000 for PREPARE TRANSACTION. `reason` continues "a transaction that".
 pub fn cannot_prepare(reason: &str) -> Error {
     let message = format!("cannot PREPARE a transaction that {reason}");
     Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)

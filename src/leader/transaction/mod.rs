@@ -1,8 +1,8 @@
-//! Open transactions. The leader keeps their claims and the rows that they have
+//! Open transactions. The leader keeps their locks and the rows that they have
 //! written.
 //!
 //! No engine holds a transaction open for a client. `evaluate` runs the
-//! statements and collects their rows in [`Written`], and COMMIT logs all of
+//! statements and collects their rows in [`WriteSet`], and COMMIT logs all of
 //! them at once.
 
 mod commit;
@@ -13,25 +13,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::Kept;
+use pyql_base::limits::Reservation;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::{Overlay, SnapshotId};
 use pyql_parser::command::Isolation;
 use pyql_types::id::{Index, SchemaVersion, TableId, UserId};
-use pyql_types::receipt::Receipt;
+use pyql_types::idempotency::IdempotencyRecord;
 use tokio_util::sync::CancellationToken;
 
-use super::chosen::Chosen;
-use super::claim::{ClaimKey, Claimed, Contended, Held, Mode, Owner, Watch};
+use super::chosen::ChosenReplica;
 use super::cluster::DataCluster;
 use super::conversion::{SchemaChangeEffects, TableConversion};
-use super::deferral::{Deferral, Deferred};
+use super::deferral::{Deferral, DeferredCheck};
+use super::lock::{Acquired, ChangeWatch, Contended, HeldLocks, LockKey, Mode, Owner};
 use super::refused::{Refused, cancelled};
 use super::replica::Member;
 use super::sequence::OwnSequences;
-use super::temporary::{Objects, Temporary, Uncommitted};
-use super::written::Written;
+use super::temporary::{Temporary, TemporaryObjects, Uncommitted};
+use super::write_set::WriteSet;
 
 pub use commit::cannot_prepare;
 
@@ -39,11 +39,11 @@ pub use commit::cannot_prepare;
 pub struct OpenTransaction {
     pub cluster: Arc<DataCluster>,
     pub owner: Owner,
-    /// The user whose access rights are checked at COMMIT; `None` for the
+    /// The user whose privileges are checked at COMMIT; `None` for the
     /// system itself.
     pub user: Option<UserId>,
     /// The replica that the session has chosen, for the transaction's snapshot.
-    pub replica: Option<Chosen>,
+    pub replica: Option<ChosenReplica>,
     pub isolation: Isolation,
     pub read_only: bool,
     /// The schema of the written rows; set by the first write.
@@ -51,47 +51,46 @@ pub struct OpenTransaction {
     /// The schema changes of the transaction, and the schema before them.
     pub changes: Vec<SchemaChange>,
     pub base: Option<Arc<Schema>>,
-    /// The tables whose rows these changes convert, in order.
+    /// The conversions of rows that the transaction's schema changes need, in order.
     pub conversions: Vec<Arc<TableConversion>>,
-    /// The estimated bytes that these changes and the written rows add to a replica.
+    /// The estimated bytes that the schema changes and written rows add to a replica.
     pub growth: u64,
     /// What queries see instead of the written rows while a STABLE routine runs.
     pub frozen: Option<Arc<Overlay>>,
     /// The rows written since the last schema change.
-    pub written: Written,
+    pub write_set: WriteSet,
     pub temporary: Option<Uncommitted>,
     /// The memory of the written rows, which counts towards the limits of the
     /// user.
-    pub kept: Option<Kept>,
-    /// The size from which on it tries again to move the written rows out of
-    /// memory, in bytes.
+    pub reservation: Option<Reservation>,
+    /// The size in bytes at which spilling the written rows is tried again.
     pub spill_again: usize,
     /// The rows written before and between the schema changes.
-    earlier: Vec<Earlier>,
+    earlier: Vec<EarlierWrites>,
     /// The number of calls of [`OpenTransaction::begin_step`] that were not
     /// undone.
     steps: usize,
     /// The constraints to be checked when the transaction ends.
-    pub deferred: Vec<Deferred>,
+    pub deferred: Vec<DeferredCheck>,
     /// The effect of SET CONSTRAINTS.
     pub deferral: Deferral,
     /// The tables that a serializable transaction has read.
     tables_read: BTreeSet<TableId>,
     /// The tables in which a serializable transaction has looked up keys. The
-    /// results stay valid while the keys are claimed.
+    /// results stay valid while the keys are locked.
     tables_searched: BTreeSet<TableId>,
     /// Whether the transaction has used a sequence.
     pub used_sequence: bool,
-    /// Whether it has evaluated a write on other than temporary tables.
+    /// Whether the transaction has evaluated a write to a table that is not temporary.
     pub has_evaluated: bool,
     /// The sequences that the transaction has created or restarted.
     pub sequences: Arc<OwnSequences>,
-    pub whole: TableClaims,
-    /// What the log is to remember of its request.
-    pub receipt: Option<Arc<Receipt>>,
+    pub whole: TableLocks,
+    /// The idempotency record to be logged with the transaction.
+    pub idempotency_record: Option<Arc<IdempotencyRecord>>,
     snapshot: Option<Snapshot>,
     savepoints: Vec<Savepoint>,
-    /// Whether the claims are released by the submission instead of by dropping
+    /// Whether the locks are released by the submission instead of by dropping
     /// this.
     submitted: bool,
 }
@@ -109,26 +108,26 @@ struct Snapshot {
     /// The schema at the time of the snapshot.
     schema: Arc<Schema>,
     /// Keeps recording changed keys while the snapshot is open.
-    _watch: Watch,
-    closer: Closer,
+    _watch: ChangeWatch,
+    closer: SnapshotCloser,
 }
 
 /// Closes a snapshot on its replica when the transaction ends.
-pub struct Closer {
+pub struct SnapshotCloser {
     cluster: Arc<DataCluster>,
     held: HeldSnapshot,
 }
 
-impl Closer {
-    pub fn new(cluster: &Arc<DataCluster>, held: &HeldSnapshot) -> Closer {
-        Closer {
+impl SnapshotCloser {
+    pub fn new(cluster: &Arc<DataCluster>, held: &HeldSnapshot) -> SnapshotCloser {
+        SnapshotCloser {
             cluster: cluster.clone(),
             held: held.clone(),
         }
     }
 }
 
-impl Drop for Closer {
+impl Drop for SnapshotCloser {
     fn drop(&mut self) {
         let held = self.held.clone();
         self.cluster.tasks.spawn("close snapshot", async move {
@@ -138,24 +137,24 @@ impl Drop for Closer {
 }
 
 /// The rows written between two schema changes.
-struct Earlier {
+struct EarlierWrites {
     /// The number of schema changes before these rows.
     changes: usize,
-    written: Written,
+    write_set: WriteSet,
 }
 
 struct Savepoint {
     name: String,
-    place: Place,
-    claims: usize,
-    whole: TableClaims,
+    undo_point: UndoPoint,
+    locks: usize,
+    whole: TableLocks,
 }
 
 /// A state of a transaction to which a failed statement or ROLLBACK TO
 /// SAVEPOINT returns.
-pub struct Place {
-    written: usize,
-    temporary: Option<Objects>,
+pub struct UndoPoint {
+    write_set: usize,
+    temporary: Option<TemporaryObjects>,
     earlier: usize,
     steps: usize,
     deferred: usize,
@@ -166,26 +165,26 @@ pub struct Place {
     schema: Option<Arc<Schema>>,
 }
 
-/// The tables that a transaction has claimed as a whole, so that it does not
-/// have to claim their keys.
+/// The tables that a transaction has locked as a whole, so that it does not
+/// have to lock their keys.
 #[derive(Clone, Debug, Default)]
-pub struct TableClaims {
+pub struct TableLocks {
     /// Tables in which the transaction may write any row.
-    pub written: BTreeSet<TableId>,
+    pub exclusive: BTreeSet<TableId>,
     /// Tables in which no other transaction may write.
     pub shared: BTreeSet<TableId>,
 }
 
-impl TableClaims {
-    /// Whether the claim of the whole table makes the claim of one of its keys
+impl TableLocks {
+    /// Whether the lock of the whole table makes the lock of one of its keys
     /// unnecessary.
     pub fn covers(&self, table: TableId, mode: Mode) -> bool {
         let shared = mode == Mode::KeyShare && self.shared.contains(&table);
-        shared || self.written.contains(&table)
+        shared || self.exclusive.contains(&table)
     }
 }
 
-/// Limits on waiting for a claim.
+/// Limits on waiting for a lock.
 #[derive(Clone)]
 pub struct WaitLimits {
     pub cancel: CancellationToken,
@@ -196,17 +195,17 @@ pub struct WaitLimits {
 }
 
 impl WaitLimits {
-    /// Waits for a claim until the statement is cancelled or `lock_timeout` is over.
+    /// Waits for a lock until the statement is cancelled or `lock_timeout` is over.
     pub async fn wait<T>(
         &self,
         cluster: &DataCluster,
-        claim: impl Future<Output = Result<T>>,
+        lock: impl Future<Output = Result<T>>,
     ) -> Result<T> {
         tokio::select! {
             biased;
-            claimed = claim => claimed,
+            locked = lock => locked,
             () = self.cancel.cancelled() => Err(cancelled()),
-            // The claims of aborted tasks are never released.
+            // The locks of aborted tasks are never released.
             () = cluster.replicas.stopped().cancelled() => {
                 Err(Error::unavailable("this node no longer leads"))
             }
@@ -224,7 +223,7 @@ impl OpenTransaction {
         isolation: Isolation,
         read_only: bool,
     ) -> OpenTransaction {
-        let owner = cluster.claims.new_owner();
+        let owner = cluster.locks.new_owner();
         OpenTransaction {
             cluster,
             owner,
@@ -238,9 +237,9 @@ impl OpenTransaction {
             conversions: Vec::new(),
             growth: 0,
             frozen: None,
-            written: Written::default(),
+            write_set: WriteSet::default(),
             temporary: None,
-            kept: None,
+            reservation: None,
             spill_again: 0,
             earlier: Vec::new(),
             steps: 0,
@@ -251,10 +250,10 @@ impl OpenTransaction {
             used_sequence: false,
             has_evaluated: false,
             sequences: Arc::default(),
-            whole: TableClaims::default(),
+            whole: TableLocks::default(),
             snapshot: None,
             savepoints: Vec::new(),
-            receipt: None,
+            idempotency_record: None,
             submitted: false,
         }
     }
@@ -262,12 +261,12 @@ impl OpenTransaction {
     /// Lets the transaction change the temporary objects of its session.
     pub fn include(&mut self, temporary: &Arc<Temporary>) {
         self.temporary = Some(Uncommitted::begin(temporary));
-        self.written.temporary = Some(temporary.clone());
+        self.write_set.temporary = Some(temporary.clone());
     }
 
     /// Returns a stored schema with the temporary objects of the session.
     pub fn with_temporary(&self, stored: Arc<Schema>) -> Arc<Schema> {
-        match &self.written.temporary {
+        match &self.write_set.temporary {
             Some(temporary) => temporary.over(stored),
             None => stored,
         }
@@ -275,7 +274,7 @@ impl OpenTransaction {
 
     /// Records the schema with which a statement has written rows for the log, if any.
     pub fn note_schema(&mut self, schema: &Arc<Schema>) {
-        if self.schema.is_none() && (schema.extends.is_none() || !self.written.is_empty()) {
+        if self.schema.is_none() && (schema.extends.is_none() || !self.write_set.is_empty()) {
             self.schema = Some(schema.stored().clone());
         }
     }
@@ -287,9 +286,9 @@ impl OpenTransaction {
 
     /// Keeps a snapshot with this schema until the transaction ends. `watch` must have
     /// begun before it was opened.
-    pub fn keep_snapshot(&mut self, held: HeldSnapshot, schema: Arc<Schema>, watch: Watch) {
+    pub fn keep_snapshot(&mut self, held: HeldSnapshot, schema: Arc<Schema>, watch: ChangeWatch) {
         self.snapshot = Some(Snapshot {
-            closer: Closer::new(&self.cluster, &held),
+            closer: SnapshotCloser::new(&self.cluster, &held),
             held,
             schema,
             _watch: watch,
@@ -306,7 +305,7 @@ impl OpenTransaction {
         }
     }
 
-    /// Records that keys of a table were looked up while they were claimed.
+    /// Records that keys of a table were looked up while they were locked.
     pub fn note_search(&mut self, table: TableId) {
         if self.isolation == Isolation::Serializable && !table.is_temporary() {
             self.tables_searched.insert(table);
@@ -342,66 +341,71 @@ impl OpenTransaction {
             .map(|snapshot| snapshot.closer.held.index)
     }
 
-    /// Claims a key for this transaction. If the key has changed since the
-    /// state given by `read_state`, returns [`Claim::Stale`], and the caller must
+    /// Locks a key for this transaction. If the key has changed since the
+    /// state given by `read_state`, returns [`LockOutcome::Stale`], and the caller must
     /// read it again. A transaction that reads one snapshot fails with 40001
     /// instead.
-    pub async fn claim(
+    pub async fn lock(
         &self,
-        key: ClaimKey,
+        key: LockKey,
         mode: Mode,
         read_state: ReadState,
         contended: Contended,
         wait_limits: &WaitLimits,
-    ) -> Result<Claim> {
+    ) -> Result<LockOutcome> {
         if key.is_temporary() {
-            return Ok(Claim::Held);
+            return Ok(LockOutcome::Held);
         }
-        let claims = &self.cluster.claims;
+        let locks = &self.cluster.locks;
         let owners = (self.owner, Some(wait_limits.session));
-        let claim = claims.claim_beside(owners, key, mode, contended);
-        let claimed = wait_limits.wait(&self.cluster, claim).await?;
-        if claimed == Claimed::Skipped {
-            return Ok(Claim::Skipped);
+        let lock = locks.acquire_beside(owners, key, mode, contended);
+        let locked = wait_limits.wait(&self.cluster, lock).await?;
+        if locked == Acquired::Skipped {
+            return Ok(LockOutcome::Skipped);
         }
         self.check_stale(key, mode, read_state)
     }
 
-    /// Checks whether a claimed key has changed since the state given by
+    /// Checks whether a locked key has changed since the state given by
     /// `read_state`.
-    pub fn check_stale(&self, key: ClaimKey, mode: Mode, read_state: ReadState) -> Result<Claim> {
+    pub fn check_stale(
+        &self,
+        key: LockKey,
+        mode: Mode,
+        read_state: ReadState,
+    ) -> Result<LockOutcome> {
         if key.is_temporary() {
-            return Ok(Claim::Held);
+            return Ok(LockOutcome::Held);
         }
-        let claims = &self.cluster.claims;
+        let locks = &self.cluster.locks;
         let fixed = self.snapshot_index();
         let index = match read_state {
             ReadState::Fresh => None,
             ReadState::Read(index) => fixed.or(Some(index)),
             ReadState::Snapshot => fixed,
         };
-        let stale = index.is_some_and(|index| claims.changed_since(key, mode, index));
+        let stale = index.is_some_and(|index| locks.changed_since(key, mode, index));
         match (stale, fixed) {
             (true, Some(_)) => Err(concurrent_update()),
-            (true, None) => Ok(Claim::Stale),
-            _ => Ok(Claim::Held),
+            (true, None) => Ok(LockOutcome::Stale),
+            _ => Ok(LockOutcome::Held),
         }
     }
 
     /// Whether the key has changed after the transaction's snapshot, if there
     /// is one.
-    pub fn changed_since_snapshot(&self, key: ClaimKey) -> bool {
+    pub fn changed_since_snapshot(&self, key: LockKey) -> bool {
         let fixed = self.snapshot_index();
-        fixed.is_some_and(|index| self.cluster.claims.changed_since(key, Mode::Update, index))
+        fixed.is_some_and(|index| self.cluster.locks.changed_since(key, Mode::Update, index))
     }
 
     /// Returns the error for a constraint that a row of another transaction violates. If this one
     /// is SERIALIZABLE and has read the table without seeing that change, it is 40001: a repetition
     /// would see the row. `mode` tells which changes of the key count.
-    pub fn violation(&self, table: TableId, key: ClaimKey, mode: Mode, error: Error) -> Error {
+    pub fn violation(&self, table: TableId, key: LockKey, mode: Mode, error: Error) -> Error {
         let snapshot = self.snapshot_index();
         let snapshot = snapshot.filter(|_| self.tables_read.contains(&table));
-        if snapshot.is_some_and(|index| self.cluster.claims.changed_since(key, mode, index)) {
+        if snapshot.is_some_and(|index| self.cluster.locks.changed_since(key, mode, index)) {
             let message =
                 "could not serialize access due to read/write dependencies among transactions";
             return Error::new(SqlState::SERIALIZATION_FAILURE, message)
@@ -412,19 +416,19 @@ impl OpenTransaction {
 
     /// Like [`OpenTransaction::violation`] for a unique or exclusion key. As in PostgreSQL, 40001
     /// also needs a concurrent SERIALIZABLE writer that has read the table.
-    pub fn duplicate(&self, table: TableId, key: ClaimKey, error: Error) -> Error {
-        if self.changed_since_snapshot(ClaimKey::readers(table)) {
+    pub fn duplicate(&self, table: TableId, key: LockKey, error: Error) -> Error {
+        if self.changed_since_snapshot(LockKey::readers(table)) {
             return self.violation(table, key, Mode::KeyShare, error);
         }
         error
     }
 
     pub fn savepoint(&mut self, name: String) {
-        let claims = self.cluster.claims.mark(self.owner);
+        let locks = self.cluster.locks.mark(self.owner);
         self.savepoints.push(Savepoint {
             name,
-            place: self.place(),
-            claims,
+            undo_point: self.undo_point(),
+            locks,
             whole: self.whole.clone(),
         });
     }
@@ -438,14 +442,14 @@ impl OpenTransaction {
     ) -> Result<()> {
         let before = self.changes.len();
         self.steps += 1;
-        if let Some(bulk) = self.written.bulk() {
+        if let Some(bulk) = self.write_set.bulk() {
             let changes = before + usize::from(change.is_some());
             bulk.begin_step(effects, self.steps, changes).await?;
         } else {
-            let next = self.written.after(effects)?;
-            self.earlier.push(Earlier {
+            let next = self.write_set.after(effects)?;
+            self.earlier.push(EarlierWrites {
                 changes: before,
-                written: std::mem::replace(&mut self.written, next),
+                write_set: std::mem::replace(&mut self.write_set, next),
             });
         }
         self.changes.extend(change.cloned());
@@ -453,10 +457,10 @@ impl OpenTransaction {
         Ok(())
     }
 
-    /// Whether it has written rows, before or after its last schema change.
+    /// Whether the transaction has written any rows, before or after its last schema change.
     pub fn has_written_rows(&self) -> bool {
-        let mut earlier = self.earlier.iter().map(|it| &it.written);
-        !self.written.is_empty() || earlier.any(|written| !written.is_empty())
+        let mut earlier = self.earlier.iter().map(|it| &it.write_set);
+        !self.write_set.is_empty() || earlier.any(|write_set| !write_set.is_empty())
     }
 
     /// Returns the conversions of a table's rows since the first schema change.
@@ -465,10 +469,10 @@ impl OpenTransaction {
         conversions.cloned().collect()
     }
 
-    pub fn place(&self) -> Place {
-        Place {
-            written: self.written.mark(),
-            temporary: self.written.temporary.as_ref().map(|it| it.objects()),
+    pub fn undo_point(&self) -> UndoPoint {
+        UndoPoint {
+            write_set: self.write_set.mark(),
+            temporary: self.write_set.temporary.as_ref().map(|it| it.objects()),
             earlier: self.earlier.len(),
             steps: self.steps,
             deferred: self.deferred.len(),
@@ -480,22 +484,24 @@ impl OpenTransaction {
         }
     }
 
-    /// Undoes everything that was written after a place. Claims are kept.
-    pub fn return_to(&mut self, place: &Place) {
-        if let Some(earlier) = self.earlier.drain(place.earlier..).next() {
-            self.written = earlier.written;
+    /// Undoes everything that was written after an undo point. Locks are kept.
+    pub fn return_to(&mut self, undo_point: &UndoPoint) {
+        if let Some(earlier) = self.earlier.drain(undo_point.earlier..).next() {
+            self.write_set = earlier.write_set;
         }
-        self.steps = place.steps;
-        if let (Some(temporary), Some(objects)) = (&self.written.temporary, &place.temporary) {
+        self.steps = undo_point.steps;
+        if let (Some(temporary), Some(objects)) = (&self.write_set.temporary, &undo_point.temporary)
+        {
             temporary.return_to(objects.clone());
         }
-        self.written.undo_to(place.written, place.steps);
-        self.deferred.truncate(place.deferred);
-        self.changes.truncate(place.changes);
-        self.conversions.truncate(place.conversions);
-        self.growth = place.growth;
-        self.sequences.undo_to(place.sequences);
-        self.schema = place.schema.clone();
+        self.write_set
+            .undo_to(undo_point.write_set, undo_point.steps);
+        self.deferred.truncate(undo_point.deferred);
+        self.changes.truncate(undo_point.changes);
+        self.conversions.truncate(undo_point.conversions);
+        self.growth = undo_point.growth;
+        self.sequences.undo_to(undo_point.sequences);
+        self.schema = undo_point.schema.clone();
         if self.changes.is_empty() {
             self.base = None;
         }
@@ -505,42 +511,42 @@ impl OpenTransaction {
     pub fn overlay(&mut self) -> Result<Option<Arc<Overlay>>> {
         match &self.frozen {
             Some(frozen) => Ok(Some(frozen.clone())),
-            None => self.written.overlay(),
+            None => self.write_set.overlay(),
         }
     }
 
     pub fn release_savepoint(&mut self, name: &str) -> Result<()> {
-        let place = self.savepoint_place(name)?;
-        self.savepoints.truncate(place);
+        let position = self.savepoint_position(name)?;
+        self.savepoints.truncate(position);
         Ok(())
     }
 
     pub fn rollback_to(&mut self, name: &str) -> Result<()> {
-        let place = self.savepoint_place(name)?;
-        self.savepoints.truncate(place + 1);
+        let position = self.savepoint_position(name)?;
+        self.savepoints.truncate(position + 1);
         self.fail_to_savepoint();
         Ok(())
     }
 
     /// Rolls a failed transaction back to its innermost savepoint and releases
-    /// the claims taken since. Returns `false` if there is no savepoint.
+    /// the locks taken since. Returns `false` if there is no savepoint.
     pub fn fail_to_savepoint(&mut self) -> bool {
         let Some(savepoint) = self.savepoints.pop() else {
             return false;
         };
-        self.return_to(&savepoint.place);
+        self.return_to(&savepoint.undo_point);
         self.whole = savepoint.whole.clone();
-        let claims = &self.cluster.claims;
-        claims.release_after(self.owner, savepoint.claims);
+        let locks = &self.cluster.locks;
+        locks.release_after(self.owner, savepoint.locks);
         // An error may have told the client the result of a lookup, which the
-        // released claims no longer protect. The tables therefore count as
+        // released locks no longer protect. The tables therefore count as
         // read.
         self.tables_read.append(&mut self.tables_searched);
         self.savepoints.push(savepoint);
         true
     }
 
-    fn savepoint_place(&self, name: &str) -> Result<usize> {
+    fn savepoint_position(&self, name: &str) -> Result<usize> {
         self.savepoints
             .iter()
             .rposition(|savepoint| savepoint.name == name)
@@ -555,8 +561,8 @@ impl OpenTransaction {
         drop(self);
     }
 
-    /// Returns the owner of the claims, which the caller must release.
-    pub fn keep_claims(mut self) -> Owner {
+    /// Returns the owner of the locks, which the caller must release.
+    pub fn keep_locks(mut self) -> Owner {
         self.submitted = true;
         self.owner
     }
@@ -565,15 +571,15 @@ impl OpenTransaction {
 impl Drop for OpenTransaction {
     fn drop(&mut self) {
         if !self.submitted {
-            self.cluster.claims.release(&Held::Of(self.owner), None);
+            self.cluster.locks.release(&HeldLocks::Of(self.owner), None);
         }
     }
 }
 
-/// The state since which a claimed key must not have changed.
+/// The state since which a locked key must not have changed.
 #[derive(Clone, Copy, Debug)]
 pub enum ReadState {
-    /// No state: the key is read only after it is claimed.
+    /// No check is needed: the key is read only after it is locked.
     Fresh,
     /// The key was read at this index, or on the transaction's snapshot.
     Read(Index),
@@ -588,11 +594,11 @@ pub fn concurrent_update() -> Error {
     )
 }
 
-/// The result of a claim.
+/// The result of locking a key in a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Claim {
+pub enum LockOutcome {
     Held,
-    /// The key is claimed, but it has changed since it was read.
+    /// The key is locked, but it has changed since it was read.
     Stale,
     Skipped,
 }

@@ -13,7 +13,7 @@ impl OpenTransaction {
     /// keys, returns that key and adds nothing.
     pub fn add_row(&mut self, rules: &Arc<Rules>, row: Row) -> Result<Option<UniqueKey>> {
         self.count_growth(rules, None, &row)?;
-        self.written.add(rules, row)
+        self.write_set.add(rules, row)
     }
 
     /// Inserts a row if there is no `old`, deletes one if there is no `new`, and otherwise
@@ -33,10 +33,10 @@ impl OpenTransaction {
             // A row whose key changes is deleted here, and inserted below.
             let in_place = new.take_if(|(key, _)| same_values(key, &old_key));
             let in_place = in_place.map(|(_, row)| row);
-            self.written.put(rules, old_key, Some(old), in_place)?;
+            self.write_set.put(rules, old_key, Some(old), in_place)?;
         }
         match new {
-            Some((key, row)) => self.written.put(rules, key, None, Some(row)),
+            Some((key, row)) => self.write_set.put(rules, key, None, Some(row)),
             None => Ok(()),
         }
     }

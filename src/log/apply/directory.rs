@@ -6,17 +6,18 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::joins::Joins;
 use pyql_catalog::schema::Schema;
-use pyql_catalog::{Cluster, Place, Replica, ReplicaState, SYSTEM_CLUSTER, User, UserKind};
+use pyql_catalog::{
+    Cluster, Replica, ReplicaLocation, ReplicaState, SYSTEM_CLUSTER, User, UserKind,
+};
 use pyql_types::id::{ClusterId, Index, ReplicaId, UserId};
 
-use super::{Machine, no_cluster};
+use super::{CommandMachine, no_cluster};
 use crate::command::{Answer, Command};
 
-/// The number of lost votes that are stored for a replica. Three within an hour
-/// bar it.
-const LOST_VOTES: usize = 8;
+/// The number of divergences that are stored for a replica. Three within an hour quarantine it.
+const DIVERGENCES_STORED: usize = 8;
 
-impl Machine {
+impl CommandMachine {
     pub(super) fn directory(&mut self, index: Index, command: &Command) -> Result<Answer> {
         match command {
             Command::Replica { .. } => self.replica(index, command)?,
@@ -27,8 +28,8 @@ impl Machine {
             Command::AddReplica {
                 cluster,
                 endpoint,
-                place,
-            } => self.add_replica(index, *cluster, *endpoint, place)?,
+                location,
+            } => self.add_replica(index, *cluster, *endpoint, location)?,
             Command::RemoveReplica { cluster, replica } => {
                 self.remove_replica(*cluster, *replica)?;
             }
@@ -92,7 +93,7 @@ impl Machine {
             replica,
             state,
             incarnation,
-            lost_vote_at,
+            diverged_at,
             reason,
         } = command
         else {
@@ -106,7 +107,7 @@ impl Machine {
             return Err(last_in_sync(*replica));
         }
         if known.state != ReplicaState::InSync && *state == ReplicaState::InSync {
-            self.check_stays(&known.place)?;
+            self.check_stays(&known.location)?;
         }
         let id = cluster.id;
         let changed = self.cluster_mut(id);
@@ -117,18 +118,18 @@ impl Machine {
         if changed.state != *state || is_new_incarnation {
             changed.since = index;
         }
-        if changed.state == ReplicaState::Barred && *state == ReplicaState::OutOfSync {
-            // An operator has started a repair: earlier lost votes no longer
+        if changed.state == ReplicaState::Quarantined && *state == ReplicaState::OutOfSync {
+            // An operator has started a repair: earlier divergences no longer
             // count.
-            changed.lost_votes_at.clear();
+            changed.diverged_at.clear();
         }
         changed.state = *state;
         changed.incarnation = incarnation.or(changed.incarnation);
         changed.reason = reason.clone();
-        if let Some(at) = lost_vote_at {
-            changed.lost_votes_at.push(*at);
-            let surplus = changed.lost_votes_at.len().saturating_sub(LOST_VOTES);
-            changed.lost_votes_at.drain(..surplus);
+        if let Some(at) = diverged_at {
+            changed.diverged_at.push(*at);
+            let surplus = changed.diverged_at.len().saturating_sub(DIVERGENCES_STORED);
+            changed.diverged_at.drain(..surplus);
         }
         Ok(())
     }
@@ -138,9 +139,9 @@ impl Machine {
         index: Index,
         cluster: ClusterId,
         endpoint: uuid::Uuid,
-        place: &Place,
+        location: &ReplicaLocation,
     ) -> Result<()> {
-        self.check_stays(place)?;
+        self.check_stays(location)?;
         let known = |it: &Replica| it.endpoint == endpoint;
         let mut clusters = self.catalog.clusters.values();
         let of_other = clusters.find(|it| it.id != cluster && it.replicas.values().any(known));
@@ -155,7 +156,7 @@ impl Machine {
         let replicas = self.cluster_mut(id).map(|it| &mut it.replicas);
         let mut replicas = replicas.into_iter().flat_map(BTreeMap::values_mut);
         if let Some(replica) = replicas.find(|it| known(it)) {
-            replica.place = place.clone();
+            replica.location = location.clone();
             return Ok(());
         }
         let catalog = Arc::make_mut(&mut self.catalog);
@@ -163,7 +164,7 @@ impl Machine {
         catalog.next_replica += 1;
         let replica = Replica {
             state: ReplicaState::New,
-            ..empty_replica(id, endpoint, place, index)
+            ..empty_replica(id, endpoint, location, index)
         };
         if let Some(cluster) = self.cluster_mut(cluster) {
             cluster.replicas.insert(id, replica);
@@ -383,10 +384,10 @@ impl Machine {
         }
         let catalog = Arc::make_mut(&mut self.catalog);
         let mut known = BTreeMap::new();
-        for (endpoint, place) in replicas {
+        for (endpoint, location) in replicas {
             let id = ReplicaId(catalog.next_replica);
             catalog.next_replica += 1;
-            known.insert(id, empty_replica(id, *endpoint, place, index));
+            known.insert(id, empty_replica(id, *endpoint, location, index));
         }
         let cluster = Cluster {
             id: *id,
@@ -398,14 +399,14 @@ impl Machine {
             created: created.clone(),
             created_by: created_by.clone(),
             schema: Arc::new(Schema::empty()),
-            counters: Default::default(),
+            sequence_values: Default::default(),
             replicas: known,
             no_embedded: false,
             settled: None,
-            voids: BTreeMap::new(),
-            void_spans: Vec::new(),
+            skips: BTreeMap::new(),
+            skip_spans: Vec::new(),
             undo: None,
-            voided_versions: Vec::new(),
+            skipped_versions: Vec::new(),
             created_at: index,
             last_write: index,
         };
@@ -416,16 +417,21 @@ impl Machine {
 
 /// A replica of a data cluster created by the entry at `index`. It is in sync,
 /// since both are empty.
-fn empty_replica(id: ReplicaId, endpoint: uuid::Uuid, place: &Place, index: Index) -> Replica {
+fn empty_replica(
+    id: ReplicaId,
+    endpoint: uuid::Uuid,
+    location: &ReplicaLocation,
+    index: Index,
+) -> Replica {
     Replica {
         id,
         endpoint,
-        engine: place.engine(),
-        place: place.clone(),
+        engine: location.engine(),
+        location: location.clone(),
         state: ReplicaState::InSync,
         incarnation: None,
         since: index,
-        lost_votes_at: Vec::new(),
+        diverged_at: Vec::new(),
         reason: None,
     }
 }

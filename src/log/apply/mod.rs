@@ -6,9 +6,9 @@
 //! changes nothing; applying never fails.
 
 mod directory;
+mod idempotency;
 mod nodes;
 mod prepared;
-mod receipts;
 mod recent;
 mod roles;
 mod signals;
@@ -21,41 +21,43 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Catalog, Cluster, SchemaUndo, Settled};
+use pyql_types::chunk::ChunkRef;
 use pyql_types::id::{
     Boot, ClusterId, Index, NodeId, ObjectId, SchemaVersion, Term, TransactionId,
 };
-use pyql_types::piece::Piece;
 use serde::{Deserialize, Serialize};
 
-pub use self::receipts::LoggedReceipt;
-pub(super) use self::receipts::Receipts;
-use self::recent::{Recent, Seen};
+pub(super) use self::idempotency::IdempotencyTable;
+pub use self::idempotency::LoggedRecord;
+use self::recent::{Duplication, RecentTransactions};
 pub use self::signals::Signals;
-use super::command::{Answer, Batch, Command, PieceEntry, PieceList, SchemaEntry};
+use super::command::{Answer, Batch, ChunkEntry, ChunkList, Command, SchemaEntry};
 
 /// The number of reverted schema versions that are stored for each data
 /// cluster. Entries that were written with such a version follow it closely.
-const VOIDED_VERSIONS_MAX: usize = 64;
+const SKIPPED_VERSIONS_MAX: usize = 64;
 
-/// The number of spans of voids that are stored for each data cluster.
-const VOID_SPANS_MAX: usize = 64;
+/// The number of index ranges from a skipped transaction to its [`Command::Skip`] that are stored
+/// for each data cluster.
+const SKIP_SPANS_MAX: usize = 64;
 
 /// An immutable snapshot of the replicated state on a node.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct State {
+pub struct ReplicatedState {
     pub catalog: Arc<Catalog>,
     /// The index of the last applied entry, and its term.
     pub applied: Index,
     pub term: Term,
-    /// The start of the current sequencer.
-    pub opening: Option<Opening>,
+    /// The latest fencing entry, which identifies the current leader.
+    pub fencing_entry: Option<FencingEntry>,
     /// Entries up to this index may have been deleted.
-    pub floor: Index,
+    pub truncation_index: Index,
 }
 
-/// The start of a sequencer.
+/// The log entry with which a leader starts. Proposals made under an earlier one have no effect
+/// after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Opening {
+pub struct FencingEntry {
     pub node: NodeId,
     pub boot: Boot,
     pub index: Index,
@@ -65,32 +67,33 @@ pub struct Opening {
 /// The complete replicated state, including data that are needed only to apply
 /// entries.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Machine {
+pub(super) struct CommandMachine {
     catalog: Arc<Catalog>,
     applied: Index,
     term: Term,
-    opening: Option<Opening>,
-    recent: Recent,
-    pub(super) receipts: Receipts,
-    /// The pieces of transactions whose last entry has not arrived yet, by the
+    fencing_entry: Option<FencingEntry>,
+    recent: RecentTransactions,
+    pub(super) idempotency_records: IdempotencyTable,
+    /// The chunks of transactions whose last entry has not arrived yet, by the
     /// id that they have in common.
     parts: BTreeMap<TransactionId, Vec<Index>>,
-    /// The entries that complete transactions with pieces, each with the first
-    /// of its pieces.
+    /// The entries that complete transactions with chunks, each with the first
+    /// of its chunks.
     completed: BTreeMap<Index, Index>,
-    /// For entries above the floor, the transactions that deliverers must skip.
-    skips: BTreeMap<Index, Vec<TransactionId>>,
-    floor: Index,
+    /// For entries above the truncation index, the transactions that were duplicates or refused.
+    ineffective: BTreeMap<Index, Vec<TransactionId>>,
+    truncation_index: Index,
 }
 
-/// Returns the catalog as it would be after commands about roles, or the error of the log.
+/// Returns the catalog as it would be after commands about roles, or the error with which the log
+/// would refuse them.
 pub fn preview<'a>(
     catalog: Arc<Catalog>,
     commands: impl IntoIterator<Item = &'a Command>,
 ) -> Result<Arc<Catalog>> {
-    let mut machine = Machine {
+    let mut machine = CommandMachine {
         catalog,
-        ..Machine::default()
+        ..CommandMachine::default()
     };
     for command in commands {
         machine.directory(Index(0), command)?;
@@ -98,14 +101,14 @@ pub fn preview<'a>(
     Ok(machine.catalog)
 }
 
-impl Machine {
-    /// Applies an entry. A command of `None` stands for an entry of Raft itself.
-    /// `opening` is the entry with which the proposer's sequencer started.
+impl CommandMachine {
+    /// Applies an entry. `command` is `None` for an entry of Raft itself. `fencing_index` is the
+    /// index of the proposer's fencing entry.
     pub(super) fn apply(
         &mut self,
         index: Index,
         term: Term,
-        opening: Option<Index>,
+        fencing_index: Option<Index>,
         command: Option<&Command>,
     ) -> Answer {
         debug_assert!(
@@ -114,23 +117,23 @@ impl Machine {
         );
         self.applied = index;
         self.term = term;
-        let newest = self.opening.map(|opening| opening.index);
+        let newest = self.fencing_entry.map(|entry| entry.index);
         #[cfg(any(test, feature = "testing"))]
-        let opening = opening.filter(|_| !pyql_base::runtime::Rule::Fence.is_off());
+        let fencing_index = fencing_index.filter(|_| !pyql_base::runtime::Rule::Fence.is_off());
         let result = match command {
             None => Ok(Answer::default()),
-            Some(command) if opening.is_some() && opening != newest => {
+            Some(command) if fencing_index.is_some() && fencing_index != newest => {
                 Err(self.refuse_late(index, command))
             }
             Some(Command::Batch(batch)) => Ok(self.batch(index, batch)),
-            Some(Command::Piece(piece)) => self.piece(index, piece),
+            Some(Command::Chunk(chunk)) => self.chunk(index, chunk),
             Some(Command::Abandon(of)) => {
                 self.parts.remove(of);
                 Ok(Answer::default())
             }
             Some(Command::Schema(entry)) => Ok(self.schema(index, entry)),
-            Some(Command::Opened { node, boot }) => {
-                self.open(Opening {
+            Some(Command::Fence { node, boot }) => {
+                self.fence(FencingEntry {
                     node: *node,
                     boot: *boot,
                     index,
@@ -138,13 +141,13 @@ impl Machine {
                 });
                 Ok(Answer::default())
             }
-            Some(Command::Void {
+            Some(Command::Skip {
                 cluster,
                 index: at,
                 transaction,
-            }) => self.void(*cluster, *at, *transaction),
-            Some(Command::Floor(floor)) => {
-                self.raise_floor(*floor);
+            }) => self.skip(*cluster, *at, *transaction),
+            Some(Command::TruncateLog(truncation_index)) => {
+                self.raise_truncation_index(*truncation_index);
                 Ok(Answer::default())
             }
             Some(other) => self.directory(index, other),
@@ -154,32 +157,32 @@ impl Machine {
     }
 
     /// The part of the state that other modules use.
-    pub(super) fn state(&self) -> State {
-        State {
+    pub(super) fn state(&self) -> ReplicatedState {
+        ReplicatedState {
             catalog: self.catalog.clone(),
             applied: self.applied,
             term: self.term,
-            opening: self.opening,
-            floor: self.floor,
+            fencing_entry: self.fencing_entry,
+            truncation_index: self.truncation_index,
         }
     }
 
-    /// The transactions of an entry that have no effect: repeated, refused and
-    /// voided ones.
+    /// The transactions of an entry that have no effect: duplicates, refused ones, and those named
+    /// by a [`Command::Skip`].
     pub(super) fn skipped(&self, index: Index, command: Option<&Command>) -> Vec<TransactionId> {
-        let mut skipped = self.skips.get(&index).cloned().unwrap_or_default();
+        let mut skipped = self.ineffective.get(&index).cloned().unwrap_or_default();
         let cluster = match command {
             Some(Command::Batch(batch)) => batch.cluster,
             Some(Command::Schema(entry)) => entry.cluster,
             _ => return skipped,
         };
-        let voids = self.catalog.cluster(cluster).map(|cluster| &cluster.voids);
-        if let Some(voided) = voids.and_then(|voids| voids.get(&index)) {
-            skipped.extend(voided);
+        let skips = self.catalog.cluster(cluster).map(|cluster| &cluster.skips);
+        if let Some(ids) = skips.and_then(|skips| skips.get(&index)) {
+            skipped.extend(ids);
         }
         if let (Some(Command::Batch(batch)), Some(cluster)) =
             (command, self.catalog.cluster(cluster))
-            && cluster.voided_versions.contains(&batch.schema)
+            && cluster.skipped_versions.contains(&batch.schema)
         {
             skipped.extend(batch.transactions.iter().map(|it| it.id));
         }
@@ -187,26 +190,26 @@ impl Machine {
     }
 
     /// Whether an entry is a schema change that was reverted.
-    pub(super) fn is_voided_change(&self, index: Index, command: Option<&Command>) -> bool {
+    pub(super) fn is_skipped_change(&self, index: Index, command: Option<&Command>) -> bool {
         let Some(Command::Schema(entry)) = command else {
             return false;
         };
         let cluster = self.catalog.cluster(entry.cluster);
-        let voided = cluster.and_then(|cluster| cluster.voids.get(&index));
-        voided.is_some_and(|voided| voided.contains(&entry.id))
+        let skipped = cluster.and_then(|cluster| cluster.skips.get(&index));
+        skipped.is_some_and(|skipped| skipped.contains(&entry.id))
     }
 
-    fn open(&mut self, opening: Opening) {
-        self.opening = Some(opening);
-        // The transactions of these pieces ended with the previous sequencer.
+    fn fence(&mut self, entry: FencingEntry) {
+        self.fencing_entry = Some(entry);
+        // The transactions of these chunks ended with the previous sequencer.
         self.parts.clear();
         let catalog = Arc::make_mut(&mut self.catalog);
-        if let Some(node) = catalog.nodes.get_mut(&opening.node) {
-            node.boot = Some(opening.boot);
+        if let Some(node) = catalog.nodes.get_mut(&entry.node) {
+            node.boot = Some(entry.boot);
         }
     }
 
-    /// Refuses a command of a sequencer after which another one has started.
+    /// Refuses a command that was proposed under an outdated fencing entry.
     fn refuse_late(&mut self, index: Index, command: &Command) -> Error {
         let transactions = match command {
             Command::Batch(batch) => batch.transactions.iter().map(|it| it.id).collect(),
@@ -214,7 +217,7 @@ impl Machine {
             _ => Vec::new(),
         };
         if !transactions.is_empty() {
-            self.skips.insert(index, transactions);
+            self.ineffective.insert(index, transactions);
         }
         leader_has_changed()
     }
@@ -223,48 +226,51 @@ impl Machine {
         let ids: Vec<TransactionId> = batch.transactions.iter().map(|it| it.id).collect();
         let mut answer = self.check_ids(&ids);
         if let Err(error) = self.check_batch(batch, &ids) {
-            self.skips.insert(index, ids);
+            self.ineffective.insert(index, ids);
             answer.refused = Answer::refuse(&error).refused;
             return answer;
         }
         let skipped = [&answer.repeated[..], &answer.forgotten].concat();
         if skipped.is_empty() {
-            self.complete(index, batch.pieces.as_ref());
+            self.complete(index, batch.chunks.as_ref());
         }
         for id in ids.iter().filter(|id| !skipped.contains(id)) {
             self.recent.note(*id, index);
         }
-        for (place, receipt) in &batch.receipts {
-            if let Some(id) = ids.get(*place).filter(|id| !skipped.contains(id)) {
-                self.receipts.note(batch.cluster, index, *id, receipt);
+        for (position, record) in &batch.idempotency_records {
+            if let Some(id) = ids.get(*position).filter(|id| !skipped.contains(id)) {
+                self.idempotency_records
+                    .note(batch.cluster, index, *id, record);
             }
         }
         if !skipped.is_empty() {
-            self.skips.insert(index, skipped);
+            self.ineffective.insert(index, skipped);
         }
         if let Some(cluster) = self.cluster_mut(batch.cluster) {
-            cluster.counters.extend(batch.counters.iter().copied());
-            store_agreed_chain(cluster, batch.settled);
+            cluster
+                .sequence_values
+                .extend(batch.sequence_values.iter().copied());
+            store_agreed_checksum(cluster, batch.settled);
             cluster.last_write = index;
         }
         answer
     }
 
-    /// Registers a piece for the last entry of its transaction.
-    fn piece(&mut self, index: Index, piece: &PieceEntry) -> Result<Answer> {
-        self.cluster(piece.cluster)?;
-        self.parts.entry(piece.of).or_default().push(index);
+    /// Registers a chunk for the last entry of its transaction.
+    fn chunk(&mut self, index: Index, chunk: &ChunkEntry) -> Result<Answer> {
+        self.cluster(chunk.cluster)?;
+        self.parts.entry(chunk.of).or_default().push(index);
         Ok(Answer::default())
     }
 
-    /// Keeps the pieces that an entry names for its deliverers; other pieces of
+    /// Keeps the chunks that an entry names for its replication senders; other chunks of
     /// the transaction are no longer needed.
-    fn complete(&mut self, index: Index, pieced: Option<&PieceList>) {
-        let Some(pieced) = pieced else { return };
-        if let Some(first) = pieced.pieces.iter().map(|piece| piece.index).min() {
+    fn complete(&mut self, index: Index, chunked: Option<&ChunkList>) {
+        let Some(chunked) = chunked else { return };
+        if let Some(first) = chunked.chunks.iter().map(|chunk| chunk.index).min() {
             self.completed.insert(index, first);
         }
-        self.parts.remove(&pieced.of);
+        self.parts.remove(&chunked.of);
     }
 
     fn check_batch(&self, batch: &Batch, ids: &[TransactionId]) -> Result<()> {
@@ -277,25 +283,25 @@ impl Machine {
         if sorted.windows(2).any(|pair| pair[0] == pair[1]) {
             return Err(Error::internal("an entry contains a transaction twice"));
         }
-        let Some(pieced) = &batch.pieces else {
+        let Some(chunked) = &batch.chunks else {
             return Ok(());
         };
         let [id] = ids else {
             return Err(Error::internal(
-                "an entry with pieces must have exactly one transaction",
+                "an entry with chunks must have exactly one transaction",
             ));
         };
-        // If the transaction is repeated, its pieces were completed before.
+        // If the transaction is repeated, its chunks were completed before.
         match self.recent.status(*id) {
-            Seen::New => self.check_pieces(pieced),
+            Duplication::New => self.check_chunks(chunked),
             _ => Ok(()),
         }
     }
 
-    fn check_pieces(&self, pieced: &PieceList) -> Result<()> {
-        let known = self.parts.get(&pieced.of).map_or(&[][..], |parts| parts);
-        let is_known = |piece: &Piece| known.binary_search(&piece.index).is_ok();
-        if pieced.pieces.iter().all(is_known) {
+    fn check_chunks(&self, chunked: &ChunkList) -> Result<()> {
+        let known = self.parts.get(&chunked.of).map_or(&[][..], |parts| parts);
+        let is_known = |chunk: &ChunkRef| known.binary_search(&chunk.index).is_ok();
+        if chunked.chunks.iter().all(is_known) {
             return Ok(());
         }
         Err(leader_has_changed())
@@ -304,31 +310,34 @@ impl Machine {
     fn schema(&mut self, index: Index, entry: &SchemaEntry) -> Answer {
         let mut answer = self.check_ids(&[entry.id]);
         if !answer.repeated.is_empty() || !answer.forgotten.is_empty() {
-            self.skips.insert(index, vec![entry.id]);
+            self.ineffective.insert(index, vec![entry.id]);
             return answer;
         }
         match self.next_schema(entry) {
             Err(error) => {
-                self.skips.insert(index, vec![entry.id]);
+                self.ineffective.insert(index, vec![entry.id]);
                 answer.refused = Answer::refuse(&error).refused;
             }
             Ok(schema) => {
                 self.recent.note(entry.id, index);
-                for (_, receipt) in &entry.receipts {
-                    self.receipts.note(entry.cluster, index, entry.id, receipt);
+                for (_, record) in &entry.idempotency_records {
+                    self.idempotency_records
+                        .note(entry.cluster, index, entry.id, record);
                 }
-                self.complete(index, entry.pieces.as_ref());
+                self.complete(index, entry.chunks.as_ref());
                 if let Some(cluster) = self.cluster_mut(entry.cluster) {
                     cluster.undo = Some(SchemaUndo {
                         index,
                         transaction: entry.id,
                         schema: cluster.schema.clone(),
-                        counters: cluster.counters.clone(),
+                        sequence_values: cluster.sequence_values.clone(),
                     });
-                    remove_dropped_counters(cluster, entry, &schema);
+                    remove_dropped_sequences(cluster, entry, &schema);
                     cluster.schema = Arc::new(schema);
-                    cluster.counters.extend(entry.counters.iter().copied());
-                    store_agreed_chain(cluster, entry.settled);
+                    cluster
+                        .sequence_values
+                        .extend(entry.sequence_values.iter().copied());
+                    store_agreed_checksum(cluster, entry.settled);
                     cluster.last_write = index;
                 }
             }
@@ -341,64 +350,67 @@ impl Machine {
         if cluster.schema.version != entry.before {
             return Err(stale_schema());
         }
-        if let Some(pieced) = &entry.pieces {
-            self.check_pieces(pieced)?;
+        if let Some(chunked) = &entry.chunks {
+            self.check_chunks(chunked)?;
         }
         cluster.schema.apply(&entry.all_changes())
     }
 
-    fn void(
+    fn skip(
         &mut self,
         cluster: ClusterId,
         at: Index,
         transaction: TransactionId,
     ) -> Result<Answer> {
         if at >= self.applied {
-            return Err(Error::internal("only an earlier entry can be voided"));
+            return Err(Error::internal("only an earlier entry can be skipped"));
         }
         self.cluster(cluster)?;
-        self.receipts.void(cluster, transaction);
-        let above = at > self.floor;
+        self.idempotency_records.note_skipped(cluster, transaction);
+        let above = at > self.truncation_index;
         let span = at..self.applied;
         if let (Some(cluster), true) = (self.cluster_mut(cluster), above) {
-            let voided = cluster.voids.entry(at).or_default();
-            if voided.contains(&transaction) {
+            let skipped = cluster.skips.entry(at).or_default();
+            if skipped.contains(&transaction) {
                 return Ok(Answer::default());
             }
-            voided.push(transaction);
-            store_void_span(&mut cluster.void_spans, span);
+            skipped.push(transaction);
+            store_skip_span(&mut cluster.skip_spans, span);
             revert_schema_change(cluster, at, transaction);
         }
         Ok(Answer::default())
     }
 
-    /// Raises the floor as far as the pieces of transactions allow, and removes
+    /// Raises the truncation index as far as the chunks of transactions allow, and removes
     /// data that only entries below it need.
-    fn raise_floor(&mut self, wanted: Index) {
-        let mut floor = wanted.min(self.applied);
+    fn raise_truncation_index(&mut self, wanted: Index) {
+        let mut truncation_index = wanted.min(self.applied);
         let before = |index: Index| Index(index.0.saturating_sub(1));
         for first in self.parts.values().filter_map(|parts| parts.first()) {
-            floor = floor.min(before(*first));
+            truncation_index = truncation_index.min(before(*first));
         }
-        // Lowering the floor below the pieces of one transaction may put it
-        // between the pieces of another. The loop ends because each step lowers
-        // the floor, and at the old floor there is nothing to keep.
-        while floor > self.floor {
-            let behind = self.completed.range(Index(floor.0 + 1)..);
+        // Lowering the truncation index below the chunks of one transaction may put it
+        // between the chunks of another. The loop ends because each step lowers
+        // the truncation index, and at the old truncation index there is nothing to keep.
+        while truncation_index > self.truncation_index {
+            let behind = self.completed.range(Index(truncation_index.0 + 1)..);
             match behind.map(|(_, first)| *first).min() {
-                Some(first) if first <= floor => floor = before(first),
+                Some(first) if first <= truncation_index => truncation_index = before(first),
                 _ => break,
             }
         }
-        if floor <= self.floor {
+        if truncation_index <= self.truncation_index {
             return;
         }
-        assert!(floor <= self.applied, "only applied entries are removed");
-        self.floor = floor;
-        self.receipts
+        assert!(
+            truncation_index <= self.applied,
+            "only applied entries are removed"
+        );
+        self.truncation_index = truncation_index;
+        self.idempotency_records
             .retain(|id| self.catalog.clusters.contains_key(id));
-        let next = Index(floor.0 + 1);
-        self.skips = self.skips.split_off(&next);
+        let next = Index(truncation_index.0 + 1);
+        self.ineffective = self.ineffective.split_off(&next);
         self.completed = self.completed.split_off(&next);
         let stale: Vec<ClusterId> = self
             .catalog
@@ -406,30 +418,30 @@ impl Machine {
             .values()
             .filter(|cluster| {
                 let undo = cluster.undo.iter().map(|undo| &undo.index);
-                undo.chain(cluster.voids.keys())
-                    .any(|index| *index <= floor)
+                undo.chain(cluster.skips.keys())
+                    .any(|index| *index <= truncation_index)
             })
             .map(|cluster| cluster.id)
             .collect();
         for id in stale {
             if let Some(cluster) = self.cluster_mut(id) {
-                cluster.voids = cluster.voids.split_off(&next);
-                cluster.undo.take_if(|undo| undo.index <= floor);
+                cluster.skips = cluster.skips.split_off(&next);
+                cluster.undo.take_if(|undo| undo.index <= truncation_index);
             }
         }
     }
 
-    /// Finds the transactions that are already in the log or too old to tell.
+    /// Finds the transactions that are already in the log, or too old for duplicate detection.
     fn check_ids(&self, ids: &[TransactionId]) -> Answer {
-        let which = |seen: Seen| {
+        let which = |seen: Duplication| {
             let those = ids
                 .iter()
                 .filter(move |id| self.recent.status(**id) == seen);
             those.copied().collect()
         };
         Answer {
-            repeated: which(Seen::Before),
-            forgotten: which(Seen::Forgotten),
+            repeated: which(Duplication::Before),
+            forgotten: which(Duplication::Forgotten),
             refused: None,
         }
     }
@@ -438,28 +450,27 @@ impl Machine {
         self.catalog.cluster(id).ok_or_else(no_cluster)
     }
 
-    /// A data cluster to be changed. If a reader still has the last snapshot,
-    /// this copies the top level of the catalog and the fields of the data
-    /// cluster, but never a schema.
+    /// Returns a data cluster for modification. If a reader still has the last snapshot, this
+    /// copies the top level of the catalog and the fields of the data cluster, but never a schema.
     fn cluster_mut(&mut self, id: ClusterId) -> Option<&mut Cluster> {
         let catalog = Arc::make_mut(&mut self.catalog);
         catalog.clusters.get_mut(&id).map(Arc::make_mut)
     }
 }
 
-/// Removes the counters of the sequences that an entry drops. `next` is the schema after it.
-fn remove_dropped_counters(cluster: &mut Cluster, entry: &SchemaEntry, next: &Schema) {
+/// Removes the sequence values of the sequences that an entry drops. `next` is the schema after it.
+fn remove_dropped_sequences(cluster: &mut Cluster, entry: &SchemaEntry, next: &Schema) {
     let is_kept = |id: &ObjectId| next.sequences.contains_key(id);
     let Some(touched) = cluster.schema.touched_by(&entry.all_changes()) else {
-        return cluster.counters.retain(|id, _| is_kept(id));
+        return cluster.sequence_values.retain(|id, _| is_kept(id));
     };
     for id in touched.into_iter().map(ObjectId).filter(|id| !is_kept(id)) {
-        cluster.counters.remove(&id);
+        cluster.sequence_values.remove(&id);
     }
 }
 
-/// Stores a chain that replicas agreed on, if it is newer.
-fn store_agreed_chain(cluster: &mut Cluster, settled: Option<Settled>) {
+/// Stores a running checksum that replicas agreed on, if it is newer.
+fn store_agreed_checksum(cluster: &mut Cluster, settled: Option<Settled>) {
     if let Some(new) = settled
         && cluster.settled.is_none_or(|old| old.index < new.index)
     {
@@ -467,10 +478,11 @@ fn store_agreed_chain(cluster: &mut Cluster, settled: Option<Settled>) {
     }
 }
 
-/// Adds a span. If there are too many, the oldest two become one that covers both.
-fn store_void_span(spans: &mut Vec<Range<Index>>, span: Range<Index>) {
+/// Adds the index range of a skipped transaction. If there are too many, the oldest two are
+/// merged.
+fn store_skip_span(spans: &mut Vec<Range<Index>>, span: Range<Index>) {
     spans.push(span);
-    if spans.len() > VOID_SPANS_MAX {
+    if spans.len() > SKIP_SPANS_MAX {
         let oldest = spans.remove(0);
         spans[0].start = spans[0].start.min(oldest.start);
     }
@@ -483,23 +495,23 @@ fn revert_schema_change(cluster: &mut Cluster, at: Index, transaction: Transacti
     let Some(undo) = cluster.undo.take_if(is_it) else {
         return;
     };
-    let voided = cluster.schema.version;
+    let skipped = cluster.schema.version;
     let mut schema = Schema::clone(&undo.schema);
-    schema.version = SchemaVersion(voided.0 + 1);
+    schema.version = SchemaVersion(skipped.0 + 1);
     // Sequences keep their positions, so that no value is returned twice.
-    let moved = std::mem::replace(&mut cluster.counters, undo.counters);
+    let moved = std::mem::replace(&mut cluster.sequence_values, undo.sequence_values);
     let known = moved
         .iter()
         .filter(|(id, _)| schema.sequences.contains_key(id))
-        .map(|(id, counter)| (*id, *counter));
-    cluster.counters.extend(known);
+        .map(|(id, sequence_value)| (*id, *sequence_value));
+    cluster.sequence_values.extend(known);
     cluster.schema = Arc::new(schema);
-    cluster.voided_versions.push(voided);
+    cluster.skipped_versions.push(skipped);
     let surplus = cluster
-        .voided_versions
+        .skipped_versions
         .len()
-        .saturating_sub(VOIDED_VERSIONS_MAX);
-    cluster.voided_versions.drain(..surplus);
+        .saturating_sub(SKIPPED_VERSIONS_MAX);
+    cluster.skipped_versions.drain(..surplus);
 }
 
 fn no_cluster() -> Error {

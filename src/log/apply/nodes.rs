@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::group::{Epoch, SKIPPED_IDS};
-use pyql_catalog::{Node, Place, ReplicaState};
+use pyql_catalog::{Node, ReplicaLocation, ReplicaState};
 use pyql_types::id::{ClusterId, Index, NodeId};
 
-use super::Machine;
+use super::CommandMachine;
 use crate::command::Command;
 
-impl Machine {
+impl CommandMachine {
     pub(super) fn add_node(&mut self, index: Index, command: &Command) -> Result<()> {
         let Command::AddNode {
             id,
@@ -60,8 +60,8 @@ impl Machine {
         Ok(())
     }
 
-    pub(super) fn check_stays(&self, place: &Place) -> Result<()> {
-        if self.catalog.is_leaving(place) {
+    pub(super) fn check_stays(&self, location: &ReplicaLocation) -> Result<()> {
+        if self.catalog.is_leaving(location) {
             Err(refused(
                 "the node of the replica is being removed".to_owned(),
             ))
@@ -77,13 +77,13 @@ impl Machine {
     }
 
     pub(super) fn remove_node(&mut self, id: NodeId) -> Result<()> {
-        let place = Place::Embedded(id);
+        let location = ReplicaLocation::Embedded(id);
         if self
             .catalog
             .clusters
             .values()
             .flat_map(|it| it.in_sync())
-            .any(|it| it.place == place)
+            .any(|it| it.location == location)
         {
             return Err(refused(format!("node {id} still has a replica in sync")));
         }
@@ -101,9 +101,9 @@ impl Machine {
         Arc::make_mut(&mut catalog.removed).extend(gone);
         catalog.nodes.retain(|id, _| !is_gone(*id));
         for cluster in catalog.clusters.values_mut().map(Arc::make_mut) {
-            cluster
-                .replicas
-                .retain(|_, it| !matches!(it.place, Place::Embedded(node) if is_gone(node)));
+            cluster.replicas.retain(
+                |_, it| !matches!(it.location, ReplicaLocation::Embedded(node) if is_gone(node)),
+            );
         }
     }
 
@@ -126,7 +126,12 @@ impl Machine {
             .values_mut()
             .for_each(|it| it.is_leaving = false);
         for (cluster, endpoint) in sources {
-            self.add_replica(index, *cluster, *endpoint, &Place::Embedded(survivor))?;
+            self.add_replica(
+                index,
+                *cluster,
+                *endpoint,
+                &ReplicaLocation::Embedded(survivor),
+            )?;
         }
         for cluster in Arc::make_mut(&mut self.catalog)
             .clusters
@@ -142,7 +147,7 @@ impl Machine {
                 (replica.incarnation, replica.since) = (None, index);
                 if source == Some(replica.endpoint) {
                     (replica.state, replica.reason) = (ReplicaState::InSync, None);
-                } else if source.is_some() && replica.state != ReplicaState::Barred {
+                } else if source.is_some() && replica.state != ReplicaState::Quarantined {
                     replica.state = ReplicaState::OutOfSync;
                     replica.reason = Some("the group was recovered".to_owned());
                 }

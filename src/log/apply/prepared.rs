@@ -4,25 +4,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pyql_types::id::{Index, TransactionId};
-use pyql_types::two_phase::{Phase, PreparedTransaction, Step};
+use pyql_types::two_phase::{PreparedTransaction, TwoPhaseRecord, TwoPhaseStep};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Prepared {
-    /// By name, each with the transaction that has logged it.
+pub struct PreparedTransactions {
+    /// The open prepared transactions by name, each with the id of the transaction that logged it.
     open: BTreeMap<String, (TransactionId, Arc<PreparedTransaction>)>,
-    /// Those that are open again if the transaction that has finished them is voided.
-    finished: Vec<Finished>,
+    /// Finished prepared transactions, which reopen if the finishing transaction is skipped.
+    finished: Vec<FinishedTransaction>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-struct Finished {
+struct FinishedTransaction {
     index: Index,
     by: TransactionId,
     before: (TransactionId, Arc<PreparedTransaction>),
 }
 
-impl Prepared {
+impl PreparedTransactions {
     pub fn get(&self, name: &str) -> Option<Arc<PreparedTransaction>> {
         self.open.get(name).map(|(_, it)| it.clone())
     }
@@ -36,19 +36,19 @@ impl Prepared {
         self.open.values().map(|(_, it)| it.growth).sum()
     }
 
-    pub(super) fn note(&mut self, index: Index, by: TransactionId, phase: &Phase) {
+    pub(super) fn note(&mut self, index: Index, by: TransactionId, phase: &TwoPhaseRecord) {
         self.finished.retain(|it| it.index > phase.stable);
         match &phase.step {
-            Step::Prepare(it) => drop(self.open.insert(it.name.clone(), (by, it.clone()))),
-            Step::Finish(name) => {
+            TwoPhaseStep::Prepare(it) => drop(self.open.insert(it.name.clone(), (by, it.clone()))),
+            TwoPhaseStep::Finish(name) => {
                 let before = self.open.remove(name);
                 self.finished
-                    .extend(before.map(|before| Finished { index, by, before }));
+                    .extend(before.map(|before| FinishedTransaction { index, by, before }));
             }
         }
     }
 
-    pub(super) fn void(&mut self, transaction: TransactionId) {
+    pub(super) fn note_skipped(&mut self, transaction: TransactionId) {
         self.open.retain(|_, (by, _)| *by != transaction);
         for undone in self.finished.extract_if(.., |it| it.by == transaction) {
             self.open
@@ -72,32 +72,32 @@ mod tests {
     }
 
     #[test]
-    fn a_voided_commit_leaves_its_transaction_prepared() {
-        let prepare = Step::Prepare(Arc::new(PreparedTransaction {
+    fn a_skipped_commit_leaves_its_transaction_prepared() {
+        let prepare = TwoPhaseStep::Prepare(Arc::new(PreparedTransaction {
             name: "one".to_owned(),
             number: 1,
             user: UserId(uuid::Uuid::nil()),
             prepared_at: 0,
             writes: Vec::new(),
-            claims: Vec::new(),
+            locks: Vec::new(),
             bytes: 0,
             growth: 0,
         }));
-        let mut all = Prepared::default();
-        let finish = Step::Finish("one".to_owned());
-        let note = |all: &mut Prepared, number: u64, step: &Step| {
+        let mut all = PreparedTransactions::default();
+        let finish = TwoPhaseStep::Finish("one".to_owned());
+        let note = |all: &mut PreparedTransactions, number: u64, step: &TwoPhaseStep| {
             let step = step.clone();
             let stable = Index(number - 1);
-            all.note(Index(number), id(number), &Phase { step, stable });
+            all.note(Index(number), id(number), &TwoPhaseRecord { step, stable });
         };
         note(&mut all, 1, &prepare);
         note(&mut all, 2, &finish);
         assert!(all.get("one").is_none());
-        all.void(id(2));
+        all.note_skipped(id(2));
         assert!(all.get("one").is_some());
         note(&mut all, 3, &finish);
         note(&mut all, 4, &prepare);
-        all.void(id(4));
-        assert_eq!(all, Prepared::default());
+        all.note_skipped(id(4));
+        assert_eq!(all, PreparedTransactions::default());
     }
 }

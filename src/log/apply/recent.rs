@@ -1,49 +1,47 @@
-//! Recognises transactions that are already in the log, so that they can be
-//! repeated safely.
+//! Detects transactions that are already in the log, so that they can be retried safely.
 //!
-//! The memory covers a number of entries, not a period of time, so that all
-//! nodes remember the same transactions. The numbers of one boot are mostly
-//! consecutive and are stored as intervals. For a number older than the memory
-//! it is unknown whether it was seen.
+//! The history covers a number of entries, not a period of time, so that all nodes remember the
+//! same transactions. The numbers of one boot are mostly consecutive and are stored as intervals.
+//! For a number older than the history it is unknown whether it was seen.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use pyql_types::id::{Boot, Index, NodeId, TransactionId};
 use serde::{Deserialize, Serialize};
 
-/// The number of entries that the memory covers.
+/// The number of log entries that duplicate detection covers.
 pub(super) const WINDOW: u64 = 16_384;
 
-/// The maximum number of intervals. If there are more, the memory covers fewer
-/// entries.
+/// The maximum number of intervals of transaction numbers. With more, duplicate detection covers
+/// fewer entries.
 const INTERVALS: usize = 1 << 20;
 
-/// The maximum number of boots. A process that started so many boots ago no
+/// The maximum number of node boots that are tracked. A process that started so many boots ago no
 /// longer sends anything.
 const BOOTS: usize = 4096;
 
-type Origin = (NodeId, Boot);
+type NodeBoot = (NodeId, Boot);
 
 /// Whether a transaction is already in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Seen {
+pub(super) enum Duplication {
     New,
     Before,
-    /// Too old to tell.
+    /// The transaction is too old for duplicate detection.
     Forgotten,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Recent {
-    origins: BTreeMap<Origin, Memory>,
+pub(super) struct RecentTransactions {
+    origins: BTreeMap<NodeBoot, BootHistory>,
     /// For each entry with transactions, the highest number of each boot.
-    window: VecDeque<(Index, Vec<(Origin, u64)>)>,
+    window: VecDeque<(Index, Vec<(NodeBoot, u64)>)>,
     intervals: usize,
 }
 
 /// The transaction numbers of one boot of a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Memory {
+struct BootHistory {
     /// It is unknown which numbers below this one were seen.
     forgotten: u64,
     /// The intervals of numbers that were seen: start and end (exclusive).
@@ -51,17 +49,17 @@ struct Memory {
     last: Index,
 }
 
-impl Recent {
-    pub(super) fn status(&self, id: TransactionId) -> Seen {
+impl RecentTransactions {
+    pub(super) fn status(&self, id: TransactionId) -> Duplication {
         let Some(memory) = self.origins.get(&(id.node, id.boot)) else {
-            return Seen::New;
+            return Duplication::New;
         };
         if id.number < memory.forgotten {
-            return Seen::Forgotten;
+            return Duplication::Forgotten;
         }
         match memory.seen.range(..=id.number).next_back() {
-            Some((_, end)) if id.number < *end => Seen::Before,
-            _ => Seen::New,
+            Some((_, end)) if id.number < *end => Duplication::Before,
+            _ => Duplication::New,
         }
     }
 
@@ -109,7 +107,7 @@ impl Recent {
         }
     }
 
-    fn forget(&mut self, origin: Origin, highest: u64) {
+    fn forget(&mut self, origin: NodeBoot, highest: u64) {
         let Some(memory) = self.origins.get_mut(&origin) else {
             return;
         };
@@ -131,7 +129,7 @@ impl Recent {
     }
 }
 
-impl Memory {
+impl BootHistory {
     /// Adds a number and merges adjacent intervals.
     fn add(&mut self, number: u64) {
         let mut from = number;
@@ -163,53 +161,62 @@ mod tests {
 
     #[test]
     fn numbers_in_any_order_are_merged_into_intervals() {
-        let mut recent = Recent::default();
+        let mut recent = RecentTransactions::default();
         for number in [5, 3, 4, 9, 1, 7, 8, 2] {
-            assert_eq!(recent.status(id(1, number)), Seen::New, "{number}");
+            assert_eq!(recent.status(id(1, number)), Duplication::New, "{number}");
             recent.note(id(1, number), Index(1));
-            assert_eq!(recent.status(id(1, number)), Seen::Before, "{number}");
+            assert_eq!(
+                recent.status(id(1, number)),
+                Duplication::Before,
+                "{number}"
+            );
         }
         let memory = &recent.origins[&(NodeId(1), Boot(1))];
         let intervals: Vec<_> = memory.seen.iter().map(|(a, b)| (*a, *b)).collect();
         assert_eq!(intervals, [(1, 6), (7, 10)]);
         assert_eq!(recent.intervals, 2);
-        assert_eq!(recent.status(id(1, 6)), Seen::New);
-        assert_eq!(recent.status(id(2, 5)), Seen::New);
+        assert_eq!(recent.status(id(1, 6)), Duplication::New);
+        assert_eq!(recent.status(id(2, 5)), Duplication::New);
     }
 
     #[test]
     fn numbers_older_than_the_window_are_forgotten() {
-        let mut recent = Recent::default();
+        let mut recent = RecentTransactions::default();
         recent.note(id(1, 10), Index(1));
         recent.note(id(1, 12), Index(2));
         recent.note(id(2, 1), Index(2));
         recent.advance(Index(WINDOW));
-        assert_eq!(recent.status(id(1, 10)), Seen::Before);
+        assert_eq!(recent.status(id(1, 10)), Duplication::Before);
         recent.advance(Index(WINDOW + 1));
         let found = [8, 10, 11, 12].map(|number| recent.status(id(1, number)));
         assert_eq!(
             found,
-            [Seen::Forgotten, Seen::Forgotten, Seen::New, Seen::Before]
+            [
+                Duplication::Forgotten,
+                Duplication::Forgotten,
+                Duplication::New,
+                Duplication::Before
+            ]
         );
         recent.advance(Index(WINDOW + 2));
-        assert_eq!(recent.status(id(1, 12)), Seen::Forgotten);
-        assert_eq!(recent.status(id(1, 13)), Seen::New);
-        assert_eq!(recent.status(id(2, 1)), Seen::Forgotten);
+        assert_eq!(recent.status(id(1, 12)), Duplication::Forgotten);
+        assert_eq!(recent.status(id(1, 13)), Duplication::New);
+        assert_eq!(recent.status(id(2, 1)), Duplication::Forgotten);
         assert_eq!(recent.intervals, 0);
         assert!(recent.window.is_empty());
     }
 
     #[test]
     fn an_interval_across_the_border_is_split() {
-        let mut recent = Recent::default();
+        let mut recent = RecentTransactions::default();
         for number in 1..=6 {
             let index = if number <= 3 { 1 } else { 2 };
             recent.note(id(1, number), Index(index));
         }
         recent.advance(Index(WINDOW + 1));
-        assert_eq!(recent.status(id(1, 3)), Seen::Forgotten);
-        assert_eq!(recent.status(id(1, 4)), Seen::Before);
-        assert_eq!(recent.status(id(1, 7)), Seen::New);
+        assert_eq!(recent.status(id(1, 3)), Duplication::Forgotten);
+        assert_eq!(recent.status(id(1, 4)), Duplication::Before);
+        assert_eq!(recent.status(id(1, 7)), Duplication::New);
         assert_eq!(recent.intervals, 1);
     }
 }

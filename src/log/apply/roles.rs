@@ -10,9 +10,9 @@ use pyql_catalog::privilege::{Privileges, Role};
 use pyql_catalog::role::{Granted, RoleChange};
 use pyql_types::id::{ClusterId, UserId};
 
-use super::{Machine, no_cluster};
+use super::{CommandMachine, no_cluster};
 
-impl Machine {
+impl CommandMachine {
     pub(super) fn change_roles(&mut self, change: &RoleChange) -> Result<()> {
         self.expect_users(&change.grantees)?;
         match &change.granted {
@@ -87,7 +87,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Fails with 2BP01 if the schema of a data cluster names a user.
+    /// Fails with 2BP01 if the schema of any data cluster refers to the user.
     pub(super) fn expect_unnamed(&self, user: &User) -> Result<()> {
         let mut clusters = self.catalog.clusters.values();
         let found = clusters.find(|it| it.schema.named_roles().any(|it| it == Role::User(user.id)));

@@ -7,23 +7,24 @@ use pyql_types::id::{Index, TransactionId};
 use pyql_types::signal::{HeldLock, Notification, Signal, Turn};
 use serde::{Deserialize, Serialize};
 
-use super::prepared::Prepared;
+use super::prepared::PreparedTransactions;
 
-/// The size of the notifications that are kept for listeners that change their leader.
+/// The maximum size of the notifications that are kept for listeners that fail over to a new
+/// leader.
 const NOTIFICATION_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Signals {
-    /// By the numbers of their sessions.
+    /// The advisory locks by session number.
     pub locks: BTreeMap<u64, LoggedLocks>,
-    pub prepared: Prepared,
+    pub prepared: PreparedTransactions,
     notifications: BTreeMap<Turn, (TransactionId, Vec<Arc<Notification>>)>,
     bytes: usize,
-    /// Notifications up to this turn may be missing.
+    /// Notifications up to this position may have been evicted.
     forgotten: Turn,
 }
 
-/// The advisory locks of a session since an entry.
+/// The advisory locks of a session, and the entry that recorded them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LoggedLocks {
     pub index: Index,
@@ -32,7 +33,7 @@ pub struct LoggedLocks {
 }
 
 impl Signals {
-    /// The notifications after one turn and up to another; `None` if some are missing.
+    /// Returns the notifications in a range of positions; `None` if some were evicted.
     pub fn between(&self, after: Turn, upto: Turn) -> Option<Vec<Arc<Notification>>> {
         let later = self.notifications.range(Turn(after.0, after.1 + 1)..);
         let all = later
@@ -74,7 +75,7 @@ impl Signals {
         self.bytes
     }
 
-    /// Returns whether there were notifications to forget.
+    /// Evicts the oldest notifications. Returns `false` if there are none.
     pub(super) fn forget_oldest(&mut self) -> bool {
         let Some((turn, (_, all))) = self.notifications.pop_first() else {
             return false;
@@ -84,8 +85,8 @@ impl Signals {
         true
     }
 
-    pub(super) fn void(&mut self, transaction: TransactionId) {
-        self.prepared.void(transaction);
+    pub(super) fn note_skipped(&mut self, transaction: TransactionId) {
+        self.prepared.note_skipped(transaction);
         for (_, (_, all)) in self
             .notifications
             .extract_if(.., |_, (id, _)| *id == transaction)

@@ -2,7 +2,7 @@
 //! snapshots.
 
 use proptest::prelude::*;
-use pyql_catalog::{Counter, Place, ReplicaState, UserKind};
+use pyql_catalog::{ReplicaLocation, ReplicaState, SequenceValue, UserKind};
 use pyql_types::id::{Incarnation, ObjectId, ReplicaId, SchemaVersion, UserId};
 
 use super::*;
@@ -36,7 +36,12 @@ fn create_user(number: u128, name: &str, email: Option<&str>) -> Command {
 }
 
 fn create_cluster(number: u128, name: &str, owner: UserId) -> Command {
-    let replica = |it: u128| (uuid::Uuid::from_u128(it), Place::Embedded(NodeId(1)));
+    let replica = |it: u128| {
+        (
+            uuid::Uuid::from_u128(it),
+            ReplicaLocation::Embedded(NodeId(1)),
+        )
+    };
     Command::CreateCluster {
         id: ClusterId(uuid::Uuid::from_u128(number)),
         name: name.to_owned(),
@@ -53,7 +58,7 @@ fn replica(number: u64, state: ReplicaState) -> Command {
         replica: ReplicaId(number),
         state,
         incarnation: Some(Incarnation(number + 50)),
-        lost_vote_at: (state == ReplicaState::OutOfSync).then_some(7),
+        diverged_at: (state == ReplicaState::OutOfSync).then_some(7),
         reason: None,
     }
 }
@@ -67,10 +72,10 @@ fn batch(numbers: &[u64]) -> Batch {
         cluster: CLUSTER,
         schema: SchemaVersion(0),
         transactions: numbers.iter().map(transaction).collect(),
-        counters: Vec::new(),
+        sequence_values: Vec::new(),
         settled: None,
-        receipts: Vec::new(),
-        pieces: None,
+        idempotency_records: Vec::new(),
+        chunks: None,
     }
 }
 
@@ -80,7 +85,7 @@ fn write(batch: Batch) -> Command {
 
 /// A state machine that numbers its entries.
 #[derive(Default)]
-struct Run(Machine);
+struct Run(CommandMachine);
 
 impl Run {
     /// Creates a user and a data cluster with three replicas, by entries 1 and
@@ -201,7 +206,7 @@ fn a_new_cluster_has_its_embedded_replicas_in_sync() {
 fn the_last_replica_in_sync_cannot_be_removed() {
     let mut run = Run::ready();
     run.apply(&replica(0, ReplicaState::OutOfSync));
-    run.apply(&replica(1, ReplicaState::Barred));
+    run.apply(&replica(1, ReplicaState::Quarantined));
     let last = replica(2, ReplicaState::OutOfSync);
     assert_eq!(run.refusal(&last), "55000");
     assert_eq!(run.refusal(&replica(9, ReplicaState::InSync)), "42704");
@@ -213,7 +218,7 @@ fn the_last_replica_in_sync_cannot_be_removed() {
     run.apply(&replica(0, ReplicaState::InSync));
     assert_eq!(run.apply(&last), Answer::default());
     let cluster = run.cluster();
-    assert_eq!(cluster.replicas[&ReplicaId(0)].lost_votes_at, [7]);
+    assert_eq!(cluster.replicas[&ReplicaId(0)].diverged_at, [7]);
     assert_eq!(
         cluster.replicas[&ReplicaId(0)].incarnation,
         Some(Incarnation(50))
@@ -263,35 +268,47 @@ fn an_id_older_than_the_window_is_forgotten() {
 }
 
 #[test]
-fn counters_and_settled_chains_are_stored() {
+fn sequence_values_and_settled_checksums_are_stored() {
     let mut run = Run::ready();
-    let counter = |last_value| Counter {
+    let sequence_value = |last_value| SequenceValue {
         last_value,
         is_called: true,
     };
     let settled = |index| {
         Some(Settled {
             index: Index(index),
-            chain: 1 << 100,
+            checksum: 1 << 100,
         })
     };
     let mut one = batch(&[1]);
-    one.counters = vec![(ObjectId(1), counter(5)), (ObjectId(2), counter(1))];
+    one.sequence_values = vec![
+        (ObjectId(1), sequence_value(5)),
+        (ObjectId(2), sequence_value(1)),
+    ];
     one.settled = settled(3);
     run.apply(&write(one));
     let mut two = batch(&[2]);
-    two.counters = vec![(ObjectId(1), counter(9))];
+    two.sequence_values = vec![(ObjectId(1), sequence_value(9))];
     two.settled = settled(2);
     let held = run.0.state();
     run.apply(&write(two));
     let cluster = run.cluster();
-    assert_eq!(cluster.counters.get(&ObjectId(1)), Some(&counter(9)));
-    assert_eq!(cluster.counters.get(&ObjectId(2)), Some(&counter(1)));
+    assert_eq!(
+        cluster.sequence_values.get(&ObjectId(1)),
+        Some(&sequence_value(9))
+    );
+    assert_eq!(
+        cluster.sequence_values.get(&ObjectId(2)),
+        Some(&sequence_value(1))
+    );
     assert_eq!(cluster.settled, settled(3));
     // The snapshot of a reader does not change, and it shares the schema with
     // the next one.
     let old = held.catalog.cluster(CLUSTER).expect("it was made").clone();
-    assert_eq!(old.counters.get(&ObjectId(1)), Some(&counter(5)));
+    assert_eq!(
+        old.sequence_values.get(&ObjectId(1)),
+        Some(&sequence_value(5))
+    );
     assert!(Arc::ptr_eq(&old.schema, &cluster.schema));
 }
 
@@ -312,7 +329,7 @@ fn a_schema_change_applies_once_and_to_one_version() {
         owner: None,
         hidden: false,
     };
-    let counter = Counter {
+    let sequence_value = SequenceValue {
         last_value: 1,
         is_called: false,
     };
@@ -324,10 +341,10 @@ fn a_schema_change_applies_once_and_to_one_version() {
             changes,
             writes: Vec::new(),
             then: Vec::new(),
-            pieces: None,
-            counters: Vec::new(),
+            chunks: None,
+            sequence_values: Vec::new(),
             settled: None,
-            receipts: Vec::new(),
+            idempotency_records: Vec::new(),
         }))
     };
     let create = |number| vec![SchemaChange::CreateSequence(sequence(number))];
@@ -343,15 +360,15 @@ fn a_schema_change_applies_once_and_to_one_version() {
     assert_eq!(run.skipped(5, &stale), [id(2)]);
     let mut counted = batch(&[3]);
     counted.schema = SchemaVersion(1);
-    counted.counters = vec![(ObjectId(first), counter)];
+    counted.sequence_values = vec![(ObjectId(first), sequence_value)];
     assert_eq!(run.apply(&write(counted)), Answer::default());
-    assert_eq!(run.cluster().counters.len(), 1);
+    assert_eq!(run.cluster().sequence_values.len(), 1);
     let dropped = vec![SchemaChange::DropSequence(ObjectId(first))];
     assert_eq!(run.apply(&entry(4, 1, dropped)), Answer::default());
     assert_eq!(
-        run.cluster().counters.len(),
+        run.cluster().sequence_values.len(),
         0,
-        "its counter is removed too"
+        "its value is removed too"
     );
     let missing = vec![SchemaChange::DropSequence(ObjectId(first))];
     run.refusal(&entry(5, 2, missing));
@@ -359,7 +376,7 @@ fn a_schema_change_applies_once_and_to_one_version() {
 }
 
 fn part(number: u64) -> Command {
-    Command::Piece(Arc::new(PieceEntry {
+    Command::Chunk(Arc::new(ChunkEntry {
         cluster: CLUSTER,
         of: id(number),
         bytes: vec![1],
@@ -367,22 +384,22 @@ fn part(number: u64) -> Command {
 }
 
 fn last(number: u64, parts: &[u64]) -> Command {
-    let piece = |index: &u64| Piece {
+    let chunk = |index: &u64| ChunkRef {
         index: Index(*index),
         changes: 1,
     };
     write(Batch {
-        pieces: Some(PieceList {
+        chunks: Some(ChunkList {
             of: id(number),
-            pieces: parts.iter().map(piece).collect(),
+            chunks: parts.iter().map(chunk).collect(),
         }),
         ..batch(&[number])
     })
 }
 
 #[test]
-fn pieces_apply_only_with_their_last_entry_and_sequencer() {
-    let opened = Command::Opened {
+fn chunks_apply_only_with_their_last_entry_and_sequencer() {
+    let opened = Command::Fence {
         node: NodeId(1),
         boot: Boot(7),
     };
@@ -402,18 +419,22 @@ fn pieces_apply_only_with_their_last_entry_and_sequencer() {
     );
     run.apply(&part(3)); // 11
     run.apply(&opened);
-    let opening = run.0.state().opening.expect("it was opened");
-    assert_eq!((opening.index, opening.boot), (Index(12), Boot(7)));
+    let entry = run.0.state().fencing_entry.expect("it was opened");
+    assert_eq!((entry.index, entry.boot), (Index(12), Boot(7)));
     assert_eq!(run.refusal(&last(3, &[11])), "40001");
     run.apply(&part(4)); // 14
     run.apply(&Command::Abandon(id(4)));
     assert_eq!(run.refusal(&last(4, &[14])), "40001");
-    run.apply(&Command::Floor(Index(100)));
-    assert_eq!(run.0.state().floor, Index(17), "no pieces are kept");
+    run.apply(&Command::TruncateLog(Index(100)));
+    assert_eq!(
+        run.0.state().truncation_index,
+        Index(17),
+        "no chunks are kept"
+    );
 }
 
 #[test]
-fn a_voided_schema_change_is_reverted() {
+fn a_skipped_schema_change_is_reverted() {
     let mut run = Run::ready();
     let change = |number, before| {
         Command::Schema(Arc::new(SchemaEntry {
@@ -423,10 +444,10 @@ fn a_voided_schema_change_is_reverted() {
             changes: Vec::new(),
             writes: Vec::new(),
             then: Vec::new(),
-            counters: vec![(ObjectId(5), Counter::default())],
+            sequence_values: vec![(ObjectId(5), SequenceValue::default())],
             settled: None,
-            receipts: Vec::new(),
-            pieces: None,
+            idempotency_records: Vec::new(),
+            chunks: None,
         }))
     };
     let before = run.cluster();
@@ -436,47 +457,47 @@ fn a_voided_schema_change_is_reverted() {
     built_on_it.schema = SchemaVersion(1);
     let built_on_it = write(built_on_it);
     assert_eq!(run.apply(&built_on_it), Answer::default()); // 4
-    let void = Command::Void {
+    let skip = Command::Skip {
         cluster: CLUSTER,
         index: Index(3),
         transaction: id(1),
     };
     for _ in 0..2 {
-        assert_eq!(run.apply(&void), Answer::default());
+        assert_eq!(run.apply(&skip), Answer::default());
         let cluster = run.cluster();
         assert_eq!(cluster.schema.version, SchemaVersion(2));
         assert_eq!(cluster.schema.tables, before.schema.tables);
-        assert_eq!(cluster.counters, before.counters);
+        assert_eq!(cluster.sequence_values, before.sequence_values);
     }
-    assert!(run.0.is_voided_change(Index(3), Some(&first)));
+    assert!(run.0.is_skipped_change(Index(3), Some(&first)));
     assert_eq!(run.skipped(4, &built_on_it), [id(2)]);
     assert_eq!(run.refusal(&change(3, 1)), "40001");
     assert_eq!(run.apply(&change(4, 2)), Answer::default());
     assert_eq!(run.cluster().schema.version, SchemaVersion(3));
-    run.apply(&Command::Floor(Index(100)));
+    run.apply(&Command::TruncateLog(Index(100)));
     assert_eq!(run.cluster().undo, None);
 }
 
 #[test]
-fn old_spans_of_voids_are_merged() {
+fn old_spans_of_skips_are_merged() {
     let mut run = Run::ready();
     for number in 1..=100 {
         run.apply(&write(batch(&[number])));
-        run.apply(&Command::Void {
+        run.apply(&Command::Skip {
             cluster: CLUSTER,
             index: run.0.applied,
             transaction: id(number),
         });
     }
-    let spans = run.cluster().void_spans.clone();
-    assert_eq!(spans.len(), super::VOID_SPANS_MAX);
+    let spans = run.cluster().skip_spans.clone();
+    assert_eq!(spans.len(), super::SKIP_SPANS_MAX);
     let is_covered = |index| spans.iter().any(|it| it.contains(&Index(index)));
     assert!((1..=100).all(|number| is_covered(1 + 2 * number)));
     assert!(!is_covered(2) && !is_covered(202));
 }
 
 #[test]
-fn the_floor_stays_below_pieces_that_are_needed() {
+fn the_log_is_not_truncated_past_needed_chunks() {
     let mut run = Run::ready();
     let one = write(batch(&[1]));
     run.apply(&one);
@@ -484,24 +505,32 @@ fn the_floor_stays_below_pieces_that_are_needed() {
     run.apply(&part(2)); // 5
     run.apply(&write(batch(&[3]))); // 6
     run.apply(&last(2, &[5])); // 7
-    let void = Command::Void {
+    let skip = Command::Skip {
         cluster: CLUSTER,
         index: Index(6),
         transaction: id(3),
     };
-    run.apply(&void); // 8
+    run.apply(&skip); // 8
     assert_eq!(run.skipped(4, &one), [id(1)]);
     assert_eq!(run.skipped(6, &write(batch(&[3]))), [id(3)]);
-    run.apply(&Command::Floor(Index(6)));
-    assert_eq!(run.0.state().floor, Index(4), "entry 7 needs entry 5");
-    assert_eq!(run.0.skips.len(), 0);
-    assert_eq!(run.cluster().voids.len(), 1);
+    run.apply(&Command::TruncateLog(Index(6)));
+    assert_eq!(
+        run.0.state().truncation_index,
+        Index(4),
+        "entry 7 needs entry 5"
+    );
+    assert_eq!(run.0.ineffective.len(), 0);
+    assert_eq!(run.cluster().skips.len(), 1);
     run.apply(&part(4)); // 10
-    run.apply(&Command::Floor(Index(100)));
-    assert_eq!(run.0.state().floor, Index(9), "entry 10 is still open");
-    assert_eq!(run.cluster().voids.len(), 0);
-    assert_eq!(run.cluster().void_spans, [Index(6)..Index(8)]);
-    let future = Command::Void {
+    run.apply(&Command::TruncateLog(Index(100)));
+    assert_eq!(
+        run.0.state().truncation_index,
+        Index(9),
+        "entry 10 is still open"
+    );
+    assert_eq!(run.cluster().skips.len(), 0);
+    assert_eq!(run.cluster().skip_spans, [Index(6)..Index(8)]);
+    let future = Command::Skip {
         cluster: CLUSTER,
         index: Index(100),
         transaction: id(3),
@@ -512,15 +541,17 @@ fn the_floor_stays_below_pieces_that_are_needed() {
 #[test]
 fn commands_of_an_earlier_sequencer_have_no_effect() {
     let mut run = Run::ready();
-    let open = |boot| Command::Opened {
+    let open = |boot| Command::Fence {
         node: NodeId(1),
         boot: Boot(boot),
     };
     run.apply(&open(1));
-    let opening = run.0.applied;
+    let fencing_index = run.0.applied;
     let under = |run: &mut Run, command: &Command| {
         let index = Index(run.0.applied.0 + 1);
-        let answer = run.0.apply(index, Term(1), Some(opening), Some(command));
+        let answer = run
+            .0
+            .apply(index, Term(1), Some(fencing_index), Some(command));
         (answer.check().map_err(|error| error.state()), index)
     };
     assert_eq!(under(&mut run, &write(batch(&[1]))).0, Ok(()));
@@ -552,7 +583,7 @@ fn node_ids_and_names_are_unique() {
     };
     let mut run = Run::default();
     run.apply(&add(1, "one", "a:1"));
-    run.apply(&Command::Opened {
+    run.apply(&Command::Fence {
         node: NodeId(1),
         boot: Boot(3),
     });
@@ -574,13 +605,13 @@ fn any_command() -> impl Strategy<Value = Command> {
         1 => (1..5u128).prop_map(|it| create_user(it, &format!("u{it}"), None)),
         1 => (100..103u128, 1..5u128)
             .prop_map(|(it, owner)| create_cluster(it, &format!("c{it}"), user(owner))),
-        1 => (0..60u64, 0..40u64).prop_map(|(index, number)| Command::Void {
+        1 => (0..60u64, 0..40u64).prop_map(|(index, number)| Command::Skip {
             cluster: CLUSTER,
             index: Index(index),
             transaction: id(number),
         }),
-        1 => (0..60u64).prop_map(|floor| Command::Floor(Index(floor))),
-        1 => Just(Command::Opened { node: NodeId(1), boot: Boot(7), }),
+        1 => (0..60u64).prop_map(|truncation_index| Command::TruncateLog(Index(truncation_index))),
+        1 => Just(Command::Fence { node: NodeId(1), boot: Boot(7), }),
         2 => (0..5u64, prop::bool::ANY).prop_map(|(number, fine)| {
             replica(number, if fine { ReplicaState::InSync } else { ReplicaState::OutOfSync })
         }),

@@ -35,13 +35,13 @@ const CACHE_KIB: i32 = -8192;
 
 /// One change of the database. All changes of a job are in one transaction.
 #[derive(Debug)]
-pub(super) enum Change {
+pub(super) enum StoreChange {
     Put {
         index: u64,
         bytes: Vec<u8>,
     },
     Meta {
-        key: Key,
+        key: MetaKey,
         bytes: Vec<u8>,
     },
     /// Removes the entries from this index on.
@@ -56,26 +56,26 @@ pub(super) enum Change {
 
 /// Single values that are stored beside the entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Key {
+pub(super) enum MetaKey {
     Identity,
     Vote,
     Committed,
     Purged,
-    /// The index of the first entry that deliverers may still need.
+    /// The index of the first entry that replication senders may still need.
     First,
-    /// What the node remembers of the progress of others.
+    /// The last known progress of the other nodes.
     Witness,
 }
 
-impl Key {
+impl MetaKey {
     fn name(self) -> &'static str {
         match self {
-            Key::Identity => "identity",
-            Key::Vote => "vote",
-            Key::Committed => "committed",
-            Key::Purged => "purged",
-            Key::First => "first",
-            Key::Witness => "witness",
+            MetaKey::Identity => "identity",
+            MetaKey::Vote => "vote",
+            MetaKey::Committed => "committed",
+            MetaKey::Purged => "purged",
+            MetaKey::First => "first",
+            MetaKey::Witness => "witness",
         }
     }
 }
@@ -148,7 +148,7 @@ fn create(connection: &Connection) -> rusqlite::Result<()> {
 /// longer needed, in one transaction.
 pub(super) fn write<'a>(
     connection: &Connection,
-    changes: impl Iterator<Item = &'a Change> + Clone,
+    changes: impl Iterator<Item = &'a StoreChange> + Clone,
     removed: Option<(u64, u64)>,
 ) -> rusqlite::Result<()> {
     for _ in 0..WRITES_MAX {
@@ -181,7 +181,7 @@ pub(super) fn write<'a>(
 
 fn apply_changes<'a>(
     connection: &Connection,
-    changes: impl Iterator<Item = &'a Change>,
+    changes: impl Iterator<Item = &'a StoreChange>,
     removed: Option<(u64, u64)>,
 ) -> rusqlite::Result<()> {
     for change in changes {
@@ -195,18 +195,18 @@ fn apply_changes<'a>(
     Ok(())
 }
 
-fn apply_change(connection: &Connection, change: &Change) -> rusqlite::Result<()> {
+fn apply_change(connection: &Connection, change: &StoreChange) -> rusqlite::Result<()> {
     match change {
-        Change::Put { index, bytes } => connection
+        StoreChange::Put { index, bytes } => connection
             .prepare_cached("INSERT OR REPLACE INTO entries (idx, data) VALUES (?1, ?2)")?
             .execute(params![*index as i64, bytes])?,
-        Change::Meta { key, bytes } => connection
+        StoreChange::Meta { key, bytes } => connection
             .prepare_cached("INSERT OR REPLACE INTO meta (name, data) VALUES (?1, ?2)")?
             .execute(params![key.name(), bytes])?,
-        Change::Truncate { since } => connection
+        StoreChange::Truncate { since } => connection
             .prepare_cached("DELETE FROM entries WHERE idx >= ?1")?
             .execute(params![*since as i64])?,
-        Change::Snapshot { meta, state } => connection
+        StoreChange::Snapshot { meta, state } => connection
             .prepare_cached("INSERT OR REPLACE INTO snapshot (id, meta, state) VALUES (1, ?1, ?2)")?
             .execute(params![meta, state])?,
     };
@@ -216,7 +216,7 @@ fn apply_change(connection: &Connection, change: &Change) -> rusqlite::Result<()
 /// Reads a single value. The codec verifies its checksum.
 pub(super) fn meta<T: serde::de::DeserializeOwned>(
     connection: &Connection,
-    key: Key,
+    key: MetaKey,
 ) -> Result<Option<T>, String> {
     let bytes: Option<Vec<u8>> = connection
         .prepare_cached("SELECT data FROM meta WHERE name = ?1")
@@ -321,7 +321,7 @@ pub(super) enum Checkpoint {
     Passive,
     /// Makes the writer wait, so that the WAL starts from the beginning again.
     Restart,
-    /// Like `Restart`, and truncates the WAL.
+    /// Restarts the WAL and truncates its file.
     Truncate,
 }
 

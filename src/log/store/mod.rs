@@ -1,8 +1,8 @@
 //! The durable log: entries, vote, committed and purged positions, and the
 //! snapshot.
 //!
-//! Entries that openraft has purged remain readable for deliverers until the
-//! log's own floor passes them. Then they are deleted, a few at a time. The
+//! Entries that openraft has purged remain readable for replication senders until the
+//! log's own truncation index passes them. Then they are deleted, a few at a time. The
 //! committed position is written together with entries, but not with each one.
 //! After a crash it may be too low, and the next leader commits the missing
 //! entries again.
@@ -28,12 +28,12 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
-use self::database::{Change, Key};
-pub(super) use self::progress::Progress;
+use self::database::{MetaKey, StoreChange};
+pub(super) use self::progress::LogProgress;
 use self::tail::Tail;
-use self::writer::{Done, Job, Removal};
+use self::writer::{JobCompletion, Removal, WriteJob};
 use super::codec;
-use super::disk_space::Room;
+use super::disk_space::DiskSpace;
 use super::raft::{Entry, LogId, SnapshotMeta, Vote};
 
 /// The name of the database in the log's directory.
@@ -59,24 +59,24 @@ pub(super) struct Identity {
 
 /// A handle to the log on disk. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Store(Arc<Shared>);
+pub(super) struct Store(Arc<StoreInner>);
 
-struct Shared {
+struct StoreInner {
     runtime: Runtime,
-    writer: Worker<Job>,
+    writer: Worker<WriteJob>,
     reader: Arc<Mutex<Connection>>,
     tail: Arc<Mutex<Tail>>,
-    marks: Mutex<Marks>,
-    progress: Arc<Mutex<Progress>>,
+    marks: Mutex<LogPositions>,
+    progress: Arc<Mutex<LogProgress>>,
     /// The index of the last appended entry, on disk or not.
     appended: watch::Sender<u64>,
     removal: Arc<Removal>,
-    room: Arc<Room>,
+    room: Arc<DiskSpace>,
 }
 
 /// The positions of the log.
 #[derive(Clone, Debug)]
-struct Marks {
+struct LogPositions {
     vote: Option<Vote>,
     committed: Option<LogId>,
     /// The committed index that is stored on disk.
@@ -88,14 +88,14 @@ struct Marks {
     /// The index of the first entry that openraft appended after `purged`, if
     /// any.
     begin: u64,
-    /// The index of the first entry that deliverers may still need.
+    /// The index of the first entry that replication senders may still need.
     first: u64,
     /// The index after the last entry, purged or not. All entries from `first`
     /// on exist.
     end: u64,
 }
 
-impl Marks {
+impl LogPositions {
     /// The committed position, if the stored one is far behind.
     fn committed_to_save(&self) -> Option<LogId> {
         self.committed
@@ -114,7 +114,7 @@ impl Store {
         let directory = directory.to_owned();
         let inner = runtime.clone();
         let disk = runtime.disk();
-        let place = directory.clone();
+        let location = directory.clone();
         let opened = runtime.blocking(move || open(&inner, &directory, identity));
         let opened = opened.await?;
         let removal = Arc::new(Removal {
@@ -122,7 +122,7 @@ impl Store {
             end: AtomicU64::new(0),
         });
         let files = [opened.path.clone(), opened.path.with_extension("db-wal")];
-        let room = Arc::new(Room::new(disk, place, files));
+        let room = Arc::new(DiskSpace::new(disk, location, files));
         let writer = writer::start(
             runtime,
             opened.path,
@@ -131,9 +131,9 @@ impl Store {
             opened.lock,
         )?;
         let last = opened.marks.last.map_or(0, |id| id.index);
-        let voted = opened.marks.vote.map(Progress::of_vote);
-        let progress = voted.max(opened.marks.last.map(Progress::of_entry));
-        let store = Store(Arc::new(Shared {
+        let voted = opened.marks.vote.map(LogProgress::of_vote);
+        let progress = voted.max(opened.marks.last.map(LogProgress::of_entry));
+        let store = Store(Arc::new(StoreInner {
             progress: Arc::new(Mutex::new(progress.unwrap_or_default())),
             runtime: runtime.clone(),
             writer,
@@ -148,8 +148,8 @@ impl Store {
         Ok((store, opened.identity))
     }
 
-    /// How far the log is on disk.
-    pub(super) fn progress(&self) -> Progress {
+    /// The position up to which the log is durable.
+    pub(super) fn progress(&self) -> LogProgress {
         *self.0.progress.lock()
     }
 
@@ -158,21 +158,21 @@ impl Store {
         &self,
     ) -> Result<Option<T>, String> {
         let reader = self.0.reader.clone();
-        let read = move || database::meta(&reader.lock(), Key::Witness);
+        let read = move || database::meta(&reader.lock(), MetaKey::Witness);
         self.0.runtime.blocking(read).await
     }
 
     /// Stores what this node remembers of the progress of others.
     pub(super) async fn save_witness<T: Serialize + Sync>(&self, record: &T) -> Result<(), String> {
-        self.write(vec![meta(Key::Witness, record)?]).await
+        self.write(vec![meta(MetaKey::Witness, record)?]).await
     }
 
     /// The free space on the log's disk.
-    pub(super) fn room(&self) -> &Arc<Room> {
+    pub(super) fn room(&self) -> &Arc<DiskSpace> {
         &self.0.room
     }
 
-    /// The index of the first entry that is kept for deliverers.
+    /// The index of the first entry that is kept for replication senders.
     pub(super) fn first(&self) -> u64 {
         self.0.marks.lock().first
     }
@@ -187,7 +187,7 @@ impl Store {
         self.0.marks.lock().committed
     }
 
-    /// Allows the deletion of all entries before `first`, which deliverers no
+    /// Allows the deletion of all entries before `first`, which replication senders no
     /// longer need.
     pub(super) async fn forget_before(&self, first: u64) -> Result<(), String> {
         {
@@ -198,7 +198,7 @@ impl Store {
             marks.first = first;
         }
         self.0.update_removal();
-        self.write(vec![meta(Key::First, &first)?]).await
+        self.write(vec![meta(MetaKey::First, &first)?]).await
     }
 
     /// Reads entries `from..=to` in order, up to `limit` bytes but at least
@@ -296,13 +296,13 @@ impl Store {
 
     /// Appends committed entries and sets the vote, all or nothing. The store must then be closed.
     pub(super) async fn force(&self, vote: Vote, entries: &[Entry]) -> Result<(), String> {
-        let mut changes = vec![meta(Key::Vote, &vote)?];
+        let mut changes = vec![meta(MetaKey::Vote, &vote)?];
         for entry in entries {
-            changes.push(Change::Put {
+            changes.push(StoreChange::Put {
                 index: entry.log_id.index,
                 bytes: encode(entry)?,
             });
-            changes.push(meta(Key::Committed, &entry.log_id)?);
+            changes.push(meta(MetaKey::Committed, &entry.log_id)?);
         }
         self.write(changes).await
     }
@@ -314,11 +314,12 @@ impl Store {
         state: Vec<u8>,
     ) -> Result<(), String> {
         let meta = encode(meta)?;
-        self.write(vec![Change::Snapshot { meta, state }]).await
+        self.write(vec![StoreChange::Snapshot { meta, state }])
+            .await
     }
 
-    /// Installs another node's snapshot and the entries above its floor, which
-    /// deliverers on this node may need. Afterwards openraft purges the log up
+    /// Installs another node's snapshot and the entries above its truncation index, which
+    /// replication senders on this node may need. Afterwards openraft purges the log up
     /// to the snapshot.
     pub(super) async fn install(
         &self,
@@ -328,14 +329,14 @@ impl Store {
         entries: &[Entry],
     ) -> Result<(), String> {
         let mut changes = vec![
-            Change::Snapshot {
+            StoreChange::Snapshot {
                 meta: encode(snapshot)?,
                 state,
             },
-            meta(Key::First, &first)?,
+            meta(MetaKey::First, &first)?,
         ];
         for entry in entries {
-            changes.push(Change::Put {
+            changes.push(StoreChange::Put {
                 index: entry.log_id.index,
                 bytes: encode(entry)?,
             });
@@ -373,30 +374,30 @@ impl Store {
             marks.committed.filter(|id| id.index > stored)
         };
         if let Some(committed) = moved
-            && let Ok(change) = meta(Key::Committed, &committed)
+            && let Ok(change) = meta(MetaKey::Committed, &committed)
         {
             let changes = vec![change];
-            let done = Done::Nobody;
-            let _ = self.0.writer.send(Job { changes, done });
+            let done = JobCompletion::Nobody;
+            let _ = self.0.writer.send(WriteJob { changes, done });
         }
         self.0.writer.close(&self.0.runtime).await;
     }
 
     /// Writes changes and waits until they are on disk.
-    async fn write(&self, changes: Vec<Change>) -> Result<(), String> {
+    async fn write(&self, changes: Vec<StoreChange>) -> Result<(), String> {
         let (reply, written) = oneshot::channel();
-        let done = Done::Reply(reply);
+        let done = JobCompletion::Reply(reply);
         let closed = || "the log is closed".to_owned();
         self.0
             .writer
-            .send(Job { changes, done })
+            .send(WriteJob { changes, done })
             .map_err(|_| closed())?;
         written.await.map_err(|_| closed())?
     }
 }
 
-impl Shared {
-    /// Allows the deletion of entries that neither openraft nor deliverers
+impl StoreInner {
+    /// Allows the deletion of entries that neither openraft nor replication senders
     /// need.
     fn update_removal(&self) {
         let marks = self.marks.lock();
@@ -408,12 +409,12 @@ impl Shared {
 }
 
 /// The result of opening the database.
-struct Opened {
+struct OpenedDatabase {
     path: PathBuf,
     connection: Connection,
     reader: Connection,
     identity: Identity,
-    marks: Marks,
+    marks: LogPositions,
     /// The first entry on disk. Entries before the positions in `marks` are
     /// still to be deleted.
     stored_first: u64,
@@ -424,7 +425,7 @@ fn open(
     runtime: &Runtime,
     directory: &Path,
     identity: impl FnOnce(Option<Identity>) -> Result<Identity, String>,
-) -> Result<Opened, String> {
+) -> Result<OpenedDatabase, String> {
     let disk = runtime.disk();
     let failed = |error: std::io::Error| format!("the log cannot be opened: {error}");
     disk.create_directory(directory).map_err(failed)?;
@@ -432,16 +433,16 @@ fn open(
     let path = directory.join(FILE);
     let connection = database::open(&path)?;
     let reader = database::connect_existing(&path)?;
-    let stored: Option<Identity> = database::meta(&connection, Key::Identity)?;
+    let stored: Option<Identity> = database::meta(&connection, MetaKey::Identity)?;
     let identity = identity(stored)?;
     if stored.is_none() {
-        let change = meta(Key::Identity, &identity)?;
+        let change = meta(MetaKey::Identity, &identity)?;
         database::write(&connection, [change].iter(), None)
             .map_err(|error| format!("the log cannot be written: {error}"))?;
         disk.sync_parent(&path).map_err(failed)?;
     }
     let (marks, stored_first) = load(&connection)?;
-    Ok(Opened {
+    Ok(OpenedDatabase {
         path,
         connection,
         reader,
@@ -453,10 +454,10 @@ fn open(
 }
 
 /// Reads the positions and checks that the entries they refer to exist.
-fn load(connection: &Connection) -> Result<(Marks, u64), String> {
-    let purged: Option<LogId> = database::meta(connection, Key::Purged)?;
-    let committed: Option<LogId> = database::meta(connection, Key::Committed)?;
-    let first: u64 = database::meta(connection, Key::First)?.unwrap_or(0);
+fn load(connection: &Connection) -> Result<(LogPositions, u64), String> {
+    let purged: Option<LogId> = database::meta(connection, MetaKey::Purged)?;
+    let committed: Option<LogId> = database::meta(connection, MetaKey::Committed)?;
+    let first: u64 = database::meta(connection, MetaKey::First)?.unwrap_or(0);
     let range = database::range(connection)?;
     let needed = purged.map_or(0, |purged| purged.index + 1);
     let last = match range {
@@ -494,8 +495,8 @@ fn load(connection: &Connection) -> Result<(Marks, u64), String> {
             "the log has lost entries: entry {index} was committed and is not there"
         ));
     }
-    let marks = Marks {
-        vote: database::meta(connection, Key::Vote)?,
+    let marks = LogPositions {
+        vote: database::meta(connection, MetaKey::Vote)?,
         committed,
         committed_stored: committed.map_or(0, |id| id.index),
         purged,
@@ -523,8 +524,8 @@ fn decode_entry(index: u64, bytes: &[u8]) -> Result<Entry, String> {
     Ok(entry)
 }
 
-fn meta<T: Serialize>(key: Key, value: &T) -> Result<Change, String> {
-    Ok(Change::Meta {
+fn meta<T: Serialize>(key: MetaKey, value: &T) -> Result<StoreChange, String> {
+    Ok(StoreChange::Meta {
         key,
         bytes: encode(value)?,
     })

@@ -7,9 +7,9 @@ use std::ops::{Bound, RangeBounds};
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{AnyError, OptionalSend, RaftLogReader, StorageIOError};
 
-use super::database::{Change, Key};
-use super::writer::{Done, Job};
-use super::{Progress, Store, encode, meta};
+use super::database::{MetaKey, StoreChange};
+use super::writer::{JobCompletion, WriteJob};
+use super::{LogProgress, Store, encode, meta};
 use crate::raft::{Entry, Group, LogId, StorageError, Vote};
 
 /// The maximum size of the entries in one message to a follower; a single entry
@@ -96,10 +96,10 @@ impl RaftLogStorage<Group> for Store {
         let failed = |message: String| {
             StorageError::from(StorageIOError::write_vote(AnyError::error(message)))
         };
-        let change = meta(Key::Vote, vote).map_err(failed)?;
+        let change = meta(MetaKey::Vote, vote).map_err(failed)?;
         self.write(vec![change]).await.map_err(failed)?;
         self.0.marks.lock().vote = Some(*vote);
-        self.0.progress.lock().advance(Progress::of_vote(*vote));
+        self.0.progress.lock().advance(LogProgress::of_vote(*vote));
         Ok(())
     }
 
@@ -135,7 +135,7 @@ impl RaftLogStorage<Group> for Store {
             let bytes = encode(&entry).map_err(write_failed)?;
             let index = entry.log_id.index;
             appended.push((entry, bytes.len()));
-            changes.push(Change::Put { index, bytes });
+            changes.push(StoreChange::Put { index, bytes });
         }
         let Some(last) = appended.last().map(|(entry, _)| entry.log_id) else {
             callback.log_io_completed(Ok(()));
@@ -149,12 +149,12 @@ impl RaftLogStorage<Group> for Store {
             }
             if marks.end != next {
                 marks.first = next;
-                changes.push(meta(Key::First, &next).map_err(write_failed)?);
+                changes.push(meta(MetaKey::First, &next).map_err(write_failed)?);
             }
             marks.end = last.index + 1;
             marks.last = Some(last);
             if let Some(committed) = marks.committed_to_save() {
-                changes.push(meta(Key::Committed, &committed).map_err(write_failed)?);
+                changes.push(meta(MetaKey::Committed, &committed).map_err(write_failed)?);
                 marks.committed_stored = committed.index;
             }
         }
@@ -164,7 +164,7 @@ impl RaftLogStorage<Group> for Store {
                 tail.push(entry, bytes);
             }
         }
-        let done = Done::Appended {
+        let done = JobCompletion::Appended {
             flushed: callback,
             tail: self.0.tail.clone(),
             progress: self.0.progress.clone(),
@@ -172,7 +172,7 @@ impl RaftLogStorage<Group> for Store {
         };
         self.0
             .writer
-            .send(Job { changes, done })
+            .send(WriteJob { changes, done })
             .map_err(|_| write_failed("the log is closed".to_owned()))?;
         self.0.appended.send_replace(last.index);
         Ok(())
@@ -191,7 +191,7 @@ impl RaftLogStorage<Group> for Store {
         self.0.tail.lock().truncate(since.index);
         let last = since.index.saturating_sub(1);
         self.0.appended.send_replace(last);
-        let change = Change::Truncate { since: since.index };
+        let change = StoreChange::Truncate { since: since.index };
         self.write(vec![change]).await.map_err(write_failed)
     }
 
@@ -202,7 +202,7 @@ impl RaftLogStorage<Group> for Store {
             marks.last = marks.last.max(marks.purged);
             marks.purged
         };
-        let change = meta(Key::Purged, &purged).map_err(write_failed)?;
+        let change = meta(MetaKey::Purged, &purged).map_err(write_failed)?;
         self.write(vec![change]).await.map_err(write_failed)?;
         self.0.update_removal();
         Ok(())

@@ -99,11 +99,11 @@ impl Tail {
     }
 }
 
-/// How often the bytes of an entry are in memory. Pieces are in memory twice:
-/// encoded and decoded.
+/// The number of copies of an entry's bytes in memory: two for chunks (encoded and decoded),
+/// otherwise one.
 fn copies(entry: &Entry) -> usize {
     match crate::raft::command(entry).map(Arc::as_ref) {
-        Some(Command::Piece(_)) => 2,
+        Some(Command::Chunk(_)) => 2,
         _ => 1,
     }
 }

@@ -87,7 +87,7 @@ fn entries_survive_reopening_and_are_deleted_in_steps() {
             let some = store.entries(5, 1999, 100).await.expect("they are there");
             assert!(!some.is_empty() && some.len() < 10);
 
-            // A purge by openraft does not delete entries that deliverers may
+            // A purge by openraft does not delete entries that replication senders may
             // need.
             let meta = SnapshotMeta {
                 last_log_id: again.last_log_id,

@@ -12,10 +12,10 @@ use pyql_base::runtime::{DirectoryLock, Next, Runtime, Worker};
 use rusqlite::Connection;
 use tokio::sync::oneshot;
 
-use super::database::{self, Change, Checkpoint};
-use super::progress::Progress;
+use super::database::{self, Checkpoint, StoreChange};
+use super::progress::LogProgress;
 use super::tail::Tail;
-use crate::disk_space::Room;
+use crate::disk_space::DiskSpace;
 use crate::raft::{Group, LogId};
 
 /// The number of entries deleted in one transaction.
@@ -32,39 +32,39 @@ const CHECKPOINT_BYTES: u64 = 8 << 20;
 /// Otherwise it could grow without limit under constant load.
 const RESTART_BYTES: u64 = 16 << 20;
 
-/// While the disk has less free space than this, the WAL is truncated.
+/// The WAL is truncated while the disk has fewer free bytes than this.
 const DISK_SHORT: u64 = 64 << 20;
 
-/// A WAL smaller than this is not truncated: it is filled ahead by about as much.
+/// The size below which a WAL is not truncated, since about as much is preallocated.
 const CUT_BYTES_MIN: u64 = 3 << 20;
 
 /// The interval between checks of the free space.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Changes that are written in the same transaction.
-pub(super) struct Job {
-    pub(super) changes: Vec<Change>,
-    pub(super) done: Done,
+pub(super) struct WriteJob {
+    pub(super) changes: Vec<StoreChange>,
+    pub(super) done: JobCompletion,
 }
 
 /// The recipient of the result of a job.
-pub(super) enum Done {
+pub(super) enum JobCompletion {
     Nobody,
-    /// openraft, and the tail, which may then drop entries up to `last`.
+    /// Notifies openraft, and lets the tail drop entries up to `last`.
     Appended {
         flushed: LogFlushed<Group>,
         tail: Arc<Mutex<Tail>>,
-        progress: Arc<Mutex<Progress>>,
+        progress: Arc<Mutex<LogProgress>>,
         last: LogId,
     },
     Reply(oneshot::Sender<Result<(), String>>),
 }
 
-impl Done {
+impl JobCompletion {
     fn notify(self, result: &Result<(), String>) {
         match self {
-            Done::Nobody => {}
-            Done::Appended {
+            JobCompletion::Nobody => {}
+            JobCompletion::Appended {
                 flushed,
                 tail,
                 progress,
@@ -72,12 +72,12 @@ impl Done {
             } => {
                 if result.is_ok() {
                     tail.lock().flushed(last.index);
-                    progress.lock().advance(Progress::of_entry(last));
+                    progress.lock().advance(LogProgress::of_entry(last));
                 }
                 flushed.log_io_completed(result.clone().map_err(std::io::Error::other));
             }
             // The receiver may have been dropped.
-            Done::Reply(reply) => drop(reply.send(result.clone())),
+            JobCompletion::Reply(reply) => drop(reply.send(result.clone())),
         }
     }
 }
@@ -92,11 +92,11 @@ pub(super) fn start(
     runtime: &Runtime,
     path: PathBuf,
     connection: Connection,
-    (removal, room): (Arc<Removal>, Arc<Room>),
+    (removal, room): (Arc<Removal>, Arc<DiskSpace>),
     lock: DirectoryLock,
-) -> Result<Worker<Job>, String> {
+) -> Result<Worker<WriteJob>, String> {
     let checkpointer = start_checkpointer(runtime, path)?;
-    let mut writer = Writer {
+    let mut writer = LogWriter {
         connection,
         removal,
         room,
@@ -109,10 +109,10 @@ pub(super) fn start(
     started.map_err(|error| format!("the log's writer cannot start: {error}"))
 }
 
-struct Writer {
+struct LogWriter {
     connection: Connection,
     removal: Arc<Removal>,
-    room: Arc<Room>,
+    room: Arc<DiskSpace>,
     checkpointer: Worker<()>,
     /// The bytes written since the last checkpoint was requested.
     since_checkpoint: u64,
@@ -125,8 +125,8 @@ struct Writer {
     _lock: DirectoryLock,
 }
 
-impl Writer {
-    fn run(&mut self, jobs: Vec<Job>) -> Next {
+impl LogWriter {
+    fn run(&mut self, jobs: Vec<WriteJob>) -> Next {
         let removal = self.next_removal();
         if !jobs.is_empty() || removal.is_some() {
             let result = self.write(&jobs, removal);
@@ -148,7 +148,7 @@ impl Writer {
         (end > next).then_some((next, end))
     }
 
-    fn write(&mut self, jobs: &[Job], removal: Option<(u64, u64)>) -> Result<(), String> {
+    fn write(&mut self, jobs: &[WriteJob], removal: Option<(u64, u64)>) -> Result<(), String> {
         if let Some(broken) = &self.broken {
             return Err(broken.clone());
         }
@@ -185,11 +185,11 @@ fn is_full(error: &rusqlite::Error) -> bool {
     error.sqlite_error_code() == Some(rusqlite::ErrorCode::DiskFull)
 }
 
-fn size(change: &Change) -> u64 {
+fn size(change: &StoreChange) -> u64 {
     match change {
-        Change::Put { bytes, .. } | Change::Meta { bytes, .. } => bytes.len() as u64,
-        Change::Snapshot { meta, state } => (meta.len() + state.len()) as u64,
-        Change::Truncate { .. } => 0,
+        StoreChange::Put { bytes, .. } | StoreChange::Meta { bytes, .. } => bytes.len() as u64,
+        StoreChange::Snapshot { meta, state } => (meta.len() + state.len()) as u64,
+        StoreChange::Truncate { .. } => 0,
     }
 }
 

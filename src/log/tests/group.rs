@@ -242,7 +242,7 @@ fn a_leader_that_was_replaced_and_elected_again_cannot_complete_old_writes() {
         let open = async |log: &Log| {
             let node = log.node();
             let boot = log.boot();
-            let opened = log.propose(Command::Opened { node, boot }).await;
+            let opened = log.propose(Command::Fence { node, boot }).await;
             log.under(opened.expect("it leads").index)
         };
         let old = group.leader().await;
@@ -266,7 +266,7 @@ fn a_leader_that_was_replaced_and_elected_again_cannot_complete_old_writes() {
         }
         assert!(early.propose(write(2)).await.is_err(), "its term is over");
         // A proposal may have passed that check just before the term ended.
-        let unaware = old.under(early.opening().expect("it was opened"));
+        let unaware = old.under(early.fencing_index().expect("it was opened"));
         let late = unaware.propose(write(2)).await.expect("it leads again");
         let refused = late.answer.check().map_err(|error| error.state());
         assert_eq!(refused, Err(SqlState::SERIALIZATION_FAILURE));
@@ -289,8 +289,8 @@ fn a_node_that_needs_deleted_entries_receives_a_snapshot() {
         for number in 0..50 {
             leader.propose(write(number)).await.expect("it leads");
         }
-        let floor = Index(leader.state().applied.0 - 20);
-        leader.compact(floor).await.expect("it leads");
+        let truncation_index = Index(leader.state().applied.0 - 20);
+        leader.compact(truncation_index).await.expect("it leads");
         for number in 50..60 {
             leader.propose(write(number)).await.expect("it leads");
         }
@@ -299,7 +299,7 @@ fn a_node_that_needs_deleted_entries_receives_a_snapshot() {
         group.wait_for(away, applied).await;
         let log = group.logs[&away].clone();
         assert_eq!(log.state().catalog, leader.state().catalog);
-        assert_eq!(log.first_index(), Index(floor.0 + 1));
+        assert_eq!(log.first_index(), Index(truncation_index.0 + 1));
         assert_eq!(numbers(&log).await, numbers(&leader).await);
         assert_eq!(numbers(&log).await, (30..60).collect::<Vec<_>>());
         drop((leader, log));
@@ -433,9 +433,12 @@ async fn random_failure(group: &mut Group) {
         }
         4 => {
             let leader = group.leader().await;
-            let floor = Index(leader.state().applied.0.saturating_sub(15));
+            let truncation_index = Index(leader.state().applied.0.saturating_sub(15));
             let limit = Duration::from_secs(1);
-            let _ = group.runtime.timeout(limit, leader.compact(floor)).await;
+            let _ = group
+                .runtime
+                .timeout(limit, leader.compact(truncation_index))
+                .await;
         }
         _ => {}
     }

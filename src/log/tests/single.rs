@@ -2,12 +2,12 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use pyql_types::chunk;
+use pyql_types::chunk::ChunkRef;
 use pyql_types::id::TableId;
-use pyql_types::piece;
-use pyql_types::piece::Piece;
 
 use super::*;
-use crate::command::{PieceEntry, PieceList};
+use crate::command::{ChunkEntry, ChunkList};
 
 /// Runs on the real runtime, in a temporary directory.
 fn run<F: Future<Output = ()>>(test: impl FnOnce(std::path::PathBuf, Runtime) -> F) {
@@ -37,7 +37,7 @@ fn a_single_node_leads_and_restores_its_state() {
             version: pyql_catalog::group::Version::current(),
         };
         log.propose(register).await.expect("it leads");
-        let done = log.propose(Command::Opened { node, boot }).await;
+        let done = log.propose(Command::Fence { node, boot }).await;
         let done = done.expect("it leads");
         assert_eq!(done.answer, Answer::default());
         assert_eq!(*log.applied().borrow(), done.index);
@@ -59,7 +59,7 @@ fn a_single_node_leads_and_restores_its_state() {
             .await
             .expect("opens again");
         assert!(runtime.now() - begun < Duration::from_secs(3));
-        assert_eq!(log.state().opening.map(|it| it.boot), Some(boot));
+        assert_eq!(log.state().fencing_entry.map(|it| it.boot), Some(boot));
         assert_eq!(log.state().catalog.nodes[&NodeId(1)].boot, Some(boot));
         assert_ne!(log.boot(), boot);
         let mut other = LogConfig::alone(&path);
@@ -73,7 +73,7 @@ fn a_single_node_leads_and_restores_its_state() {
 }
 
 #[test]
-fn compaction_deletes_entries_up_to_the_floor() {
+fn compaction_deletes_entries_up_to_the_truncation_index() {
     run(async |path, runtime| {
         let log = Log::open(LogConfig::alone(&path), runtime.clone())
             .await
@@ -83,12 +83,12 @@ fn compaction_deletes_entries_up_to_the_floor() {
             log.propose(write(number)).await.expect("it leads");
         }
         let applied = log.state().applied;
-        let floor = Index(applied.0 - 10);
-        log.compact(floor).await.expect("it leads");
-        assert_eq!(log.state().floor, floor);
-        assert_eq!(log.first_index(), Index(floor.0 + 1));
+        let truncation_index = Index(applied.0 - 10);
+        log.compact(truncation_index).await.expect("it leads");
+        assert_eq!(log.state().truncation_index, truncation_index);
+        assert_eq!(log.first_index(), Index(truncation_index.0 + 1));
         assert_eq!(numbers(&log).await, (30..40).collect::<Vec<_>>());
-        let early = log.entries(floor, 0).await.map(|it| it.len());
+        let early = log.entries(truncation_index, 0).await.map(|it| it.len());
         assert_eq!(
             early.map_err(|it| it.state()),
             Err(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE)
@@ -161,7 +161,7 @@ fn a_log_that_cannot_write_stops_and_reports_it() {
 }
 
 #[test]
-fn only_the_changes_that_apply_are_read_from_pieces() {
+fn only_the_changes_that_apply_are_read_from_chunks() {
     run(async |path, runtime| {
         let log = Log::open(LogConfig::alone(&path), runtime)
             .await
@@ -172,25 +172,26 @@ fn only_the_changes_that_apply_are_read_from_pieces() {
         let truncate = |table| Write::Truncate {
             tables: vec![TableId(table)],
         };
-        let mut pieces = Vec::new();
+        let mut chunks = Vec::new();
         for number in 0..3 {
             let writes = [truncate(2 * number), truncate(2 * number + 1)];
-            let command = Command::Piece(Arc::new(PieceEntry {
+            let command = Command::Chunk(Arc::new(ChunkEntry {
                 cluster: last.cluster,
                 of,
-                bytes: piece::pack(&writes).expect("it can be packed"),
+                bytes: chunk::pack(&writes).expect("it can be packed"),
             }));
             let index = log.propose(command).await.expect("it leads").index;
-            pieces.push(Piece { index, changes: 2 });
+            chunks.push(ChunkRef { index, changes: 2 });
         }
-        pieces[1].changes = 1;
-        pieces.remove(2);
-        last.pieces = Some(PieceList { of, pieces });
+        chunks[1].changes = 1;
+        chunks.remove(2);
+        last.chunks = Some(ChunkList { of, chunks });
         let command = Command::Batch(Arc::new(last.clone()));
         let done = log.propose(command).await.expect("it leads");
-        done.answer.check().expect("all pieces are there");
-        let pieces = log.pieces(last.pieces.as_ref()).expect("it has some");
-        let read = (0..pieces.count()).flat_map(|place| pieces.read(place).expect("it is there"));
+        done.answer.check().expect("all chunks are there");
+        let chunks = log.chunks(last.chunks.as_ref()).expect("it has some");
+        let read =
+            (0..chunks.count()).flat_map(|position| chunks.read(position).expect("it is there"));
         assert_eq!(read.collect::<Vec<_>>(), [0, 1, 2].map(truncate));
         log.shutdown().await;
     });

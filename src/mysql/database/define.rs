@@ -9,10 +9,11 @@ use pyql_types::name::{joined, quote};
 
 use super::failure::reported;
 use crate::native::Literal;
-use crate::ordinary::{Contents, Ordinary};
+use crate::ordinary::{Ordinary, TableProfile};
 use crate::session::Session;
 
-/// Fails with 0A000 unless the server can have the whole definition.
+/// Returns the CREATE TABLE statement. Fails with 0A000 unless the server can have the whole
+/// definition.
 pub(super) async fn create_table(
     session: &mut Session,
     name: &str,
@@ -21,7 +22,7 @@ pub(super) async fn create_table(
     let schema = &Arc::new(schema.clone());
     let table = pyql::table(schema, name)?;
     let of = |table, session: &Session| {
-        Ordinary::of(table, schema, &Contents::default(), session.is_mariadb)
+        Ordinary::of(table, schema, &TableProfile::default(), session.is_mariadb)
     };
     let mut ordinary = of(table, session);
     let mut keys = Vec::new();
@@ -47,7 +48,7 @@ pub(super) async fn create_table(
     }
     let mut parts = ordinary.columns();
     parts.extend(ordinary.primary_key());
-    parts.extend(ordinary.counter_index());
+    parts.extend(ordinary.auto_increment_index());
     parts.extend(ordinary.indexes());
     parts.extend(keys);
     match ordinary.left_out.first() {

@@ -6,18 +6,19 @@ use pyql_sqlite::StorageError;
 use crate::errors::error_number;
 
 /// The errors with which the server closes a connection.
-const FAREWELLS: [u16; 4] = [1053, 1317, 1927, 4031];
+const DISCONNECT_ERRORS: [u16; 4] = [1053, 1317, 1927, 4031];
 
 /// Whether the connection ended before the statement did.
 pub(super) fn has_ended(error: &StorageError) -> bool {
-    error_number(error).is_none_or(|number| FAREWELLS.contains(&number))
+    error_number(error).is_none_or(|number| DISCONNECT_ERRORS.contains(&number))
 }
 
 pub(super) fn reported(error: StorageError) -> Error {
     reported_or(&error, SqlState::INTERNAL_ERROR)
 }
 
-/// `other` is for errors that have no counterpart.
+/// Converts an error of the server. `other` is used for errors without a counterpart in
+/// PostgreSQL.
 pub(super) fn reported_or(error: &StorageError, other: SqlState) -> Error {
     if has_ended(error) {
         tracing::warn!(%error, "the connection broke off");

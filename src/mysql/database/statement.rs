@@ -36,11 +36,11 @@ pub(super) fn text(statement: &Translation, is_mariadb: bool) -> Result<String> 
                 .replace("public.", "")
                 .replace("::text", "")
                 .replace("DEFAULT VALUES", "VALUES ()");
-            let mut pieces = part.split('$');
-            let mut sql = pieces.next().unwrap_or_default().to_owned();
-            for piece in pieces {
+            let mut segments = part.split('$');
+            let mut sql = segments.next().unwrap_or_default().to_owned();
+            for segment in segments {
                 sql.extend(literals.next());
-                sql.push_str(piece.trim_start_matches(|it: char| it.is_ascii_digit()));
+                sql.push_str(segment.trim_start_matches(|it: char| it.is_ascii_digit()));
             }
             sql
         },
@@ -76,7 +76,7 @@ fn literal(value: &Value, ty: &Type, is_mariadb: bool) -> Result<String> {
 
 pub(super) fn received(row: &mysql_async::Row, types: &[Type]) -> Row {
     let columns = row.columns_ref().iter().zip(types).enumerate();
-    let values = columns.map(|(place, (column, ty))| match row.as_ref(place) {
+    let values = columns.map(|(position, (column, ty))| match row.as_ref(position) {
         Some(mysql_async::Value::Bytes(bits))
             if column.column_type() == ColumnType::MYSQL_TYPE_BIT && *ty != Type::Bytea =>
         {
@@ -91,8 +91,8 @@ pub(super) fn received(row: &mysql_async::Row, types: &[Type]) -> Row {
     values.collect()
 }
 
-/// A value that is not of its column's type, such as a zero date or 2 in a BOOLEAN, is returned
-/// as the server has it.
+/// Converts a value of a result. One that is not of its column's type, such as a zero date or 2 in
+/// a BOOLEAN, is returned as the server has it.
 fn value(bytes: &[u8], ty: &Type) -> Value {
     let is_invalid = matches!(ty, Type::Json | Type::Jsonb)
         && serde_json::from_slice::<serde::de::IgnoredAny>(bytes).is_err();

@@ -5,7 +5,7 @@
 use pyql_db_server::connection::Result;
 use pyql_types::name::quote;
 
-use super::listed::{Catalog, Check, Field, Listed, Part};
+use super::listed::{ListedCheck, ListedColumn, ListedKeyPart, ListedTable, ServerCatalog};
 use super::printed;
 use crate::names::{OWN, folded};
 use crate::session::{Record, Session};
@@ -40,18 +40,18 @@ const MYSQL_CHECKS: &str = "SELECT table_name, constraint_name, check_clause, en
 const TRIGGERS: &str = "SELECT event_object_table, trigger_name \
     FROM information_schema.triggers WHERE event_object_schema = database() ORDER BY 2";
 
-const PROGRAMS: [&str; 2] = [
+const STORED_PROGRAMS: [&str; 2] = [
     "SELECT routine_type, routine_name FROM information_schema.routines WHERE routine_schema = database() ORDER BY 2",
     "SELECT 'event', event_name FROM information_schema.events WHERE event_schema = database() ORDER BY 2",
 ];
 
 /// Adds a row of a query to the table that its first value names.
-type Add<'a> = &'a (dyn Fn(&mut Listed, &Record) + Sync);
+type AddRow<'a> = &'a (dyn Fn(&mut ListedTable, &Record) + Sync);
 
-pub(super) async fn read(session: &mut Session) -> Result<Catalog> {
+pub(super) async fn read(session: &mut Session) -> Result<ServerCatalog> {
     let is_mariadb = session.is_mariadb;
     let tables = session.fetch(TABLES).await?;
-    let mut catalog = Catalog {
+    let mut catalog = ServerCatalog {
         tables: tables
             .iter()
             .map(|row| (text(row, 0), table(row)))
@@ -62,7 +62,7 @@ pub(super) async fn read(session: &mut Session) -> Result<Catalog> {
     } else {
         MYSQL_CHECKS
     };
-    let parts: [(&str, Add<'_>); 6] = [
+    let parts: [(&str, AddRow<'_>); 6] = [
         (COLUMNS, &|table, row| add_field(table, row, is_mariadb)),
         (INDEXES, &add_index_part),
         (REFERENCES, &add_reference_part),
@@ -82,9 +82,9 @@ pub(super) async fn read(session: &mut Session) -> Result<Catalog> {
 }
 
 /// A note for each procedure, function and event.
-pub(super) async fn programs(session: &mut Session) -> Result<Vec<String>> {
+pub(super) async fn stored_programs(session: &mut Session) -> Result<Vec<String>> {
     let mut notes = Vec::new();
-    for sql in PROGRAMS {
+    for sql in STORED_PROGRAMS {
         for row in session.fetch(sql).await? {
             let kind = text(&row, 0).to_lowercase();
             let name = text(&row, 1);
@@ -94,25 +94,25 @@ pub(super) async fn programs(session: &mut Session) -> Result<Vec<String>> {
     Ok(notes)
 }
 
-/// Empty for NULL.
-fn text(row: &Record, place: usize) -> String {
-    String::from_utf8_lossy(row.bytes(place).unwrap_or_default()).into_owned()
+/// Returns a field as text, which is empty for NULL.
+fn text(row: &Record, position: usize) -> String {
+    String::from_utf8_lossy(row.bytes(position).unwrap_or_default()).into_owned()
 }
 
-fn table(row: &Record) -> Listed {
-    Listed {
+fn table(row: &Record) -> ListedTable {
+    ListedTable {
         name: text(row, 0),
         kind: text(row, 1).to_lowercase(),
         engine: text(row, 2),
         is_partitioned: text(row, 3).contains("partitioned"),
         next_number: row.parsed(4).unwrap_or(1),
         comment: text(row, 5),
-        ..Listed::default()
+        ..ListedTable::default()
     }
 }
 
-fn add_field(table: &mut Listed, row: &Record, is_mariadb: bool) {
-    let mut field = Field {
+fn add_field(table: &mut ListedTable, row: &Record, is_mariadb: bool) {
+    let mut field = ListedColumn {
         name: text(row, 1),
         base: text(row, 2),
         declared: text(row, 3),
@@ -134,17 +134,17 @@ fn add_field(table: &mut Listed, row: &Record, is_mariadb: bool) {
     }
 }
 
-fn add_index_part(table: &mut Listed, row: &Record) {
+fn add_index_part(table: &mut ListedTable, row: &Record) {
     let key = table.keys.entry(text(row, 1)).or_default();
     (key.is_unique, key.method) = (row.text(2) == Some("0"), text(row, 3));
-    key.parts.push(Part {
+    key.parts.push(ListedKeyPart {
         column: text(row, 4),
         prefix: row.parsed(5).ok(),
         descends: row.text(6) == Some("D"),
     });
 }
 
-fn add_reference_part(table: &mut Listed, row: &Record) {
+fn add_reference_part(table: &mut ListedTable, row: &Record) {
     let column = table
         .field(&text(row, 2))
         .map_or(text(row, 2), |it| it.name.clone());
@@ -154,22 +154,22 @@ fn add_reference_part(table: &mut Listed, row: &Record) {
     reference.parent_columns.push(text(row, 4));
 }
 
-fn add_actions(table: &mut Listed, row: &Record) {
+fn add_actions(table: &mut ListedTable, row: &Record) {
     if let Some(reference) = table.references.get_mut(&text(row, 1)) {
         (reference.on_delete, reference.on_update) = (text(row, 2), text(row, 3));
     }
 }
 
-fn add_check(table: &mut Listed, row: &Record, is_mariadb: bool) {
+fn add_check(table: &mut ListedTable, row: &Record, is_mariadb: bool) {
     let condition = printed::expression(&text(row, 2), is_mariadb);
     // This is what MariaDB makes of the type JSON.
-    let is_json = |it: &&mut Field| {
+    let is_json = |it: &&mut ListedColumn| {
         matches!(it.base.as_str(), "longtext" | "json")
             && condition.replace('`', "\"") == format!("json_valid({})", quote(&it.name))
     };
     match table.fields.iter_mut().find(is_json) {
         Some(field) => field.base = "json".to_owned(),
-        None => table.checks.push(Check {
+        None => table.checks.push(ListedCheck {
             name: text(row, 1),
             condition,
             is_enforced: row.text(3) == Some("YES"),
@@ -179,7 +179,7 @@ fn add_check(table: &mut Listed, row: &Record, is_mariadb: bool) {
 }
 
 /// Marks the columns at both ends of the foreign keys.
-fn link(catalog: &mut Catalog) {
+fn link(catalog: &mut ServerCatalog) {
     let mut ends = Vec::new();
     for table in catalog.tables.values() {
         for it in table.references.values() {

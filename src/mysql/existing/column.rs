@@ -5,28 +5,28 @@ use pyql_existing::{Column, Existing, Identity, TypeDefinition, expression};
 use pyql_types::Type;
 use pyql_types::name::public;
 
-use super::listed::{Field, Finding, Initial, Listed};
+use super::listed::{ColumnFindings, ListedColumn, ListedDefault, ListedTable};
 use super::naming::Naming;
 use super::printed::{is_complete, labels};
-use super::types::{Carried, Limit, carried, literals};
-use crate::names::ticked;
+use super::types::{MappedType, ValueLimit, literals, map_type};
+use crate::names::backquoted;
 use crate::native;
 
-/// A column of a table, with what its rows have.
-pub(super) struct Source<'a> {
-    pub(super) table: &'a Listed,
-    pub(super) field: &'a Field,
-    pub(super) finding: Finding,
+/// A column of an existing table, with what the scan of its rows found.
+pub(super) struct SourceColumn<'a> {
+    pub(super) table: &'a ListedTable,
+    pub(super) field: &'a ListedColumn,
+    pub(super) finding: ColumnFindings,
 }
 
-impl Source<'_> {
+impl SourceColumn<'_> {
     pub(super) fn describe(
         &self,
         naming: &mut Naming,
         found: &mut Existing,
-    ) -> (Column, Option<Limit>) {
+    ) -> (Column, Option<ValueLimit>) {
         let field = self.field;
-        let carried = carried(field, self.finding.is_wide).unwrap_or_else(|| {
+        let mapped = map_type(field, self.finding.is_wide).unwrap_or_else(|| {
             let reason = format!("a data cluster does not have the type {}", field.declared);
             self.refuse(
                 &reason,
@@ -34,18 +34,18 @@ impl Source<'_> {
                 &field.modified("LONGBLOB"),
                 found,
             );
-            Carried::default()
+            MappedType::default()
         });
         let has_zero = self.finding.has_zero_date || field.has_zero_default();
         let mut column = Column {
             name: field.name.clone(),
-            declared: match (&carried.ty, field.base.as_str()) {
+            declared: match (&mapped.ty, field.base.as_str()) {
                 (None, "enum") => self.define_enum(naming, found),
                 _ => field.declared.clone(),
             },
             not_null: !field.is_nullable && (!has_zero || self.table.is_in_primary_key(field)),
-            default: self.default(carried.ty.as_ref().unwrap_or(&Type::Text), found),
-            ty: carried.ty,
+            default: self.default(mapped.ty.as_ref().unwrap_or(&Type::Text), found),
+            ty: mapped.ty,
             identity: None,
             generated: None,
         };
@@ -53,14 +53,14 @@ impl Source<'_> {
             column.identity = self.numbering(&column, naming, found);
         }
         let changes = self.changes(has_zero);
-        let changes: Vec<&str> = carried.altered.into_iter().chain(changes).collect();
+        let changes: Vec<&str> = mapped.altered.into_iter().chain(changes).collect();
         if !changes.is_empty() {
             found.note(&self.object(), "altered", &changes.join("; "));
         }
-        (column, carried.limit)
+        (column, mapped.limit)
     }
 
-    /// What changes, apart from the type.
+    /// Notes how the import changes the column, apart from its type.
     fn changes(&self, has_zero: bool) -> impl Iterator<Item = &'static str> {
         let field = self.field;
         let extra = &self.field.extra;
@@ -133,7 +133,7 @@ impl Source<'_> {
                 return expression::constant(labels(&field.declared).first()?, ty);
             }
             None => return None,
-            Some(Initial::Constant(bytes)) => {
+            Some(ListedDefault::Constant(bytes)) => {
                 let mut bytes = self.finding.default.as_ref().unwrap_or(bytes).clone();
                 if field.base == "binary" {
                     bytes.resize(field.size as usize, 0);
@@ -147,14 +147,14 @@ impl Source<'_> {
                     format!("{text:?}"),
                 )
             }
-            Some(Initial::Expression(sql)) => (
+            Some(ListedDefault::Expression(sql)) => (
                 expression::value(sql, Dialect::Mysql, &[], ty).filter(|_| is_complete(sql)),
                 sql.clone(),
             ),
         };
         if translated.is_none() {
             let reason = format!("its default {shown} may differ in PostgreSQL");
-            let change = format!("ALTER COLUMN {} DROP DEFAULT", ticked(&field.name));
+            let change = format!("ALTER COLUMN {} DROP DEFAULT", backquoted(&field.name));
             self.refuse(
                 &reason,
                 "Drop the default, and set one in the data cluster later.",

@@ -3,9 +3,11 @@
 use pyql_existing::{Constraint, ConstraintKind, Existing, Index, Table};
 use pyql_types::name::{joined, public, quote};
 
-use super::listed::{Catalog, Key, Listed, PRIMARY, Part, Reference};
+use super::listed::{
+    ListedForeignKey, ListedKey, ListedKeyPart, ListedTable, PRIMARY, ServerCatalog,
+};
 use super::naming::Naming;
-use crate::names::{OWN, ticked};
+use crate::names::{OWN, backquoted};
 use crate::room::is_kept_name;
 
 /// An index over the beginning of a column covers all of it up to this many characters, which
@@ -13,7 +15,7 @@ use crate::room::is_kept_name;
 const WHOLE_CHARACTERS_MAX: u64 = 512;
 
 pub(super) fn add_indexes(
-    listed: &Listed,
+    listed: &ListedTable,
     table: &mut Table,
     naming: &mut Naming,
     found: &mut Existing,
@@ -33,7 +35,7 @@ pub(super) fn add_indexes(
                 found.refuse(
                     object,
                     reason,
-                    listed.altering(advice, &format!("DROP INDEX {}", ticked(name))),
+                    listed.altering(advice, &format!("DROP INDEX {}", backquoted(name))),
                 )
             } else {
                 found.note(&object, "ignored", reason)
@@ -76,15 +78,15 @@ pub(super) fn add_indexes(
     }
 }
 
-fn indexed(key: &Key, part: &Part) -> String {
+fn indexed(key: &ListedKey, part: &ListedKeyPart) -> String {
     match part.prefix.filter(|_| key.is_unique) {
         Some(length) => format!("substr({}, 1, {length})", quote(&part.column)),
         None => quote(&part.column),
     }
 }
 
-/// Why an index cannot be carried.
-pub(super) fn obstacle(listed: &Listed, key: &Key) -> Option<&'static str> {
+/// Why an index cannot be imported.
+pub(super) fn obstacle(listed: &ListedTable, key: &ListedKey) -> Option<&'static str> {
     if !matches!(key.method.as_str(), "BTREE" | "HASH" | "LSMTREE") {
         return Some("a data cluster has no full-text, spatial or vector indexes");
     }
@@ -103,8 +105,8 @@ pub(super) fn obstacle(listed: &Listed, key: &Key) -> Option<&'static str> {
 }
 
 /// Reports a unique key that will accept more than before.
-fn note_case(listed: &Listed, key: &Key, object: &str, found: &mut Existing) {
-    let ignores_case = |part: &Part| {
+fn note_case(listed: &ListedTable, key: &ListedKey, object: &str, found: &mut Existing) {
+    let ignores_case = |part: &ListedKeyPart| {
         listed
             .field(&part.column)
             .is_some_and(|it| it.collation.ends_with("_ci") && it.base != "enum")
@@ -125,10 +127,10 @@ fn note_case(listed: &Listed, key: &Key, object: &str, found: &mut Existing) {
     }
 }
 
-/// Fails with the reason why the foreign key cannot be carried.
+/// Fails with the reason why the foreign key cannot be imported.
 pub(super) fn foreign_key(
-    catalog: &Catalog,
-    reference: &Reference,
+    catalog: &ServerCatalog,
+    reference: &ListedForeignKey,
 ) -> Result<Constraint, &'static str> {
     let parent = reference
         .parent
@@ -143,8 +145,8 @@ pub(super) fn foreign_key(
         .iter()
         .filter_map(|it| parent.field(it));
     let columns: Vec<String> = columns.map(|it| it.name.clone()).collect();
-    let is_covered = |part: &Part| part.prefix.is_none() && columns.contains(&part.column);
-    let is_key = |key: &Key| {
+    let is_covered = |part: &ListedKeyPart| part.prefix.is_none() && columns.contains(&part.column);
+    let is_key = |key: &ListedKey| {
         key.is_unique
             && key.parts.len() == reference.columns.len()
             && key.parts.iter().all(is_covered)
@@ -152,7 +154,7 @@ pub(super) fn foreign_key(
     if !parent.keys.values().any(is_key) {
         return Err("the columns to which it refers are no unique key");
     }
-    // The foreign key has followed a table that was brought earlier.
+    // The foreign key has followed a table that was imported earlier.
     let successor = catalog
         .tables
         .keys()

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use pyql_existing::{Refusal, mending};
+use pyql_existing::{Refusal, advice_with_statement};
 use pyql_types::name::joined;
 
-use crate::names::{OWN, folded, ticked};
+use crate::names::{OWN, backquoted, folded};
 
 /// The storage engines that keep the rows of a table themselves.
 const STORING: [&str; 7] = [
@@ -17,107 +17,107 @@ const LOCAL_CLOCKS: [&str; 4] = ["now(", "current_timestamp", "curdate(", "curti
 
 /// All tables and views of a database by their names, also pyql's own.
 #[derive(Default)]
-pub(crate) struct Catalog {
-    pub(super) tables: BTreeMap<String, Listed>,
+pub(crate) struct ServerCatalog {
+    pub(super) tables: BTreeMap<String, ListedTable>,
 }
 
 /// A table, a view or one of MariaDB's sequences.
 #[derive(Default)]
-pub(super) struct Listed {
+pub(super) struct ListedTable {
     pub(super) name: String,
-    /// Such as `base table` or `view`.
+    /// The table type, such as `base table` or `view`.
     pub(super) kind: String,
     pub(super) engine: String,
     pub(super) is_partitioned: bool,
     /// The next value of AUTO_INCREMENT.
     pub(super) next_number: u64,
     pub(super) comment: String,
-    pub(super) fields: Vec<Field>,
-    pub(super) keys: BTreeMap<String, Key>,
-    pub(super) references: BTreeMap<String, Reference>,
-    pub(super) checks: Vec<Check>,
+    pub(super) fields: Vec<ListedColumn>,
+    pub(super) keys: BTreeMap<String, ListedKey>,
+    pub(super) references: BTreeMap<String, ListedForeignKey>,
+    pub(super) checks: Vec<ListedCheck>,
     pub(super) triggers: Vec<String>,
 }
 
-/// A column.
-pub(super) struct Field {
+/// A column as `information_schema` describes it.
+pub(super) struct ListedColumn {
     pub(super) name: String,
-    /// Such as `int`.
+    /// The type without modifiers, such as `int`.
     pub(super) base: String,
-    /// Such as `int(5) unsigned`.
+    /// The full type, such as `int(5) unsigned`.
     pub(super) declared: String,
     pub(super) is_nullable: bool,
-    pub(super) default: Option<Initial>,
-    /// Such as `auto_increment`, in lower case.
+    pub(super) default: Option<ListedDefault>,
+    /// The extra attributes in lower case, such as `auto_increment`.
     pub(super) extra: String,
     pub(super) generated: Option<String>,
-    /// Empty unless it holds texts.
+    /// The collation; empty unless the column holds text.
     pub(super) collation: String,
     /// The number of characters, bytes, bits or digits.
     pub(super) size: u64,
     /// The number of digits after the point.
     pub(super) scale: u8,
     pub(super) comment: String,
-    /// Whether it is at either end of a foreign key, where the types must agree.
+    /// Whether the column is at either end of a foreign key, where the types must agree.
     pub(super) is_linked: bool,
 }
 
 /// A column's default.
-pub(super) enum Initial {
+pub(super) enum ListedDefault {
     Constant(Vec<u8>),
     Expression(String),
 }
 
-/// An index. That of the primary key is named [`PRIMARY`].
+/// An index as `information_schema` describes it. The primary key is named [`PRIMARY`].
 #[derive(Default)]
-pub(super) struct Key {
+pub(super) struct ListedKey {
     pub(super) is_unique: bool,
-    /// Such as `BTREE` or `FULLTEXT`.
+    /// The index type, such as `BTREE` or `FULLTEXT`.
     pub(super) method: String,
-    pub(super) parts: Vec<Part>,
+    pub(super) parts: Vec<ListedKeyPart>,
 }
 
 pub(super) const PRIMARY: &str = "PRIMARY";
 
-pub(super) struct Part {
-    /// Empty for an expression.
+pub(super) struct ListedKeyPart {
+    /// The indexed column; empty for an expression.
     pub(super) column: String,
     pub(super) prefix: Option<u32>,
     pub(super) descends: bool,
 }
 
-/// A foreign key.
+/// A foreign key as `information_schema` describes it.
 #[derive(Default)]
-pub(super) struct Reference {
+pub(super) struct ListedForeignKey {
     pub(super) columns: Vec<String>,
-    /// `None` if it is in another database.
+    /// The referenced table; `None` if it is in another database.
     pub(super) parent: Option<String>,
     pub(super) parent_columns: Vec<String>,
     pub(super) on_delete: String,
     pub(super) on_update: String,
 }
 
-pub(super) struct Check {
+pub(super) struct ListedCheck {
     pub(super) name: String,
     pub(super) condition: String,
     pub(super) is_enforced: bool,
-    /// Whether MariaDB keeps it in the definition of the column with its name.
+    /// Whether MariaDB keeps the check in the definition of the column with its name.
     pub(super) is_of_column: bool,
 }
 
 /// The names of a table and of its column.
 type ColumnName = (String, String);
 
-/// What the catalog does not tell.
+/// The results of scanning the rows, which the catalog cannot provide.
 #[derive(Default)]
 pub(super) struct Findings {
-    pub(super) columns: HashMap<ColumnName, Finding>,
+    pub(super) columns: HashMap<ColumnName, ColumnFindings>,
     pub(super) refusals: Vec<Refusal>,
     pub(super) notes: Vec<String>,
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Finding {
+pub(super) struct ColumnFindings {
     /// Whether a value needs a wider type than usual.
     pub(super) is_wide: bool,
     pub(super) has_zero_date: bool,
@@ -127,7 +127,7 @@ pub(super) struct Finding {
 
 impl Findings {
     /// Gives the wider type to both sides of each foreign key, if one side needs it.
-    pub(super) fn widen_linked(&mut self, catalog: &Catalog) {
+    pub(super) fn widen_linked(&mut self, catalog: &ServerCatalog) {
         let links = catalog.links();
         while let Some((_, narrow)) = links.iter().find(|(one, other)| {
             let is_wide = |column: &ColumnName| self.columns.get(column).map(|it| it.is_wide);
@@ -138,7 +138,7 @@ impl Findings {
     }
 }
 
-impl Catalog {
+impl ServerCatalog {
     /// The pairs of columns that foreign keys link, in both directions. Those with
     /// AUTO_INCREMENT are left out, since they must stay integers.
     fn links(&self) -> Vec<(ColumnName, ColumnName)> {
@@ -168,7 +168,7 @@ impl Catalog {
             .collect()
     }
 
-    pub(super) fn chosen(&self, names: &[String]) -> impl Iterator<Item = &Listed> {
+    pub(super) fn chosen(&self, names: &[String]) -> impl Iterator<Item = &ListedTable> {
         names.iter().filter_map(|name| self.tables.get(name))
     }
 
@@ -177,19 +177,19 @@ impl Catalog {
     pub(crate) fn select(&self, table: &str) -> String {
         let fields = self.tables.get(table).into_iter().flat_map(|it| &it.fields);
         let selected = fields.map(|field| match field.base.as_str() {
-            "bit" | "year" => format!("{} + 0", ticked(&field.name)),
-            "float" | "double" => format!("CAST({} AS DOUBLE) + 0e0", ticked(&field.name)),
-            _ => ticked(&field.name),
+            "bit" | "year" => format!("{} + 0", backquoted(&field.name)),
+            "float" | "double" => format!("CAST({} AS DOUBLE) + 0e0", backquoted(&field.name)),
+            _ => backquoted(&field.name),
         });
         format!(
             "SELECT {} FROM {} USE INDEX ()",
             joined(selected),
-            ticked(table)
+            backquoted(table)
         )
     }
 }
 
-impl Listed {
+impl ListedTable {
     pub(super) fn is_table(&self) -> bool {
         matches!(self.kind.as_str(), "base table" | "system versioned")
     }
@@ -198,7 +198,7 @@ impl Listed {
         self.is_table() && STORING.contains(&self.engine.as_str())
     }
 
-    pub(super) fn field(&self, name: &str) -> Option<&Field> {
+    pub(super) fn field(&self, name: &str) -> Option<&ListedColumn> {
         let exact = self.fields.iter().find(|it| it.name == name);
         exact.or_else(|| {
             self.fields
@@ -207,7 +207,7 @@ impl Listed {
         })
     }
 
-    pub(super) fn is_in_primary_key(&self, field: &Field) -> bool {
+    pub(super) fn is_in_primary_key(&self, field: &ListedColumn) -> bool {
         self.keys
             .get(PRIMARY)
             .is_some_and(|key| key.parts.iter().any(|it| it.column == field.name))
@@ -221,19 +221,19 @@ impl Listed {
     /// Advice that ends with an ALTER TABLE.
     pub(super) fn altering(&self, advice: &str, change: &str) -> String {
         // In its usual mode, MySQL changes no table with invalid dates in rows or defaults.
-        let mode = if self.fields.iter().any(Field::is_date) {
+        let mode = if self.fields.iter().any(ListedColumn::is_date) {
             "SET sql_mode = 'STRICT_ALL_TABLES,ALLOW_INVALID_DATES'; "
         } else {
             ""
         };
-        mending(
+        advice_with_statement(
             advice,
-            &format!("{mode}ALTER TABLE {} {change}", ticked(&self.name)),
+            &format!("{mode}ALTER TABLE {} {change}", backquoted(&self.name)),
         )
     }
 
     /// The change that removes a check.
-    pub(super) fn without_check(&self, check: &Check) -> String {
+    pub(super) fn without_check(&self, check: &ListedCheck) -> String {
         // The check keeps its name when the column is renamed.
         let used = || {
             self.fields
@@ -246,12 +246,12 @@ impl Listed {
             .filter(|_| check.is_of_column)
         {
             Some(field) => field.modified(&field.declared),
-            None => format!("DROP CONSTRAINT {}", ticked(&check.name)),
+            None => format!("DROP CONSTRAINT {}", backquoted(&check.name)),
         }
     }
 }
 
-impl Field {
+impl ListedColumn {
     pub(super) fn is_date(&self) -> bool {
         matches!(self.base.as_str(), "date" | "datetime" | "timestamp")
     }
@@ -270,9 +270,9 @@ impl Field {
         self.extra.contains("on update")
     }
 
-    /// Whether its default depends on the time zone of the session.
+    /// Whether the column's default depends on the time zone of the session.
     pub(super) fn has_local_time_default(&self) -> bool {
-        let Some(Initial::Expression(sql)) = &self.default else {
+        let Some(ListedDefault::Expression(sql)) = &self.default else {
             return false;
         };
         let sql = sql.to_lowercase();
@@ -293,7 +293,7 @@ impl Field {
 
     pub(super) fn constant(&self) -> Option<&[u8]> {
         match &self.default {
-            Some(Initial::Constant(bytes)) => Some(bytes),
+            Some(ListedDefault::Constant(bytes)) => Some(bytes),
             _ => None,
         }
     }
@@ -313,11 +313,11 @@ impl Field {
         self.constant().is_some_and(is_doubtful) && !self.has_zero_default()
     }
 
-    /// The change that makes it a column of this type that is neither generated, numbered
-    /// nor checked.
+    /// The clause that changes the column to this type, without generation, AUTO_INCREMENT or
+    /// check.
     pub(super) fn modified(&self, declared: &str) -> String {
         let text = |text: &str| format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"));
-        let mut change = format!("MODIFY {} {declared}", ticked(&self.name));
+        let mut change = format!("MODIFY {} {declared}", backquoted(&self.name));
         if !self.collation.is_empty() {
             change += &format!(" COLLATE {}", self.collation);
         }
@@ -327,13 +327,13 @@ impl Field {
             " NOT NULL"
         };
         change += &match &self.default {
-            Some(Initial::Constant(it)) if self.base == "bit" => {
+            Some(ListedDefault::Constant(it)) if self.base == "bit" => {
                 format!(" DEFAULT {}", String::from_utf8_lossy(it))
             }
-            Some(Initial::Constant(it)) => {
+            Some(ListedDefault::Constant(it)) => {
                 format!(" DEFAULT {}", text(&String::from_utf8_lossy(it)))
             }
-            Some(Initial::Expression(sql)) => format!(" DEFAULT ({sql})"),
+            Some(ListedDefault::Expression(sql)) => format!(" DEFAULT ({sql})"),
             None => String::new(),
         };
         if !self.comment.is_empty() {
@@ -342,12 +342,12 @@ impl Field {
         change
     }
 
-    /// The advice for a generated column that cannot be carried, and its change.
+    /// The advice for a generated column that cannot be imported, and the clause that follows it.
     pub(super) fn without_generation(&self) -> (&'static str, String) {
         if self.extra.contains("virtual") {
             (
                 "Drop it, and compute it in a view later.",
-                format!("DROP COLUMN {}", ticked(&self.name)),
+                format!("DROP COLUMN {}", backquoted(&self.name)),
             )
         } else {
             ("Make it an ordinary column.", self.modified(&self.declared))

@@ -7,13 +7,13 @@ use std::collections::{HashMap, HashSet};
 
 use pyql_existing::MAX_NAME_BYTES;
 
-use super::listed::Catalog;
+use super::listed::ServerCatalog;
 
 /// Names that are in use.
 #[derive(Default)]
-pub(super) struct Taken(HashSet<String>);
+pub(super) struct UsedNames(HashSet<String>);
 
-impl Taken {
+impl UsedNames {
     /// Takes the name, shortened and numbered as needed.
     pub(super) fn take(&mut self, wanted: &str) -> String {
         let mut names = (0_u64..).map(|number| {
@@ -31,21 +31,21 @@ impl Taken {
     }
 }
 
-impl FromIterator<String> for Taken {
-    fn from_iter<T: IntoIterator<Item = String>>(names: T) -> Taken {
-        Taken(names.into_iter().collect())
+impl FromIterator<String> for UsedNames {
+    fn from_iter<T: IntoIterator<Item = String>>(names: T) -> UsedNames {
+        UsedNames(names.into_iter().collect())
     }
 }
 
-/// The names of a database. Tables that are not brought count, too, since they may follow.
+/// The names of a database. Tables that are not imported count, too, since they may follow.
 pub(super) struct Naming {
-    pub(super) taken: Taken,
+    pub(super) taken: UsedNames,
     /// The number of tables and indexes with each name.
     uses: HashMap<String, usize>,
 }
 
 impl Naming {
-    pub(super) fn new(catalog: &Catalog) -> Naming {
+    pub(super) fn new(catalog: &ServerCatalog) -> Naming {
         let mut uses = HashMap::new();
         for table in catalog.chosen(&catalog.names()) {
             let own = [table.name.clone(), format!("{}_pkey", table.name)];

@@ -1,6 +1,6 @@
 //! Reads literals and expressions as the catalogs of the two servers print them.
 
-use super::listed::{Field, Initial};
+use super::listed::{ListedColumn, ListedDefault};
 
 /// The labels in `enum('a','b')` or `set('a','b')`.
 pub(super) fn labels(declared: &str) -> Vec<String> {
@@ -33,7 +33,8 @@ fn literal(sql: &str) -> Option<(String, &str)> {
     }
 }
 
-/// MySQL escapes an expression like a text, and shows each of its bytes as a character.
+/// Decodes an expression from the catalog. MySQL escapes it like a text, and shows each of its
+/// bytes as a character.
 pub(super) fn expression(printed: &str, is_mariadb: bool) -> String {
     let quoted = format!("'{printed}'");
     let Some((text, "")) = literal(&quoted).filter(|_| !is_mariadb) else {
@@ -50,8 +51,13 @@ pub(super) fn is_complete(expression: &str) -> bool {
     !expression.contains("????")
 }
 
-/// MariaDB prints a default as an expression; MySQL prints a constant without quotes.
-pub(super) fn default(printed: &str, field: &Field, is_mariadb: bool) -> Option<Initial> {
+/// Parses a column's default. MariaDB prints a default as an expression; MySQL prints a constant
+/// without quotes.
+pub(super) fn default(
+    printed: &str,
+    field: &ListedColumn,
+    is_mariadb: bool,
+) -> Option<ListedDefault> {
     let quoted = |prefix: &str| printed.strip_prefix(prefix)?.strip_suffix('\'');
     let bits = quoted("b'").and_then(|it| u64::from_str_radix(it, 2).ok());
     let bytes = quoted("x'")
@@ -59,20 +65,24 @@ pub(super) fn default(printed: &str, field: &Field, is_mariadb: bool) -> Option<
         .and_then(hexadecimal);
     let is_computed = field.extra.contains("default_generated")
         || (field.is_date() && printed.starts_with("CURRENT_TIMESTAMP"));
-    Some(Initial::Constant(match (bits, bytes, literal(printed)) {
-        (Some(number), ..) if field.base == "bit" => number.to_string().into(),
-        _ if is_computed => return Some(Initial::Expression(expression(printed, is_mariadb))),
-        (_, Some(bytes), _) if field.is_bytes() => bytes,
-        _ if !is_mariadb || printed.parse::<f64>().is_ok() => printed.into(),
-        (.., Some((text, ""))) => text.into(),
-        _ if printed == "NULL" => return None,
-        _ => return Some(Initial::Expression(printed.to_owned())),
-    }))
+    Some(ListedDefault::Constant(
+        match (bits, bytes, literal(printed)) {
+            (Some(number), ..) if field.base == "bit" => number.to_string().into(),
+            _ if is_computed => {
+                return Some(ListedDefault::Expression(expression(printed, is_mariadb)));
+            }
+            (_, Some(bytes), _) if field.is_bytes() => bytes,
+            _ if !is_mariadb || printed.parse::<f64>().is_ok() => printed.into(),
+            (.., Some((text, ""))) => text.into(),
+            _ if printed == "NULL" => return None,
+            _ => return Some(ListedDefault::Expression(printed.to_owned())),
+        },
+    ))
 }
 
 fn hexadecimal(digits: &str) -> Option<Vec<u8>> {
-    let places = (0..digits.len()).step_by(2);
-    places
+    let positions = (0..digits.len()).step_by(2);
+    positions
         .map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok())
         .collect()
 }

@@ -1,19 +1,21 @@
-//! Lets the server look for the rows that decide a column's type, or cannot be carried.
+//! Queries the server for rows that determine a column's type or cannot be imported.
 
 use pyql_db_server::connection::Result;
-use pyql_existing::{Refusal, mending};
+use pyql_existing::{Refusal, advice_with_statement};
 use pyql_planner::constraints::entry_size::{ENTRY_BYTES_MAX, HEADER_BYTES, WORD};
 use pyql_types::name::joined;
 
 use super::keys::obstacle;
-use super::listed::{Field, Finding, Findings, Key, Listed, PRIMARY, Reference};
+use super::listed::{
+    ColumnFindings, Findings, ListedColumn, ListedForeignKey, ListedKey, ListedTable, PRIMARY,
+};
 use super::printed::labels;
 use super::types::wide_condition;
-use crate::names::{OWN, ticked};
+use crate::names::{OWN, backquoted};
 use crate::native::Literal;
 use crate::session::Session;
 
-/// What is refused if a row meets a condition.
+/// A condition for rows that cannot be imported, and the refusal to report if one matches.
 struct Flaw {
     condition: String,
     refusal: Refusal,
@@ -51,14 +53,14 @@ async fn count(session: &mut Session, from: &str, conditions: Vec<String>) -> Re
         .fetch(&format!("SELECT {counts} FROM {from}"))
         .await?;
     rows.iter()
-        .flat_map(|row| (0..conditions.len()).map(|place| row.parsed(place)))
+        .flat_map(|row| (0..conditions.len()).map(|position| row.parsed(position)))
         .collect()
 }
 
-/// Looks at the values of each column.
+/// Scans the values of each column.
 pub(super) async fn values(
     session: &mut Session,
-    table: &Listed,
+    table: &ListedTable,
     findings: &mut Findings,
 ) -> Result<()> {
     let mut asked = Vec::new();
@@ -71,7 +73,7 @@ pub(super) async fn values(
         asked.push((field, own.each_ref().map(Option::is_some), flaw));
         conditions.extend(own.into_iter().flatten());
     }
-    let mut counts = count(session, &ticked(&table.name), conditions)
+    let mut counts = count(session, &backquoted(&table.name), conditions)
         .await?
         .into_iter();
     for (field, asked, flaw) in asked {
@@ -80,7 +82,7 @@ pub(super) async fn values(
         findings
             .refusals
             .extend(flaw.and_then(|it| it.found_in(flawed)));
-        let finding = Finding {
+        let finding = ColumnFindings {
             is_wide: wide > 0,
             has_zero_date: zero > 0,
             default: default(session, table, field).await?,
@@ -93,12 +95,16 @@ pub(super) async fn values(
 }
 
 /// Asks for a default. Without a row, the server may answer NULL.
-async fn default(session: &mut Session, table: &Listed, field: &Field) -> Result<Option<Vec<u8>>> {
+async fn default(
+    session: &mut Session,
+    table: &ListedTable,
+    field: &ListedColumn,
+) -> Result<Option<Vec<u8>>> {
     if !field.has_doubtful_default() {
         return Ok(None);
     }
-    let column = ticked(&field.name);
-    let table = ticked(&table.name);
+    let column = backquoted(&field.name);
+    let table = backquoted(&table.name);
     let mut rows = session
         .fetch(&format!("SELECT DEFAULT({column}) FROM {table} LIMIT 1"))
         .await?;
@@ -115,8 +121,11 @@ async fn default(session: &mut Session, table: &Listed, field: &Field) -> Result
         .map(<[u8]>::to_vec))
 }
 
-fn is_zero(field: &Field) -> String {
-    format!("CAST({} AS CHAR) LIKE '0000-00-00%'", ticked(&field.name))
+fn is_zero(field: &ListedColumn) -> String {
+    format!(
+        "CAST({} AS CHAR) LIKE '0000-00-00%'",
+        backquoted(&field.name)
+    )
 }
 
 /// The bytes of a text in UTF-8.
@@ -125,13 +134,13 @@ fn utf8(column: &str) -> String {
 }
 
 /// The values of a column that a data cluster cannot have.
-fn flaw(table: &Listed, field: &Field) -> Option<Flaw> {
-    let name = ticked(&field.name);
+fn flaw(table: &ListedTable, field: &ListedColumn) -> Option<Flaw> {
+    let name = backquoted(&field.name);
     let object = table.object("column", &field.name);
     let update = |value: &str, condition: &str| {
         format!(
             "UPDATE {} SET {name} = {value}{} WHERE {condition}",
-            ticked(&table.name),
+            backquoted(&table.name),
             unchanged_times(table, "", std::slice::from_ref(&field.name))
         )
     };
@@ -152,7 +161,7 @@ fn flaw(table: &Listed, field: &Field) -> Option<Flaw> {
             "'1970-01-02'"
         };
         reason = "it has dates that are not in the calendar";
-        advice = mending(
+        advice = advice_with_statement(
             "Correct or replace them.",
             &format!("SET sql_mode = ''; {}", update(value, &condition)),
         );
@@ -178,7 +187,7 @@ fn flaw(table: &Listed, field: &Field) -> Option<Flaw> {
         condition = format!("instr({}, x'00') > 0", utf8(&name));
         let value = format!("replace(CONVERT({name} USING utf8mb4), char(0 USING utf8mb4), '')");
         reason = "it has the character NUL, which no text in PostgreSQL can have";
-        advice = mending(
+        advice = advice_with_statement(
             "Make it a BLOB, or remove the character.",
             &update(&value, &condition),
         );
@@ -190,11 +199,11 @@ fn flaw(table: &Listed, field: &Field) -> Option<Flaw> {
 
 /// Further assignments for an UPDATE of the `assigned` columns, which keep ON UPDATE from
 /// overwriting the others. `alias` is empty or ends with a dot.
-fn unchanged_times(table: &Listed, alias: &str, assigned: &[String]) -> String {
+fn unchanged_times(table: &ListedTable, alias: &str, assigned: &[String]) -> String {
     let mut sql = String::new();
     for field in &table.fields {
         if field.has_on_update() && !assigned.contains(&field.name) {
-            sql += &format!(", {alias}{0} = {alias}{0}", ticked(&field.name));
+            sql += &format!(", {alias}{0} = {alias}{0}", backquoted(&field.name));
         }
     }
     sql
@@ -204,7 +213,7 @@ fn unchanged_times(table: &Listed, alias: &str, assigned: &[String]) -> String {
 /// What is `refused` already is left out.
 pub(super) async fn rules(
     session: &mut Session,
-    table: &Listed,
+    table: &ListedTable,
     refused: &[Refusal],
 ) -> Result<Vec<Refusal>> {
     let (from, mut flaws) = expressions(table, session.collation());
@@ -233,12 +242,12 @@ pub(super) async fn rules(
 }
 
 /// The entries of an index that are too large for a data cluster, if its columns allow any.
-fn large_entries(table: &Listed, name: &str, key: &Key) -> Option<Flaw> {
+fn large_entries(table: &ListedTable, name: &str, key: &ListedKey) -> Option<Flaw> {
     let mut sum = HEADER_BYTES.to_string();
     let mut bytes_max = HEADER_BYTES as u64;
     for part in &key.parts {
         let field = table.field(&part.column)?;
-        let column = ticked(&part.column);
+        let column = backquoted(&part.column);
         // Other indexes will cover the whole column.
         let (value, length) = match part.prefix.filter(|_| key.is_unique && name != PRIMARY) {
             Some(length) => (format!("left({column}, {length})"), u64::from(length)),
@@ -254,7 +263,7 @@ fn large_entries(table: &Listed, name: &str, key: &Key) -> Option<Flaw> {
         sum += &format!(" + if({column} IS NULL, 0, {bytes} + {WORD})");
         bytes_max += 4 * length + 2 * WORD as u64;
     }
-    let change = format!("DROP INDEX {}", ticked(name));
+    let change = format!("DROP INDEX {}", backquoted(name));
     (bytes_max > ENTRY_BYTES_MAX as u64).then(|| {
         Flaw::new(
             format!("{sum} > {ENTRY_BYTES_MAX}"),
@@ -266,7 +275,7 @@ fn large_entries(table: &Listed, name: &str, key: &Key) -> Option<Flaw> {
 }
 
 /// The table with exact texts, and the flaws of its checks and generated columns.
-fn expressions(table: &Listed, collation: &str) -> (String, Vec<Flaw>) {
+fn expressions(table: &ListedTable, collation: &str) -> (String, Vec<Flaw>) {
     let mut flaws = Vec::new();
     for check in table.checks.iter().filter(|it| it.is_enforced) {
         let advice = table.altering("Correct the rows, or drop it.", &table.without_check(check));
@@ -280,7 +289,7 @@ fn expressions(table: &Listed, collation: &str) -> (String, Vec<Flaw>) {
     }
     let mut columns = Vec::new();
     for field in &table.fields {
-        let name = ticked(&field.name);
+        let name = backquoted(&field.name);
         columns.push(if field.collation.is_empty() {
             name.clone()
         } else {
@@ -309,30 +318,38 @@ fn expressions(table: &Listed, collation: &str) -> (String, Vec<Flaw>) {
         format!(
             "(SELECT {} FROM {}) AS exact",
             joined(columns),
-            ticked(&table.name)
+            backquoted(&table.name)
         ),
         flaws,
     )
 }
 
 /// The table joined with the parent of a foreign key, and the flaws of that key.
-fn parents(table: &Listed, name: &str, reference: &Reference) -> Option<(String, Vec<Flaw>)> {
-    // The data cluster has the current rows of a table that was brought earlier.
+fn parents(
+    table: &ListedTable,
+    name: &str,
+    reference: &ListedForeignKey,
+) -> Option<(String, Vec<Flaw>)> {
+    // The data cluster has the current rows of a table that was imported earlier.
     let parent = reference
         .parent
         .as_ref()
         .filter(|it| !it.starts_with(OWN))?;
     let each = |separator: &str, part: &dyn Fn(String, String) -> String| {
         let pairs = reference.columns.iter().zip(&reference.parent_columns);
-        let parts = pairs
-            .map(|(own, other)| part(format!("c.{}", ticked(own)), format!("p.{}", ticked(other))));
+        let parts = pairs.map(|(own, other)| {
+            part(
+                format!("c.{}", backquoted(own)),
+                format!("p.{}", backquoted(other)),
+            )
+        });
         parts.collect::<Vec<_>>().join(separator)
     };
     let equal = |own, other| format!("{own} = {other}");
     let from = format!(
         "{} AS c LEFT JOIN {} AS p ON {}",
-        ticked(&table.name),
-        ticked(parent),
+        backquoted(&table.name),
+        backquoted(parent),
         each(" AND ", &equal)
     );
     let object = table.object("constraint", name);
@@ -344,13 +361,14 @@ fn parents(table: &Listed, name: &str, reference: &Reference) -> Option<(String,
         "rows have no parent",
         table.altering(
             "Add the parents, delete the rows, or drop it.",
-            &format!("DROP FOREIGN KEY {}", ticked(name)),
+            &format!("DROP FOREIGN KEY {}", backquoted(name)),
         ),
     )];
     let pairs = reference.columns.iter().zip(&reference.parent_columns);
-    let loose = pairs.filter(|(own, _)| table.field(own).is_some_and(Field::compares_loosely));
+    let loose =
+        pairs.filter(|(own, _)| table.field(own).is_some_and(ListedColumn::compares_loosely));
     let differences: Vec<String> = loose
-        .map(|(own, other)| format!("hex(c.{}) <> hex(p.{})", ticked(own), ticked(other)))
+        .map(|(own, other)| format!("hex(c.{}) <> hex(p.{})", backquoted(own), backquoted(other)))
         .collect();
     if !differences.is_empty() {
         let condition = differences.join(" OR ");
@@ -361,7 +379,7 @@ fn parents(table: &Listed, name: &str, reference: &Reference) -> Option<(String,
             condition,
             object,
             reason,
-            mending("Spell them as the parent does.", &update),
+            advice_with_statement("Spell them as the parent does.", &update),
         ));
     }
     Some((from, flaws))

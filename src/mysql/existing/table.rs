@@ -1,17 +1,19 @@
 //! Describes tables as a data cluster would have them, and reports each difference.
 
 use pyql_existing::expression::Dialect;
-use pyql_existing::{Comment, Constraint, Existing, MAX_NAME_BYTES, Table, expression, mending};
+use pyql_existing::{
+    Comment, Constraint, Existing, MAX_NAME_BYTES, Table, advice_with_statement, expression,
+};
 use pyql_types::name::{joined, public, quote};
 
-use super::column::Source;
+use super::column::SourceColumn;
 use super::keys::{add_indexes, foreign_key};
-use super::listed::{Catalog, Field, Findings, Listed};
-use super::naming::{Naming, Taken};
+use super::listed::{Findings, ListedColumn, ListedTable, ServerCatalog};
+use super::naming::{Naming, UsedNames};
 use super::printed::is_complete;
-use crate::names::{OWN, ticked};
+use crate::names::{OWN, backquoted};
 
-pub(super) fn describe(catalog: &Catalog, names: &[String], findings: &Findings) -> Existing {
+pub(super) fn describe(catalog: &ServerCatalog, names: &[String], findings: &Findings) -> Existing {
     let mut found = Existing {
         unsupported: findings.refusals.clone(),
         notes: findings.notes.clone(),
@@ -38,7 +40,7 @@ pub(super) fn describe(catalog: &Catalog, names: &[String], findings: &Findings)
         let limits = add_columns(listed, findings, &mut table, &mut naming, &mut found);
         add_generated(listed, &mut table, &mut found);
         add_indexes(listed, &mut table, &mut naming, &mut found);
-        let mut taken: Taken = table
+        let mut taken: UsedNames = table
             .constraints
             .iter()
             .filter_map(|it| it.name.clone())
@@ -70,7 +72,7 @@ pub(super) fn describe(catalog: &Catalog, names: &[String], findings: &Findings)
 
 /// Returns the limits of the columns, each after a name for it.
 fn add_columns(
-    listed: &Listed,
+    listed: &ListedTable,
     findings: &Findings,
     table: &mut Table,
     naming: &mut Naming,
@@ -82,7 +84,7 @@ fn add_columns(
         let finding = findings
             .columns
             .get(&(listed.name.clone(), field.name.clone()));
-        let source = Source {
+        let source = SourceColumn {
             table: listed,
             field,
             finding: finding.cloned().unwrap_or_default(),
@@ -107,7 +109,7 @@ fn add_columns(
     limits
 }
 
-fn add_generated(listed: &Listed, table: &mut Table, found: &mut Existing) {
+fn add_generated(listed: &ListedTable, table: &mut Table, found: &mut Existing) {
     // In PostgreSQL, a generated column can use neither another one nor the text of an enum.
     let plain = table
         .columns
@@ -135,8 +137,8 @@ fn add_generated(listed: &Listed, table: &mut Table, found: &mut Existing) {
 
 /// The checks and foreign keys, each after its name.
 fn constraints(
-    catalog: &Catalog,
-    listed: &Listed,
+    catalog: &ServerCatalog,
+    listed: &ListedTable,
     table: &Table,
     found: &mut Existing,
 ) -> Vec<(String, Constraint)> {
@@ -165,8 +167,10 @@ fn constraints(
         match foreign_key(catalog, reference) {
             Ok(constraint) => constraints.push((name.clone(), constraint)),
             Err(reason) => {
-                let advice =
-                    listed.altering("Drop it.", &format!("DROP FOREIGN KEY {}", ticked(name)));
+                let advice = listed.altering(
+                    "Drop it.",
+                    &format!("DROP FOREIGN KEY {}", backquoted(name)),
+                );
                 found.refuse(listed.object("constraint", name), reason, advice);
             }
         }
@@ -174,7 +178,7 @@ fn constraints(
     constraints
 }
 
-fn report_storage(listed: &Listed, found: &mut Existing) {
+fn report_storage(listed: &ListedTable, found: &mut Existing) {
     let object = format!("table {}", listed.name);
     let engine = &listed.engine;
     if !listed.is_stored() {
@@ -202,12 +206,12 @@ fn report_storage(listed: &Listed, found: &mut Existing) {
         found.note(&object, "altered", "its partitions become one table");
     }
     for name in listed.triggers.iter().filter(|it| !it.starts_with(OWN)) {
-        found.refuse_trigger(listed.object("trigger", name), &ticked(name));
+        found.refuse_trigger(listed.object("trigger", name), &backquoted(name));
     }
 }
 
-fn report_texts(listed: &Listed, found: &mut Existing) {
-    let mut report = |applies: fn(&Field) -> bool, how: &str| {
+fn report_texts(listed: &ListedTable, found: &mut Existing) {
+    let mut report = |applies: fn(&ListedColumn) -> bool, how: &str| {
         let names = joined(
             listed
                 .fields
@@ -224,7 +228,7 @@ fn report_texts(listed: &Listed, found: &mut Existing) {
         }
     };
     report(
-        Field::compares_loosely,
+        ListedColumn::compares_loosely,
         "case, accents and trailing blanks count when comparing and sorting",
     );
     report(
@@ -233,17 +237,17 @@ fn report_texts(listed: &Listed, found: &mut Existing) {
     );
 }
 
-fn refuse_long_names(listed: &Listed, naming: &mut Naming, found: &mut Existing) {
-    let mut columns: Taken = listed.fields.iter().map(|it| it.name.clone()).collect();
-    for Field { name, .. } in listed
+fn refuse_long_names(listed: &ListedTable, naming: &mut Naming, found: &mut Existing) {
+    let mut columns: UsedNames = listed.fields.iter().map(|it| it.name.clone()).collect();
+    for ListedColumn { name, .. } in listed
         .fields
         .iter()
         .filter(|it| it.name.len() > MAX_NAME_BYTES)
     {
         let change = format!(
             "RENAME COLUMN {} TO {}",
-            ticked(name),
-            ticked(&columns.take(name))
+            backquoted(name),
+            backquoted(&columns.take(name))
         );
         found.refuse_long_name(name, listed.altering("Rename the column.", &change));
     }
@@ -251,17 +255,17 @@ fn refuse_long_names(listed: &Listed, naming: &mut Naming, found: &mut Existing)
     if name.len() > MAX_NAME_BYTES {
         let rename = format!(
             "RENAME TABLE {} TO {}",
-            ticked(name),
-            ticked(&naming.taken.take(name))
+            backquoted(name),
+            backquoted(&naming.taken.take(name))
         );
         found.refuse_long_name(
             name,
-            mending("Rename the table, after all other changes.", &rename),
+            advice_with_statement("Rename the table, after all other changes.", &rename),
         );
     }
 }
 
-fn add_comments(listed: &Listed, found: &mut Existing) {
+fn add_comments(listed: &ListedTable, found: &mut Existing) {
     let table = public(&listed.name);
     let columns = listed
         .fields

@@ -1,13 +1,13 @@
-//! The type that a column gets in a data cluster, and the limit that keeps its meaning.
+//! Maps MySQL column types to a data cluster's, with the checks that preserve their ranges.
 
 use pyql_existing::MAX_NAME_BYTES;
 use pyql_expression::function::string::quote_literal;
 use pyql_types::Type;
 use pyql_types::name::{joined, quote};
 
-use super::listed::Field;
+use super::listed::ListedColumn;
 use super::printed::labels;
-use crate::names::ticked;
+use crate::names::backquoted;
 
 /// The beginning of the name of a check that limits a number.
 const RANGE_LIMIT: &str = "pyql_range_";
@@ -34,37 +34,37 @@ const SPATIAL: [&str; 9] = [
 const ADDRESS_CHARACTERS: u32 = 45;
 
 #[derive(Default)]
-pub(super) struct Carried {
-    /// `None` for an enum type.
+pub(super) struct MappedType {
+    /// The type in the data cluster; `None` for an enum type.
     pub(super) ty: Option<Type>,
-    pub(super) limit: Option<Limit>,
-    /// How its meaning changes.
+    pub(super) limit: Option<ValueLimit>,
+    /// How the meaning of the column changes, if it does.
     pub(super) altered: Option<&'static str>,
 }
 
-pub(super) struct Limit {
+pub(super) struct ValueLimit {
     /// The beginning of the check's name.
     pub(super) prefix: &'static str,
     pub(super) condition: String,
 }
 
-impl Carried {
-    fn plain(ty: Type) -> Carried {
-        Carried {
+impl MappedType {
+    fn plain(ty: Type) -> MappedType {
+        MappedType {
             ty: Some(ty),
-            ..Carried::default()
+            ..MappedType::default()
         }
     }
 
-    fn limited(ty: Type, prefix: &'static str, condition: String) -> Carried {
-        Carried {
-            limit: Some(Limit { prefix, condition }),
-            ..Carried::plain(ty)
+    fn limited(ty: Type, prefix: &'static str, condition: String) -> MappedType {
+        MappedType {
+            limit: Some(ValueLimit { prefix, condition }),
+            ..MappedType::plain(ty)
         }
     }
 
-    fn altered(self, how: &'static str) -> Carried {
-        Carried {
+    fn altered(self, how: &'static str) -> MappedType {
+        MappedType {
             altered: Some(how),
             ..self
         }
@@ -72,8 +72,8 @@ impl Carried {
 }
 
 /// The server's condition for a value that does not fit the usual type, if there can be one.
-pub(super) fn wide_condition(field: &Field) -> Option<String> {
-    let name = ticked(&field.name);
+pub(super) fn wide_condition(field: &ListedColumn) -> Option<String> {
+    let name = backquoted(&field.name);
     match field.base.as_str() {
         "tinyint" if may_be_boolean(field) => Some(format!("{name} NOT IN (0, 1)")),
         "bigint" | "bit" if field.is_unsigned() || field.size == 64 => {
@@ -86,7 +86,7 @@ pub(super) fn wide_condition(field: &Field) -> Option<String> {
     }
 }
 
-fn has_wide_default(field: &Field) -> bool {
+fn has_wide_default(field: &ListedColumn) -> bool {
     field
         .constant()
         .map(String::from_utf8_lossy)
@@ -102,17 +102,18 @@ fn has_wide_default(field: &Field) -> bool {
         })
 }
 
-fn may_be_boolean(field: &Field) -> bool {
+fn may_be_boolean(field: &ListedColumn) -> bool {
     field.declared.starts_with("tinyint(1)") && !field.is_linked && !field.is_numbered()
 }
 
-/// `is_wide` tells whether a row meets the [`wide_condition`]. `None` for an unknown type.
-pub(super) fn carried(field: &Field, is_wide: bool) -> Option<Carried> {
+/// Maps the type of a column. `is_wide` tells whether a row meets the [`wide_condition`]. `None`
+/// for an unknown type.
+pub(super) fn map_type(field: &ListedColumn, is_wide: bool) -> Option<MappedType> {
     let is_wide = is_wide || has_wide_default(field);
     let name = quote(&field.name);
     let digits = Some(field.scale);
     let length = |ty, function: &str| {
-        Carried::limited(
+        MappedType::limited(
             ty,
             LENGTH_LIMIT,
             format!("{function}({name}) <= {}", field.size),
@@ -120,18 +121,18 @@ pub(super) fn carried(field: &Field, is_wide: bool) -> Option<Carried> {
     };
     Some(match field.base.as_str() {
         "tinyint" if may_be_boolean(field) && !is_wide => {
-            Carried::plain(Type::Bool).altered("it becomes boolean, since it has only 0 and 1")
+            MappedType::plain(Type::Bool).altered("it becomes boolean, since it has only 0 and 1")
         }
         "tinyint" => integer(field, 8, false),
         "smallint" => integer(field, 16, false),
         "mediumint" => integer(field, 24, false),
         "int" => integer(field, 32, false),
         "bigint" => integer(field, 64, is_wide),
-        "bit" if field.size == 1 => Carried::plain(Type::Bool).altered("it becomes boolean"),
+        "bit" if field.size == 1 => MappedType::plain(Type::Bool).altered("it becomes boolean"),
         "bit" => {
             integer(field, field.size.clamp(1, 64), is_wide).altered("its bits become a number")
         }
-        "year" => Carried::limited(
+        "year" => MappedType::limited(
             Type::Int2,
             RANGE_LIMIT,
             format!("{name} = 0 OR {name} BETWEEN 1901 AND 2155"),
@@ -142,40 +143,40 @@ pub(super) fn carried(field: &Field, is_wide: bool) -> Option<Carried> {
         ),
         "float" => fraction(field, Type::Float4),
         "double" => fraction(field, Type::Float8),
-        "date" => Carried::plain(Type::Date),
-        "datetime" => Carried::plain(Type::Timestamp(digits)),
-        "timestamp" => Carried::plain(Type::Timestamptz(digits)),
-        "time" if is_wide => Carried::plain(Type::Interval(digits))
+        "date" => MappedType::plain(Type::Date),
+        "datetime" => MappedType::plain(Type::Timestamp(digits)),
+        "timestamp" => MappedType::plain(Type::Timestamptz(digits)),
+        "time" if is_wide => MappedType::plain(Type::Interval(digits))
             .altered("it becomes interval, since it has values that are no time of day"),
         "time" => {
-            Carried::plain(Type::Time(digits)).altered("it takes only times of day from now on")
+            MappedType::plain(Type::Time(digits)).altered("it takes only times of day from now on")
         }
         // The server returns a CHAR without padding.
         "char" | "varchar" if field.size > 0 => {
-            Carried::plain(Type::Varchar(Some(field.size.try_into().ok()?)))
+            MappedType::plain(Type::Varchar(Some(field.size.try_into().ok()?)))
         }
         "tinytext" | "text" | "mediumtext" if field.collation.starts_with("utf8") => {
             length(Type::Text, "octet_length")
         }
         "char" | "varchar" | "tinytext" | "text" | "mediumtext" => length(Type::Text, "length"),
-        "longtext" => Carried::plain(Type::Text),
+        "longtext" => MappedType::plain(Type::Text),
         "binary" => length(Type::Bytea, "octet_length")
             .altered("shorter values are no longer filled with zeros"),
         "varbinary" | "tinyblob" | "blob" | "mediumblob" => length(Type::Bytea, "octet_length"),
-        "longblob" => Carried::plain(Type::Bytea),
+        "longblob" => MappedType::plain(Type::Bytea),
         "enum" | "set" => labelled(field),
-        "json" => Carried::plain(Type::Json),
-        "uuid" => Carried::plain(Type::Uuid),
-        "inet4" | "inet6" => Carried::plain(Type::Varchar(Some(ADDRESS_CHARACTERS)))
+        "json" => MappedType::plain(Type::Json),
+        "uuid" => MappedType::plain(Type::Uuid),
+        "inet4" | "inet6" => MappedType::plain(Type::Varchar(Some(ADDRESS_CHARACTERS)))
             .altered("it becomes a text, which is not checked to be an address"),
         base if SPATIAL.contains(&base) => {
-            Carried::plain(Type::Bytea).altered("it becomes bytea: four bytes of SRID, then WKB")
+            MappedType::plain(Type::Bytea).altered("it becomes bytea: four bytes of SRID, then WKB")
         }
         _ => return None,
     })
 }
 
-fn integer(field: &Field, bits: u64, is_wide: bool) -> Carried {
+fn integer(field: &ListedColumn, bits: u64, is_wide: bool) -> MappedType {
     let is_signed = !field.is_unsigned() && field.base != "bit";
     let needed = if is_signed { bits } else { bits + 1 };
     let max = (1_i128 << (needed - 1)) - 1;
@@ -187,9 +188,9 @@ fn integer(field: &Field, bits: u64, is_wide: bool) -> Carried {
         _ => (Type::Int8, max.min(i64::MAX.into())),
     };
     if is_signed && matches!(bits, 16 | 32 | 64) {
-        Carried::plain(ty)
+        MappedType::plain(ty)
     } else {
-        Carried::limited(
+        MappedType::limited(
             ty,
             RANGE_LIMIT,
             format!("{} BETWEEN {min} AND {max}", quote(&field.name)),
@@ -197,28 +198,28 @@ fn integer(field: &Field, bits: u64, is_wide: bool) -> Carried {
     }
 }
 
-fn fraction(field: &Field, ty: Type) -> Carried {
-    let carried = if field.is_unsigned() {
-        Carried::limited(ty, RANGE_LIMIT, format!("{} >= 0", quote(&field.name)))
+fn fraction(field: &ListedColumn, ty: Type) -> MappedType {
+    let mapped = if field.is_unsigned() {
+        MappedType::limited(ty, RANGE_LIMIT, format!("{} >= 0", quote(&field.name)))
     } else {
-        Carried::plain(ty)
+        MappedType::plain(ty)
     };
     if field.base != "decimal" && field.declared.contains(',') {
-        carried.altered("its values are no longer rounded or limited to a number of digits")
+        mapped.altered("its values are no longer rounded or limited to a number of digits")
     } else {
-        carried
+        mapped
     }
 }
 
 /// The labels of an enum or set as literals of PostgreSQL.
-pub(super) fn literals(field: &Field) -> String {
+pub(super) fn literals(field: &ListedColumn) -> String {
     joined(labels(&field.declared).iter().map(|it| quote_literal(it)))
 }
 
-fn labelled(field: &Field) -> Carried {
+fn labelled(field: &ListedColumn) -> MappedType {
     let name = quote(&field.name);
     let literals = literals(field);
-    let text = |condition| Carried::limited(Type::Text, VALUES_LIMIT, condition);
+    let text = |condition| MappedType::limited(Type::Text, VALUES_LIMIT, condition);
     if field.base == "set" {
         return text(format!("string_to_array({name}, ',') <@ ARRAY[{literals}]"))
             .altered("it becomes a text with commas, whose members are no longer sorted");
@@ -230,6 +231,6 @@ fn labelled(field: &Field) -> Carried {
         text(format!("{name} IN ({literals})"))
             .altered("it becomes a text, and no longer sorts in the order of its labels")
     } else {
-        Carried::default()
+        MappedType::default()
     }
 }

@@ -13,12 +13,12 @@ const TIMESTAMPS: RangeInclusive<i64> = -946_684_799_000_000..=1_200_798_847_000
 /// MariaDB refuses JSON that is nested more deeply.
 const JSON_DEPTH_MAX: usize = 31;
 
-/// What was seen in each column. The default is for a table without rows.
+/// The range of values found in each column of a table. The default is for a table without rows.
 #[derive(Default)]
-pub(crate) struct Contents(Vec<Seen>);
+pub(crate) struct TableProfile(Vec<ColumnProfile>);
 
 #[derive(Clone, Copy, Default)]
-pub(super) struct Seen {
+pub(super) struct ColumnProfile {
     /// Whether the server's type for the column would refuse or change a value.
     pub(super) needs_text: bool,
     pub(super) exceeds_timestamp: bool,
@@ -28,13 +28,13 @@ pub(super) struct Seen {
     pub(super) digits: Option<(usize, u16)>,
 }
 
-impl Contents {
-    pub(super) fn of(&self, place: usize) -> Seen {
-        self.0.get(place).copied().unwrap_or_default()
+impl TableProfile {
+    pub(super) fn of(&self, position: usize) -> ColumnProfile {
+        self.0.get(position).copied().unwrap_or_default()
     }
 
     pub(crate) fn add(&mut self, table: &Table, row: &Row, is_mariadb: bool) {
-        self.0.resize(row.len(), Seen::default());
+        self.0.resize(row.len(), ColumnProfile::default());
         for ((seen, value), column) in self.0.iter_mut().zip(row).zip(&table.columns) {
             let (literal, is_exact) = Native::of(&column.ty).nearest(value, &column.ty);
             seen.needs_text |= !is_exact;

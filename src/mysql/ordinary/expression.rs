@@ -8,17 +8,17 @@ use pyql_expression::evaluate::{NoScope, evaluate};
 use pyql_expression::expression::{Expression, ExpressionKind as Kind};
 use pyql_expression::function::{FunctionRef, Intrinsic, Volatility};
 use pyql_planner::bind::{Binding, canonical_expression};
-use pyql_sqlite::apply::Conversion;
+use pyql_sqlite::apply::TypeConversion;
 use pyql_types::name::{joined, quote};
 use pyql_types::{Numeric, Type, Value};
 
-use super::field::Field;
+use super::field::OrdinaryColumn;
 use crate::native::{Literal, Native};
 
 /// Translates the stored expressions of a table. `None` means that the server has no equivalent.
 pub(super) struct Expressions<'a> {
     table: &'a Arc<Table>,
-    fields: &'a [Field],
+    fields: &'a [OrdinaryColumn],
     is_mariadb: bool,
     context: Context,
 }
@@ -27,7 +27,7 @@ impl<'a> Expressions<'a> {
     pub(super) fn new(
         table: &'a Arc<Table>,
         schema: &Arc<Schema>,
-        fields: &'a [Field],
+        fields: &'a [OrdinaryColumn],
         is_mariadb: bool,
     ) -> Expressions<'a> {
         Expressions {
@@ -48,11 +48,11 @@ impl<'a> Expressions<'a> {
         Some(canonical_expression(text, self.table, &binding).ok()?.0)
     }
 
-    pub(super) fn default(&self, text: &str, field: &Field) -> Option<String> {
+    pub(super) fn default(&self, text: &str, field: &OrdinaryColumn) -> Option<String> {
         let bound = self.bind(text)?;
         if is_constant(&bound) {
             let conversion =
-                Conversion::parse(text, self.table, &self.context.schema, &field.column.ty);
+                TypeConversion::parse(text, self.table, &self.context.schema, &field.column.ty);
             let value = conversion.and_then(|it| it.of(&[])).ok()?;
             let literal = field.literal(&value)?;
             // In MySQL, only an expression can be the default of a long column.
@@ -119,12 +119,14 @@ impl<'a> Expressions<'a> {
     }
 
     /// Whether a condition only limits a column to the range of one of the server's integer types.
-    pub(super) fn is_integer_range(&self, text: &str, field: &Field) -> bool {
+    pub(super) fn is_integer_range(&self, text: &str, field: &OrdinaryColumn) -> bool {
         let is_bound = |comparison: &Expression| {
             let Some((function, left, right)) = comparison.as_binary_call() else {
                 return false;
             };
-            let is_of_column = self.field(left).is_some_and(|it| it.place == field.place);
+            let is_of_column = self
+                .field(left)
+                .is_some_and(|it| it.position == field.position);
             is_of_column
                 && match (function.operator, self.value(right)) {
                     (Some(">="), Some(Value::Int(min))) => min <= 0,
@@ -175,7 +177,7 @@ impl<'a> Expressions<'a> {
         Some(format!("{}({length})", quote(&field.name)))
     }
 
-    /// MySQL does not take a bare column as a condition.
+    /// Translates a condition. MySQL does not take a bare column as one.
     fn truth(&self, expression: &Expression) -> Option<String> {
         let sql = self.write(expression)?;
         Some(if matches!(expression.kind, Kind::Column { .. }) {
@@ -290,11 +292,11 @@ impl<'a> Expressions<'a> {
         all.iter().map(|it| self.write(it)).collect()
     }
 
-    fn field(&self, expression: &Expression) -> Option<&Field> {
+    fn field(&self, expression: &Expression) -> Option<&OrdinaryColumn> {
         let Kind::Column { column, .. } = expression.kind else {
             return None;
         };
-        self.fields.iter().find(|it| it.place == column)
+        self.fields.iter().find(|it| it.position == column)
     }
 
     fn value(&self, expression: &Expression) -> Option<Value> {

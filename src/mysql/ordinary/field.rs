@@ -6,8 +6,8 @@ use pyql_types::name::{joined, quote};
 use pyql_types::settings::Io;
 use pyql_types::{Numeric, Type, Value, label, text};
 
-use super::contents::Seen;
-use crate::layout::{KEY_BYTES_MAX, Stored};
+use super::contents::ColumnProfile;
+use crate::layout::{KEY_BYTES_MAX, StoredColumn};
 use crate::names::unreserved;
 use crate::native::{DECIMAL_MAX, Literal, Native};
 
@@ -22,34 +22,34 @@ const BIGINT_DIGITS: u16 = 19;
 
 /// A column on the server.
 #[derive(Clone)]
-pub(crate) struct Field {
+pub(crate) struct OrdinaryColumn {
     pub(crate) column: Column,
-    /// Its place in a row of the data cluster.
-    pub(crate) place: usize,
+    /// The column's position in a row of the data cluster.
+    pub(crate) position: usize,
     pub(crate) name: String,
-    /// Its type in SQL.
+    /// The column's type in SQL.
     pub(crate) declared: String,
     /// Why the type is not the obvious one.
     pub(crate) reason: Option<&'static str>,
-    /// The type whose literals it takes.
+    /// The type whose literals the column accepts.
     pub(super) native: Native,
     /// The most bytes that a value takes; `None` if there is no limit.
     pub(super) bytes: Option<usize>,
-    seen: Seen,
+    seen: ColumnProfile,
 }
 
-impl Field {
+impl OrdinaryColumn {
     pub(super) fn of(
         table: &Table,
-        place: usize,
-        stored: &Stored,
-        seen: Seen,
+        position: usize,
+        stored: &StoredColumn,
+        seen: ColumnProfile,
         is_mariadb: bool,
-    ) -> Field {
-        let column = &table.columns[place];
-        let mut field = Field {
+    ) -> OrdinaryColumn {
+        let column = &table.columns[position];
+        let mut field = OrdinaryColumn {
             column: column.clone(),
-            place,
+            position,
             name: unreserved(&stored.name),
             declared: stored.native.to_string(),
             reason: None,
@@ -153,7 +153,7 @@ impl Field {
 
     /// Widens the type towards that of the other side of a foreign key. Returns whether it changed.
     /// A column that `is_counted` stays an integer, which AUTO_INCREMENT needs.
-    pub(crate) fn widen(&mut self, other: &Field, is_counted: bool) -> bool {
+    pub(crate) fn widen(&mut self, other: &OrdinaryColumn, is_counted: bool) -> bool {
         let wider = match (self.native, other.native) {
             (Native::Smallint, Native::Int) | (Native::Smallint | Native::Int, Native::Bigint) => {
                 other.native
@@ -190,7 +190,7 @@ impl Field {
             .any(|it| self.declared.starts_with(it))
     }
 
-    /// Its name and type, and whether it may be NULL.
+    /// The column's name, type and nullability in SQL.
     pub(crate) fn definition(&self) -> String {
         let nulls = if self.column.not_null {
             "NOT NULL"
@@ -200,7 +200,7 @@ impl Field {
         format!("{} {} {nulls}", quote(&self.name), self.declared)
     }
 
-    /// `None` if the column cannot hold the value.
+    /// Formats a value as a literal; `None` if the column cannot hold it.
     pub(crate) fn literal<'a>(&self, value: &'a Value) -> Option<Literal<'a>> {
         let ty = &self.column.ty;
         if self.native.is_text() && !matches!(value, Value::Null | Value::Text(_)) {

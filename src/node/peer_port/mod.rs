@@ -22,15 +22,15 @@ use hyper_util::rt::TokioIo;
 use pyql_base::error::Error;
 use pyql_base::msgpack;
 use pyql_base::runtime::Threads;
-use pyql_frontend::Limits;
-use pyql_frontend::waiting::Place;
+use pyql_frontend::AcceptLimits;
+use pyql_frontend::waiting::ConnectionSlot;
 use pyql_frontend_http as http;
 use pyql_frontend_http::error::Failure;
 use pyql_frontend_http::server::until_shutdown;
 use pyql_frontend_pg as pg;
 use pyql_host::PATH;
-use pyql_leader::successor::Question;
-use pyql_manager::detour::{DETOUR, Detours};
+use pyql_leader::successor::OutcomeRequest;
+use pyql_manager::indirect_route::{INDIRECT, IndirectRoutes};
 use pyql_manager::members::NodeRecord;
 use pyql_manager::{NodeManager, NodeParts};
 use pyql_peer::multiplex::{Multiplexer, Side};
@@ -54,36 +54,36 @@ const DRAIN_MAX: Duration = Duration::from_secs(10);
 /// or an entry with its envelope.
 const CALL_BYTES_MAX: usize = 64 << 20;
 
-/// What other nodes can reach on this one.
-pub(crate) struct Server {
+/// The services that this node offers to other nodes.
+pub(crate) struct PeerServer {
     pub parts: Arc<NodeParts>,
     pub http: Arc<http::Front>,
     pub pg: Arc<pg::Server>,
     /// The threads for the requests and sessions of clients.
     pub statements: Threads,
-    pub detours: Detours,
+    pub indirect_routes: IndirectRoutes,
 }
 
 /// Serves the other nodes until this one stops.
-pub(crate) async fn serve(listener: TcpListener, tls: TlsAcceptor, server: Arc<Server>) {
-    let limits = Limits {
+pub(crate) async fn serve(listener: TcpListener, tls: TlsAcceptor, server: Arc<PeerServer>) {
+    let limits = AcceptLimits {
         connections: CONNECTIONS_MAX,
         drain: DRAIN_MAX,
     };
     let shutdown = server.parts.stopped.clone();
-    pyql_frontend::serve(listener, limits, shutdown, |stream, peer, place| {
-        server.clone().connection(tls.clone(), stream, peer, place)
+    pyql_frontend::serve(listener, limits, shutdown, |stream, peer, slot| {
+        server.clone().connection(tls.clone(), stream, peer, slot)
     })
     .await;
 }
 
-impl Server {
+impl PeerServer {
     async fn connection(
         self: Arc<Self>,
         tls: TlsAcceptor,
         stream: TcpStream,
         peer: SocketAddr,
-        place: Arc<Place>,
+        slot: Arc<ConnectionSlot>,
     ) {
         let stream = match tokio::time::timeout(HANDSHAKE_MAX, tls.accept(stream)).await {
             Ok(Ok(stream)) => stream,
@@ -102,7 +102,7 @@ impl Server {
             return;
         };
         if stream.get_ref().1.alpn_protocol() != Some(Protocol::Sessions.name()) {
-            return self.calls(stream, caller, peer, &place).await;
+            return self.calls(stream, caller, peer, &slot).await;
         }
         let server = self.clone();
         let mut stream = Box::new(stream);
@@ -113,7 +113,7 @@ impl Server {
             tokio::select! {
                 biased;
                 () = peers.removal(caller) => {}
-                () = server.sessions(stream, peer, place) => {}
+                () = server.sessions(stream, peer, slot) => {}
             }
         };
         let _ = self.statements.spawn("relayed sessions", serving).await;
@@ -124,11 +124,11 @@ impl Server {
         &self,
         stream: Box<TlsStream<TcpStream>>,
         peer: SocketAddr,
-        place: Arc<Place>,
+        slot: Arc<ConnectionSlot>,
     ) {
         let shared = Multiplexer::default();
         let mut sessions = JoinSet::new();
-        let _busy = place.busy();
+        let _busy = slot.busy();
         let accept = |stream| {
             std::iter::from_fn(|| sessions.try_join_next()).for_each(pyql_frontend::report);
             sessions.spawn(self.pg.clone().relayed(stream, peer));
@@ -153,12 +153,12 @@ impl Server {
         stream: TlsStream<TcpStream>,
         caller: NodeId,
         peer: SocketAddr,
-        place: &Arc<Place>,
+        slot: &Arc<ConnectionSlot>,
     ) {
         let shutdown = self.parts.stopped.clone();
         let service = service_fn(|request| {
             let server = self.clone();
-            let busy = place.busy();
+            let busy = slot.busy();
             async move {
                 let answer = server.answer(request, caller).await;
                 drop(busy);
@@ -166,10 +166,10 @@ impl Server {
             }
         });
         let connection = http1::Builder::new().serve_connection(TokioIo::new(stream), service);
-        until_shutdown(connection, (peer, place), &shutdown).await;
+        until_shutdown(connection, (peer, slot), &shutdown).await;
     }
 
-    /// Answers a call of a node. One that was removed is only told so.
+    /// Answers a call of a node. A removed node only learns that it was removed.
     async fn answer(&self, request: Request<Incoming>, caller: NodeId) -> Response {
         let path = request.uri().path().to_owned();
         let is_call = http::Front::is_call(&path);
@@ -199,8 +199,8 @@ impl Server {
         };
         let bytes = body.to_bytes();
         let answer = match path.as_str() {
-            DETOUR => {
-                self.detours
+            INDIRECT => {
+                self.indirect_routes
                     .pass_on(&self.http.following().group, &bytes)
                     .await
             }
@@ -242,23 +242,23 @@ impl Server {
 
     /// Tells a former leader what has become of a transaction.
     async fn outcome(&self, bytes: &[u8]) -> Option<Vec<u8>> {
-        let question: Question = msgpack::decode(bytes).ok()?;
-        let cluster = self.http.dispatch()?.clusters.get(question.cluster).ok()?;
+        let request: OutcomeRequest = msgpack::decode(bytes).ok()?;
+        let cluster = self.http.dispatch()?.clusters.get(request.cluster).ok()?;
         let stored = cluster
             .replicas
-            .outcome_of(question.index, question.transaction);
+            .outcome_of(request.index, request.transaction);
         msgpack::encode(&stored.await.ok()?).ok()
     }
 
-    /// Begins the removal of a node that asks for it. Returns why not, or nothing.
+    /// Begins the removal of a node that asks for it. Returns the reason if that is refused.
     async fn dismiss(&self, caller: NodeId) -> Option<Vec<u8>> {
         let refused = self.nodes()?.dismiss(caller).await.err();
         Some(refused.map(|it| it.message().into()).unwrap_or_default())
     }
 }
 
-/// Lets the threads of the calling task wait for a socket. Otherwise each message would
-/// first wake one of those that have accepted it.
+/// Registers a socket with the runtime of the calling task. Otherwise each message would first
+/// wake a thread of the runtime that accepted it.
 fn move_to_current_threads(socket: &mut TcpStream) -> std::io::Result<()> {
     *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
     Ok(())

@@ -54,8 +54,8 @@ impl Parser<'_> {
         if let Some(action) = self.storage_action()? {
             return Ok(AlterAction::Storage(action));
         }
-        if let Some(action) = self.table_rights()? {
-            return Ok(AlterAction::Rights(action));
+        if let Some(action) = self.security_action()? {
+            return Ok(AlterAction::Security(action));
         }
         if let Some(action) = self.trigger_switch()? {
             return Ok(action);
@@ -269,7 +269,7 @@ impl Parser<'_> {
                 AlterAction::Nothing
                     | AlterAction::Options(..)
                     | AlterAction::Partition(_)
-                    | AlterAction::Rights(_)
+                    | AlterAction::Security(_)
             )
         }) {
             Ok(Statement::AlterIndex(Box::new(AlterTable {

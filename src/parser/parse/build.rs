@@ -1,19 +1,19 @@
 //! Constructors for the nodes of expressions.
 
-use crate::syntax::{Call, Expr, Name, Node, Path, Place};
+use crate::syntax::{Call, Expr, Location, Name, Node, Path};
 
-pub(super) fn expr(place: Place, node: Node) -> Expr {
-    Expr { place, node }
+pub(super) fn expr(location: Location, node: Node) -> Expr {
+    Expr { location, node }
 }
 
 /// Returns a call of a function in `pg_catalog`.
-pub(super) fn call(place: Place, name: &str, arguments: Vec<Expr>) -> Expr {
+pub(super) fn call(location: Location, name: &str, arguments: Vec<Expr>) -> Expr {
     let name = Name {
         text: name.to_owned(),
-        place,
+        location,
     };
     expr(
-        place,
+        location,
         Node::Call(Box::new(plain_call(vec![name], arguments, true))),
     )
 }

@@ -8,8 +8,8 @@ use super::Parser;
 use super::lexer::Token;
 use crate::syntax::{
     ColumnConstraint, ColumnConstraintKind, ColumnDefinition, CreateIndex, CreateTable,
-    CreateTableAs, KeyOptions, LikeOption, Name, Path, Place, Reference, SequenceOption, Statement,
-    TableConstraint, TableConstraintKind, TableElement,
+    CreateTableAs, KeyOptions, LikeOption, Location, Name, Path, Reference, SequenceOption,
+    Statement, TableConstraint, TableConstraintKind, TableElement,
 };
 
 impl Parser<'_> {
@@ -186,9 +186,9 @@ impl Parser<'_> {
         } else {
             None
         };
-        let place = self.place();
+        let location = self.location();
         if let Some(deferral) = self.deferral()? {
-            return self.defer_last(before, deferral, place);
+            return self.defer_last(before, deferral, location);
         }
         let mut no_inherit = false;
         let kind = if self.take_keywords(&["not", "null"]) {
@@ -233,7 +233,7 @@ impl Parser<'_> {
         };
         Ok(Some(ColumnConstraint {
             name,
-            place,
+            location,
             kind,
             no_inherit,
         }))
@@ -244,7 +244,7 @@ impl Parser<'_> {
         &mut self,
         before: &mut [ColumnConstraint],
         (deferrable, initially_deferred): (bool, bool),
-        place: Place,
+        location: Location,
     ) -> Result<Option<ColumnConstraint>> {
         match before.last_mut().map(|constraint| &mut constraint.kind) {
             Some(ColumnConstraintKind::References(reference)) => {
@@ -263,7 +263,7 @@ impl Parser<'_> {
                     (true, _) => "DEFERRABLE",
                     _ => "NOT DEFERRABLE",
                 };
-                return Err(self.failure(place, format!("misplaced {clause} clause")));
+                return Err(self.failure(location, format!("misplaced {clause} clause")));
             }
         }
         self.column_constraint(before)
@@ -308,7 +308,7 @@ impl Parser<'_> {
         let mut deferrable = None;
         let mut deferred = None;
         loop {
-            let place = self.place();
+            let location = self.location();
             let (property, value) = if self.take_keywords(&["not", "deferrable"]) {
                 (&mut deferrable, false)
             } else if self.take_keyword("deferrable") {
@@ -321,13 +321,13 @@ impl Parser<'_> {
                 break;
             };
             if property.replace(value) == Some(!value) {
-                return Err(self.failure(place, "conflicting constraint properties"));
+                return Err(self.failure(location, "conflicting constraint properties"));
             }
         }
         if deferrable == Some(false) && deferred == Some(true) {
-            let place = self.place();
+            let location = self.location();
             return Err(self.failure(
-                place,
+                location,
                 "constraint declared INITIALLY DEFERRED must be DEFERRABLE",
             ));
         }
@@ -344,7 +344,7 @@ impl Parser<'_> {
         } else {
             None
         };
-        let place = self.place();
+        let location = self.location();
         let mut kind = match self.word(0) {
             Some("check") => {
                 self.advance();
@@ -399,7 +399,7 @@ impl Parser<'_> {
         let (not_valid, no_inherit) = self.constraint_attributes(&mut kind)?;
         Ok(TableConstraint {
             name,
-            place,
+            location,
             kind,
             not_valid,
             no_inherit,

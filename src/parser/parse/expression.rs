@@ -28,7 +28,7 @@ mod strength {
 /// The operators that an expression can contain. `Restricted` excludes AND, IN,
 /// LIKE and similar ones.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum OperatorSet {
     Full,
     Restricted,
 }
@@ -39,24 +39,24 @@ fn boxed(expression: Expr) -> Box<Expr> {
 
 impl Parser<'_> {
     pub(super) fn expression(&mut self) -> Result<Expr> {
-        self.climb(strength::OR, Kind::Full)
+        self.climb(strength::OR, OperatorSet::Full)
     }
 
     /// Parses PostgreSQL's `b_expr`, which is used where the next keyword would
     /// be ambiguous after a full expression.
     pub(super) fn restricted_expression(&mut self) -> Result<Expr> {
-        self.climb(strength::OR, Kind::Restricted)
+        self.climb(strength::OR, OperatorSet::Restricted)
     }
 
     pub(super) fn expressions(&mut self) -> Result<Vec<Expr>> {
         self.list(Self::expression)
     }
 
-    fn climb(&mut self, least: u8, kind: Kind) -> Result<Expr> {
+    fn climb(&mut self, least: u8, kind: OperatorSet) -> Result<Expr> {
         self.nested(|parser| parser.climb_here(least, kind))
     }
 
-    fn climb_here(&mut self, least: u8, kind: Kind) -> Result<Expr> {
+    fn climb_here(&mut self, least: u8, kind: OperatorSet) -> Result<Expr> {
         let mut left = self.prefix(kind)?;
         // Comparisons and BETWEEN are not associative, so a second one is an
         // error.
@@ -81,11 +81,11 @@ impl Parser<'_> {
         Ok(left)
     }
 
-    fn prefix(&mut self, kind: Kind) -> Result<Expr> {
-        let place = self.place();
-        if kind == Kind::Full && self.take_keyword("not") {
+    fn prefix(&mut self, kind: OperatorSet) -> Result<Expr> {
+        let location = self.location();
+        if kind == OperatorSet::Full && self.take_keyword("not") {
             let operand = self.climb(strength::NOT, kind)?;
-            return Ok(expr(place, Node::Not(boxed(operand))));
+            return Ok(expr(location, Node::Not(boxed(operand))));
         }
         if matches!(self.token(0), Token::Operator(symbol) if is_infix_only(symbol)) {
             return self.unexpected();
@@ -98,12 +98,12 @@ impl Parser<'_> {
             _ => self.climb(strength::OTHER + 1, kind)?,
         };
         Ok(match (symbol.as_str(), operand.node) {
-            ("-", Node::Integer(digits)) => expr(place, Node::Integer(negated(digits))),
-            ("-", Node::Decimal(digits)) => expr(place, Node::Decimal(negated(digits))),
+            ("-", Node::Integer(digits)) => expr(location, Node::Integer(negated(digits))),
+            ("-", Node::Decimal(digits)) => expr(location, Node::Decimal(negated(digits))),
             (_, node) => {
-                let right = boxed(expr(operand.place, node));
+                let right = boxed(expr(operand.location, node));
                 expr(
-                    place,
+                    location,
                     Node::Operator {
                         symbol,
                         left: None,
@@ -138,7 +138,7 @@ impl Parser<'_> {
     }
 
     /// Returns the precedence of the next token as an infix operator.
-    fn infix_strength(&self, kind: Kind) -> Option<u8> {
+    fn infix_strength(&self, kind: OperatorSet) -> Option<u8> {
         if let Token::Operator(symbol) = self.token(0) {
             return Some(match symbol.as_str() {
                 "<" | ">" | "=" | "<=" | ">=" | "<>" => strength::COMPARISON,
@@ -148,7 +148,7 @@ impl Parser<'_> {
                 _ => strength::OTHER,
             });
         }
-        let full = kind == Kind::Full;
+        let full = kind == OperatorSet::Full;
         Some(match self.word(0)? {
             "or" if full => strength::OR,
             "and" if full => strength::AND,
@@ -173,8 +173,8 @@ impl Parser<'_> {
             || self.are_keywords(&["is", "not", "distinct", "from"])
     }
 
-    fn infix(&mut self, left: Expr, level: u8, kind: Kind) -> Result<Expr> {
-        let place = self.place();
+    fn infix(&mut self, left: Expr, level: u8, kind: OperatorSet) -> Result<Expr> {
+        let location = self.location();
         match level {
             strength::OR | strength::AND => self.junction(left, level),
             strength::IS => self.test(left, kind),
@@ -182,13 +182,13 @@ impl Parser<'_> {
             strength::AT => {
                 self.at += 3;
                 let zone = self.climb(strength::AT + 1, kind)?;
-                Ok(call(place, "timezone", vec![zone, left]))
+                Ok(call(location, "timezone", vec![zone, left]))
             }
             strength::COLLATE => {
                 self.advance();
                 let collation = self.path()?;
                 let operand = boxed(left);
-                Ok(expr(place, Node::Collate { operand, collation }))
+                Ok(expr(location, Node::Collate { operand, collation }))
             }
             _ => self.binary(left, level, kind),
         }
@@ -197,13 +197,13 @@ impl Parser<'_> {
     /// Parses AND or OR with any number of operands into a flat list.
     fn junction(&mut self, first: Expr, level: u8) -> Result<Expr> {
         let keyword = if level == strength::OR { "or" } else { "and" };
-        let place = first.place;
+        let location = first.location;
         let mut operands = vec![first];
         while self.take_keyword(keyword) {
-            operands.push(self.climb(level + 1, Kind::Full)?);
+            operands.push(self.climb(level + 1, OperatorSet::Full)?);
         }
         Ok(expr(
-            place,
+            location,
             match level {
                 strength::OR => Node::Or(operands),
                 _ => Node::And(operands),
@@ -211,17 +211,17 @@ impl Parser<'_> {
         ))
     }
 
-    fn binary(&mut self, left: Expr, level: u8, kind: Kind) -> Result<Expr> {
-        let place = self.place();
+    fn binary(&mut self, left: Expr, level: u8, kind: OperatorSet) -> Result<Expr> {
+        let location = self.location();
         let Some(symbol) = self.operator_symbol()? else {
             return self.unexpected();
         };
-        if kind == Kind::Full && self.is_quantifier() {
-            return Ok(expr(place, self.quantified(boxed(left), symbol)?));
+        if kind == OperatorSet::Full && self.is_quantifier() {
+            return Ok(expr(location, self.quantified(boxed(left), symbol)?));
         }
         let right = self.climb(level + 1, kind)?;
         Ok(expr(
-            place,
+            location,
             Node::Operator {
                 symbol,
                 left: Some(boxed(left)),
@@ -254,19 +254,19 @@ impl Parser<'_> {
     }
 
     /// Parses IS …, ISNULL and NOTNULL.
-    fn test(&mut self, left: Expr, kind: Kind) -> Result<Expr> {
-        let place = self.place();
+    fn test(&mut self, left: Expr, kind: OperatorSet) -> Result<Expr> {
+        let location = self.location();
         let operand = boxed(left);
         if let Some(short) = self.take_one_of(&["isnull", "notnull"]) {
             let negated = short == "notnull";
-            return Ok(expr(place, Node::IsNull { operand, negated }));
+            return Ok(expr(location, Node::IsNull { operand, negated }));
         }
         self.expect_keyword("is")?;
         let negated = self.take_keyword("not");
         if self.take_keywords(&["distinct", "from"]) {
             let right = boxed(self.climb(strength::IS + 1, kind)?);
             return Ok(expr(
-                place,
+                location,
                 Node::IsDistinct {
                     left: operand,
                     right,
@@ -277,7 +277,7 @@ impl Parser<'_> {
         let value = match self.word(0) {
             Some("null") => {
                 self.advance();
-                return Ok(expr(place, Node::IsNull { operand, negated }));
+                return Ok(expr(location, Node::IsNull { operand, negated }));
             }
             Some("true") => Some(true),
             Some("false") => Some(false),
@@ -289,7 +289,7 @@ impl Parser<'_> {
         };
         self.advance();
         Ok(expr(
-            place,
+            location,
             Node::IsTruth {
                 operand,
                 value,
@@ -300,7 +300,7 @@ impl Parser<'_> {
 
     /// Parses \[NOT\] BETWEEN, IN, LIKE, ILIKE and SIMILAR TO.
     fn matching(&mut self, left: Expr) -> Result<Expr> {
-        let place = self.place();
+        let location = self.location();
         if self.is_keyword("overlaps") {
             return self.overlaps(left);
         }
@@ -315,7 +315,7 @@ impl Parser<'_> {
                 }
                 let low = boxed(self.restricted_expression()?);
                 self.expect_keyword("and")?;
-                let high = boxed(self.climb(strength::BETWEEN + 1, Kind::Full)?);
+                let high = boxed(self.climb(strength::BETWEEN + 1, OperatorSet::Full)?);
                 Node::Between {
                     operand,
                     low,
@@ -330,13 +330,13 @@ impl Parser<'_> {
             }
             _ => self.pattern_match(operand, negated)?,
         };
-        Ok(expr(place, node))
+        Ok(expr(location, node))
     }
 
     /// Parses `(start, end) OVERLAPS (start, length)`.
     fn overlaps(&mut self, left: Expr) -> Result<Expr> {
-        let place = self.place();
-        let start = left.place;
+        let location = self.location();
+        let start = left.location;
         let Node::Row(mut arguments) = left.node else {
             return self.unexpected();
         };
@@ -345,8 +345,8 @@ impl Parser<'_> {
             let message = "wrong number of parameters on left side of OVERLAPS expression";
             return Err(self.failure(start, message));
         }
-        let right = self.climb(strength::BETWEEN + 1, Kind::Full)?;
-        let other_side = right.place;
+        let right = self.climb(strength::BETWEEN + 1, OperatorSet::Full)?;
+        let other_side = right.location;
         match right.node {
             Node::Row(items) if items.len() == 2 => arguments.extend(items),
             Node::Row(_) => {
@@ -355,7 +355,7 @@ impl Parser<'_> {
             }
             _ => return self.unexpected(),
         }
-        Ok(call(place, "overlaps", arguments))
+        Ok(call(location, "overlaps", arguments))
     }
 
     fn membership(&mut self, operand: Box<Expr>, negated: bool) -> Result<Node> {
@@ -389,9 +389,9 @@ impl Parser<'_> {
         if operator != LikeOperator::Similar && self.is_quantifier() {
             return self.quantified(operand, operator.symbol(negated).to_owned());
         }
-        let pattern = boxed(self.climb(strength::BETWEEN + 1, Kind::Full)?);
+        let pattern = boxed(self.climb(strength::BETWEEN + 1, OperatorSet::Full)?);
         let escape = if self.take_keyword("escape") {
-            Some(boxed(self.climb(strength::BETWEEN + 1, Kind::Full)?))
+            Some(boxed(self.climb(strength::BETWEEN + 1, OperatorSet::Full)?))
         } else {
             None
         };
@@ -414,13 +414,13 @@ impl Parser<'_> {
         // before a subscript.
         let mut has_elements = indirect || matches!(operand.node, Node::Column(_));
         loop {
-            let place = self.place();
+            let location = self.location();
             if self.take_mark("::") {
                 let ty = self.type_name()?;
                 self.grow()?;
                 has_elements = false;
                 operand = expr(
-                    place,
+                    location,
                     Node::Cast {
                         operand: boxed(operand),
                         ty,
@@ -441,7 +441,7 @@ impl Parser<'_> {
                 self.grow()?;
                 indirect = field.is_some();
                 operand = expr(
-                    operand_before.place,
+                    operand_before.location,
                     Node::Field {
                         operand: operand_before,
                         field,
@@ -459,7 +459,7 @@ impl Parser<'_> {
     /// on its own, since among several subscripts it would apply to another
     /// dimension.
     fn subscripts(&mut self, operand: Expr) -> Result<Expr> {
-        let place = operand.place;
+        let location = operand.location;
         let mut steps = Vec::new();
         while steps.is_empty() || self.take_mark("[") {
             steps.push(self.subscript()?);
@@ -471,7 +471,7 @@ impl Parser<'_> {
             || (steps.len() > 1 && steps.iter().any(|it| matches!(it, Step::Slice(..))))
         {
             return Ok(expr(
-                place,
+                location,
                 Node::Slices {
                     operand: boxed(operand),
                     steps,
@@ -481,7 +481,7 @@ impl Parser<'_> {
         Ok(steps.into_iter().fold(operand, |operand, step| {
             let operand = boxed(operand);
             expr(
-                place,
+                location,
                 match step {
                     Step::Index(index) => Node::Subscript { operand, index },
                     Step::Slice(lower, upper) => Node::Slice {

@@ -3,7 +3,7 @@
 use pyql_base::error::{Error, Result, SqlState};
 
 use super::Parser;
-use super::keywords::Class;
+use super::keywords::KeywordCategory;
 use super::lexer::Token;
 use crate::keywords::JoinKind;
 use crate::syntax::{Alias, FromItem, JoinCondition, Name, Sample};
@@ -19,7 +19,7 @@ impl Parser<'_> {
     /// Parses the joins that follow an item.
     fn joined(&mut self, mut left: FromItem) -> Result<FromItem> {
         loop {
-            let place = self.place();
+            let location = self.location();
             let natural = self.take_keyword("natural");
             let kind = match self.word(0) {
                 Some("cross") if !natural => {
@@ -53,7 +53,7 @@ impl Parser<'_> {
                 right: Box::new(right),
                 condition,
                 alias,
-                place,
+                location,
             };
         }
     }
@@ -95,7 +95,7 @@ impl Parser<'_> {
 
     fn relation_primary(&mut self) -> Result<FromItem> {
         let lateral = self.take_keyword("lateral");
-        let place = self.place();
+        let location = self.location();
         if self.is_mark("(") {
             if self.starts_parenthesized_query() {
                 self.expect_mark("(")?;
@@ -108,13 +108,13 @@ impl Parser<'_> {
                         "subquery in FROM must have an alias",
                     )
                     .hint("For example, FROM (SELECT ...) [AS] foo.")
-                    .with_position(Some(super::position(self.text, place))));
+                    .with_position(Some(super::position(self.text, location))));
                 }
                 return Ok(FromItem::Subquery {
                     query,
                     alias,
                     lateral,
-                    place,
+                    location,
                 });
             }
             self.expect_mark("(")?;
@@ -141,7 +141,7 @@ impl Parser<'_> {
     }
 
     fn table_or_function(&mut self, lateral: bool) -> Result<FromItem> {
-        let place = self.place();
+        let location = self.location();
         let only = self.take_keyword("only");
         let parenthesis = only && self.take_mark("(");
         let special = match self.word(0) {
@@ -167,7 +167,11 @@ impl Parser<'_> {
             return self.function_item(call, Vec::new(), lateral);
         }
         let mut path = vec![if self.mark_ahead(1, "(") {
-            self.name_of(&[Class::Unreserved, Class::ColumnName, Class::TypeOrFunction])?
+            self.name_of(&[
+                KeywordCategory::Unreserved,
+                KeywordCategory::ColumnName,
+                KeywordCategory::TypeOrFunction,
+            ])?
         } else {
             self.name()?
         }];
@@ -175,7 +179,7 @@ impl Parser<'_> {
             path.push(self.label()?);
         }
         if self.is_mark("(") {
-            let call = self.call_after(place, path)?;
+            let call = self.call_after(location, path)?;
             return self.function_item(call, Vec::new(), lateral);
         }
         if parenthesis {

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 /// The names for which a keyword can be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Class {
+pub(super) enum KeywordCategory {
     /// Any name.
     Unreserved,
     /// A column or table, but not a function or type.
@@ -39,11 +39,11 @@ const AS_LABEL: &str = " array as char character create day except fetch filter 
 group having hour intersect into isnull limit minute month notnull offset on order over overlaps \
 precision returning second to union varying where window with within without year ";
 
-static CLASSES: LazyLock<HashMap<&'static str, Class>> = LazyLock::new(|| {
+static CLASSES: LazyLock<HashMap<&'static str, KeywordCategory>> = LazyLock::new(|| {
     let lists = [
-        (COLUMN_NAME, Class::ColumnName),
-        (TYPE_OR_FUNCTION, Class::TypeOrFunction),
-        (RESERVED, Class::Reserved),
+        (COLUMN_NAME, KeywordCategory::ColumnName),
+        (TYPE_OR_FUNCTION, KeywordCategory::TypeOrFunction),
+        (RESERVED, KeywordCategory::Reserved),
     ];
     let words = lists
         .into_iter()
@@ -53,8 +53,11 @@ static CLASSES: LazyLock<HashMap<&'static str, Class>> = LazyLock::new(|| {
 
 /// Returns the class of a lower-case word. Words that are not keywords count as
 /// unreserved.
-pub(super) fn class(word: &str) -> Class {
-    CLASSES.get(word).copied().unwrap_or(Class::Unreserved)
+pub(super) fn class(word: &str) -> KeywordCategory {
+    CLASSES
+        .get(word)
+        .copied()
+        .unwrap_or(KeywordCategory::Unreserved)
 }
 
 /// Whether a word can be the label of an expression without AS.
@@ -76,5 +79,5 @@ pub fn needs_quotes(name: &str) -> bool {
         && bytes.all(|byte| {
             byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_' || byte == b'$'
         });
-    !plain || class(name) != Class::Unreserved
+    !plain || class(name) != KeywordCategory::Unreserved
 }

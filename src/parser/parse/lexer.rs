@@ -6,8 +6,8 @@ use std::ops::Range;
 
 use pyql_base::limits::spend;
 
-use super::keywords::{self, Class};
-use crate::syntax::Place;
+use super::keywords::{self, KeywordCategory};
+use crate::syntax::Location;
 
 /// The maximum length of identifiers, which is PostgreSQL's NAMEDATALEN without
 /// the terminator. Longer ones are truncated.
@@ -19,7 +19,7 @@ pub(super) enum Token {
     /// is quoted.
     Word {
         text: String,
-        class: Option<Class>,
+        class: Option<KeywordCategory>,
     },
     Integer(String),
     Decimal(String),
@@ -46,7 +46,7 @@ pub(super) struct Spanned {
 /// refers.
 pub(super) fn failure(text: &str, at: usize, message: String) -> Error {
     Error::new(SqlState::SYNTAX_ERROR, message)
-        .with_position(Some(position(text, Place(at as u32))))
+        .with_position(Some(position(text, Location(at as u32))))
 }
 
 /// The maximum length of the text that an error quotes, in bytes.
@@ -59,8 +59,8 @@ pub(super) fn shortened(text: &str) -> &str {
 
 /// Converts a byte offset to a character position that starts at 1, as clients
 /// expect it.
-pub fn position(text: &str, place: Place) -> u32 {
-    let upto = (place.0 as usize).min(text.len());
+pub fn position(text: &str, location: Location) -> u32 {
+    let upto = (location.0 as usize).min(text.len());
     text.as_bytes()[..upto]
         .iter()
         .filter(|byte| (**byte & 0xc0) != 0x80)
@@ -68,11 +68,10 @@ pub fn position(text: &str, place: Place) -> u32 {
         + 1
 }
 
-/// The maximum number of tokens for which there is room from the start. A long
-/// text can be a single literal.
+/// The maximum initial capacity of the token list. A long text can be a single literal.
 const TOKENS_FIRST: usize = 4096;
 
-/// The work that reading one token counts as.
+/// The work units charged for each token.
 const TOKEN_UNITS: usize = 8;
 
 /// Returns all tokens of `text`. The last one is [`Token::End`].
@@ -96,9 +95,9 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Spanned>> {
     }
 }
 
-/// Returns the bytes of the `count` tokens that begin at a place of the text.
-pub fn token_bytes(text: &str, place: Place, count: usize) -> Result<Range<usize>> {
-    let start = place.0 as usize;
+/// Returns the bytes of the `count` tokens that begin at a location of the text.
+pub fn token_bytes(text: &str, location: Location, count: usize) -> Result<Range<usize>> {
+    let start = location.0 as usize;
     let mut lexer = Lexer { text, at: start };
     for _ in 0..count {
         lexer.skip_blanks()?;
@@ -401,10 +400,10 @@ impl Lexer<'_> {
                     None => {
                         let error =
                             Error::new(SqlState::INVALID_ESCAPE_SEQUENCE, "invalid Unicode escape");
-                        let place = Place((from - 2) as u32);
+                        let location = Location((from - 2) as u32);
                         return Err(error
                             .hint("Unicode escapes must be \\uXXXX or \\UXXXXXXXX.")
-                            .with_position(Some(position(self.text, place))));
+                            .with_position(Some(position(self.text, location))));
                     }
                 }
             }

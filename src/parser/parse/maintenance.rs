@@ -24,7 +24,7 @@ const VACUUM_OPTIONS: &[&str] = &[
 const WORKERS_MAX: i64 = 1024;
 
 /// The specified options, each with whether it is on.
-type Options = BTreeMap<&'static str, bool>;
+type MaintenanceOptions = BTreeMap<&'static str, bool>;
 
 impl Parser<'_> {
     pub(super) fn maintenance(&mut self, word: &str) -> Result<Statement> {
@@ -124,7 +124,7 @@ impl Parser<'_> {
         tag: &str,
         known: &[&'static str],
         bare: &[&'static str],
-    ) -> Result<Options> {
+    ) -> Result<MaintenanceOptions> {
         if !self.is_mark("(") {
             let taken = bare.iter().filter(|it| self.take_keyword(it));
             return Ok(taken.map(|it| (*it, true)).collect());
@@ -134,7 +134,7 @@ impl Parser<'_> {
             let text = written.text.replace("analyse", "analyze");
             let Some(name) = known.iter().find(|it| **it == text) else {
                 let message = format!("unrecognized {tag} option \"{text}\"");
-                return Err(parser.failure(written.place, message));
+                return Err(parser.failure(written.location, message));
             };
             let is_on = match *name {
                 "parallel" => parser.workers()? > 0,
@@ -148,12 +148,12 @@ impl Parser<'_> {
     }
 
     fn workers(&mut self) -> Result<i64> {
-        let place = self.place();
+        let location = self.location();
         let count = self.signed_integer()?;
         if !(0..=WORKERS_MAX).contains(&count) {
             let message =
                 format!("parallel workers for vacuum must be between 0 and {WORKERS_MAX}");
-            return Err(self.failure(place, message));
+            return Err(self.failure(location, message));
         }
         Ok(count)
     }

@@ -87,10 +87,10 @@ impl Parser<'_> {
             self.expect_keyword("values")?;
             return Ok(insert);
         }
-        let place = self.place();
+        let location = self.location();
         self.expect_keyword("values")?;
         let row = self.parenthesized(Self::expression)?;
-        insert.source = Some(Query::of(place, QueryBody::Values(vec![row])));
+        insert.source = Some(Query::of(location, QueryBody::Values(vec![row])));
         Ok(insert)
     }
 }

@@ -47,7 +47,7 @@ impl Parser<'_> {
 
     /// Returns the kind and the text of a statement inside CREATE SCHEMA.
     fn schema_element(&mut self, schema: Option<&str>) -> Result<(&'static str, String)> {
-        let start = self.place().0 as usize;
+        let start = self.location().0 as usize;
         let invalid = |message: String| Err(Error::new(SqlState(*b"42P15"), message));
         self.take_keyword("create");
         while self

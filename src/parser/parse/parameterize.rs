@@ -23,7 +23,8 @@ use pyql_types::{Numeric, Type, Value};
 /// with more is unlikely to be repeated.
 const LITERALS_MAX: usize = 64;
 
-/// The maximum length of a text that is processed, for the same reason.
+/// The maximum length of a statement that is parameterized. A longer one is unlikely to be
+/// repeated.
 const TEXT_BYTES_MAX: usize = 64 << 10;
 
 /// The text of a statement with `$1`, `$2` and so on in place of its literals. The
@@ -55,7 +56,7 @@ impl Parameterized {
             sql,
             at: 0,
             copied: 0,
-            place: Place::Other,
+            context: TokenContext::Other,
             after_literal: false,
             depth: 0,
             list: None,
@@ -86,7 +87,7 @@ fn starts_with_known_word(sql: &str) -> bool {
 
 /// The syntactic position of the next token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum TokenContext {
     /// After a comparison operator, or at the start of a value of INSERT, so
     /// that a literal can be replaced.
     Compared,
@@ -114,7 +115,7 @@ struct Scanner<'a> {
     at: usize,
     /// The byte offset up to which the text has been copied.
     copied: usize,
-    place: Place,
+    context: TokenContext,
     /// Whether the last token was a literal. A comparison between two literals
     /// is constant, and the planner must see its value.
     after_literal: bool,
@@ -136,28 +137,28 @@ impl Scanner<'_> {
                 self.at += 1;
                 continue;
             }
-            let place = std::mem::replace(&mut self.place, Place::Other);
+            let context = std::mem::replace(&mut self.context, TokenContext::Other);
             let after_literal = std::mem::replace(&mut self.after_literal, false);
             match byte {
                 b'a'..=b'z' | b'A'..=b'Z' | b'_' | 0x80.. => self.word()?,
-                b'0'..=b'9' => self.number(place.takes_number(), false, out)?,
-                b'\'' => self.string(place == Place::Compared, out)?,
+                b'0'..=b'9' => self.number(context.takes_number(), false, out)?,
+                b'\'' => self.string(context == TokenContext::Compared, out)?,
                 b'"' => self.skip_quoted(b'"')?,
-                b'(' => self.open(place),
+                b'(' => self.open(context),
                 b')' => self.close()?,
                 b',' => {
                     self.at += 1;
                     if self.list == Some(self.depth) {
-                        self.place = Place::Compared;
+                        self.context = TokenContext::Compared;
                     }
                 }
                 b'.' | b'[' | b']' | b';' => self.at += 1,
                 b':' => self.at += if self.byte(1) == Some(b'=') { 2 } else { 1 },
                 b'+' | b'-' | b'*' | b'/' | b'<' | b'>' | b'=' | b'~' | b'!' | b'@' | b'#'
                 | b'%' | b'^' | b'&' | b'|' | b'`' | b'?' => {
-                    self.operator(place, out)?;
+                    self.operator(context, out)?;
                     if after_literal {
-                        self.place = Place::Other;
+                        self.context = TokenContext::Other;
                     }
                 }
                 _ => return None,
@@ -168,13 +169,13 @@ impl Scanner<'_> {
     }
 
     /// Reads an opening parenthesis, which may begin a list of literals.
-    fn open(&mut self, place: Place) {
+    fn open(&mut self, context: TokenContext) {
         let is_row = self.depth == 0 && self.clause == Clause::Values;
         self.at += 1;
         self.depth += 1;
-        if is_row || (place == Place::AfterIn && self.starts_literal()) {
+        if is_row || (context == TokenContext::AfterIn && self.starts_literal()) {
             self.list = Some(self.depth);
-            self.place = Place::Compared;
+            self.context = TokenContext::Compared;
         }
     }
 
@@ -207,13 +208,13 @@ impl Scanner<'_> {
             return None;
         }
         if word.eq_ignore_ascii_case(b"in") {
-            self.place = Place::AfterIn;
+            self.context = TokenContext::AfterIn;
         } else if word.eq_ignore_ascii_case(b"between") {
             self.between = Some(self.depth);
-            self.place = Place::Compared;
+            self.context = TokenContext::Compared;
         } else if word.eq_ignore_ascii_case(b"and") && self.between == Some(self.depth) {
             self.between = None;
-            self.place = Place::Compared;
+            self.context = TokenContext::Compared;
         } else if self.depth == 0 {
             self.clause = self.clause.after(word);
         }
@@ -227,13 +228,13 @@ impl Scanner<'_> {
 
     /// Reads an operator, and the number after it if the sign belongs to the
     /// number.
-    fn operator(&mut self, place: Place, out: &mut Parameterized) -> Option<()> {
+    fn operator(&mut self, context: TokenContext, out: &mut Parameterized) -> Option<()> {
         let length = self.length(|byte| b"+-*/<>=~!@#%^&|`?".contains(&byte));
         let symbol = &self.sql[self.at..self.at + length];
         if symbol.contains("--") || symbol.contains("/*") {
             return None;
         }
-        if symbol == "-" && place.takes_number() {
+        if symbol == "-" && context.takes_number() {
             let signed = matches!(self.byte(1), Some(b'0'..=b'9'));
             return if signed {
                 self.number(true, true, out)
@@ -245,16 +246,16 @@ impl Scanner<'_> {
         // The sign belongs to the number after it, as in `a<-1`.
         let in_set = self.clause == Clause::Set && self.depth == 0;
         let after = |symbol| match symbol {
-            "=" | "<" | ">" | "<=" | ">=" | "<>" | "!=" => Place::Compared,
-            "+" | "-" | "*" | "/" if in_set => Place::Operand,
-            _ => Place::Other,
+            "=" | "<" | ">" | "<=" | ">=" | "<>" | "!=" => TokenContext::Compared,
+            "+" | "-" | "*" | "/" if in_set => TokenContext::Operand,
+            _ => TokenContext::Other,
         };
         let unsigned = symbol.strip_suffix('-').unwrap_or_default();
-        let (symbol, place) = match after(unsigned) {
-            Place::Other => (symbol, after(symbol)),
-            place => (unsigned, place),
+        let (symbol, context) = match after(unsigned) {
+            TokenContext::Other => (symbol, after(symbol)),
+            context => (unsigned, context),
         };
-        self.place = place;
+        self.context = context;
         self.at += symbol.len();
         Some(())
     }
@@ -374,9 +375,9 @@ impl Scanner<'_> {
     }
 }
 
-impl Place {
+impl TokenContext {
     fn takes_number(self) -> bool {
-        matches!(self, Place::Compared | Place::Operand)
+        matches!(self, TokenContext::Compared | TokenContext::Operand)
     }
 }
 
@@ -541,14 +542,14 @@ mod tests {
             let mut read = Parameterized::default();
             if read.read(&sql) {
                 let mut text = read.text.clone();
-                for (place, literal) in read.literals.iter().enumerate().rev() {
+                for (position, literal) in read.literals.iter().enumerate().rev() {
                     let printed = match &literal.value {
                         Value::Text(text) => format!("'{text}'"),
                         Value::Int(number) => number.to_string(),
                         Value::Numeric(number) => number.to_string(),
                         other => panic!("{other:?}"),
                     };
-                    text = text.replace(&format!("${}", place + 1), &printed);
+                    text = text.replace(&format!("${}", position + 1), &printed);
                 }
                 prop_assert_eq!(text, sql);
             }

@@ -38,7 +38,7 @@ impl Parser<'_> {
         let name = self.name()?;
         self.take_keywords(&["with", "options"]);
         let ty = TypeName {
-            place: name.place,
+            location: name.location,
             path: Vec::new(),
             modifiers: Vec::new(),
             dimensions: 0,
@@ -76,15 +76,15 @@ impl Parser<'_> {
     }
 
     fn partition_bound(&mut self) -> Result<PartitionBound> {
-        let place = self.place();
+        let location = self.location();
         if self.take_keyword("default") {
             return Ok(PartitionBound {
-                place,
+                location,
                 values: BoundValues::Default,
             });
         }
         self.expect_keywords(&["for", "values"])?;
-        let place = self.place();
+        let location = self.location();
         let values = match self.take_one_of(&["in", "from", "with"]) {
             Some("in") => BoundValues::List(self.parenthesized(Self::expression)?),
             Some("from") => {
@@ -95,7 +95,7 @@ impl Parser<'_> {
             Some(_) => self.hash_bound()?,
             None => return self.unexpected(),
         };
-        Ok(PartitionBound { place, values })
+        Ok(PartitionBound { location, values })
     }
 
     fn hash_bound(&mut self) -> Result<BoundValues> {
@@ -106,7 +106,7 @@ impl Parser<'_> {
                 "unrecognized hash partition bound specification \"{}\"",
                 name.text
             );
-            return Err(self.failure(name.place, message));
+            return Err(self.failure(name.location, message));
         }
         let [modulus, remainder] = WORDS.map(|word| {
             let mut found = given.iter().filter(|it| it.0.text == word);

@@ -1,16 +1,16 @@
-//! CREATE, ALTER and DROP POLICY, and the actions of ALTER TABLE that concern rights.
+//! CREATE, ALTER and DROP POLICY, and the actions of ALTER TABLE that concern privileges.
 
 use pyql_base::error::{Error, Result};
 use pyql_catalog::privilege::Privileges;
 
 use super::{Parser, parse_query};
 use crate::syntax::{
-    Distinct, Expr, FromItem, Node, Path, Place, PolicyAction, PolicyClauses, Query, QueryBody,
-    RightsStatement, Select, Statement, TableRights, Target,
+    Distinct, Expr, FromItem, Location, Node, Path, PolicyAction, PolicyClauses,
+    PrivilegeStatement, Query, QueryBody, SecurityAction, Select, SelectItem, Statement,
 };
 
 impl Parser<'_> {
-    /// Parses the statement after its first word.
+    /// Parses CREATE, ALTER or DROP POLICY after its first word.
     pub(super) fn policy(&mut self, verb: &str) -> Result<Statement> {
         self.advance();
         let if_exists = verb == "drop" && self.if_exists();
@@ -27,8 +27,8 @@ impl Parser<'_> {
             _ if self.take_keywords(&["rename", "to"]) => PolicyAction::Rename(self.name()?),
             _ => PolicyAction::Alter(self.policy_clauses(&table)?),
         };
-        let statement = RightsStatement::Policy(name, table, action);
-        Ok(Statement::Rights(Box::new(statement)))
+        let statement = PrivilegeStatement::Policy(name, table, action);
+        Ok(Statement::Privileges(Box::new(statement)))
     }
 
     fn new_policy(&mut self, table: &Path) -> Result<PolicyAction> {
@@ -39,7 +39,7 @@ impl Parser<'_> {
             is_permissive = kind.text == "permissive";
             if !is_permissive && kind.text != "restrictive" {
                 let message = format!("unrecognized row security option \"{}\"", kind.text);
-                return Err(self.failure(kind.place, message));
+                return Err(self.failure(kind.location, message));
             }
         }
         if self.take_keyword("for") {
@@ -72,12 +72,12 @@ impl Parser<'_> {
         let filter = Some(self.expression()?);
         self.expect_mark(")")?;
         let expr = Expr {
-            place: Place(0),
+            location: Location(0),
             node: Node::Integer("1".to_owned()),
         };
         let select = Select {
             distinct: Distinct::No,
-            targets: vec![Target { expr, alias: None }],
+            targets: vec![SelectItem { expr, alias: None }],
             from: vec![FromItem::Table {
                 path: table.clone(),
                 only: false,
@@ -90,7 +90,7 @@ impl Parser<'_> {
             windows: Vec::new(),
         };
         Ok(Some(Box::new(Query {
-            place: Place(0),
+            location: Location(0),
             with: None,
             body: QueryBody::Select(Box::new(select)),
             order_by: Vec::new(),
@@ -101,15 +101,15 @@ impl Parser<'_> {
         })))
     }
 
-    pub(super) fn table_rights(&mut self) -> Result<Option<TableRights>> {
+    pub(super) fn security_action(&mut self) -> Result<Option<SecurityAction>> {
         if self.take_keywords(&["owner", "to"]) {
-            return Ok(Some(TableRights::Owner(self.label()?.text)));
+            return Ok(Some(SecurityAction::Owner(self.label()?.text)));
         }
         let switches: [(&[&str], _); 4] = [
-            (&["enable", "row"], TableRights::RowSecurity(true)),
-            (&["disable", "row"], TableRights::RowSecurity(false)),
-            (&["force", "row"], TableRights::Forced(true)),
-            (&["no", "force", "row"], TableRights::Forced(false)),
+            (&["enable", "row"], SecurityAction::RowSecurity(true)),
+            (&["disable", "row"], SecurityAction::RowSecurity(false)),
+            (&["force", "row"], SecurityAction::Forced(true)),
+            (&["no", "force", "row"], SecurityAction::Forced(false)),
         ];
         let Some((_, action)) = switches.into_iter().find(|it| self.take_keywords(it.0)) else {
             return Ok(None);

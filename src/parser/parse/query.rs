@@ -8,7 +8,7 @@ use super::{Parser, keywords};
 use crate::keywords::{LockStrength, LockWait, SetOperator};
 use crate::syntax::{
     CommonBody, CommonTable, Distinct, Expr, FromItem, GroupBy, GroupItem, Lock, Name, Node, Query,
-    QueryBody, Select, SortItem, Target, With,
+    QueryBody, Select, SelectItem, SortItem, With,
 };
 
 impl Parser<'_> {
@@ -24,8 +24,8 @@ impl Parser<'_> {
         self.is_query(false)
     }
 
-    /// Looks at the token after the opening parentheses, and then at the token
-    /// after each one that closes them: a keyword such as UNION continues a
+    /// Whether parentheses enclose a query. Looks at the token after the opening parentheses, and
+    /// then at the token after each one that closes them: a keyword such as UNION continues a
     /// query, an operator or comma an expression.
     fn is_query(&self, enclosed: bool) -> bool {
         let mut opened = 0;
@@ -92,7 +92,7 @@ impl Parser<'_> {
 
     /// Parses a query whose WITH has been read.
     pub(super) fn query_after(&mut self, with: Option<With>) -> Result<Query> {
-        let place = self.place();
+        let location = self.location();
         let mut query = self.set_operation(0)?;
         let plain = query.with.is_none()
             && query.order_by.is_empty()
@@ -107,7 +107,7 @@ impl Parser<'_> {
         // A query in parentheses has its own clauses. Those that follow apply
         // to its result.
         let start = self.at;
-        let mut outer = Query::of(place, QueryBody::Values(Vec::new()));
+        let mut outer = Query::of(location, QueryBody::Values(Vec::new()));
         self.query_tail(&mut outer)?;
         let clash = |name: &str| {
             Err(Error::new(
@@ -150,7 +150,7 @@ impl Parser<'_> {
         if !self.take_keyword("with") {
             return Ok(None);
         }
-        // `recursive` can also be the name of a common table:
+        // `recursive` can also be the name of a CTE:
         // `WITH recursive AS (…)`.
         let is_name = self.word(1) == Some("as") || self.mark_ahead(1, "(");
         let recursive = !is_name && self.take_keyword("recursive");
@@ -215,7 +215,7 @@ impl Parser<'_> {
                 return Ok(left);
             }
             self.grow()?;
-            let place = self.place();
+            let location = self.location();
             self.advance();
             let all = self.take_keyword("all");
             if !all {
@@ -223,7 +223,7 @@ impl Parser<'_> {
             }
             let right = self.nested(|parser| parser.set_operation(level + 1))?;
             left = Query::of(
-                place,
+                location,
                 QueryBody::SetOperation {
                     operator,
                     all,
@@ -235,7 +235,7 @@ impl Parser<'_> {
     }
 
     fn query_primary(&mut self) -> Result<Query> {
-        let place = self.place();
+        let location = self.location();
         if self.take_mark("(") {
             let query = self.query()?;
             self.expect_mark(")")?;
@@ -253,18 +253,18 @@ impl Parser<'_> {
             }
             _ => return self.unexpected(),
         };
-        Ok(Query::of(place, body))
+        Ok(Query::of(location, body))
     }
 
     /// Parses TABLE name, which means SELECT * FROM name.
     fn whole_table(&mut self) -> Result<Select> {
-        let place = self.place();
+        let location = self.location();
         let only = self.take_keyword("only");
         let path = self.path()?;
         Ok(Select {
             distinct: Distinct::No,
-            targets: vec![Target {
-                expr: expr(place, Node::Star(Vec::new())),
+            targets: vec![SelectItem {
+                expr: expr(location, Node::Star(Vec::new())),
                 alias: None,
             }],
             from: vec![FromItem::Table {
@@ -414,12 +414,12 @@ impl Parser<'_> {
     }
 
     /// Parses an item of a select list or RETURNING list.
-    pub(super) fn target(&mut self) -> Result<Target> {
+    pub(super) fn target(&mut self) -> Result<SelectItem> {
         if self.is_operator("*") {
-            let place = self.place();
+            let location = self.location();
             self.advance();
-            return Ok(Target {
-                expr: expr(place, Node::Star(Vec::new())),
+            return Ok(SelectItem {
+                expr: expr(location, Node::Star(Vec::new())),
                 alias: None,
             });
         }
@@ -437,7 +437,7 @@ impl Parser<'_> {
         } else {
             None
         };
-        Ok(Target { expr, alias })
+        Ok(SelectItem { expr, alias })
     }
 
     pub(super) fn sort_item(&mut self) -> Result<SortItem> {
@@ -525,9 +525,9 @@ impl Parser<'_> {
         if self.take_one_of(&["first", "next"]).is_none() {
             return self.unexpected();
         }
-        let place = self.place();
+        let location = self.location();
         let count = if matches!(self.word(0), Some("row" | "rows")) {
-            expr(place, Node::Integer("1".to_owned()))
+            expr(location, Node::Integer("1".to_owned()))
         } else {
             self.primary()?
         };
@@ -545,7 +545,7 @@ impl Parser<'_> {
     /// Parses FOR UPDATE and its weaker forms, or FOR READ ONLY, which locks
     /// nothing. Always returns true.
     fn lock(&mut self, query: &mut Query) -> Result<bool> {
-        let place = self.place();
+        let location = self.location();
         self.expect_keyword("for")?;
         if self.take_keywords(&["read", "only"]) {
             return Ok(true);
@@ -577,7 +577,7 @@ impl Parser<'_> {
             strength,
             of,
             wait,
-            place,
+            location,
         });
         Ok(true)
     }

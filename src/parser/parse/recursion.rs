@@ -1,4 +1,4 @@
-//! SEARCH and CYCLE after a recursive common table.
+//! SEARCH and CYCLE after a recursive CTE.
 
 use pyql_base::error::Result;
 
@@ -8,7 +8,7 @@ use crate::syntax::{Cycle, Expr, Node, Search};
 
 impl Parser<'_> {
     pub(super) fn search(&mut self) -> Result<Option<Search>> {
-        let place = self.place();
+        let location = self.location();
         if !self.take_keyword("search") {
             return Ok(None);
         }
@@ -19,7 +19,7 @@ impl Parser<'_> {
         let columns = self.list(Self::name)?;
         self.expect_keyword("set")?;
         Ok(Some(Search {
-            place,
+            location,
             is_depth_first: order == "depth",
             columns,
             sequence: self.name()?,
@@ -27,7 +27,7 @@ impl Parser<'_> {
     }
 
     pub(super) fn cycle(&mut self) -> Result<Option<Box<Cycle>>> {
-        let place = self.place();
+        let location = self.location();
         if !self.take_keyword("cycle") {
             return Ok(None);
         }
@@ -37,11 +37,11 @@ impl Parser<'_> {
         let values = if self.is_keyword("to") {
             [self.mark_value("to")?, self.mark_value("default")?]
         } else {
-            [true, false].map(|it| expr(mark.place, Node::Bool(it)))
+            [true, false].map(|it| expr(mark.location, Node::Bool(it)))
         };
         self.expect_keyword("using")?;
         Ok(Some(Box::new(Cycle {
-            place,
+            location,
             columns,
             mark,
             values,

@@ -2,14 +2,14 @@
 
 use super::lexer::{Lexer, Token};
 
-/// Stands for the rest of a text.
+/// The marker at the end of a truncated text.
 const OMITTED: &str = " ...";
 
 /// Returns a text on one line, with `?` for each constant and without comments. It ends with
 /// `...` after about `bytes_max` bytes, or where it cannot be read.
 pub fn without_constants(text: &str, bytes_max: usize) -> String {
     let mut lexer = Lexer { text, at: 0 };
-    let mut shown = String::new();
+    let mut redacted = String::new();
     let mut clause = Clause::First;
     loop {
         let previous_end = lexer.at;
@@ -17,12 +17,12 @@ pub fn without_constants(text: &str, bytes_max: usize) -> String {
             .skip_blanks()
             .and_then(|_| Ok((lexer.at, lexer.next()?)));
         let (start, token) = match read {
-            Ok((_, Token::End)) => return shown,
-            Ok(read) if shown.len() < bytes_max => read,
-            _ => return shown + OMITTED,
+            Ok((_, Token::End)) => return redacted,
+            Ok(read) if redacted.len() < bytes_max => read,
+            _ => return redacted + OMITTED,
         };
-        if start > previous_end && !shown.is_empty() {
-            shown.push(' ');
+        if start > previous_end && !redacted.is_empty() {
+            redacted.push(' ');
         }
         let word = &text[start..lexer.at];
         let is_value = clause == Clause::Value && word != ")";
@@ -33,7 +33,7 @@ pub fn without_constants(text: &str, bytes_max: usize) -> String {
             _ => word,
         };
         // Quoted names may be long and have line breaks.
-        shown += &part[..part.floor_char_boundary(bytes_max)].replace(char::is_control, " ");
+        redacted += &part[..part.floor_char_boundary(bytes_max)].replace(char::is_control, " ");
     }
 }
 

@@ -1,4 +1,4 @@
-//! CREATE and ALTER ROLE, which USER is another word for.
+//! CREATE and ALTER ROLE, and their synonyms with USER.
 
 use pyql_base::error::Result;
 
@@ -9,7 +9,7 @@ use crate::command::{SessionStatement, SettingValue};
 use crate::syntax::Statement;
 
 impl Parser<'_> {
-    /// Parses the statement from the word ROLE or USER on.
+    /// Parses CREATE ROLE from the word ROLE or USER on.
     pub(super) fn create_user(&mut self) -> Result<Statement> {
         let is_role = !self.is_keyword("user");
         self.advance();
@@ -23,7 +23,7 @@ impl Parser<'_> {
         }))
     }
 
-    /// The same after ALTER.
+    /// Parses ALTER ROLE from the word ROLE or USER on.
     pub(super) fn alter_user(&mut self) -> Result<Statement> {
         self.advance();
         let name = self.label()?.text;
@@ -128,7 +128,7 @@ impl Parser<'_> {
                 _ => {
                     self.at -= 1;
                     let message = format!("unrecognized role option \"{word}\"");
-                    return Err(self.failure(self.place(), message));
+                    return Err(self.failure(self.location(), message));
                 }
             }
         }

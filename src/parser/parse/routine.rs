@@ -100,15 +100,15 @@ impl Parser<'_> {
         }
     }
 
-    /// Takes the statements after BEGIN, up to the END of the whole statement.
+    /// Consumes the statements after BEGIN ATOMIC, up to the matching END.
     fn atomic_body(&mut self) -> Result<String> {
         self.expect_keyword("atomic")?;
         let mut body = String::new();
         let mut is_first = true;
-        let mut from = self.place().0 as usize;
+        let mut from = self.location().0 as usize;
         while !matches!(self.token(1), Token::End) {
             if is_first && self.is_keyword("return") {
-                body += &self.text[from..self.place().0 as usize];
+                body += &self.text[from..self.location().0 as usize];
                 body += "SELECT";
                 self.advance();
                 from = self.end();
@@ -118,7 +118,7 @@ impl Parser<'_> {
         }
         body += self
             .text
-            .get(from..self.place().0 as usize)
+            .get(from..self.location().0 as usize)
             .unwrap_or_default();
         self.expect_keyword("end").map(|()| body)
     }
@@ -234,9 +234,10 @@ impl Parser<'_> {
         Ok(WrittenType { name, is_of_column })
     }
 
-    /// Unlike the name of a table, it may be a keyword such as `left`.
+    /// Parses the name of a routine. Unlike the name of a table, it may be a keyword such as
+    /// `left`.
     pub(super) fn routine_path(&mut self) -> Result<crate::syntax::Path> {
-        use super::keywords::Class::{ColumnName, TypeOrFunction, Unreserved};
+        use super::keywords::KeywordCategory::{ColumnName, TypeOrFunction, Unreserved};
         let mut path = vec![self.name_of(&[Unreserved, ColumnName, TypeOrFunction])?];
         while self.take_mark(".") {
             path.push(self.label()?);
@@ -263,7 +264,7 @@ impl Parser<'_> {
         })
     }
 
-    /// Takes FUNCTION, AGGREGATE, PROCEDURE or ROUTINE.
+    /// Consumes FUNCTION, AGGREGATE, PROCEDURE or ROUTINE.
     pub(super) fn routine_kind(&mut self) -> Result<RoutineKind> {
         use RoutineKind::{Aggregate, Any, Function, Procedure};
         self.chosen(&[
@@ -281,7 +282,7 @@ impl Parser<'_> {
         })
     }
 
-    /// Parses the statement after ALTER.
+    /// Parses the rest of ALTER FUNCTION and its relatives.
     pub(super) fn alter_routine(&mut self) -> Result<Statement> {
         let kind = self.routine_kind()?;
         let signature = self.signature_of(kind)?;
@@ -301,7 +302,7 @@ impl Parser<'_> {
         Ok(statement(RoutineStatement::Alter(signature, action)))
     }
 
-    /// Parses the statement after DROP.
+    /// Parses the rest of DROP FUNCTION and its relatives.
     pub(super) fn drop_routines(&mut self) -> Result<Statement> {
         let kind = self.routine_kind()?;
         Ok(statement(RoutineStatement::Drop {
@@ -311,7 +312,7 @@ impl Parser<'_> {
         }))
     }
 
-    /// Parses the statement after COMMENT ON.
+    /// Parses the rest of COMMENT ON FUNCTION and its relatives.
     pub(super) fn comment_on_routine(&mut self) -> Result<Statement> {
         let kind = self.routine_kind()?;
         let signature = self.signature_of(kind)?;

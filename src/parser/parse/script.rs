@@ -15,7 +15,8 @@ use super::lexer::Token;
 use super::{Parser, alone, parse};
 use crate::command::SessionStatement;
 use crate::script::{
-    Block, Body, Conflict, Declaration, Declared, Handler, Query, Source, Step, Target, condition,
+    Block, Body, Conflict, Declaration, DeclaredType, Handler, Query, StatementSource, Step,
+    VariablePath, condition,
 };
 use crate::syntax::Statement;
 
@@ -36,7 +37,7 @@ pub fn parse_body(routine: &Routine, text: &str) -> Result<Body> {
     if routine.result != Type::Void.oid()
         && let Some(Step::Perform(last)) = steps.pop()
     {
-        steps.push(Step::ReturnRows(Source::Written(last)));
+        steps.push(Step::ReturnRows(StatementSource::Written(last)));
     }
     let block = Block {
         label: None,
@@ -102,7 +103,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Takes the label after END, which must be the one at the beginning.
+    /// Consumes the label after END, which must match the opening label.
     fn end_label(&mut self, label: Option<&str>) -> Result<()> {
         if !matches!(self.token(0), Token::Word { .. }) {
             return Ok(());
@@ -179,19 +180,19 @@ impl<'a> Parser<'a> {
         })
     }
 
-    fn declared_type(&mut self) -> Result<Declared> {
+    fn declared_type(&mut self) -> Result<DeclaredType> {
         if self.take_keyword("record") {
-            return Ok(Declared::Record);
+            return Ok(DeclaredType::Record);
         }
         if self.take_keywords(&["alias", "for"]) {
-            return self.variable_name().map(Declared::Alias);
+            return self.variable_name().map(DeclaredType::Alias);
         }
         let first = self.at;
-        let start = self.place().0 as usize;
+        let start = self.location().0 as usize;
         let mut last = start;
         while matches!(self.token(0), Token::Word { .. }) && self.mark_ahead(1, ".") {
             self.at += 2;
-            last = self.place().0 as usize;
+            last = self.location().0 as usize;
         }
         self.advance();
         let path = &self.text[start..self.end().max(start)];
@@ -202,7 +203,7 @@ impl<'a> Parser<'a> {
                 self.script_target()?;
             }
             let ty = &self.text[start..self.end()];
-            return Ok(Declared::Column(vec![format!("SELECT NULL::{ty}")]));
+            return Ok(DeclaredType::Column(vec![format!("SELECT NULL::{ty}")]));
         }
         // The second query is for composite types, and for tables that the user may not read.
         if self.take_keyword("rowtype") {
@@ -210,13 +211,13 @@ impl<'a> Parser<'a> {
                 format!("SELECT * FROM {path}"),
                 format!("SELECT (NULL::{path}).*"),
             ];
-            return Ok(Declared::Row(columns, format!("SELECT NULL::{path}")));
+            return Ok(DeclaredType::Row(columns, format!("SELECT NULL::{path}")));
         }
         self.expect_keyword("type")?;
         let Some(table) = self.text[start..last].trim_end().strip_suffix('.') else {
-            return Ok(Declared::Column(vec![format!("SELECT {path}")]));
+            return Ok(DeclaredType::Column(vec![format!("SELECT {path}")]));
         };
-        Ok(Declared::Column(vec![
+        Ok(DeclaredType::Column(vec![
             format!("SELECT {path} FROM {table}"),
             format!("SELECT (NULL::{table}).{}", &path[last - start..]),
         ]))
@@ -239,7 +240,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    fn script_target(&mut self) -> Result<Target> {
+    fn script_target(&mut self) -> Result<VariablePath> {
         let mut path = vec![self.variable_name()?];
         while self.take_mark(".") {
             path.push(self.label()?.text);
@@ -263,15 +264,15 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Takes an expression, up to what [`Parser::text_until`] says.
+    /// Consumes an expression, which ends as in [`Parser::text_until`].
     fn query_until(&mut self, ends: &[&str]) -> Result<Query> {
         Ok(format!("SELECT {}", self.text_until(ends)?))
     }
 
-    /// Takes the text up to a semicolon, or one of these words and marks outside of brackets.
+    /// Consumes the text up to a semicolon, or up to one of these tokens outside of brackets.
     fn text_until(&mut self, ends: &[&str]) -> Result<&'a str> {
         let first = self.at;
-        let from = self.place().0 as usize;
+        let from = self.location().0 as usize;
         let mut depth = 0;
         let is_end = |parser: &Self| {
             ends.iter()

@@ -13,7 +13,7 @@ impl Parser<'_> {
     pub(super) fn sequence_options(&mut self) -> Result<Vec<SequenceOption>> {
         let mut options: Vec<SequenceOption> = Vec::new();
         loop {
-            let place = self.place();
+            let location = self.location();
             let Some(option) = self.sequence_option()? else {
                 return Ok(options);
             };
@@ -21,7 +21,7 @@ impl Parser<'_> {
                 .iter()
                 .any(|it| discriminant(it) == discriminant(&option))
             {
-                return Err(self.failure(place, "conflicting or redundant options"));
+                return Err(self.failure(location, "conflicting or redundant options"));
             }
             options.push(option);
         }

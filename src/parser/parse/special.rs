@@ -5,21 +5,21 @@ use pyql_base::error::{Error, Result, SqlState};
 
 use super::Parser;
 use super::build::{call, expr, plain_call};
-use super::keywords::Class;
+use super::keywords::KeywordCategory;
 use super::lexer::Token;
 use crate::keywords::{Exclusion, FrameUnits};
 use crate::syntax::{
-    Call, Expr, Name, Node, Over, Path, Place, TypeName, WindowBound, WindowFrame, WindowSpec,
+    Call, Expr, Location, Name, Node, Over, Path, TypeName, WindowBound, WindowFrame, WindowSpec,
 };
 
 impl Parser<'_> {
     pub(super) fn primary(&mut self) -> Result<Expr> {
-        let place = self.place();
+        let location = self.location();
         let node = match self.token(0) {
             Token::Integer(digits) => Node::Integer(digits.clone()),
             Token::Decimal(digits) => Node::Decimal(digits.clone()),
             Token::String(text) => Node::String(text.clone()),
-            Token::Bits(digits) => super::typename::bit_string(digits, place),
+            Token::Bits(digits) => super::typename::bit_string(digits, location),
             Token::Parameter(number) => Node::Parameter(*number),
             Token::Punctuation("(") => return self.parenthesis(),
             Token::Operator(symbol) if symbol == "*" => return self.unexpected(),
@@ -28,31 +28,31 @@ impl Parser<'_> {
             _ => return self.unexpected(),
         };
         self.advance();
-        Ok(expr(place, node))
+        Ok(expr(location, node))
     }
 
     /// Parses `(expression)`, `(query)` or `(a, b)`.
     fn parenthesis(&mut self) -> Result<Expr> {
-        let place = self.place();
+        let location = self.location();
         if self.starts_parenthesized_query() {
             self.expect_mark("(")?;
             let query = Box::new(self.query()?);
             self.expect_mark(")")?;
-            return Ok(expr(place, Node::Scalar(query)));
+            return Ok(expr(location, Node::Scalar(query)));
         }
         let mut items = self.parenthesized(Self::expression)?;
         match (items.pop(), items.is_empty()) {
             (Some(single), true) => Ok(single),
             (Some(last), false) => {
                 items.push(last);
-                Ok(expr(place, Node::Row(items)))
+                Ok(expr(location, Node::Row(items)))
             }
             (None, _) => self.unexpected(),
         }
     }
 
     fn keyword_primary(&mut self) -> Result<Expr> {
-        let place = self.place();
+        let location = self.location();
         let Some(word) = self.word(0) else {
             return self.unexpected();
         };
@@ -70,7 +70,7 @@ impl Parser<'_> {
                 self.expect_mark("(")?;
                 let query = Box::new(self.query()?);
                 self.expect_mark(")")?;
-                return Ok(expr(place, Node::Exists(query)));
+                return Ok(expr(location, Node::Exists(query)));
             }
             "cast" if followed_by_parenthesis => return self.cast(),
             "coalesce" | "greatest" | "least" | "nullif" if followed_by_parenthesis => {
@@ -87,13 +87,13 @@ impl Parser<'_> {
                 self.expect_keyword("as")?;
                 let ty = self.type_name()?;
                 self.expect_mark(")")?;
-                return Ok(expr(place, Node::Cast { operand, ty }));
+                return Ok(expr(location, Node::Cast { operand, ty }));
             }
             "treat" if followed_by_parenthesis => return self.unsupported("TREAT"),
             "grouping" if followed_by_parenthesis => {
                 self.advance();
                 let keys = self.parenthesized(Self::expression)?;
-                return Ok(expr(place, Node::Grouping(keys)));
+                return Ok(expr(location, Node::Grouping(keys)));
             }
             "collation" if self.word(1) == Some("for") => return self.unsupported("COLLATION FOR"),
             "normalize" if followed_by_parenthesis => return self.unsupported("NORMALIZE"),
@@ -111,7 +111,7 @@ impl Parser<'_> {
             }
         };
         self.advance();
-        Ok(expr(place, node))
+        Ok(expr(location, node))
     }
 
     /// Parses CURRENT_TIMESTAMP(3), CURRENT_USER and similar keywords.
@@ -130,7 +130,7 @@ impl Parser<'_> {
             "current_schema",
             "",
         ];
-        let place = self.place();
+        let location = self.location();
         if self.is_keyword("current_schema") && self.mark_ahead(1, "(") {
             return Ok(None);
         }
@@ -142,23 +142,23 @@ impl Parser<'_> {
             let digits = self.parenthesized(Self::signed_integer)?;
             precision = digits.first().map(|digits| (*digits).clamp(0, 6) as u8);
         }
-        Ok(Some(expr(place, Node::Special { name, precision })))
+        Ok(Some(expr(location, Node::Special { name, precision })))
     }
 
     /// Parses `CAST(expression AS type)`.
     fn cast(&mut self) -> Result<Expr> {
-        let place = self.place();
+        let location = self.location();
         self.advance();
         self.expect_mark("(")?;
         let operand = Box::new(self.expression()?);
         self.expect_keyword("as")?;
         let ty = self.type_name()?;
         self.expect_mark(")")?;
-        Ok(expr(place, Node::Cast { operand, ty }))
+        Ok(expr(location, Node::Cast { operand, ty }))
     }
 
     fn case(&mut self) -> Result<Expr> {
-        let place = self.place();
+        let location = self.location();
         self.expect_keyword("case")?;
         let operand = if self.is_keyword("when") {
             None
@@ -181,7 +181,7 @@ impl Parser<'_> {
         };
         self.expect_keyword("end")?;
         Ok(expr(
-            place,
+            location,
             Node::Case {
                 operand,
                 branches,
@@ -191,36 +191,36 @@ impl Parser<'_> {
     }
 
     fn array(&mut self) -> Result<Expr> {
-        let place = self.place();
+        let location = self.location();
         self.expect_keyword("array")?;
         if self.take_mark("(") {
             let query = Box::new(self.query()?);
             self.expect_mark(")")?;
-            return Ok(expr(place, Node::ArrayQuery(query)));
+            return Ok(expr(location, Node::ArrayQuery(query)));
         }
-        self.array_elements(place)
+        self.array_elements(location)
     }
 
     /// Parses `[a, b]`, or nested lists such as `[[a], [b]]`.
-    fn array_elements(&mut self, place: Place) -> Result<Expr> {
+    fn array_elements(&mut self, location: Location) -> Result<Expr> {
         self.expect_mark("[")?;
         let mut elements = Vec::new();
         if !self.is_mark("]") {
             elements = self.list(|parser| {
-                let place = parser.place();
+                let location = parser.location();
                 if parser.is_mark("[") {
-                    parser.nested(|parser| parser.array_elements(place))
+                    parser.nested(|parser| parser.array_elements(location))
                 } else {
                     parser.expression()
                 }
             })?;
         }
         self.expect_mark("]")?;
-        Ok(expr(place, Node::Array(elements)))
+        Ok(expr(location, Node::Array(elements)))
     }
 
     fn row(&mut self) -> Result<Expr> {
-        let place = self.place();
+        let location = self.location();
         self.expect_keyword("row")?;
         self.expect_mark("(")?;
         let items = if self.is_mark(")") {
@@ -229,11 +229,11 @@ impl Parser<'_> {
             self.expressions()?
         };
         self.expect_mark(")")?;
-        Ok(expr(place, Node::Row(items)))
+        Ok(expr(location, Node::Row(items)))
     }
 
     fn conditional(&mut self) -> Result<Expr> {
-        let place = self.place();
+        let location = self.location();
         let keyword = self.label()?.text;
         let mut arguments = self.parenthesized(Self::expression)?;
         let node = match keyword.as_str() {
@@ -251,13 +251,13 @@ impl Parser<'_> {
                 arguments,
             },
         };
-        Ok(expr(place, node))
+        Ok(expr(location, node))
     }
 
     /// Parses EXTRACT, POSITION, SUBSTRING, TRIM and OVERLAY, whose arguments
     /// have their own syntax.
     fn keyword_call(&mut self) -> Result<Expr> {
-        let place = self.place();
+        let location = self.location();
         let keyword = self.label()?.text;
         self.expect_mark("(")?;
         let (name, arguments) = match keyword.as_str() {
@@ -272,7 +272,7 @@ impl Parser<'_> {
             _ => self.trim_arguments()?,
         };
         self.expect_mark(")")?;
-        let mut called = call(place, name, arguments);
+        let mut called = call(location, name, arguments);
         if let (Node::Call(call), "substring" | "overlay") = (&mut called.node, name) {
             call.has_keywords = !self.closed_a_list();
         }
@@ -280,7 +280,7 @@ impl Parser<'_> {
     }
 
     fn extract_arguments(&mut self) -> Result<Vec<Expr>> {
-        let place = self.place();
+        let location = self.location();
         let field = match self.token(0) {
             Token::String(text) => {
                 self.advance();
@@ -289,7 +289,10 @@ impl Parser<'_> {
             _ => self.label()?.text,
         };
         self.expect_keyword("from")?;
-        Ok(vec![expr(place, Node::String(field)), self.expression()?])
+        Ok(vec![
+            expr(location, Node::String(field)),
+            self.expression()?,
+        ])
     }
 
     fn substring_arguments(&mut self) -> Result<Vec<Expr>> {
@@ -317,12 +320,12 @@ impl Parser<'_> {
                 break;
             }
         }
-        let place = text.place;
+        let location = text.location;
         Ok(match (start, length) {
             (Some(start), Some(length)) => vec![text, start, length],
             (Some(start), None) => vec![text, start],
             (None, Some(length)) => {
-                vec![text, expr(place, Node::Integer("1".to_owned())), length]
+                vec![text, expr(location, Node::Integer("1".to_owned())), length]
             }
             (None, None) => return self.unexpected(),
         })
@@ -370,7 +373,7 @@ impl Parser<'_> {
     /// Parses a typed literal such as `date '…'` or `interval '1' day`, or a
     /// column or call.
     fn typed_literal_or_name(&mut self) -> Result<Expr> {
-        let place = self.place();
+        let location = self.location();
         let start = self.at;
         if self.could_be_type()
             && let Ok(mut ty) = self.type_name()
@@ -378,7 +381,7 @@ impl Parser<'_> {
             && let Token::String(text) = self.token(0)
         {
             let text = text.clone();
-            let literal = expr(self.place(), Node::String(text));
+            let literal = expr(self.location(), Node::String(text));
             // Elsewhere `char` and `bit` without a length have the length 1.
             let has_length = self.tokens[self.at - 1].token == Token::Punctuation(")");
             if (ty.path == ["bpchar"] || ty.path == ["bit"]) && !has_length {
@@ -389,7 +392,7 @@ impl Parser<'_> {
                 self.interval_fields(&mut ty)?;
             }
             return Ok(expr(
-                place,
+                location,
                 Node::Cast {
                     operand: Box::new(literal),
                     ty,
@@ -427,34 +430,38 @@ impl Parser<'_> {
 
     /// Parses a column, `t.*` or a call.
     fn named(&mut self) -> Result<Expr> {
-        let place = self.place();
-        let first = self.name_of(&[Class::Unreserved, Class::ColumnName, Class::TypeOrFunction])?;
+        let location = self.location();
+        let first = self.name_of(&[
+            KeywordCategory::Unreserved,
+            KeywordCategory::ColumnName,
+            KeywordCategory::TypeOrFunction,
+        ])?;
         let mut path = vec![first];
         while self.is_mark(".") {
             self.advance();
             if self.take_operator("*") {
-                return Ok(expr(place, Node::Star(path)));
+                return Ok(expr(location, Node::Star(path)));
             }
             path.push(self.label()?);
         }
         if self.is_mark("(") {
-            return self.call_after(place, path);
+            return self.call_after(location, path);
         }
         let first_class = match (path.len(), path.first()) {
             (1, Some(name)) => self.class_of(name),
             _ => None,
         };
-        if first_class == Some(Class::TypeOrFunction) {
+        if first_class == Some(KeywordCategory::TypeOrFunction) {
             return self.unexpected();
         }
-        Ok(expr(place, Node::Column(path)))
+        Ok(expr(location, Node::Column(path)))
     }
 
     /// Returns the keyword class with which a name was read, or `None` if it is
     /// quoted.
-    fn class_of(&self, name: &Name) -> Option<Class> {
+    fn class_of(&self, name: &Name) -> Option<KeywordCategory> {
         match self.tokens.get(self.at.checked_sub(1)?) {
-            Some(spanned) if spanned.start - self.base == name.place.0 as usize => {
+            Some(spanned) if spanned.start - self.base == name.location.0 as usize => {
                 match &spanned.token {
                     Token::Word { class, .. } => *class,
                     _ => None,
@@ -487,7 +494,7 @@ impl Parser<'_> {
     }
 
     /// Parses the arguments of a call and the clauses after them.
-    pub(super) fn call_after(&mut self, place: Place, name: Path) -> Result<Expr> {
+    pub(super) fn call_after(&mut self, location: Location, name: Path) -> Result<Expr> {
         let mut call = self.arguments_of(name)?;
         if self.take_keywords(&["within", "group"]) {
             self.within_group(&mut call)?;
@@ -506,11 +513,11 @@ impl Parser<'_> {
                 Over::Named(self.name()?)
             });
         }
-        Ok(expr(place, Node::Call(Box::new(call))))
+        Ok(expr(location, Node::Call(Box::new(call))))
     }
 
     fn within_group(&mut self, call: &mut Call) -> Result<()> {
-        let place = self.place();
+        let location = self.location();
         self.expect_mark("(")?;
         self.expect_keyword("order")?;
         self.expect_keyword("by")?;
@@ -525,7 +532,7 @@ impl Parser<'_> {
         } else {
             return Ok(());
         };
-        let position = super::position(self.text, place);
+        let position = super::position(self.text, location);
         Err(Error::new(SqlState::SYNTAX_ERROR, message).with_position(Some(position)))
     }
 
@@ -540,7 +547,7 @@ impl Parser<'_> {
             self.advance();
         } else if !names.is_empty() {
             let message = "positional argument cannot follow named argument";
-            let position = super::position(self.text, self.place());
+            let position = super::position(self.text, self.location());
             return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_position(Some(position)));
         }
         self.expression()

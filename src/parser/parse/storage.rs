@@ -92,7 +92,7 @@ impl Parser<'_> {
             .map(ColumnStorage::Compression)
     }
 
-    /// Takes one of these words, and returns what it stands for.
+    /// Consumes one of these words, and returns the value paired with it.
     pub(super) fn chosen<T: Copy>(&mut self, words: &[(&str, T)]) -> Result<T> {
         match words.iter().find(|it| self.take_keyword(it.0)) {
             Some(found) => Ok(found.1),

@@ -8,7 +8,7 @@ use pyql_catalog::temporary::OnCommit;
 
 use super::Parser;
 use super::lexer::{Token, position};
-use crate::syntax::{CreateTableAs, Name, Path, Place, Statement, TableOptions};
+use crate::syntax::{CreateTableAs, Location, Name, Path, Statement, TableOptions};
 
 impl Parser<'_> {
     /// Consumes TEMP or TEMPORARY, with LOCAL or GLOBAL before it.
@@ -44,13 +44,13 @@ impl Parser<'_> {
                 0,
                 Name {
                     text: "pg_temp".to_owned(),
-                    place: name.place,
+                    location: name.location,
                 },
             ),
             [.., schema, _] if !Namespace::Temporary.is_named(&schema.text) => {
                 let message = "cannot create temporary relation in non-temporary schema";
                 let error = Error::new(SqlState::INVALID_TABLE_DEFINITION, message);
-                return Err(error.with_position(Some(position(self.text, path[0].place))));
+                return Err(error.with_position(Some(position(self.text, path[0].location))));
             }
             _ => {}
         }
@@ -92,7 +92,7 @@ impl Parser<'_> {
         if !self.take_keyword("table") && !self.is_name() {
             (self.at, is_temporary) = (start, false);
         }
-        let place = self.place();
+        let location = self.location();
         let mut path = self.path()?;
         if is_temporary {
             self.make_temporary(&mut path)?;
@@ -108,13 +108,13 @@ impl Parser<'_> {
                     class: Some(_),
                 } if depth <= 0 && ["union", "intersect", "except"].contains(&text.as_str()) => {
                     let message = "INTO is only allowed on first SELECT of UNION/INTERSECT/EXCEPT";
-                    return Err(self.failure(place, message));
+                    return Err(self.failure(location, message));
                 }
                 _ => {}
             }
         }
         if depth != 0 {
-            return Err(self.misplaced_into(place));
+            return Err(self.misplaced_into(location));
         }
         self.into = Some(path);
         Ok(())
@@ -134,11 +134,11 @@ impl Parser<'_> {
                     with_data: true,
                 })))
             }
-            (_, Some(path)) => Err(self.misplaced_into(path[0].place)),
+            (_, Some(path)) => Err(self.misplaced_into(path[0].location)),
         }
     }
 
-    fn misplaced_into(&self, place: Place) -> Error {
-        self.failure(place, "SELECT ... INTO is not allowed here")
+    fn misplaced_into(&self, location: Location) -> Error {
+        self.failure(location, "SELECT ... INTO is not allowed here")
     }
 }

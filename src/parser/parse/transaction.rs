@@ -213,7 +213,7 @@ impl Parser<'_> {
             return Ok(SettingValue::Default);
         }
         if self.is_keyword("interval") {
-            let start = self.place().0 as usize;
+            let start = self.location().0 as usize;
             self.expression()?;
             let literal = self.text[start..self.end()].to_owned();
             return Ok(SettingValue::Interval(literal));
@@ -227,7 +227,7 @@ impl Parser<'_> {
             SessionStatement::ShowAll
         } else {
             SessionStatement::Show {
-                name: self.spoken_setting()?,
+                name: self.multiword_setting()?,
             }
         };
         Ok(Statement::Session(statement))
@@ -235,7 +235,7 @@ impl Parser<'_> {
 
     /// Parses the name of a setting as in SHOW and RESET, where some consist of
     /// several words.
-    fn spoken_setting(&mut self) -> Result<String> {
+    fn multiword_setting(&mut self) -> Result<String> {
         if self.take_keywords(&["time", "zone"]) {
             return Ok("timezone".to_owned());
         }
@@ -254,7 +254,7 @@ impl Parser<'_> {
             SessionStatement::ResetAll
         } else {
             SessionStatement::Reset {
-                name: self.spoken_setting()?,
+                name: self.multiword_setting()?,
             }
         };
         Ok(Statement::Session(statement))
@@ -323,7 +323,7 @@ impl Parser<'_> {
 
     /// Parses the rest of CREATE TABLE AS EXECUTE.
     pub(super) fn execute_into(&mut self) -> Result<Statement> {
-        let before = self.text[..self.place().0 as usize].to_owned();
+        let before = self.text[..self.location().0 as usize].to_owned();
         let (name, arguments) = self.executed()?;
         let around = Box::new([before, self.rest_of_text().to_owned()]);
         self.with_data();
@@ -340,7 +340,7 @@ impl Parser<'_> {
         let name = self.name()?.text;
         let arguments = if self.is_mark("(") {
             self.parenthesized(|parser| {
-                let start = parser.place().0 as usize;
+                let start = parser.location().0 as usize;
                 parser.expression()?;
                 Ok(parser.text[start..parser.end()].to_owned())
             })?

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use pyql_base::error::Result;
-use pyql_catalog::trigger::{Event, Options};
+use pyql_catalog::trigger::{Event, TriggerOptions};
 
 use super::Parser;
 use super::lexer::Token;
@@ -30,7 +30,7 @@ impl Parser<'_> {
         let (events, columns) = self.events()?;
         self.expect_keyword("on")?;
         let table = self.path()?;
-        let options = Options {
+        let options = TriggerOptions {
             is_instead,
             ..self.trigger_options(is_constraint)?
         };
@@ -73,10 +73,10 @@ impl Parser<'_> {
     }
 
     /// Parses the clauses between the table and FOR EACH.
-    fn trigger_options(&mut self, is_constraint: bool) -> Result<Options> {
-        let mut options = Options {
+    fn trigger_options(&mut self, is_constraint: bool) -> Result<TriggerOptions> {
+        let mut options = TriggerOptions {
             is_constraint,
-            ..Options::default()
+            ..TriggerOptions::default()
         };
         if is_constraint && self.is_keyword("from") {
             return self.unsupported("FROM in a constraint trigger");
@@ -100,12 +100,12 @@ impl Parser<'_> {
         Ok(options)
     }
 
-    /// Returns the columns of UPDATE OF, too.
+    /// Parses the events of a trigger, and the columns of UPDATE OF.
     fn events(&mut self) -> Result<(BTreeSet<Event>, Vec<Name>)> {
         let mut events = BTreeSet::new();
         let mut columns = Vec::new();
         while events.is_empty() || self.take_keyword("or") {
-            let place = self.place();
+            let location = self.location();
             let event = match self.take_one_of(&["insert", "update", "delete", "truncate"]) {
                 Some("insert") => Event::Insert,
                 Some("update") => Event::Update,
@@ -117,7 +117,7 @@ impl Parser<'_> {
                 columns = self.list(Self::name)?;
             }
             if !events.insert(event) {
-                return Err(self.failure(place, "duplicate trigger events specified"));
+                return Err(self.failure(location, "duplicate trigger events specified"));
             }
         }
         Ok((events, columns))
@@ -125,7 +125,7 @@ impl Parser<'_> {
 
     fn trigger_condition(&mut self) -> Result<(Expr, String)> {
         self.expect_mark("(")?;
-        let from = self.place().0 as usize;
+        let from = self.location().0 as usize;
         let condition = self.expression()?;
         let text = self.text[from..self.end()].to_owned();
         self.expect_mark(")").map(|()| (condition, text))
@@ -141,7 +141,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Parses the statement after ALTER.
+    /// Parses the rest of ALTER TRIGGER.
     pub(super) fn alter_trigger(&mut self) -> Result<Statement> {
         self.advance();
         self.on_trigger(|it| {
@@ -150,7 +150,7 @@ impl Parser<'_> {
         })
     }
 
-    /// Parses the statement after DROP. Nothing depends on a trigger.
+    /// Parses the rest of DROP TRIGGER. Nothing depends on a trigger.
     pub(super) fn drop_trigger(&mut self) -> Result<Statement> {
         self.advance();
         let if_exists = self.if_exists();

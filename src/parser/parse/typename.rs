@@ -3,18 +3,18 @@
 use pyql_base::error::Result;
 
 use super::Parser;
-use super::keywords::Class;
+use super::keywords::KeywordCategory;
 use super::lexer::Token;
-use crate::syntax::{Expr, Node, Place, TypeName};
+use crate::syntax::{Expr, Location, Node, TypeName};
 
 impl Parser<'_> {
     pub(super) fn type_name(&mut self) -> Result<TypeName> {
-        let place = self.place();
+        let location = self.location();
         if self.is_keyword("setof") {
             return self.unsupported("SETOF");
         }
         let mut ty = TypeName {
-            place,
+            location,
             path: Vec::new(),
             modifiers: Vec::new(),
             dimensions: 0,
@@ -56,7 +56,7 @@ impl Parser<'_> {
     }
 
     fn generic(&mut self, ty: &mut TypeName) -> Result<()> {
-        let name = self.name_of(&[Class::Unreserved, Class::TypeOrFunction])?;
+        let name = self.name_of(&[KeywordCategory::Unreserved, KeywordCategory::TypeOrFunction])?;
         ty.path.push(name.text);
         while self.take_mark(".") {
             ty.path.push(self.label()?.text);
@@ -119,18 +119,21 @@ impl Parser<'_> {
     }
 
     fn float(&mut self, ty: &mut TypeName) -> Result<()> {
-        let place = self.place();
+        let location = self.location();
         self.modifiers(ty)?;
         let name = match ty.modifiers.first() {
             None | Some(25..=53) => "float8",
             Some(1..=24) => "float4",
             Some(bits) if *bits < 1 => {
-                return Err(self.failure(place, "precision for type float must be at least 1 bit"));
+                return Err(
+                    self.failure(location, "precision for type float must be at least 1 bit")
+                );
             }
             Some(_) => {
-                return Err(
-                    self.failure(place, "precision for type float must be less than 54 bits")
-                );
+                return Err(self.failure(
+                    location,
+                    "precision for type float must be less than 54 bits",
+                ));
             }
         };
         ty.modifiers.clear();
@@ -176,17 +179,17 @@ fn is_builtin(word: &str) -> bool {
     )
 }
 
-/// A literal such as `B'101'`, as a cast whose type has the same place as its operand.
-pub(super) fn bit_string(digits: &str, place: Place) -> Node {
+/// A literal such as `B'101'`, as a cast whose type has the same location as its operand.
+pub(super) fn bit_string(digits: &str, location: Location) -> Node {
     let node = Node::String(digits.to_owned());
     Node::Cast {
-        operand: Box::new(Expr { place, node }),
+        operand: Box::new(Expr { location, node }),
         ty: TypeName {
             path: vec!["bit".to_owned()],
             modifiers: Vec::new(),
             dimensions: 0,
             fields: None,
-            place,
+            location,
         },
     }
 }

@@ -157,7 +157,7 @@ impl Parser<'_> {
             let constraint = self.table_constraint()?;
             let TableConstraintKind::Check(condition) = constraint.kind else {
                 return Err(self.failure(
-                    constraint.place,
+                    constraint.location,
                     "only check constraints are possible for domains",
                 ));
             };

@@ -1,16 +1,16 @@
-//! Tells from the tokens of a statement what it may need, before it can be planned. It errs
-//! on the side of needing more.
+//! Determines from the tokens of a statement what it may use, before it can be planned. The result
+//! is conservative.
 
 use std::collections::BTreeSet;
 
 use super::lexer::{self, Token};
 
-/// What some statements use.
+/// What a list of statements may use, according to their tokens.
 #[derive(Default)]
 pub struct Uses {
-    /// Whether one is more than a list of expressions.
+    /// Whether a statement is more than a list of expressions.
     pub has_clauses: bool,
-    /// Whether one may write, lock or define something.
+    /// Whether a statement may write, lock or define something.
     pub has_changes: bool,
     /// The names before a parenthesis, among which are those of functions.
     pub calls: BTreeSet<String>,

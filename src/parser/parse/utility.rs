@@ -4,7 +4,7 @@
 use pyql_base::error::Result;
 
 use super::Parser;
-use super::keywords::Class;
+use super::keywords::KeywordCategory;
 use crate::admin::AdminStatement;
 use crate::command::{ChannelStatement, SessionStatement, SettingValue};
 use crate::keywords::ExplainFormat;
@@ -120,14 +120,18 @@ impl Parser<'_> {
 
     fn call_statement(&mut self) -> Result<Statement> {
         self.expect_keyword("call")?;
-        let place = self.place();
-        let first = [Class::Unreserved, Class::ColumnName, Class::TypeOrFunction];
+        let location = self.location();
+        let first = [
+            KeywordCategory::Unreserved,
+            KeywordCategory::ColumnName,
+            KeywordCategory::TypeOrFunction,
+        ];
         let mut name = vec![self.name_of(&first)?];
         while self.take_mark(".") {
             name.push(self.label()?);
         }
         let call = self.arguments_of(name)?;
-        Ok(Statement::Call(Box::new(call), place))
+        Ok(Statement::Call(Box::new(call), location))
     }
 
     fn explain(&mut self) -> Result<Statement> {
@@ -137,7 +141,7 @@ impl Parser<'_> {
         if self.is_mark("(") && !self.starts_parenthesized_query() {
             self.expect_mark("(")?;
             self.list(|parser| {
-                let place = parser.place();
+                let location = parser.location();
                 match parser.label()?.text.as_str() {
                     "analyze" => analyze = parser.boolean_option()?,
                     "format" => {
@@ -151,8 +155,10 @@ impl Parser<'_> {
                         parser.boolean_option()?;
                     }
                     option => {
-                        return Err(parser
-                            .failure(place, format!("unrecognized EXPLAIN option \"{option}\"")));
+                        return Err(parser.failure(
+                            location,
+                            format!("unrecognized EXPLAIN option \"{option}\""),
+                        ));
                     }
                 }
                 Ok(())

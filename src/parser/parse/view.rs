@@ -6,7 +6,7 @@ use super::Parser;
 use super::lexer::Token;
 use crate::syntax::{
     CommonBody, CommonTable, CreateView, Distinct, Expr, FromItem, GroupBy, Name,
-    NamespaceStatement, Node, Query, QueryBody, Select, Statement, Target, ViewStatement, With,
+    NamespaceStatement, Node, Query, QueryBody, Select, SelectItem, Statement, ViewStatement, With,
 };
 
 impl Parser<'_> {
@@ -35,7 +35,7 @@ impl Parser<'_> {
         words.find(|word| !BEFORE.contains(word)) == Some("view")
     }
 
-    /// Parses what follows CREATE.
+    /// Parses the rest of CREATE VIEW.
     pub(super) fn create_view(&mut self) -> Result<Statement> {
         if self.take_keywords(&["materialized", "view"]) {
             return match self.create_table()? {
@@ -83,7 +83,7 @@ impl Parser<'_> {
         Ok(Statement::View(ViewStatement::Create(Box::new(create))))
     }
 
-    /// Parses what follows ALTER.
+    /// Parses the rest of ALTER VIEW.
     pub(super) fn alter_view(&mut self) -> Result<Statement> {
         let materialized = self.take_keyword("materialized");
         self.expect_keyword("view")?;
@@ -144,9 +144,9 @@ impl Parser<'_> {
 
 /// Returns `WITH RECURSIVE name (columns) AS (query) SELECT columns FROM name`.
 fn recursive(name: &Name, columns: &[Name], query: Query) -> Query {
-    let target = |column: &Name| Target {
+    let target = |column: &Name| SelectItem {
         expr: Expr {
-            place: column.place,
+            location: column.location,
             node: Node::Column(vec![column.clone()]),
         },
         alias: None,
@@ -178,6 +178,6 @@ fn recursive(name: &Name, columns: &[Name], query: Query) -> Query {
             recursive: true,
             tables: vec![common],
         }),
-        ..Query::of(name.place, QueryBody::Select(Box::new(select)))
+        ..Query::of(name.location, QueryBody::Select(Box::new(select)))
     }
 }

@@ -7,8 +7,8 @@ use super::Parser;
 use super::lexer::Token;
 use crate::keywords::{CopyForce, CopyFormat, CopyHeader};
 use crate::syntax::{
-    Assignment, ConflictTarget, Copy, CopySource, Delete, Expr, Insert, Name, Node, OnConflict,
-    Overriding, Path, Place, Statement, Step, Target, Update, With,
+    Assignment, ConflictTarget, Copy, CopySource, Delete, Expr, Insert, Location, Name, Node,
+    OnConflict, Overriding, Path, SelectItem, Statement, Step, Update, With,
 };
 
 impl Parser<'_> {
@@ -77,7 +77,7 @@ impl Parser<'_> {
         }
     }
 
-    fn returning(&mut self) -> Result<Vec<Target>> {
+    fn returning(&mut self) -> Result<Vec<SelectItem>> {
         if self.take_keyword("returning") {
             self.list(Self::target)
         } else {
@@ -86,11 +86,11 @@ impl Parser<'_> {
     }
 
     fn on_conflict(&mut self) -> Result<Option<OnConflict>> {
-        let place = self.place();
+        let location = self.location();
         if !self.take_keywords(&["on", "conflict"]) {
             return Ok(None);
         }
-        let target_place = self.place();
+        let target_location = self.location();
         let target = if self.is_mark("(") {
             let columns = self.parenthesized(|parser| {
                 let column = parser.expression()?;
@@ -108,8 +108,8 @@ impl Parser<'_> {
         self.expect_keyword("do")?;
         if self.take_keyword("nothing") {
             return Ok(Some(OnConflict {
-                place,
-                target_place,
+                location,
+                target_location,
                 target,
                 update: None,
             }));
@@ -118,7 +118,7 @@ impl Parser<'_> {
         if target == ConflictTarget::Any {
             return Err(self
                 .failure(
-                    place,
+                    location,
                     "ON CONFLICT DO UPDATE requires inference specification or constraint name",
                 )
                 .hint("For example, ON CONFLICT (column_name)."));
@@ -126,8 +126,8 @@ impl Parser<'_> {
         let set = self.assignments()?;
         let filter = self.where_clause()?;
         Ok(Some(OnConflict {
-            place,
-            target_place,
+            location,
+            target_location,
             target,
             update: Some((set, filter)),
         }))
@@ -354,7 +354,7 @@ impl Parser<'_> {
         self.list(|parser| {
             let option = parser.word(0).map(str::to_owned);
             if option.is_some() && named.contains(&option) {
-                return Err(parser.failure(parser.place(), "conflicting or redundant options"));
+                return Err(parser.failure(parser.location(), "conflicting or redundant options"));
             }
             named.push(option);
             parser.copy_option(copy)
@@ -369,7 +369,7 @@ impl Parser<'_> {
     /// Parses an option in parentheses, such as `FORMAT csv`, `HEADER` or
     /// `DELIMITER ','`.
     fn copy_option(&mut self, copy: &mut Copy) -> Result<()> {
-        let place = self.place();
+        let location = self.location();
         let option = self.label()?.text;
         match option.as_str() {
             "format" => {
@@ -383,7 +383,7 @@ impl Parser<'_> {
                             SqlState::INVALID_PARAMETER_VALUE,
                             format!("COPY format \"{format}\" not recognized"),
                         )
-                        .with_position(Some(super::position(self.text, place))));
+                        .with_position(Some(super::position(self.text, location))));
                     }
                 };
             }
@@ -405,26 +405,26 @@ impl Parser<'_> {
             }
             "encoding" => {
                 let encoding = self.word_or_string()?;
-                copy.encoding = Some(self.encoding(&encoding, place)?);
+                copy.encoding = Some(self.encoding(&encoding, location)?);
             }
-            "force_quote" => self.forced(copy, CopyForce::Quote, place)?,
-            "force_not_null" => self.forced(copy, CopyForce::NotNull, place)?,
-            "force_null" => self.forced(copy, CopyForce::Null, place)?,
+            "force_quote" => self.forced(copy, CopyForce::Quote, location)?,
+            "force_not_null" => self.forced(copy, CopyForce::NotNull, location)?,
+            "force_null" => self.forced(copy, CopyForce::Null, location)?,
             _ => {
-                return Err(self.failure(place, format!("option \"{option}\" not recognized")));
+                return Err(self.failure(location, format!("option \"{option}\" not recognized")));
             }
         }
         Ok(())
     }
 
-    /// Parses the columns of a FORCE option that begins at `place`.
-    fn forced(&mut self, copy: &mut Copy, force: CopyForce, place: Place) -> Result<()> {
+    /// Parses the columns of a FORCE option that begins at `location`.
+    fn forced(&mut self, copy: &mut Copy, force: CopyForce, location: Location) -> Result<()> {
         if copy.forced.iter().any(|(earlier, _)| *earlier == force) {
-            return Err(self.failure(place, "conflicting or redundant options"));
+            return Err(self.failure(location, "conflicting or redundant options"));
         }
         let name = |parser: &mut Self| {
             Ok(Name {
-                place: parser.place(),
+                location: parser.location(),
                 text: parser.word_or_string()?,
             })
         };
@@ -439,11 +439,11 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn encoding(&self, name: &str, place: Place) -> Result<Encoding> {
+    fn encoding(&self, name: &str, location: Location) -> Result<Encoding> {
         let unknown = || {
             let message = "argument to option \"encoding\" must be a valid encoding name";
             Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
-                .with_position(Some(super::position(self.text, place)))
+                .with_position(Some(super::position(self.text, location)))
         };
         Encoding::named(name).ok_or_else(unknown)?.supported()
     }
@@ -462,12 +462,12 @@ impl Parser<'_> {
             Token::Word { text, .. } => text.clone(),
             _ => return Ok(true),
         };
-        let place = self.place();
+        let location = self.location();
         self.advance();
         match value.as_str() {
             "true" | "on" | "1" => Ok(true),
             "false" | "off" | "0" => Ok(false),
-            _ => Err(self.failure(place, "option requires a Boolean value")),
+            _ => Err(self.failure(location, "option requires a Boolean value")),
         }
     }
 
@@ -485,7 +485,7 @@ impl Parser<'_> {
                 "header" => copy.header = CopyHeader::Yes,
                 "freeze" => {}
                 "delimiter" | "delimiters" | "null" | "quote" | "escape" | "encoding" => {
-                    let place = self.place();
+                    let location = self.location();
                     self.advance();
                     self.take_keyword("as");
                     let value = self.string()?;
@@ -493,14 +493,14 @@ impl Parser<'_> {
                         "null" => copy.null = Some(value),
                         "quote" => copy.quote = Some(value),
                         "escape" => copy.escape = Some(value),
-                        "encoding" => copy.encoding = Some(self.encoding(&value, place)?),
+                        "encoding" => copy.encoding = Some(self.encoding(&value, location)?),
                         _ => copy.delimiter = Some(value),
                     }
                     any = true;
                     continue;
                 }
                 "force" => {
-                    let place = self.place();
+                    let location = self.location();
                     self.advance();
                     let force = match self.take_one_of(&["quote", "null"]) {
                         Some("quote") => CopyForce::Quote,
@@ -509,7 +509,7 @@ impl Parser<'_> {
                             .expect_keywords(&["not", "null"])
                             .map(|()| CopyForce::NotNull)?,
                     };
-                    self.forced(copy, force, place)?;
+                    self.forced(copy, force, location)?;
                     any = true;
                     continue;
                 }

@@ -1,9 +1,9 @@
 //! Which statements may drop the objects that depend on theirs.
 
-use super::{AlterAction, RightsStatement, RoutineStatement, Statement};
+use super::{AlterAction, PrivilegeStatement, RoutineStatement, Statement};
 
 impl Statement {
-    /// Whether it drops something with CASCADE.
+    /// Whether the statement drops something with CASCADE.
     pub fn cascades(&self) -> bool {
         let drops = |action: &AlterAction| {
             matches!(
@@ -16,7 +16,7 @@ impl Statement {
             Statement::Drop(it) => it.cascade,
             Statement::AlterTable(it) => it.actions.iter().any(drops),
             Statement::Routine(it) => matches!(**it, RoutineStatement::Drop { cascade: true, .. }),
-            Statement::Rights(it) => matches!(**it, RightsStatement::DropOwned(_, true)),
+            Statement::Privileges(it) => matches!(**it, PrivilegeStatement::DropOwned(_, true)),
             _ => false,
         }
     }

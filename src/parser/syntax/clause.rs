@@ -1,13 +1,13 @@
 //! Syntax of smaller clauses: GROUP BY, windows, TABLESAMPLE, SEARCH, CYCLE and COMMENT ON.
 
-use super::{Expr, Name, Path, Place, Query, QueryBody, SortItem};
+use super::{Expr, Location, Name, Path, Query, QueryBody, SortItem};
 use crate::keywords::{Exclusion, FrameUnits};
 
 impl Query {
     /// Returns a query without further clauses.
-    pub fn of(place: Place, body: QueryBody) -> Query {
+    pub fn of(location: Location, body: QueryBody) -> Query {
         Query {
-            place,
+            location,
             with: None,
             body,
             order_by: Vec::new(),
@@ -78,7 +78,7 @@ pub struct Sample {
 /// SEARCH DEPTH FIRST or BREADTH FIRST BY columns SET sequence.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Search {
-    pub place: Place,
+    pub location: Location,
     pub is_depth_first: bool,
     pub columns: Vec<Name>,
     pub sequence: Name,
@@ -87,7 +87,7 @@ pub struct Search {
 /// CYCLE columns SET mark \[TO … DEFAULT …\] USING path.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Cycle {
-    pub place: Place,
+    pub location: Location,
     pub columns: Vec<Name>,
     pub mark: Name,
     /// The marks of a row that closes a cycle, and of the others.

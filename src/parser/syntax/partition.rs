@@ -1,6 +1,6 @@
 //! Syntax of partitioned tables and their partitions.
 
-use super::{Expr, Name, Path, Place, SortItem};
+use super::{Expr, Location, Name, Path, SortItem};
 
 /// PARTITION BY.
 #[derive(Clone, Debug, PartialEq)]
@@ -12,7 +12,7 @@ pub struct PartitionBy {
 /// FOR VALUES or DEFAULT.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PartitionBound {
-    pub place: Place,
+    pub location: Location,
     pub values: BoundValues,
 }
 
@@ -20,7 +20,7 @@ pub struct PartitionBound {
 pub enum BoundValues {
     Default,
     List(Vec<Expr>),
-    /// MINVALUE and MAXVALUE look like columns here.
+    /// FROM (…) TO (…). MINVALUE and MAXVALUE are parsed as column references.
     Range(Vec<Expr>, Vec<Expr>),
     Hash {
         modulus: i64,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use pyql_catalog::routine::{Mode, Routine};
-use pyql_catalog::trigger::{Event, Options};
+use pyql_catalog::trigger::{Event, TriggerOptions};
 
 use super::{Call, Expr, Name, Path, TypeName};
 
@@ -28,7 +28,7 @@ pub struct CreateRoutine {
     pub path: Path,
     pub or_replace: bool,
     pub is_procedure: bool,
-    /// Including the columns of RETURNS TABLE.
+    /// The parameters, including the columns of RETURNS TABLE.
     pub parameters: Vec<ParameterDefinition>,
     pub result: Option<WrittenType>,
     pub returns_set: bool,
@@ -51,7 +51,8 @@ pub struct CreateAggregate {
     pub path: Path,
     pub or_replace: bool,
     pub parameters: Vec<ParameterDefinition>,
-    /// This and the following are those of [`pyql_catalog::routine::Aggregate`].
+    /// The state transition function. For this and the other fields see
+    /// [`pyql_catalog::routine::Aggregate`].
     pub step: Option<Path>,
     pub state: Option<WrittenType>,
     pub initial: Option<String>,
@@ -72,7 +73,7 @@ pub struct ParameterDefinition {
 #[derive(Clone, Debug, PartialEq)]
 pub struct WrittenType {
     pub name: TypeName,
-    /// Whether it is the name of a column, followed by `%TYPE`.
+    /// Whether the type is written as `column%TYPE`.
     pub is_of_column: bool,
 }
 
@@ -112,7 +113,7 @@ pub enum RoutineOption {
     Parallel(char),
     Cost(f32),
     Rows(f32),
-    /// `None` stands for RESET.
+    /// SET with a setting and its values; `None` stands for RESET.
     Set(String, Option<Vec<String>>),
     SetFromCurrent(String),
     ResetAll,
@@ -127,11 +128,11 @@ pub struct CreateTrigger {
     pub is_for_rows: bool,
     pub events: BTreeSet<Event>,
     pub columns: Vec<Name>,
-    /// With its text.
+    /// The WHEN condition and its text.
     pub condition: Option<(Expr, String)>,
     pub routine: Path,
     pub arguments: Vec<String>,
-    pub options: Options,
+    pub options: TriggerOptions,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -144,7 +145,7 @@ pub enum TriggerAction {
 /// What ALTER TABLE enables or disables.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Triggers {
-    /// Including those by which PostgreSQL implements foreign keys.
+    /// ALL, which includes the triggers by which PostgreSQL implements foreign keys.
     All,
     User,
     Named(Name),
@@ -161,7 +162,7 @@ impl RoutineKind {
         }
     }
 
-    /// What messages call such a routine.
+    /// The word for this kind of routine in messages.
     pub fn word(self) -> &'static str {
         match self {
             RoutineKind::Aggregate => "aggregate",
@@ -182,7 +183,7 @@ impl RoutineKind {
 }
 
 impl Call {
-    /// A call that has nothing but arguments by position.
+    /// Returns a call with positional arguments and no other clauses.
     pub fn plain(name: Path, arguments: Vec<Expr>) -> Call {
         Call {
             name,

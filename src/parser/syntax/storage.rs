@@ -1,4 +1,4 @@
-//! Syntax of how PostgreSQL would store a table.
+//! The syntax of storage options.
 
 use pyql_catalog::index_method::Parameters;
 use pyql_catalog::temporary::OnCommit;
@@ -16,13 +16,13 @@ pub struct TableOptions {
 #[derive(Clone, Debug, PartialEq)]
 pub enum StorageAction {
     Unlogged(bool),
-    /// Its letter in the catalog, and the index of USING INDEX.
+    /// REPLICA IDENTITY: its letter in the catalog, and the index of USING INDEX.
     ReplicaIdentity(char, Option<Name>),
     ClusterOn(Option<Name>),
     Column(Name, ColumnStorage),
 }
 
-/// Methods are given by their letters in the catalog.
+/// A change to the storage of a column. Methods are given by their letters in the catalog.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ColumnStorage {
     Statistics(i64),

@@ -22,7 +22,7 @@ pub struct CreateView {
     pub path: Path,
     pub or_replace: bool,
     pub columns: Vec<Name>,
-    /// WITH CHECK OPTION is among them as `check_option`.
+    /// The view's options. WITH CHECK OPTION is among them as `check_option`.
     pub options: Vec<(String, String)>,
     pub query: Query,
 }

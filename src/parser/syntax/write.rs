@@ -2,7 +2,7 @@
 
 use pyql_types::encoding::Encoding;
 
-use super::{Expr, FromItem, Name, Path, Place, Query, Target, With};
+use super::{Expr, FromItem, Location, Name, Path, Query, SelectItem, With};
 use crate::keywords::{CopyForce, CopyFormat, CopyHeader};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -14,10 +14,10 @@ pub struct Insert {
     /// The part of each listed column that is assigned to; empty for all of it.
     pub parts: Vec<Vec<Step>>,
     pub overriding: Option<Overriding>,
-    /// `None` stands for DEFAULT VALUES.
+    /// The rows to insert; `None` stands for DEFAULT VALUES.
     pub source: Option<Query>,
     pub on_conflict: Option<OnConflict>,
-    pub returning: Vec<Target>,
+    pub returning: Vec<SelectItem>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,10 +28,10 @@ pub enum Overriding {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct OnConflict {
-    pub place: Place,
-    pub target_place: Place,
+    pub location: Location,
+    pub target_location: Location,
     pub target: ConflictTarget,
-    /// `None` stands for DO NOTHING.
+    /// The assignments and condition of DO UPDATE; `None` stands for DO NOTHING.
     pub update: Option<(Vec<Assignment>, Option<Expr>)>,
 }
 
@@ -63,7 +63,7 @@ pub struct Update {
     pub filter: Option<Expr>,
     /// The cursor of WHERE CURRENT OF.
     pub cursor: Option<Name>,
-    pub returning: Vec<Target>,
+    pub returning: Vec<SelectItem>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -76,7 +76,7 @@ pub struct Delete {
     pub filter: Option<Expr>,
     /// The cursor of WHERE CURRENT OF.
     pub cursor: Option<Name>,
-    pub returning: Vec<Target>,
+    pub returning: Vec<SelectItem>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -106,7 +106,7 @@ pub enum MergeAction {
     Nothing,
 }
 
-/// A step from a value to a part of it.
+/// A field selection, subscript or slice in the target of an assignment.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
     Field(Name),

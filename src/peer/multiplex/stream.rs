@@ -11,22 +11,22 @@ use tokio::task::coop::poll_proceed;
 
 use super::{ASK, CLOSE, DATA, END, FRAME_BYTES_MAX, Multiplexer, WINDOW_BYTES};
 
-/// A larger buffer is freed when it is empty.
+/// The capacity above which an empty buffer is freed.
 const IDLE_BYTES_MAX: usize = 4 << 10;
 
-/// What was written is sent even if this is dropped.
+/// One byte stream of a multiplexed connection. Written bytes are sent even if it is dropped.
 pub struct Stream {
     connection: Multiplexer,
     number: u64,
 }
 
 /// Tells whether the other end has read what was written to a [`Stream`].
-pub struct Delivery {
+pub struct ReadAcknowledgement {
     connection: Multiplexer,
     number: u64,
 }
 
-impl Delivery {
+impl ReadAcknowledgement {
     /// Whether it is known that all bytes were read. Each write of the other end tells what it has
     /// read before.
     pub fn is_complete(&self) -> bool {
@@ -59,7 +59,8 @@ impl Stream {
         Stream { connection, number }
     }
 
-    /// Returns a function that tells any thread whether the next read would find the end.
+    /// Returns a function with which any thread can check whether the next read would return end
+    /// of file.
     pub fn watch_end(&self) -> impl Fn() -> bool + Send + Sync + use<> {
         let connection = self.connection.clone();
         let number = self.number;
@@ -73,8 +74,8 @@ impl Stream {
         }
     }
 
-    pub fn delivery(&self) -> Delivery {
-        Delivery {
+    pub fn delivery(&self) -> ReadAcknowledgement {
+        ReadAcknowledgement {
             connection: self.connection.clone(),
             number: self.number,
         }

@@ -82,9 +82,9 @@ fn a_silent_connection_ends_and_an_idle_one_does_not() {
 #[test]
 fn invalid_frames_are_errors() {
     for (kind, length) in [(OPEN, 0), (READ, 1), (DATA, WINDOW_BYTES + 1), (0, 0)] {
-        let mut sender = State::default();
+        let mut sender = ConnectionState::default();
         drop((sender.put(OPEN, 1, 0), sender.put(kind, 1, length)));
-        let taken = State::default().take_frames(
+        let taken = ConnectionState::default().take_frames(
             &mut sender.out[..].into(),
             &mut Vec::new(),
             &mut Vec::new(),

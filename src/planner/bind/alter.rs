@@ -10,18 +10,18 @@ use pyql_expression::coerce::Strength;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::{coerce, evaluate};
 use pyql_parser::syntax::{
-    AlterAction, AlterTable, ColumnDefinition, Expr, Name, PartitionAction, Place,
-    TableConstraintKind, TableRights, TypeName,
+    AlterAction, AlterTable, ColumnDefinition, Expr, Location, Name, PartitionAction,
+    SecurityAction, TableConstraintKind, TypeName,
 };
 use pyql_types::id::TableId;
 use pyql_types::{Type, Value};
 
-use super::define::{Definer, TABLE_RELATION};
+use super::define::{DdlPlanner, TABLE_RELATION};
 use super::scope::Clause;
 use super::table::{Draft, in_order};
 use crate::statement::{ColumnFill, SchemaCheck};
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn alter_table(&mut self, alter: &AlterTable) -> Result<&'static str> {
         const TAG: &str = "ALTER TABLE";
         let Some(table) = self.heading(&alter.path)? else {
@@ -32,7 +32,10 @@ impl Definer<'_> {
                 (Some(_), [AlterAction::RenameTable(name)]) => {
                     return self.rename_index(&alter.path, name, false).map(|_| TAG);
                 }
-                (Some(_), [AlterAction::Nothing | AlterAction::Rights(TableRights::Owner(_))]) => {
+                (
+                    Some(_),
+                    [AlterAction::Nothing | AlterAction::Security(SecurityAction::Owner(_))],
+                ) => {
                     return Ok(TAG);
                 }
                 (Some((_, index)), [AlterAction::Options(parameters, is_set)]) => {
@@ -81,7 +84,7 @@ impl Definer<'_> {
         for action in &alter.actions {
             match action {
                 AlterAction::Nothing => {}
-                AlterAction::Rights(action) => self.alter_rights(sequence.id.0, action)?,
+                AlterAction::Security(action) => self.alter_security(sequence.id.0, action)?,
                 AlterAction::RenameTable(name) => {
                     self.alter_sequence(&alter.path, false, &[], Some(name))?;
                 }
@@ -161,7 +164,7 @@ impl Definer<'_> {
                     .change_parameters(parameters, *is_set);
                 Ok(())
             }
-            AlterAction::Rights(action) => self.alter_rights(id.0, action),
+            AlterAction::Security(action) => self.alter_security(id.0, action),
             AlterAction::Nothing => Ok(()),
         }
     }
@@ -262,7 +265,7 @@ impl Definer<'_> {
         };
         let value = self.binder(None, Clause::Default, |binder| {
             let value = binder.stored_expression(&text)?;
-            binder.coerce(value, &column.ty, Strength::Assignment, Place(0))
+            binder.coerce(value, &column.ty, Strength::Assignment, Location(0))
         })?;
         if !evaluate::is_immutable(&value) {
             return Ok(value);
@@ -335,7 +338,7 @@ impl Definer<'_> {
 
     /// Returns the position of a column that can get a new name.
     pub(super) fn renamed_column(&self, table: &Table, from: &Name, to: &Name) -> Result<usize> {
-        let Some((place, _)) = table.column_named(&from.text) else {
+        let Some((position, _)) = table.column_named(&from.text) else {
             return Err(Error::new(
                 SqlState::UNDEFINED_COLUMN,
                 format!("column \"{}\" does not exist", from.text),
@@ -351,14 +354,14 @@ impl Definer<'_> {
                 ),
             ));
         }
-        Ok(place)
+        Ok(position)
     }
 
     fn rename_column(&mut self, table: &Arc<Table>, from: &Name, to: &Name) -> Result<()> {
-        let place = self.renamed_column(table, from, to)?;
+        let position = self.renamed_column(table, from, to)?;
         self.change(SchemaChange::RenameColumn {
             table: table.id,
-            column: table.columns[place].id,
+            column: table.columns[position].id,
             name: to.text.clone(),
         })
     }
@@ -454,24 +457,24 @@ impl Definer<'_> {
                     table: table.id,
                     column: column.name.clone(),
                 });
-            } else if let Some(place) = self.converted_from(column.id) {
+            } else if let Some(position) = self.converted_from(column.id) {
                 self.checks.push(SchemaCheck::NotNull {
                     table: table.id,
-                    column: place,
+                    column: position,
                 });
-            } else if let Some(place) = table.position(column.id) {
+            } else if let Some(position) = table.position(column.id) {
                 self.later_checks.push(SchemaCheck::NotNull {
                     table: table.id,
-                    column: place,
+                    column: position,
                 });
             }
             return;
         }
         let base = self.binding.schema.table(table.id);
-        if let Some(place) = base.and_then(|base| base.position(column.id)) {
+        if let Some(position) = base.and_then(|base| base.position(column.id)) {
             self.checks.push(SchemaCheck::NotNull {
                 table: table.id,
-                column: place,
+                column: position,
             });
         }
     }
@@ -541,26 +544,27 @@ impl Definer<'_> {
         ty: &Type,
         using: Option<&Expr>,
     ) -> Result<Expression> {
-        let place = table.position(column.id).unwrap_or_default();
+        let position = table.position(column.id).unwrap_or_default();
         let (value, at) = match using {
             Some(expr) => {
                 let value = self.binder(Some(table), Clause::Transform, |binder| {
                     binder.expression(expr)
                 })?;
-                (value, expr.place)
+                (value, expr.location)
             }
             None => {
-                let own = Expression::column(TABLE_RELATION, place, column.ty.clone());
-                (own, name.place)
+                let own = Expression::column(TABLE_RELATION, position, column.ty.clone());
+                (own, name.location)
             }
         };
         convertible(&value, column, ty, using.is_some())?;
         self.binder(Some(table), Clause::Transform, |binder| {
             // Engines compare keys by their bytes, so these are stored without trailing blanks.
             let is_padded = *ty == Type::Char(None) && matches!(value.ty, Type::Char(_));
-            let value = match is_padded && table.is_in_key(column.id) {
-                true => binder.coerce(value, &Type::Text, Strength::Explicit, at)?,
-                false => value,
+            let value = if is_padded && table.is_in_key(column.id) {
+                binder.coerce(value, &Type::Text, Strength::Explicit, at)?
+            } else {
+                value
             };
             binder.coerce(value, ty, Strength::Assignment, at)
         })
@@ -585,7 +589,7 @@ impl Definer<'_> {
                 value,
                 &ty.without_modifier(),
                 Strength::Assignment,
-                Place(0),
+                Location(0),
             )
         })?;
         Ok(Some(text.clone()))

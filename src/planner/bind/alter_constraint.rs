@@ -15,11 +15,11 @@ use pyql_parser::syntax::{KeyOptions, Name, TableConstraint, TableConstraintKind
 use pyql_types::id::{ColumnId, ObjectId};
 
 use super::constraint::{column_ids, constraint_names, expect_inheritable};
-use super::define::{Definer, TABLE_RELATION};
+use super::define::{DdlPlanner, TABLE_RELATION};
 use super::table::Draft;
 use crate::statement::SchemaCheck;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn add_constraint(
         &mut self,
         table: &Arc<Table>,
@@ -32,8 +32,8 @@ impl Definer<'_> {
                 self.add_primary_key(table, (columns, options), constraint)
             }
             TableConstraintKind::Unique { columns, options } => {
-                let place = constraint.place;
-                let index = self.unique_index(table, columns, options, given, place)?;
+                let location = constraint.location;
+                let index = self.unique_index(table, columns, options, given, location)?;
                 self.check_unique(table, &index)?;
                 self.change(SchemaChange::AddIndex {
                     table: table.id,
@@ -98,7 +98,7 @@ impl Definer<'_> {
     ) -> Result<()> {
         let name = |text: &str| Name {
             text: text.to_owned(),
-            place: constraint.place,
+            location: constraint.location,
         };
         let names = |ids: &[ColumnId]| -> Vec<Name> {
             ids.iter()
@@ -129,7 +129,7 @@ impl Definer<'_> {
     ) -> Result<Index> {
         let Some(index) = table.indexes.iter().find(|index| index.name == name.text) else {
             let message = format!("index \"{}\" does not exist", name.text);
-            return Err(self.error(SqlState::UNDEFINED_OBJECT, name.place, message));
+            return Err(self.error(SqlState::UNDEFINED_OBJECT, name.location, message));
         };
         let mut index = index.clone();
         let sorted = |column: &IndexColumn| column.descending || column.nulls_first;
@@ -161,7 +161,7 @@ impl Definer<'_> {
             None
         };
         if let Some((state, message)) = refused {
-            return Err(self.error(state, name.place, message));
+            return Err(self.error(state, name.location, message));
         }
         self.change(SchemaChange::DropIndex {
             table: table.id,
@@ -172,7 +172,7 @@ impl Definer<'_> {
             && given.text != index.name
         {
             if self.is_taken(&given.text) {
-                self.already_there(given, false, "ALTER TABLE")?;
+                self.report_existing(given, false, "ALTER TABLE")?;
             }
             let old = std::mem::replace(&mut index.name, given.text.clone());
             self.notices.push(StatementNotice::Info(format!(
@@ -247,7 +247,7 @@ impl Definer<'_> {
             ));
         }
         let given = constraint.name.as_ref();
-        let key = self.primary_key(table, (names, options), given, constraint.place)?;
+        let key = self.primary_key(table, (names, options), given, constraint.location)?;
         for id in &key.columns {
             let Some(column) = table.column(*id).filter(|column| !column.not_null) else {
                 continue;
@@ -284,13 +284,13 @@ impl Definer<'_> {
     ) -> Result<()> {
         let mut keys = Vec::with_capacity(columns.len());
         for id in columns {
-            let Some(place) = table.position(*id) else {
+            let Some(position) = table.position(*id) else {
                 return Err(Error::internal("a key over a column that is not there"));
             };
             keys.push(Expression::column(
                 TABLE_RELATION,
-                place,
-                table.columns[place].ty.clone(),
+                position,
+                table.columns[position].ty.clone(),
             ));
         }
         self.push_unique(table, keys, None, (name, false))
@@ -302,8 +302,8 @@ impl Definer<'_> {
             keys.push(match &column.key {
                 IndexKey::Expression(text, _) => self.stored(text, table)?,
                 IndexKey::Column(id) => {
-                    let place = table.position(*id).unwrap_or_default();
-                    Expression::column(TABLE_RELATION, place, table.columns[place].ty.clone())
+                    let position = table.position(*id).unwrap_or_default();
+                    Expression::column(TABLE_RELATION, position, table.columns[position].ty.clone())
                 }
             });
         }
@@ -415,11 +415,11 @@ impl Definer<'_> {
         }
         let mut columns = Vec::with_capacity(key.columns.len());
         for id in &key.columns {
-            let Some(place) = table.position(*id) else {
+            let Some(position) = table.position(*id) else {
                 return Ok(());
             };
-            let column = &table.columns[place];
-            let value = Expression::column(TABLE_RELATION, place, column.ty.clone());
+            let column = &table.columns[position];
+            let value = Expression::column(TABLE_RELATION, position, column.ty.clone());
             let value = self.in_original(&value, table)?;
             if value.is_null_constant() && !key.match_full {
                 return Ok(());
@@ -432,8 +432,8 @@ impl Definer<'_> {
         let Some(parent) = self.binding.schema.table(key.parent) else {
             return Err(Error::internal("a foreign key without its parent"));
         };
-        let places = key.parent_columns.iter().map(|id| parent.position(*id));
-        let Some(parent_columns) = places.collect::<Option<Vec<usize>>>() else {
+        let positions = key.parent_columns.iter().map(|id| parent.position(*id));
+        let Some(parent_columns) = positions.collect::<Option<Vec<usize>>>() else {
             return self.check_parents_later(table, key);
         };
         self.checks.push(SchemaCheck::ForeignKey {

@@ -7,10 +7,10 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Column, Identity, Table};
 use pyql_parser::syntax::{Name, SequenceOption};
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::sequence::new_sequence;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn add_identity(
         &mut self,
         table: &Arc<Table>,

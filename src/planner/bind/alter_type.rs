@@ -1,5 +1,5 @@
-//! What follows from a new type of a column: its values are converted, and the
-//! constraints and expressions that use it are checked and written again.
+//! ALTER COLUMN TYPE: converts the values of the column, and rechecks and rewrites the constraints
+//! and expressions that use it.
 
 use std::sync::Arc;
 
@@ -15,15 +15,15 @@ use pyql_types::settings::Settings;
 use pyql_types::{Type, Value};
 
 use super::constraint::comparable;
-use super::define::{Definer, TABLE_RELATION};
+use super::define::{DdlPlanner, TABLE_RELATION};
 use super::generated::generated_from;
 use super::sequence::set_sequence_type;
 use crate::statement::{ColumnFill, SchemaCheck};
 
-/// The column that has the new values for a moment, if the leader computes them.
+/// The temporary column for the converted values, if the leader computes them.
 const CONVERTED: &str = "_pyql_converted";
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     /// Fails if something relies on the type of a column.
     pub(super) fn check_type_change(
         &self,
@@ -58,8 +58,8 @@ impl Definer<'_> {
         Ok(())
     }
 
-    /// Gives a column a type and new values. Replicas compute those themselves, unless they
-    /// depend on the session or the time.
+    /// Changes the type of a column and converts its values. Replicas compute these themselves,
+    /// unless they depend on the session or the time.
     pub(super) fn convert(
         &mut self,
         of: &Table,
@@ -260,14 +260,14 @@ pub(super) fn parents_check(
             Expression::column(TABLE_RELATION, at, column.ty.clone()),
         ))
     });
-    let places = parent_columns.iter();
+    let positions = parent_columns.iter();
     let is_detached = parent.id != key.parent;
     SchemaCheck::ForeignKey {
         table: child.id,
         relation: TABLE_RELATION,
         columns: columns.collect(),
         parent: parent.id,
-        parent_columns: places.filter_map(|id| parent.position(*id)).collect(),
+        parent_columns: positions.filter_map(|id| parent.position(*id)).collect(),
         constraint: key.name.clone(),
         match_full: key.match_full && !is_detached,
         is_detached,

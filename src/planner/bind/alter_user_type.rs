@@ -11,9 +11,9 @@ use pyql_parser::syntax::TypeAction;
 use pyql_types::label;
 use pyql_types::ty::{Label, Shape};
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn alter_type(&mut self, old: &UserType, action: &TypeAction) -> Result<()> {
         let mut new = old.clone();
         self.enter(old.namespace);
@@ -68,7 +68,7 @@ impl Definer<'_> {
 
     fn altered_labels(&mut self, old: &UserType, action: &TypeAction) -> Result<Vec<Label>> {
         if !old.ty().is_enum() {
-            let message = format!("{} is not an enum", self.shown_type(&old.ty()));
+            let message = format!("{} is not an enum", self.type_display_name(&old.ty()));
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
         let mut labels = old.defined.labels().to_vec();
@@ -93,16 +93,17 @@ impl Definer<'_> {
             TypeAction::AddValue {
                 label, neighbour, ..
             } => {
-                let place = match neighbour {
+                let position = match neighbour {
                     Some((text, is_after)) => existing(text)? + usize::from(*is_after),
                     None => labels.len(),
                 };
-                self.insert_label(&mut labels, place, label)?;
+                self.insert_label(&mut labels, position, label)?;
             }
             TypeAction::RenameValue(from, to) => {
-                let place = existing(from)?;
+                let position = existing(from)?;
                 check_label(&labels, to)?;
-                labels[place].value = format!("{} {to}", label::rank(&labels[place].value)).into();
+                labels[position].value =
+                    format!("{} {to}", label::rank(&labels[position].value)).into();
             }
             _ => {}
         }
@@ -112,7 +113,7 @@ impl Definer<'_> {
     pub(super) fn insert_label(
         &mut self,
         labels: &mut Vec<Label>,
-        place: usize,
+        position: usize,
         text: &str,
     ) -> Result<()> {
         check_label(labels, text)?;
@@ -120,8 +121,8 @@ impl Definer<'_> {
             let message = format!("enums can have at most {} labels", label::LABELS_MAX);
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
-        let before = labels[..place].last();
-        let after = labels.get(place);
+        let before = labels[..position].last();
+        let after = labels.get(position);
         let value = label::between(
             before.map(|it| &*it.value),
             after.map(|it| &*it.value),
@@ -140,7 +141,7 @@ impl Definer<'_> {
             .chain(after)
             .any(|it| it.sort_order == sort_order);
         labels.insert(
-            place,
+            position,
             Label {
                 oid: self.object().0,
                 sort_order,
@@ -199,7 +200,7 @@ impl Definer<'_> {
                 Err(error) if *if_exists => {
                     self.notices.push(StatementNotice::skipped(error.message()))
                 }
-                place => drop(declared.remove(place?)),
+                position => drop(declared.remove(position?)),
             },
             TypeAction::RenameAttribute(from, to) => {
                 free(to)?;

@@ -90,7 +90,7 @@ fn equality(given: &Expression, wanted: &Expression) -> Option<Expression> {
     Some(boolean(ExpressionKind::And(each.collect::<Option<_>>()?)))
 }
 
-/// Returns an expression with constants in the place of its operands, and these.
+/// Returns an expression with constants instead of its operands, and the operands.
 fn taken_apart(expression: &Expression) -> (Expression, Vec<Expression>) {
     let mut rest = expression.clone();
     let mut operands = Vec::new();

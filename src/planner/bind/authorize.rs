@@ -15,10 +15,10 @@ use pyql_parser::syntax::{
 };
 use pyql_types::id::{ObjectId, TableId};
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::dotted;
 
-impl<'a> Definer<'a> {
+impl<'a> DdlPlanner<'a> {
     pub(super) fn actor(&self) -> &'a Actor {
         &self.binding.context.actor
     }
@@ -26,7 +26,7 @@ impl<'a> Definer<'a> {
     fn may_do_everything(&self) -> bool {
         let actor = self.actor();
         actor.is_superuser
-            || self.binding.schema.rights.is_empty() && actor.acts_as(Role::DatabaseOwner)
+            || self.binding.schema.privileges.is_empty() && actor.acts_as(Role::DatabaseOwner)
     }
 
     /// Checks the objects that a statement names. Returns whether that also allows what it does
@@ -45,7 +45,7 @@ impl<'a> Definer<'a> {
                     .try_for_each(|it| self.authorize_drop(drop.kind, it))
                     .map(|()| true);
             }
-            Statement::Rights(_) => Vec::new(),
+            Statement::Privileges(_) => Vec::new(),
             Statement::Namespace(NamespaceStatement::Alter { name, .. }) => {
                 vec![self.own_namespace(name)?.oid()]
             }
@@ -70,8 +70,8 @@ impl<'a> Definer<'a> {
         Ok(true)
     }
 
-    /// Checks the object that a path names now. Where objects are dropped one after the other,
-    /// this must be repeated, since a name may come to mean another one.
+    /// Checks that the user may drop the object that a path names now. It must be called for each
+    /// object in turn, since a name may resolve to another object after a drop.
     pub(super) fn authorize_drop(&self, kind: DropKind, path: &Path) -> Result<()> {
         use DropKind as K;
         let oid = match kind {
@@ -90,7 +90,7 @@ impl<'a> Definer<'a> {
         oid.map_or(Ok(()), |it| self.may_drop(it))
     }
 
-    /// The owner of a schema may drop everything in it.
+    /// Fails unless the user owns an object or its schema.
     fn may_drop(&self, oid: u32) -> Result<()> {
         let namespace = self.schema.describe(oid).2;
         match namespace.filter(|it| *it != Namespace::Temporary) {
@@ -113,7 +113,9 @@ impl<'a> Definer<'a> {
         }
         let is_named = before.relation_with(oid).is_some();
         let (kind, name) = match before.describe(owned.filter(|_| !is_named).unwrap_or(oid)) {
-            (kind @ ("function" | "type"), name, Some(it)) => (kind, self.shown(it, &name)),
+            (kind @ ("function" | "type"), name, Some(it)) => {
+                (kind, self.relation_display_name(it, &name))
+            }
             (kind, name, _) => (kind, name),
         };
         Err(refused(format!("must be owner of {kind} {name}")))
@@ -138,7 +140,7 @@ impl<'a> Definer<'a> {
     }
 
     /// Checks what the statement has done so far. `is_allowed` comes from
-    /// [`Definer::authorize_named`].
+    /// [`DdlPlanner::authorize_named`].
     pub(super) fn authorize_changes(&self, is_allowed: bool) -> Result<()> {
         if self.may_do_everything() {
             return Ok(());
@@ -147,7 +149,7 @@ impl<'a> Definer<'a> {
             if !is_allowed {
                 self.authorize_change(change)?;
             }
-            self.authorize_place(change)?;
+            self.authorize_namespace(change)?;
         }
         if is_allowed {
             return Ok(());
@@ -169,7 +171,7 @@ impl<'a> Definer<'a> {
         use SchemaChange as C;
         match change {
             // The statements that make these have checked them.
-            C::Rights(_) => Ok(()),
+            C::Privileges(_) => Ok(()),
             C::CreateNamespace(_) => Ok(()),
             C::CreateTable(it) => it.foreign_keys.iter().try_for_each(|it| self.refers(it)),
             C::AddForeignKey { table, key } => self.expect_owner(table.0).and(self.refers(key)),
@@ -219,7 +221,7 @@ impl<'a> Definer<'a> {
         Ok(())
     }
 
-    /// New triggers need a privilege; only the owner changes the others.
+    /// Checks changes of triggers. Creating one needs a privilege; only the owner may change one.
     fn authorize_triggers(&self, table: TableId, triggers: &[Trigger]) -> Result<()> {
         let before = self.binding.schema;
         let actor = self.actor();
@@ -249,8 +251,8 @@ impl<'a> Definer<'a> {
         }
     }
 
-    /// An object that comes into a namespace needs CREATE on it.
-    fn authorize_place(&self, change: &SchemaChange) -> Result<()> {
+    /// Checks for CREATE on the namespace that an object is created in or moved to.
+    fn authorize_namespace(&self, change: &SchemaChange) -> Result<()> {
         use SchemaChange as C;
         let placed = match change {
             C::CreateNamespace(_) => return self.expect_create_on_database(),

@@ -6,15 +6,15 @@ use std::collections::BTreeSet;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::authors::Authors;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::rights::RightsChange;
+use pyql_catalog::object_privileges::PrivilegeChange;
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::function::Function;
 use pyql_types::id::{ObjectId, TableId};
 
 use super::Binder;
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::scope::Clause;
-use crate::reach::written_tables;
+use crate::routine_effects::written_tables;
 use crate::statement::Statement;
 
 impl Binder<'_> {
@@ -59,7 +59,7 @@ impl Binder<'_> {
     }
 }
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     /// Adds the user, and the authors of the code that runs the statement, to the authors of each
     /// object that the statement has changed.
     pub(super) fn record_authors(&mut self) -> Result<()> {
@@ -85,7 +85,9 @@ impl Definer<'_> {
                 authors.extend(before.recorded_authors(source).iter());
             }
             if self.schema.authors.get(&oid) != Some(&authors) {
-                self.change(SchemaChange::Rights(RightsChange::Authors(oid, authors)))?;
+                self.change(SchemaChange::Privileges(PrivilegeChange::Authors(
+                    oid, authors,
+                )))?;
             }
         }
         Ok(())
@@ -120,7 +122,9 @@ fn changed_objects(change: &SchemaChange) -> Vec<u32> {
         SchemaChange::PutRoutine(routine) => vec![routine.id.0],
         SchemaChange::PutView(view) => vec![view.id.0],
         SchemaChange::PutTypes(types) => types.iter().map(|ty| ty.id().0).collect(),
-        SchemaChange::Rights(RightsChange::Put(oid, rights)) if !rights.policies.is_empty() => {
+        SchemaChange::Privileges(PrivilegeChange::Put(oid, privileges))
+            if !privileges.policies.is_empty() =>
+        {
             vec![*oid]
         }
         other => Vec::from_iter(other.table().map(|table| table.0)),

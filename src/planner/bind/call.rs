@@ -7,7 +7,7 @@ use pyql_expression::function::resolve::Resolved;
 use pyql_expression::function::{registry, resolve};
 use pyql_expression::procedure::Procedure;
 use pyql_expression::{coerce, visit};
-use pyql_parser::syntax::{Call, Node, Place, SortItem, TypeName};
+use pyql_parser::syntax::{Call, Location, Node, SortItem, TypeName};
 use pyql_types::{Type, Value};
 
 use super::Binder;
@@ -17,64 +17,64 @@ use super::scope::Clause;
 /// descending, whether nulls come first.
 pub(super) type Sorted = (Expression, bool, bool);
 
-/// The name in a call, and the function if that is not to be found by the name.
-pub(super) type Named<'a> = (&'a str, Option<Resolved>);
+/// The name in a call, and the function if it is already resolved.
+pub(super) type CallName<'a> = (&'a str, Option<Resolved>);
 
 impl Binder<'_> {
-    pub(super) fn function_call(&mut self, call: &Call, place: Place) -> Result<Expression> {
-        if let Some(called) = self.routine_call(call, place)? {
+    pub(super) fn function_call(&mut self, call: &Call, location: Location) -> Result<Expression> {
+        if let Some(called) = self.routine_call(call, location)? {
             if called.is_set_call() {
-                self.note_set_call(place)?;
+                self.note_set_call(location)?;
             }
             return Ok(called);
         }
-        if let Some(ty) = self.called_type(call, place) {
-            self.only_plain(call, &ty.path.join("."), place)?;
+        if let Some(ty) = self.called_type(call, location) {
+            self.only_plain(call, &ty.path.join("."), location)?;
             let declared = self.declared_type(&ty)?;
             if let Some(notes) = &mut self.notes {
-                notes.called_types.insert(place, declared);
+                notes.called_types.insert(location, declared);
             }
-            return self.cast(&call.arguments[0], &ty, place);
+            return self.cast(&call.arguments[0], &ty, location);
         }
-        let name = self.function_name(call, place)?;
+        let name = self.function_name(call, location)?;
         if !call.names.is_empty() {
-            let call = self.in_order(&name, call, place)?;
-            return self.function_call(&call, place);
+            let call = self.in_order(&name, call, location)?;
+            return self.function_call(&call, location);
         }
         if !call.within.is_empty() {
-            return self.ordered_set(&name, call, place);
+            return self.ordered_set(&name, call, location);
         }
         if let Some(over) = &call.over {
-            return self.window_call((&name, None), call, over, place);
+            return self.window_call((&name, None), call, over, location);
         }
         // The arguments of an aggregate are bound differently.
         let aggregate = registry::named(&name).any(|f| f.is_aggregate());
         if aggregate {
-            return self.aggregate((&name, None), call, place);
+            return self.aggregate((&name, None), call, location);
         }
         let arguments = self.expressions(&call.arguments)?;
         if call.variadic
             && let Some(function) = resolve::variadic_function(&name, arguments.len())
         {
-            return self.spread_call(function, call, arguments, place);
+            return self.spread_call(function, call, arguments, location);
         }
-        let resolved = self.resolve(&name, call, &arguments, place)?;
+        let resolved = self.resolve(&name, call, &arguments, location)?;
         self.concerns_followers |= pyql_expression::monitor::concerns_followers(&name);
         if resolved.function.is_window() {
             return Err(self.error(
                 SqlState::WRONG_OBJECT_TYPE,
-                place,
+                location,
                 format!("window function {name} requires an OVER clause"),
             ));
         }
         if resolved.function.is_ordered_set() {
             let message = format!("WITHIN GROUP is required for ordered-set aggregate {name}");
-            return Err(self.error(SqlState::WRONG_OBJECT_TYPE, place, message));
+            return Err(self.error(SqlState::WRONG_OBJECT_TYPE, location, message));
         }
         if resolved.function.is_set() {
-            self.note_set_call(place)?;
+            self.note_set_call(location)?;
         }
-        self.only_plain(call, &name, place)?;
+        self.only_plain(call, &name, location)?;
         if name == "pg_typeof" {
             let oid = match &call.arguments[0].node {
                 Node::String(_) | Node::Null => Some(Type::Unknown.oid()),
@@ -84,17 +84,17 @@ impl Binder<'_> {
                 return Ok(Expression::constant(Value::Int(oid.into()), Type::Regtype));
             }
         }
-        let called = self.call_at(resolved, arguments, &argument_places(call))?;
+        let called = self.call_at(resolved, arguments, &argument_locations(call))?;
         self.with_populated_domains(called)
     }
 
-    /// Like [`Binder::call`], but with a place for each argument, which errors
+    /// Like [`Binder::call`], but with a location for each argument, which errors
     /// refer to.
     pub(super) fn call_at(
         &mut self,
         resolved: Resolved,
         arguments: Vec<Expression>,
-        places: &[Place],
+        locations: &[Location],
     ) -> Result<Expression> {
         self.check_outward(&resolved.function)?;
         // A comparison passes no argument on, and needs plain constants to use an index.
@@ -102,10 +102,10 @@ impl Binder<'_> {
             Type::Bool => Vec::new(),
             _ => self.inferred_types(&resolved.function.arguments, &arguments),
         };
-        let mut arguments = self.call_arguments(&resolved.arguments, arguments, places)?;
+        let mut arguments = self.call_arguments(&resolved.arguments, arguments, locations)?;
         self.guard_inferred(&mut arguments, &inferred)?;
         let arguments = padded_for(&resolved.result, arguments);
-        self.comparable_rows(resolved.function, &arguments, places)?;
+        self.comparable_rows(resolved.function, &arguments, locations)?;
         let ty = self.with_fields(resolved.function, &arguments, resolved.result);
         Ok(Expression {
             kind: ExpressionKind::Call {
@@ -120,16 +120,18 @@ impl Binder<'_> {
         &mut self,
         types: &[Type],
         arguments: Vec<Expression>,
-        places: &[Place],
+        locations: &[Location],
     ) -> Result<Vec<Expression>> {
-        let pairs = arguments.into_iter().zip(types).zip(places);
+        let pairs = arguments.into_iter().zip(types).zip(locations);
         pairs
-            .map(|((argument, ty), place)| self.coerce(argument, ty, Strength::Implicit, *place))
+            .map(|((argument, ty), location)| {
+                self.coerce(argument, ty, Strength::Implicit, *location)
+            })
             .collect()
     }
 
     /// The defined type to which a call such as `mood('ok')` is a cast.
-    fn called_type(&self, call: &Call, place: Place) -> Option<TypeName> {
+    fn called_type(&self, call: &Call, location: Location) -> Option<TypeName> {
         let is_plain = call.names.is_empty() && call.within.is_empty() && call.over.is_none();
         let ([argument], true) = (&call.arguments[..], is_plain) else {
             return None;
@@ -140,14 +142,14 @@ impl Binder<'_> {
             return None;
         }
         let path: Vec<String> = call.name.iter().map(|it| it.text.clone()).collect();
-        self.defined_type(&path, place)
+        self.defined_type(&path, location)
             .ok()?
             .filter(|it| !it.is_composite())
             .filter(|it| {
                 it.is_of_extension() || registry::named(&it.catalog_name()).next().is_none()
             })?;
         Some(TypeName {
-            place,
+            location,
             path,
             modifiers: Vec::new(),
             dimensions: 0,
@@ -157,7 +159,7 @@ impl Binder<'_> {
 
     /// Returns the name of the function without its schema, which must be
     /// one that has functions.
-    pub(super) fn function_name(&self, call: &Call, place: Place) -> Result<String> {
+    pub(super) fn function_name(&self, call: &Call, location: Location) -> Result<String> {
         match call.name.as_slice() {
             [name] => Ok(name.text.clone()),
             [schema, name] if schema.text == "pg_catalog" => Ok(name.text.clone()),
@@ -168,7 +170,7 @@ impl Binder<'_> {
             }
             [schema, name] if schema.text == "pyql" && Procedure::named(&name.text).is_some() => {
                 let message = format!("pyql.{} is a procedure", name.text);
-                let error = self.error(SqlState::WRONG_OBJECT_TYPE, place, message);
+                let error = self.error(SqlState::WRONG_OBJECT_TYPE, location, message);
                 Err(error.hint("To call a procedure, use CALL."))
             }
             [schema, _]
@@ -183,7 +185,7 @@ impl Binder<'_> {
             }
             path => Err(self.error(
                 SqlState::UNDEFINED_FUNCTION,
-                place,
+                location,
                 format!("function {} does not exist", super::dotted(&path.to_vec())),
             )),
         }
@@ -194,7 +196,7 @@ impl Binder<'_> {
         name: &str,
         call: &Call,
         arguments: &[Expression],
-        place: Place,
+        location: Location,
     ) -> Result<Resolved> {
         let types: Vec<Type> = arguments
             .iter()
@@ -206,12 +208,12 @@ impl Binder<'_> {
             let qualifiers = call.name.split_last().map_or(&[][..], |(_, rest)| rest);
             resolve::function_among(name, &types, &|it| self.finds_function(qualifiers, it))
         };
-        resolved.map_err(|error| error.with_position(self.position(place)))
+        resolved.map_err(|error| error.with_position(self.position(location)))
     }
 
     /// Fails if a call has DISTINCT, ORDER BY, FILTER or `*`, which only
     /// aggregates allow.
-    pub(super) fn only_plain(&self, call: &Call, name: &str, place: Place) -> Result<()> {
+    pub(super) fn only_plain(&self, call: &Call, name: &str, location: Location) -> Result<()> {
         let what = if call.distinct {
             "DISTINCT"
         } else if !call.order_by.is_empty() {
@@ -220,35 +222,35 @@ impl Binder<'_> {
             "FILTER"
         } else if call.star {
             let message = format!("{name}(*) specified, but {name} is not an aggregate function");
-            return Err(self.error(SqlState::WRONG_OBJECT_TYPE, place, message));
+            return Err(self.error(SqlState::WRONG_OBJECT_TYPE, location, message));
         } else {
             return Ok(());
         };
         let message = format!("{what} specified, but {name} is not an aggregate function");
-        Err(self.error(SqlState::WRONG_OBJECT_TYPE, place, message))
+        Err(self.error(SqlState::WRONG_OBJECT_TYPE, location, message))
     }
 
     pub(super) fn aggregate(
         &mut self,
-        callee: Named<'_>,
+        callee: CallName<'_>,
         call: &Call,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
-        self.enter_aggregate(place)?;
-        let bound = self.aggregate_parts(callee, call, place);
-        self.leave_aggregate(bound, place)
+        self.enter_aggregate(location)?;
+        let bound = self.aggregate_parts(callee, call, location);
+        self.leave_aggregate(bound, location)
     }
 
     /// Starts binding the arguments of an aggregate. They must not contain
     /// another aggregate of the same query.
-    pub(super) fn enter_aggregate(&mut self, place: Place) -> Result<()> {
+    pub(super) fn enter_aggregate(&mut self, location: Location) -> Result<()> {
         let Some(scope) = self.scopes.last_mut() else {
-            return self.unsupported("an aggregate here", place);
+            return self.unsupported("an aggregate here", location);
         };
         if scope.in_aggregate {
             return Err(self.error(
                 SqlState::GROUPING_ERROR,
-                place,
+                location,
                 "aggregate function calls cannot be nested",
             ));
         }
@@ -261,7 +263,7 @@ impl Binder<'_> {
     pub(super) fn leave_aggregate(
         &mut self,
         bound: Result<(Aggregate, Type)>,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         if let Some(scope) = self.scopes.last_mut() {
             scope.in_aggregate = false;
@@ -269,7 +271,7 @@ impl Binder<'_> {
         let (aggregate, result) = bound?;
         let level = self.aggregate_level(&aggregate);
         let Some(scope) = self.scopes.get_mut(level) else {
-            return self.unsupported("an aggregate here", place);
+            return self.unsupported("an aggregate here", location);
         };
         let what = scope.clause.forbids_aggregates();
         let nested = scope.in_aggregate;
@@ -290,40 +292,40 @@ impl Binder<'_> {
                 }));
             }
         };
-        Err(self.error(SqlState::GROUPING_ERROR, place, message))
+        Err(self.error(SqlState::GROUPING_ERROR, location, message))
     }
 
     fn aggregate_parts(
         &mut self,
-        (name, known): Named<'_>,
+        (name, known): CallName<'_>,
         call: &Call,
-        place: Place,
+        location: Location,
     ) -> Result<(Aggregate, Type)> {
         let arguments = self.expressions(&call.arguments)?;
         if arguments.is_empty() && !call.star {
             // Only `count()` has its own error message for missing arguments.
             if name != "count" && known.is_none() {
-                self.resolve(name, call, &[], place)?;
+                self.resolve(name, call, &[], location)?;
             }
             return Err(self.error(
                 SqlState::WRONG_OBJECT_TYPE,
-                place,
+                location,
                 format!("{name}(*) must be used to call a parameterless aggregate function"),
             ));
         }
-        let resolved = known.map_or_else(|| self.resolve(name, call, &arguments, place), Ok)?;
-        let places = argument_places(call);
-        let arguments = self.call_arguments(&resolved.arguments, arguments, &places)?;
+        let resolved = known.map_or_else(|| self.resolve(name, call, &arguments, location), Ok)?;
+        let locations = argument_locations(call);
+        let arguments = self.call_arguments(&resolved.arguments, arguments, &locations)?;
         let arguments = arguments
             .into_iter()
-            .map(|argument| self.resolve_unknown(argument, place))
+            .map(|argument| self.resolve_unknown(argument, location))
             .collect::<Result<Vec<_>>>()?;
         let mut order_by = self.sort_keys(&call.order_by)?;
         if call.distinct {
             if arguments.is_empty() {
                 return Err(self.error(
                     SqlState::SYNTAX_ERROR,
-                    place,
+                    location,
                     "DISTINCT specified without arguments",
                 ));
             }
@@ -337,7 +339,7 @@ impl Binder<'_> {
             if extra {
                 return Err(self.error(
                     SqlState::INVALID_COLUMN_REFERENCE,
-                    place,
+                    location,
                     "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list",
                 ));
             }
@@ -390,7 +392,7 @@ impl Binder<'_> {
         let mut keys = Vec::with_capacity(items.len());
         for item in items {
             let by = self.expression(&item.by)?;
-            let by = self.resolve_unknown(by, item.by.place)?;
+            let by = self.resolve_unknown(by, item.by.location)?;
             self.sortable_by(&by, item)?;
             let nulls_first = item.nulls_first.unwrap_or(item.descending);
             keys.push((by, item.descending, nulls_first));
@@ -401,25 +403,25 @@ impl Binder<'_> {
     /// Fails if a key cannot be sorted as the item asks. Text is always ordered by bytes, so the
     /// pattern operators give the usual order.
     pub(super) fn sortable_by(&self, key: &Expression, item: &SortItem) -> Result<()> {
-        let place = item.by.place;
+        let location = item.by.location;
         if let Some(symbol) = &item.using {
             resolve::operator(symbol, &[key.ty.clone(), key.ty.clone()])
-                .map_err(|error| error.with_position(self.position(place)))?;
+                .map_err(|error| error.with_position(self.position(location)))?;
             if !matches!(symbol.as_str(), "~<~" | "~>~") {
                 let message = format!("operator {symbol} is not a valid ordering operator");
-                return Err(self.error(SqlState::WRONG_OBJECT_TYPE, place, message));
+                return Err(self.error(SqlState::WRONG_OBJECT_TYPE, location, message));
             }
         }
-        self.sortable(key, place)
+        self.sortable(key, location)
     }
 
     /// Fails if the type of an expression has no order.
-    pub(super) fn sortable(&self, expression: &Expression, place: Place) -> Result<()> {
+    pub(super) fn sortable(&self, expression: &Expression, location: Location) -> Result<()> {
         if expression.ty.lacks_order() {
             return Err(self
                 .error(
                     SqlState::UNDEFINED_FUNCTION,
-                    place,
+                    location,
                     format!(
                         "could not identify an ordering operator for type {}",
                         expression.ty
@@ -432,11 +434,11 @@ impl Binder<'_> {
 
     /// Fails if a type has no equality, which DISTINCT, GROUP BY and UNION
     /// need.
-    pub(super) fn groupable(&self, ty: &Type, place: Place) -> Result<()> {
+    pub(super) fn groupable(&self, ty: &Type, location: Location) -> Result<()> {
         if ty.lacks_order() {
             return Err(self.error(
                 SqlState::UNDEFINED_FUNCTION,
-                place,
+                location,
                 format!("could not identify an equality operator for type {ty}"),
             ));
         }
@@ -450,7 +452,7 @@ impl Binder<'_> {
         what: &str,
     ) -> Result<Expression> {
         let value = self.expression(expr)?;
-        let value = self.infer_parameter_type(value, &Type::Int8, expr.place)?;
+        let value = self.infer_parameter_type(value, &Type::Int8, expr.location)?;
         if !pyql_expression::coerce::can_coerce(&value.ty, &Type::Int8, Strength::Assignment)
             || value.ty.is_string()
         {
@@ -458,9 +460,9 @@ impl Binder<'_> {
                 "argument of {what} must be type bigint, not type {}",
                 value.ty.without_modifier()
             );
-            return Err(self.error(SqlState::DATATYPE_MISMATCH, expr.place, message));
+            return Err(self.error(SqlState::DATATYPE_MISMATCH, expr.location, message));
         }
-        self.coerce(value, &Type::Int8, Strength::Assignment, expr.place)
+        self.coerce(value, &Type::Int8, Strength::Assignment, expr.location)
     }
 }
 
@@ -502,6 +504,6 @@ fn padded_for(result: &Type, arguments: Vec<Expression>) -> Vec<Expression> {
     }
 }
 
-pub(super) fn argument_places(call: &Call) -> Vec<Place> {
+pub(super) fn argument_locations(call: &Call) -> Vec<Location> {
     call.arguments.iter().map(super::output::start).collect()
 }

@@ -10,18 +10,18 @@ use pyql_expression::deparse::identifier;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::names::stored_name;
 use pyql_expression::visit;
-use pyql_parser::syntax::{Name, Place};
+use pyql_parser::syntax::{Location, Name};
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Called<'a> {
-    /// Any of its functions and operator classes.
+pub(super) enum CallTarget<'a> {
+    /// Any function or operator class of this extension.
     Extension(&'a str),
     Object(ObjectRef),
 }
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     /// Drops what names a dropped object by a constant such as `'t'::regclass`. Without CASCADE,
     /// that is an error.
     pub(super) fn drop_constant_users(&mut self, cascade: bool) -> Result<()> {
@@ -35,7 +35,7 @@ impl Definer<'_> {
             let names_it = |sql: &StoredSql| sql.depends_on(object);
             self.drop_views_using(&what, cascade, |view| names_it(&view.query))?;
             let before = Arc::clone(&self.schema);
-            let mut dropped = self.drop_callers(Called::Object(object))?;
+            let mut dropped = self.drop_callers(CallTarget::Object(object))?;
             for table in before.triggers.keys() {
                 dropped.extend(
                     self.drop_triggers(*table, |trigger| trigger.condition.iter().any(names_it))?,
@@ -47,7 +47,7 @@ impl Definer<'_> {
                     .iter()
                     .flat_map(|parameter| &parameter.default);
                 if defaults.any(names_it) {
-                    dropped.push(format!("function {}", self.shown_routine(routine)));
+                    dropped.push(format!("function {}", self.routine_display_name(routine)));
                     self.remove_routine(routine)?;
                 }
             }
@@ -70,7 +70,10 @@ impl Definer<'_> {
             }
             ObjectRef::Type(oid) => format!("type {}", before.type_with(oid)?),
             ObjectRef::Routine(id) => {
-                format!("function {}", self.shown_routine(before.routines.get(&id)?))
+                format!(
+                    "function {}",
+                    self.routine_display_name(before.routines.get(&id)?)
+                )
             }
             ObjectRef::Namespace(oid) => {
                 let namespace = before
@@ -81,8 +84,8 @@ impl Definer<'_> {
         })
     }
 
-    /// Returns the descriptions of the dropped objects.
-    pub(super) fn drop_callers(&mut self, called: Called<'_>) -> Result<Vec<String>> {
+    /// Drops the definitions that call the target, and returns their descriptions.
+    pub(super) fn drop_callers(&mut self, called: CallTarget<'_>) -> Result<Vec<String>> {
         let mut dropped = Vec::new();
         self.drop_computed_with(called, &mut dropped)?;
         for table in self.schema.tables.clone().values() {
@@ -94,8 +97,12 @@ impl Definer<'_> {
         Ok(dropped)
     }
 
-    /// Drops the generated columns, domains and checks of domains that call something.
-    fn drop_computed_with(&mut self, called: Called<'_>, dropped: &mut Vec<String>) -> Result<()> {
+    /// Drops the generated columns, domains and domain checks that call the target.
+    fn drop_computed_with(
+        &mut self,
+        called: CallTarget<'_>,
+        dropped: &mut Vec<String>,
+    ) -> Result<()> {
         let before = Arc::clone(&self.schema);
         for table in before.tables.values() {
             for column in &table.columns {
@@ -105,11 +112,11 @@ impl Definer<'_> {
                     dropped.push(format!(
                         "column {} of table {}",
                         column.name,
-                        self.shown(table.namespace, &table.name)
+                        self.relation_display_name(table.namespace, &table.name)
                     ));
                     let column = Name {
                         text: column.name.clone(),
-                        place: Place(0),
+                        location: Location(0),
                     };
                     self.drop_column(&self.current(table.id)?, &column, false, true)?;
                 }
@@ -124,7 +131,7 @@ impl Definer<'_> {
             if let Some(text) = &old.default
                 && self.is_called(called, text, &table)?
             {
-                dropped.push(format!("type {}", self.shown_type(&old.ty())));
+                dropped.push(format!("type {}", self.type_display_name(&old.ty())));
                 self.remove_types(&[old.ty()], "", true)?;
                 continue;
             }
@@ -139,28 +146,36 @@ impl Definer<'_> {
         Ok(())
     }
 
-    fn is_called(&self, called: Called<'_>, text: &StoredSql, table: &Arc<Table>) -> Result<bool> {
+    fn is_called(
+        &self,
+        called: CallTarget<'_>,
+        text: &StoredSql,
+        table: &Arc<Table>,
+    ) -> Result<bool> {
         Ok(match called {
-            Called::Extension(name) => {
+            CallTarget::Extension(name) => {
                 visit::any(&self.stored(text, table)?, &mut |part| calls(part, name))
             }
-            Called::Object(object) => text.depends_on(object),
+            CallTarget::Object(object) => text.depends_on(object),
         })
     }
 
-    /// The parts of a table that call something, each with the change that drops it.
+    /// The parts of a table that call the target, each with the change that drops it.
     fn callers_in(
         &self,
-        called: Called<'_>,
+        called: CallTarget<'_>,
         of: &Arc<Table>,
     ) -> Result<Vec<(String, SchemaChange)>> {
         let uses = |text: &StoredSql| self.is_called(called, text, of);
         let table = of.id;
-        let shown = self.shown(of.namespace, &of.name);
+        let table_name = self.relation_display_name(of.namespace, &of.name);
         let mut users = Vec::new();
         for column in &of.columns {
             if column.default.as_ref().map_or(Ok(false), uses)? {
-                let object = format!("default value for column {} of table {shown}", column.name);
+                let object = format!(
+                    "default value for column {} of table {table_name}",
+                    column.name
+                );
                 users.push((
                     object,
                     SchemaChange::SetDefault {
@@ -173,7 +188,7 @@ impl Definer<'_> {
         }
         for check in &of.checks {
             if uses(&check.expression)? {
-                let object = format!("constraint {} on table {shown}", check.name);
+                let object = format!("constraint {} on table {table_name}", check.name);
                 let constraint = check.id;
                 users.push((object, SchemaChange::DropConstraint { table, constraint }));
             }
@@ -182,12 +197,15 @@ impl Definer<'_> {
             let mut is_user = index
                 .classes(of)
                 .flatten()
-                .any(|it| it.extension.map(Called::Extension) == Some(called));
+                .any(|it| it.extension.map(CallTarget::Extension) == Some(called));
             for column in &index.columns {
                 is_user |= matches!(&column.key, IndexKey::Expression(text, _) if uses(text)?);
             }
             if is_user || index.predicate.as_ref().map_or(Ok(false), uses)? {
-                let object = format!("index {}", self.shown(of.namespace, &index.name));
+                let object = format!(
+                    "index {}",
+                    self.relation_display_name(of.namespace, &index.name)
+                );
                 users.push((
                     object,
                     SchemaChange::DropIndex {

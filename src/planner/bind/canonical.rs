@@ -18,12 +18,12 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::{Relation, Schema};
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::function::shown;
+use pyql_expression::function::deparse_stored;
 use pyql_expression::query::{Query as Bound, RelationId};
 use pyql_expression::stored::{self, resolve};
 use pyql_expression::visit;
 use pyql_parser::parse;
-use pyql_parser::syntax::{Expr, Name, Node, Place, Query};
+use pyql_parser::syntax::{Expr, Location, Name, Node, Query};
 
 use super::notes::Notes;
 use super::{Binder, Binding};
@@ -38,17 +38,18 @@ pub(super) struct Analysed {
 
 #[derive(Clone, Copy, PartialEq)]
 enum Style {
-    /// Only what keeps the meaning.
+    /// Only the changes that preserve the meaning.
     Plain,
-    /// The same with ON for USING, since a new column may make a name in USING ambiguous.
+    /// Like `Plain`, with ON instead of USING, since a new column may make a name in USING
+    /// ambiguous.
     WithoutUsing,
-    /// Also what PostgreSQL shows, such as implicit casts.
+    /// Like `Plain`, and adds what PostgreSQL prints, such as implicit casts.
     Complete,
 }
 
 struct Rewriter<'a> {
     notes: &'a Notes,
-    /// Has the names that the query gets.
+    /// The schema from which the rewritten query takes its names.
     binding: Binding<'a>,
     style: Style,
     /// The alias and the column names of each relation.
@@ -123,7 +124,10 @@ impl Analysed {
     fn rewritten(&self, names: &[String], binding: Binding<'_>, style: Style) -> Result<Analysed> {
         let mut query = self.syntax.clone();
         Rewriter::new(&self.notes, binding, style).query(&mut query, names, true)?;
-        let result = Analysed::parsed(&shown::stored_query(&query, binding.context)?, &binding)?;
+        let result = Analysed::parsed(
+            &deparse_stored::stored_query(&query, binding.context)?,
+            &binding,
+        )?;
         let [old, new] = [self, &result].map(|it| it.bound.columns.iter().map(|it| it.ty.oid()));
         if old.eq(new) {
             Ok(result)
@@ -135,7 +139,7 @@ impl Analysed {
         }
     }
 
-    /// The plan without the differences that have no effect.
+    /// The plan, normalized so that equivalent queries compare equal.
     fn meaning(&self) -> Bound {
         let mut bound = self.bound.clone();
         visit::each_expression_mut(&mut bound, &mut level);
@@ -197,13 +201,13 @@ pub fn mean_the_same(one: &Expression, other: &Expression) -> bool {
 fn name(text: &str) -> Name {
     Name {
         text: text.to_owned(),
-        place: Place(0),
+        location: Location(0),
     }
 }
 
 fn node(node: Node) -> Expr {
     Expr {
-        place: Place(0),
+        location: Location(0),
         node,
     }
 }

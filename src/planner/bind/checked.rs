@@ -1,4 +1,4 @@
-//! What the binder keeps in order to check the rights of a statement.
+//! The state with which the binder checks the privileges of a statement.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -12,42 +12,42 @@ use pyql_types::id::{ColumnId, ObjectId, TableId};
 
 use crate::barrier;
 
-pub(super) struct Checked {
-    /// Whose privileges count at the current position: inside a view those of its owner.
+pub(super) struct PrivilegeChecks {
+    /// The role whose privileges apply at the current position. Inside a view, it is the owner.
     pub(super) actor: Arc<Actor>,
     /// The tables and views in FROM.
-    pub(super) opened: Vec<(RelationId, Opened)>,
+    pub(super) opened: Vec<(RelationId, RelationAccess)>,
     /// Whether the statement names a relation of which not all columns may be read.
     pub(super) has_closed_columns: bool,
     /// The relation inside each barrier, and the owner of its table or view.
     pub(super) barriers: Vec<(RelationId, Option<Role>)>,
     /// The policies that the statement uses, each with whether it is being bound.
     pub(super) policies: Vec<(ObjectId, bool)>,
-    /// The targets of writes whose rights are limited and have not been applied yet.
+    /// The targets of writes whose privileges are limited and have not been applied yet.
     pub(super) unsecured: Vec<RelationId>,
     /// The oids of the routines that the statement calls, and of the views that it names.
     pub(super) code: RefCell<BTreeSet<u32>>,
 }
 
-/// A table or view, and who uses it.
+/// A table or view, and the role that accesses it.
 #[derive(Clone)]
-pub(super) struct Opened {
+pub(super) struct RelationAccess {
     pub(super) id: TableId,
     pub(super) actor: Arc<Actor>,
 }
 
 /// A table or view that a write goes through.
-pub(super) struct Level {
-    pub(super) opened: Opened,
-    /// Its columns that can be assigned to, with their positions in the row of the table.
+pub(super) struct WriteLevel {
+    pub(super) opened: RelationAccess,
+    /// The assignable columns, with their positions in the row of the base table.
     pub(super) columns: Vec<(ColumnId, usize)>,
     /// For a view that is a security barrier, the number of conditions up to its own.
     pub(super) barrier: Option<usize>,
 }
 
-impl Checked {
-    pub(super) fn new(actor: &Arc<Actor>) -> Checked {
-        Checked {
+impl PrivilegeChecks {
+    pub(super) fn new(actor: &Arc<Actor>) -> PrivilegeChecks {
+        PrivilegeChecks {
             actor: actor.clone(),
             opened: Vec::new(),
             has_closed_columns: false,
@@ -69,8 +69,8 @@ impl Checked {
             .then_some(&**table)
     }
 
-    pub(super) fn open(&self, id: TableId) -> Opened {
+    pub(super) fn open(&self, id: TableId) -> RelationAccess {
         let actor = self.actor.clone();
-        Opened { id, actor }
+        RelationAccess { id, actor }
     }
 }

@@ -3,7 +3,7 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::Namespace;
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_parser::syntax::{Name, Path, Place};
+use pyql_parser::syntax::{Location, Name, Path};
 
 use super::scope::{Item, ItemColumn};
 use super::{Binder, dotted};
@@ -13,18 +13,18 @@ use super::{Binder, dotted};
 const MAX_HINT_DISTANCE: usize = 3;
 
 /// A resolved column and the level of its scope.
-pub(super) struct Found {
+pub(super) struct ResolvedColumn {
     pub(super) column: ItemColumn,
     pub(super) level: usize,
 }
 
 impl Binder<'_> {
     /// Binds a column reference in an expression.
-    pub(super) fn column(&mut self, path: &Path, place: Place) -> Result<Expression> {
+    pub(super) fn column(&mut self, path: &Path, location: Location) -> Result<Expression> {
         let (found, qualifier) = match path.as_slice() {
             [name] => match self.bare_column(name)? {
                 Some(found) => (found, None),
-                None => return self.whole_row_of(path, place),
+                None => return self.whole_row_of(path, location),
             },
             [qualifiers @ .., name] => {
                 let (level, item) = self.qualified_item(qualifiers, path)?;
@@ -33,10 +33,10 @@ impl Binder<'_> {
             }
             [] => return Err(Error::internal("a column reference without a name")),
         };
-        let Found { column, level } = found;
-        self.note_use(&column, level, place, qualifier)?;
+        let ResolvedColumn { column, level } = found;
+        self.note_use(&column, level, location, qualifier)?;
         if let Some(notes) = &mut self.notes {
-            notes.columns.insert(place, column.expression.clone());
+            notes.columns.insert(location, column.expression.clone());
         }
         Ok(column.expression)
     }
@@ -45,7 +45,7 @@ impl Binder<'_> {
         &mut self,
         column: &ItemColumn,
         level: usize,
-        place: Place,
+        location: Location,
         qualifier: Option<String>,
     ) -> Result<()> {
         self.read_column(column)?;
@@ -70,19 +70,19 @@ impl Binder<'_> {
                 Some(qualifier) => format!("{qualifier}.{}", column.name),
                 None => column.name.clone(),
             };
-            scope.uses.entry((relation, at)).or_insert((place, name));
+            scope.uses.entry((relation, at)).or_insert((location, name));
         }
         Ok(())
     }
 
     /// Resolves an unqualified name. Returns `None` if it names a relation,
     /// which stands for its whole row.
-    fn bare_column(&self, name: &Name) -> Result<Option<Found>> {
+    fn bare_column(&self, name: &Name) -> Result<Option<ResolvedColumn>> {
         if let Some(found) = self.find_bare(name)? {
             return Ok(Some(found));
         }
         if let Some((column, level)) = self.bare_system_column(name)? {
-            return Ok(Some(Found { column, level }));
+            return Ok(Some(ResolvedColumn { column, level }));
         }
         let mut items = self.scopes.iter().flat_map(|scope| &scope.items);
         if items.any(|item| item.named && !item.covered && item.alias == name.text) {
@@ -90,14 +90,14 @@ impl Binder<'_> {
         }
         let error = self.error(
             SqlState::UNDEFINED_COLUMN,
-            name.place,
+            name.location,
             format!("column \"{}\" does not exist", name.text),
         );
         Err(self.hint_column(error, name, None))
     }
 
     /// Finds the column with an unqualified name, if there is one.
-    pub(super) fn find_bare(&self, name: &Name) -> Result<Option<Found>> {
+    pub(super) fn find_bare(&self, name: &Name) -> Result<Option<ResolvedColumn>> {
         for (level, scope) in self.scopes.iter().enumerate().rev() {
             let mut found: Option<(&Item, &ItemColumn)> = None;
             for item in scope.items.iter().filter(|item| item.bare) {
@@ -108,7 +108,7 @@ impl Binder<'_> {
                     if found.is_some() {
                         return Err(self.error(
                             SqlState::AMBIGUOUS_COLUMN,
-                            name.place,
+                            name.location,
                             format!("column reference \"{}\" is ambiguous", name.text),
                         ));
                     }
@@ -118,7 +118,7 @@ impl Binder<'_> {
             if let Some((item, column)) = found {
                 self.check_lateral(item, name)?;
                 let column = column.clone();
-                return Ok(Some(Found { column, level }));
+                return Ok(Some(ResolvedColumn { column, level }));
             }
         }
         Ok(None)
@@ -129,7 +129,7 @@ impl Binder<'_> {
             return Err(self
                 .error(
                     SqlState::INVALID_COLUMN_REFERENCE,
-                    name.place,
+                    name.location,
                     format!(
                         "invalid reference to FROM-clause entry for table \"{}\"",
                         item.alias
@@ -166,7 +166,7 @@ impl Binder<'_> {
                 if found.is_some() {
                     return Err(self.error(
                         SqlState::AMBIGUOUS_ALIAS,
-                        name.place,
+                        name.location,
                         format!("table reference \"{}\" is ambiguous", name.text),
                     ));
                 }
@@ -183,14 +183,14 @@ impl Binder<'_> {
 
     fn missing_item(&self, qualifiers: &[Name]) -> Error {
         let name = dotted(&qualifiers.to_vec());
-        let place = qualifiers.first().map_or(Place(0), |name| name.place);
+        let location = qualifiers.first().map_or(Location(0), |name| name.location);
         let last = qualifiers.last().map_or("", |name| &name.text);
         for scope in self.scopes.iter().rev() {
             for item in &scope.items {
                 let invalid = |hint: String| {
                     self.error(
                         SqlState::UNDEFINED_TABLE,
-                        place,
+                        location,
                         format!("invalid reference to FROM-clause entry for table \"{last}\""),
                     )
                     .hint(hint)
@@ -211,7 +211,7 @@ impl Binder<'_> {
         }
         self.error(
             SqlState::UNDEFINED_TABLE,
-            place,
+            location,
             format!("missing FROM-clause entry for table \"{name}\""),
         )
     }
@@ -222,26 +222,28 @@ impl Binder<'_> {
         name: &Name,
         level: usize,
         qualifiers: &[Name],
-    ) -> Result<Found> {
+    ) -> Result<ResolvedColumn> {
         let mut columns = item.visible().filter(|column| column.name == name.text);
-        let place = qualifiers.first().map_or(name.place, |name| name.place);
+        let location = qualifiers
+            .first()
+            .map_or(name.location, |name| name.location);
         match (columns.next(), columns.next()) {
-            (Some(column), None) => Ok(Found {
+            (Some(column), None) => Ok(ResolvedColumn {
                 column: column.clone(),
                 level,
             }),
             (Some(_), Some(_)) => Err(self.error(
                 SqlState::AMBIGUOUS_COLUMN,
-                place,
+                location,
                 format!("column reference \"{}\" is ambiguous", name.text),
             )),
             (None, _) => {
                 if let Some(column) = self.system_column(item, name)? {
-                    return Ok(Found { column, level });
+                    return Ok(ResolvedColumn { column, level });
                 }
                 let error = self.error(
                     SqlState::UNDEFINED_COLUMN,
-                    place,
+                    location,
                     format!("column {}.{} does not exist", item.alias, name.text),
                 );
                 Err(self.hint_column(error, name, Some(&item.alias)))
@@ -284,7 +286,7 @@ impl Binder<'_> {
     }
 
     /// Returns the columns that `*` or `t.*` stands for, in order.
-    pub(super) fn star(&mut self, path: &Path, place: Place) -> Result<Vec<ItemColumn>> {
+    pub(super) fn star(&mut self, path: &Path, location: Location) -> Result<Vec<ItemColumn>> {
         if let Some(fields) = self.variable_fields(path) {
             return Ok(fields);
         }
@@ -299,7 +301,7 @@ impl Binder<'_> {
             if items.is_empty() {
                 return Err(self.error(
                     SqlState::SYNTAX_ERROR,
-                    place,
+                    location,
                     "SELECT * with no tables specified is not valid",
                 ));
             }
@@ -311,11 +313,14 @@ impl Binder<'_> {
         let mut columns = Vec::new();
         for item in items {
             for column in item.listed() {
-                self.note_use(column, level, place, Some(item.alias.clone()))?;
+                self.note_use(column, level, location, Some(item.alias.clone()))?;
                 columns.push(column.clone());
             }
         }
-        self.note_star(place, columns.iter().map(|it| (&it.name, &it.expression)));
+        self.note_star(
+            location,
+            columns.iter().map(|it| (&it.name, &it.expression)),
+        );
         Ok(columns)
     }
 }

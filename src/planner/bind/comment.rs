@@ -7,10 +7,10 @@ use pyql_catalog::schema::{CommentTarget, PrimaryKey, Table};
 use pyql_parser::syntax::{Comment, CommentObject, Path};
 use pyql_types::id::ObjectId;
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::dotted;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn comment(&mut self, comment: &Comment) -> Result<&'static str> {
         let on = match &comment.object {
             CommentObject::View(kind) => {
@@ -124,8 +124,8 @@ impl Definer<'_> {
         })
     }
 
-    /// Comments are part of a data cluster's schema, so that only the session's
-    /// own data cluster can get one.
+    /// Resolves COMMENT ON DATABASE. Comments are part of the schema, so only the session's own
+    /// data cluster can get one.
     fn commented_database(&self, path: &Path) -> Result<CommentTarget> {
         if dotted(path) == *self.binding.context.database {
             Ok(CommentTarget::Database)

@@ -11,7 +11,7 @@
 //! An outer join may leave a whole row null. A relation without a NOT NULL
 //! column gets an additional column that shows this.
 //!
-//! Not handled: records with unknown fields in common tables.
+//! Not handled: records with unknown fields in CTEs.
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::privilege::{Kind, Privileges};
@@ -19,7 +19,7 @@ use pyql_catalog::schema::{Namespace, Table};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::{FunctionRef, Intrinsic, Parameter, Returns};
 use pyql_expression::query::{Body, Distinct, From, OutputColumn, Query, RelationId, Select};
-use pyql_parser::syntax::{Expr, Name, Node, Path, Place};
+use pyql_parser::syntax::{Expr, Location, Name, Node, Path};
 use pyql_types::{Type, Value};
 
 use super::Binder;
@@ -32,9 +32,9 @@ impl Binder<'_> {
         let Body::Select(select) = &query.body else {
             return;
         };
-        for (place, column) in select.projection.iter().enumerate() {
+        for (position, column) in select.projection.iter().enumerate() {
             if let Some(fields) = self.fields_of(column) {
-                self.records.insert((relation, place), fields);
+                self.records.insert((relation, position), fields);
             }
         }
     }
@@ -63,44 +63,49 @@ impl Binder<'_> {
         if let Some(path) = self.whole_row(operand)? {
             let mut path = path.clone();
             path.push(name.clone());
-            return self.column(&path, operand.place);
+            return self.column(&path, operand.location);
         }
         let record = self.expression(operand)?;
         let fields = self.known_fields(&record, operand, &name.text)?;
-        let place = fields.iter().position(|(field, _)| *field == name.text);
-        if place.is_none() && record.ty.is_composite() {
+        let position = fields.iter().position(|(field, _)| *field == name.text);
+        if position.is_none() && record.ty.is_composite() {
             let message = format!(
                 "column \"{}\" not found in data type {}",
                 name.text, record.ty
             );
-            return Err(self.error(SqlState::UNDEFINED_COLUMN, operand.place, message));
+            return Err(self.error(SqlState::UNDEFINED_COLUMN, operand.location, message));
         }
-        let Some(place) = place else {
+        let Some(position) = position else {
             return Err(self.error(
                 SqlState::UNDEFINED_COLUMN,
-                operand.place,
+                operand.location,
                 format!(
                     "could not identify column \"{}\" in record data type",
                     name.text
                 ),
             ));
         };
-        self.field_at(record, place, fields[place].1.clone(), operand.place)
+        self.field_at(
+            record,
+            position,
+            fields[position].1.clone(),
+            operand.location,
+        )
     }
 
     /// Binds `(operand).*` in a select list.
     pub(super) fn all_fields(&mut self, operand: &Expr) -> Result<Vec<(String, Expression)>> {
         if let Some(path) = self.whole_row(operand)? {
-            let columns = self.star(path, operand.place)?;
+            let columns = self.star(path, operand.location)?;
             let named = columns.into_iter().map(|c| (c.name, c.expression));
             return Ok(named.collect());
         }
         let record = self.expression(operand)?;
         let fields = self.known_fields(&record, operand, "*")?;
         let mut all = Vec::with_capacity(fields.len());
-        for (place, (name, ty)) in fields.iter().cloned().enumerate() {
+        for (position, (name, ty)) in fields.iter().cloned().enumerate() {
             let record = self.copy_of(&record)?;
-            all.push((name, self.field_at(record, place, ty, operand.place)?));
+            all.push((name, self.field_at(record, position, ty, operand.location)?));
         }
         self.note_star(
             super::output::start(operand),
@@ -142,7 +147,7 @@ impl Binder<'_> {
         if !record.ty.is_record() {
             return Err(self.error(
                 SqlState::WRONG_OBJECT_TYPE,
-                operand.place,
+                operand.location,
                 format!(
                     "column notation .{name} applied to type {}, which is not a composite type",
                     record.ty
@@ -151,51 +156,54 @@ impl Binder<'_> {
         }
         match self.fields_of(record) {
             Some(fields) => Ok(fields),
-            None => self.unsupported("selecting a field of this composite value", operand.place),
+            None => self.unsupported(
+                "selecting a field of this composite value",
+                operand.location,
+            ),
         }
     }
 
     /// Returns the type of a row with these fields.
-    pub(super) fn row_type(&self, fields: Fields, place: Place) -> Result<Type> {
-        row_type(fields).map_err(|error| self.error(error.state(), place, error.message()))
+    pub(super) fn row_type(&self, fields: Fields, location: Location) -> Result<Type> {
+        row_type(fields).map_err(|error| self.error(error.state(), location, error.message()))
     }
 
     pub(super) fn field_at(
         &mut self,
         record: Expression,
-        place: usize,
+        position: usize,
         ty: Type,
-        written_at: Place,
+        written_at: Location,
     ) -> Result<Expression> {
         if let (Some(notes), Type::Defined(of)) = (&mut self.notes, &record.ty) {
             notes
                 .attributes
-                .extend(of.attributes().nth(place).map(|it| (of.oid, it.0)));
+                .extend(of.attributes().nth(position).map(|it| (of.oid, it.0)));
         }
         if let ExpressionKind::Record(mut items) = record.kind {
-            return Ok(items.swap_remove(place));
+            return Ok(items.swap_remove(position));
         }
-        let number = Expression::constant(Value::Int(place as i64), Type::Int4);
+        let number = Expression::constant(Value::Int(position as i64), Type::Int4);
         let mut field = self.builtin("pyql_field", vec![record, number], written_at)?;
         field.ty = ty;
         Ok(field)
     }
 
     /// Returns the row of the relation that a path names, as a single value.
-    pub(super) fn whole_row_of(&mut self, path: &Path, place: Place) -> Result<Expression> {
+    pub(super) fn whole_row_of(&mut self, path: &Path, location: Location) -> Result<Expression> {
         let (level, item) = self.qualified_item(path, path)?;
         let item = item.clone();
         if let (Some(notes), Some(relation)) = (&mut self.notes, item.relation) {
-            notes.whole_rows.insert(place, relation);
+            notes.whole_rows.insert(location, relation);
         }
         let columns: Vec<ItemColumn> = item.listed().cloned().collect();
         for column in &columns {
-            self.note_use(column, level, place, Some(item.alias.clone()))?;
+            self.note_use(column, level, location, Some(item.alias.clone()))?;
         }
         if let (true, [value]) = (item.scalar, columns.as_slice()) {
             return Ok(value.expression.clone());
         }
-        let present = self.row_exists(&item, level, place)?;
+        let present = self.row_exists(&item, level, location)?;
         // The row of a table has the table's type, whatever aliases its columns have.
         let names: Vec<&String> = match item.table.as_deref() {
             Some(table) if table.visible().count() == columns.len() => {
@@ -205,7 +213,7 @@ impl Binder<'_> {
         };
         let fields = names.into_iter().zip(&columns);
         let fields = fields.map(|(name, column)| (name.clone(), column.expression.ty.clone()));
-        let ty = self.row_type(fields.collect(), place)?;
+        let ty = self.row_type(fields.collect(), location)?;
         let items = columns.into_iter().map(|column| column.expression);
         let row = Expression {
             kind: ExpressionKind::Record(items.collect()),
@@ -237,7 +245,7 @@ impl Binder<'_> {
         &mut self,
         item: &Item,
         level: usize,
-        place: Place,
+        location: Location,
     ) -> Result<Option<Expression>> {
         let nullable = item.relation.filter(|relation| {
             let scope = self.scopes.get(level);
@@ -249,7 +257,9 @@ impl Binder<'_> {
         let stored = item.table.as_deref();
         match stored.and_then(|table| presence_in(table, relation)) {
             Some(present) => Ok(Some(present)),
-            None => self.marked_presence(item, relation, level, place).map(Some),
+            None => self
+                .marked_presence(item, relation, level, location)
+                .map(Some),
         }
     }
 
@@ -259,11 +269,11 @@ impl Binder<'_> {
         item: &Item,
         relation: RelationId,
         level: usize,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let scope = self.scopes.get_mut(level);
         let Some(scope) = scope.filter(|scope| scope.markable) else {
-            return self.unsupported("a whole row that an outer join may leave out", place);
+            return self.unsupported("a whole row that an outer join may leave out", location);
         };
         let columns = item.columns.iter().map(|column| OutputColumn {
             name: column.name.clone(),
@@ -337,16 +347,16 @@ impl Binder<'_> {
         &self,
         function: FunctionRef,
         arguments: &[Expression],
-        places: &[Place],
+        locations: &[Location],
     ) -> Result<()> {
         let compares =
             function.operator.is_some_and(|it| it != "||") || function.is(Intrinsic::ArraySearch);
         if compares
-            && let (Some(Type::Array(element)), Some(place)) =
-                (arguments.first().map(|it| &it.ty), places.first())
+            && let (Some(Type::Array(element)), Some(location)) =
+                (arguments.first().map(|it| &it.ty), locations.first())
         {
             return self
-                .groupable(element, *place)
+                .groupable(element, *location)
                 .map_err(Error::without_position);
         }
         if function.operator.is_none()
@@ -354,11 +364,11 @@ impl Binder<'_> {
         {
             return Ok(());
         }
-        for (argument, place) in arguments.iter().zip(places) {
+        for (argument, location) in arguments.iter().zip(locations) {
             if let Some(fields) = argument.ty.fields() {
                 fields
                     .iter()
-                    .try_for_each(|(_, ty)| self.groupable(ty, *place))?;
+                    .try_for_each(|(_, ty)| self.groupable(ty, *location))?;
             }
         }
         Ok(())
@@ -412,14 +422,15 @@ impl Binder<'_> {
             "tableoid" if self.as_written => {
                 return self.unsupported(
                     "tableoid in the definition of a table or trigger",
-                    name.place,
+                    name.location,
                 );
             }
             "tableoid" => (i64::from(table.id.0), Type::Oid),
             // Like the number of a transaction, it changes whenever the row does.
             "xmin" if describes_schema(table) => (self.binding.schema.version.0 as i64, Type::Int8),
             "ctid" | "xmin" | "xmax" | "cmin" | "cmax" => {
-                return self.unsupported(&format!("the system column {}", name.text), name.place);
+                return self
+                    .unsupported(&format!("the system column {}", name.text), name.location);
             }
             _ => return Ok(None),
         };
@@ -427,7 +438,7 @@ impl Binder<'_> {
             return Ok(item.columns.last().cloned());
         }
         let Some(there) = presence_in(table, relation) else {
-            return self.unsupported(&format!("{} of this relation", name.text), name.place);
+            return self.unsupported(&format!("{} of this relation", name.text), name.location);
         };
         let value = Expression::constant(Value::Int(value), ty.clone());
         Ok(Some(ItemColumn {
@@ -446,7 +457,7 @@ impl Binder<'_> {
         }))
     }
 
-    /// Returns `ctid`. Rows have no address here, so their key takes its place.
+    /// Returns `ctid`. Rows have no physical address, so it is derived from the key.
     fn row_identity(
         &self,
         item: &Item,
@@ -455,8 +466,8 @@ impl Binder<'_> {
         name: &Name,
     ) -> Result<ItemColumn> {
         let is_returned = self.scopes.iter().any(|it| it.clause == Clause::Returning);
-        let places = table.key_positions();
-        let key = places
+        let positions = table.key_positions();
+        let key = positions
             .iter()
             .map(|at| Some(item.columns.get(*at)?.expression.clone()));
         let key = key.collect::<Option<Vec<_>>>().unwrap_or_default();
@@ -464,7 +475,7 @@ impl Binder<'_> {
         let Some(there) =
             there.filter(|_| !key.is_empty() && !is_returned && !table.includes_partitions())
         else {
-            return self.unsupported("the system column ctid at this place", name.place);
+            return self.unsupported("the system column ctid at this place", name.location);
         };
         let actor = &self.binding.context.actor;
         let schema = self.binding.schema;
@@ -518,7 +529,8 @@ impl Binder<'_> {
                 };
                 if found.is_some() {
                     let message = format!("column reference \"{}\" is ambiguous", name.text);
-                    let error: Error = self.error(SqlState::AMBIGUOUS_COLUMN, name.place, message);
+                    let error: Error =
+                        self.error(SqlState::AMBIGUOUS_COLUMN, name.location, message);
                     return Err(error);
                 }
                 found = Some(column);
@@ -533,9 +545,10 @@ impl Binder<'_> {
 
 /// Builds a query with the columns of an item and the marker column.
 fn marked(item: From, relation: RelationId, mut columns: Vec<OutputColumn>) -> Query {
-    let places = columns.iter().enumerate();
-    let shown = places.map(|(at, column)| Expression::column(relation, at, column.ty.clone()));
-    let mut projection: Vec<Expression> = shown.collect();
+    let positions = columns.iter().enumerate();
+    let output_columns =
+        positions.map(|(at, column)| Expression::column(relation, at, column.ty.clone()));
+    let mut projection: Vec<Expression> = output_columns.collect();
     projection.push(Expression::constant(Value::Bool(true), Type::Bool));
     columns.push(OutputColumn {
         name: "mark".to_owned(),
@@ -568,8 +581,8 @@ fn describes_schema(table: &Table) -> bool {
 /// NULL columns is not null.
 fn presence_in(table: &Table, relation: RelationId) -> Option<Expression> {
     let key = table.key_positions().first().copied();
-    let place = key.or_else(|| table.columns.iter().position(|column| column.not_null))?;
-    let column = Expression::column(relation, place, table.columns[place].ty.clone());
+    let position = key.or_else(|| table.columns.iter().position(|column| column.not_null))?;
+    let column = Expression::column(relation, position, table.columns[position].ty.clone());
     Some(Expression {
         kind: ExpressionKind::IsNull {
             operand: Box::new(column),

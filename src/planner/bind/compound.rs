@@ -6,7 +6,7 @@
 //! then the main statement, then the remaining parts in reverse order, each
 //! after the parts that it needs.
 //!
-//! Not handled: common tables that refer to later ones.
+//! Not handled: CTEs that refer to later ones.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use pyql_types::id::TableId;
 use super::Binder;
 use super::scope::{CommonEntry, ReferenceResult};
 use crate::evaluation::{of_select, plain};
-use crate::statement::{Compound, MemoryQuery, Statement as Planned, Step};
+use crate::statement::{Compound, CompoundStep, MemoryQuery, Statement as Planned};
 use crate::{Plan, memory_table};
 
-/// A part of the statement: a common table or, as the last part, the main
+/// A part of the statement: a CTE or, as the last part, the main
 /// statement.
-struct Part {
-    /// The common table for the parts that refer to it; `None` for the main
+struct CompoundPart {
+    /// The CTE for the parts that refer to it; `None` for the main
     /// statement.
     common: Option<CommonTable>,
     /// The part's own statement; `None` for a query that is included in the
@@ -71,7 +71,7 @@ impl Binder<'_> {
                     let common = self.common_table(common, query, with.recursive)?;
                     let unsteady = self.locking || visit::is_volatile_query(&common.query);
                     self.locking |= locking;
-                    Part {
+                    CompoundPart {
                         common: Some(common),
                         statement: None,
                         names: Vec::new(),
@@ -90,14 +90,14 @@ impl Binder<'_> {
         let (statement, columns) = self.statement(main)?;
         let names = self.named_since(&before, outside);
         self.commons.truncate(outside);
-        parts.push(Part {
+        parts.push(CompoundPart {
             common: None,
             statement: Some((statement, columns.clone())),
             names,
             must_run_once: false,
             gives: None,
         });
-        self.run_unsteady_once(&mut parts);
+        self.run_volatile_once(&mut parts);
         let order = order(&parts);
         let main = order.iter().position(|at| *at == parts.len() - 1);
         let steps = order.iter().map(|at| self.step(&parts, *at)).collect();
@@ -114,12 +114,12 @@ impl Binder<'_> {
         common: &pyql_parser::syntax::CommonTable,
         statement: &Statement,
         recursive: bool,
-    ) -> Result<Part> {
+    ) -> Result<CompoundPart> {
         self.refuse_tracking(common)?;
         let name = &common.name;
         if let Statement::Merge(_) = statement {
             let message = "MERGE not supported in WITH query";
-            return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, name.place, message));
+            return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, name.location, message));
         }
         let id = self.common();
         let mut entry = CommonEntry {
@@ -128,14 +128,14 @@ impl Binder<'_> {
             columns: Vec::new(),
             tracked: Vec::new(),
             references: 0,
-            gives: ReferenceResult::Itself(name.place),
+            gives: ReferenceResult::Itself(name.location),
         };
-        let place = self.commons.len();
+        let position = self.commons.len();
         if recursive {
             self.commons.push(entry.clone());
         }
         let (statement, mut columns) = self.statement(statement)?;
-        self.commons.truncate(place);
+        self.commons.truncate(position);
         let returns = !columns.is_empty();
         self.rename(&mut columns, &common.columns, name)?;
         entry.columns = columns.clone();
@@ -161,7 +161,7 @@ impl Binder<'_> {
         } else {
             (None, None)
         };
-        Ok(Part {
+        Ok(CompoundPart {
             common,
             statement: Some((statement, columns)),
             names: Vec::new(),
@@ -170,12 +170,12 @@ impl Binder<'_> {
         })
     }
 
-    /// Returns how often each visible common table has been referred to.
+    /// Returns how often each visible CTE has been referred to.
     fn references(&self) -> Vec<usize> {
         self.commons.iter().map(|entry| entry.references).collect()
     }
 
-    /// Returns the common tables of the WITH that have been referred to since
+    /// Returns the CTEs of the WITH that have been referred to since
     /// `before`.
     fn named_since(&self, before: &[usize], outside: usize) -> Vec<usize> {
         let counts = self.commons.iter().zip(before).enumerate().skip(outside);
@@ -183,9 +183,9 @@ impl Binder<'_> {
         named.map(|(at, _)| at - outside).collect()
     }
 
-    /// Converts queries that may run only once into steps if several steps
-    /// refer to them.
-    fn run_unsteady_once(&mut self, parts: &mut [Part]) {
+    /// Converts volatile and locking queries into steps if several steps refer to them, so that
+    /// they run once.
+    fn run_volatile_once(&mut self, parts: &mut [CompoundPart]) {
         // Parts refer only to earlier parts.
         let mut users: Vec<BTreeSet<usize>> = vec![BTreeSet::new(); parts.len()];
         for at in (0..parts.len()).rev() {
@@ -196,7 +196,7 @@ impl Binder<'_> {
                     let columns = common.query.columns.clone();
                     let rows = memory_table::all_rows(table, relation, &columns);
                     let query = std::mem::replace(&mut common.query, rows);
-                    // A recursive query refers to its own common table.
+                    // A recursive query refers to its own CTE.
                     let query = if std::mem::replace(&mut common.recursive, false) {
                         let recursive = CommonTable {
                             query,
@@ -222,7 +222,7 @@ impl Binder<'_> {
         }
     }
 
-    fn step(&self, parts: &[Part], at: usize) -> Step {
+    fn step(&self, parts: &[CompoundPart], at: usize) -> CompoundStep {
         let part = &parts[at];
         let with: Vec<CommonTable> = visible_parts(parts, at)
             .into_iter()
@@ -241,8 +241,8 @@ impl Binder<'_> {
         statement: Planned,
         columns: Vec<OutputColumn>,
         gives: Option<TableId>,
-    ) -> Step {
-        Step {
+    ) -> CompoundStep {
+        CompoundStep {
             plan: Arc::new(Plan {
                 statement,
                 columns,
@@ -256,7 +256,7 @@ impl Binder<'_> {
         }
     }
 
-    /// Fails if two common tables of a WITH have the same name.
+    /// Fails if two CTEs of a WITH have the same name.
     pub(super) fn check_common_names(&self, with: &With) -> Result<()> {
         let mut names = HashSet::with_capacity(with.tables.len());
         let mut all = with.tables.iter().map(|common| &common.name);
@@ -264,7 +264,7 @@ impl Binder<'_> {
             None => Ok(()),
             Some(name) => Err(self.error(
                 SqlState::DUPLICATE_ALIAS,
-                name.place,
+                name.location,
                 format!("WITH query name \"{}\" specified more than once", name.text),
             )),
         }
@@ -301,13 +301,17 @@ pub(super) fn writes(with: &With) -> bool {
 }
 
 /// Returns the parts whose rows or queries a part needs in its WITH.
-fn visible_parts(parts: &[Part], at: usize) -> BTreeSet<usize> {
+fn visible_parts(parts: &[CompoundPart], at: usize) -> BTreeSet<usize> {
     reached(parts, at, |part| part.statement.is_none())
 }
 
 /// Returns the parts that a part refers to, directly or through parts for which
 /// `through` is true.
-fn reached(parts: &[Part], at: usize, through: impl Fn(&Part) -> bool) -> BTreeSet<usize> {
+fn reached(
+    parts: &[CompoundPart],
+    at: usize,
+    through: impl Fn(&CompoundPart) -> bool,
+) -> BTreeSet<usize> {
     let mut seen = BTreeSet::new();
     let mut open = parts[at].names.clone();
     while let Some(named) = open.pop() {
@@ -318,7 +322,7 @@ fn reached(parts: &[Part], at: usize, through: impl Fn(&Part) -> bool) -> BTreeS
     seen
 }
 
-fn order(parts: &[Part]) -> Vec<usize> {
+fn order(parts: &[CompoundPart]) -> Vec<usize> {
     let mut order: Vec<usize> = Vec::with_capacity(parts.len());
     let mut known = BTreeSet::new();
     // The main statement is the last part.
@@ -337,7 +341,7 @@ fn order(parts: &[Part]) -> Vec<usize> {
 
 /// Whether a part runs even if no other refers to it: it writes or is the main
 /// statement.
-fn runs_anyway(part: &Part) -> bool {
+fn runs_anyway(part: &CompoundPart) -> bool {
     match &part.statement {
         None => false,
         Some((Planned::Query(_), _)) => part.common.is_none(),
@@ -383,12 +387,12 @@ fn add_with(statement: &mut Planned, tables: Vec<CommonTable>) {
     }
 }
 
-/// Returns a recursive common table as a separate query.
+/// Returns a recursive CTE as a separate query.
 fn recursive_alone(common: CommonTable, relation: RelationId) -> Query {
     let columns = common.query.columns.clone();
     let projection = columns.iter().enumerate();
     let projection = projection
-        .map(|(place, column)| Expression::column(relation, place, column.ty.clone()))
+        .map(|(position, column)| Expression::column(relation, position, column.ty.clone()))
         .collect();
     let from = From::Common {
         relation,

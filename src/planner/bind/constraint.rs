@@ -11,17 +11,17 @@ use pyql_expression::expression::Expression;
 use pyql_expression::function::resolve;
 use pyql_expression::{coerce, visit};
 use pyql_parser::syntax::{
-    KeyOptions, Name, Place, Reference, TableConstraint, TableConstraintKind,
+    KeyOptions, Location, Name, Reference, TableConstraint, TableConstraintKind,
 };
 use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId};
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::naming::joined;
 use super::scope::Clause;
 use super::table::Draft;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     /// Adds a constraint to a table that is being created.
     pub(super) fn draft_constraint(
         &mut self,
@@ -36,14 +36,14 @@ impl Definer<'_> {
                 if table.primary_key().is_some() {
                     return Err(self.error(
                         SqlState::INVALID_TABLE_DEFINITION,
-                        constraint.place,
+                        constraint.location,
                         format!(
                             "multiple primary keys for table \"{}\" are not allowed",
                             table.name
                         ),
                     ));
                 }
-                let key = self.primary_key(table, (columns, options), name, constraint.place)?;
+                let key = self.primary_key(table, (columns, options), name, constraint.location)?;
                 let table = draft.edit();
                 for column in &mut table.columns {
                     column.not_null |= key.columns.contains(&column.id);
@@ -60,8 +60,8 @@ impl Definer<'_> {
                 }
             }
             TableConstraintKind::Unique { columns, options } => {
-                let place = constraint.place;
-                let index = self.unique_index(table, columns, options, name, place)?;
+                let location = constraint.location;
+                let index = self.unique_index(table, columns, options, name, location)?;
                 draft.edit().indexes.push(index);
             }
             TableConstraintKind::Check(expr) => {
@@ -90,11 +90,11 @@ impl Definer<'_> {
         table: &Table,
         (columns, options): (&[Name], &KeyOptions),
         given: Option<&Name>,
-        place: Place,
+        location: Location,
     ) -> Result<NewKey> {
         Ok(NewKey {
-            columns: self.key_columns(table, columns, place)?,
-            include: self.included(table, &options.include, place)?,
+            columns: self.key_columns(table, columns, location)?,
+            include: self.included(table, &options.include, location)?,
             name: self.index_name(given, table, "", "pkey")?,
             id: self.index_object(&options.parameters),
         })
@@ -105,13 +105,13 @@ impl Definer<'_> {
         &self,
         table: &Table,
         names: &[Name],
-        place: Place,
+        location: Location,
     ) -> Result<Vec<ColumnId>> {
         let column = |name: &Name| match table.column_named(&name.text) {
             Some((_, column)) => Ok(column.id),
             None => Err(self.error(
                 SqlState::UNDEFINED_COLUMN,
-                place,
+                location,
                 format!("column \"{}\" named in key does not exist", name.text),
             )),
         };
@@ -123,21 +123,21 @@ impl Definer<'_> {
         &self,
         table: &Table,
         names: &[Name],
-        place: Place,
+        location: Location,
     ) -> Result<Vec<ColumnId>> {
         let mut columns: Vec<ColumnId> = Vec::with_capacity(names.len());
         for name in names {
             let Some((_, column)) = table.column_named(&name.text) else {
                 return Err(self.error(
                     SqlState::UNDEFINED_COLUMN,
-                    place,
+                    location,
                     format!("column \"{}\" named in key does not exist", name.text),
                 ));
             };
             if columns.contains(&column.id) {
                 return Err(self.error(
                     SqlState::DUPLICATE_COLUMN,
-                    place,
+                    location,
                     format!(
                         "column \"{}\" appears twice in primary key constraint",
                         name.text
@@ -191,10 +191,10 @@ impl Definer<'_> {
         names: &[Name],
         options: &KeyOptions,
         given: Option<&Name>,
-        place: Place,
+        location: Location,
     ) -> Result<Index> {
-        let columns = self.key_columns(table, names, place)?;
-        let include = self.included(table, &options.include, place)?;
+        let columns = self.key_columns(table, names, location)?;
+        let include = self.included(table, &options.include, location)?;
         let texts = joined(
             names
                 .iter()

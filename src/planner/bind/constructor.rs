@@ -2,20 +2,20 @@
 
 use pyql_base::error::Result;
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_parser::syntax::{Expr, Node, Place};
+use pyql_parser::syntax::{Expr, Location, Node};
 use pyql_types::Type;
 
 use super::Binder;
 
 impl Binder<'_> {
-    pub(super) fn record(&mut self, items: &[Expr], place: Place) -> Result<Expression> {
+    pub(super) fn record(&mut self, items: &[Expr], location: Location) -> Result<Expression> {
         let bound = self.row_fields(items)?.into_iter();
-        let resolved = bound.map(|item| self.resolve_unknown(item, place));
+        let resolved = bound.map(|item| self.resolve_unknown(item, location));
         let items: Vec<Expression> = resolved.collect::<Result<_>>()?;
         let named = items.iter().zip(1..);
         let fields = named.map(|(item, number)| (format!("f{number}"), item.ty.clone()));
         Ok(Expression {
-            ty: self.row_type(fields.collect(), place)?,
+            ty: self.row_type(fields.collect(), location)?,
             kind: ExpressionKind::Record(items),
         })
     }
@@ -26,7 +26,7 @@ impl Binder<'_> {
         for item in items {
             match &item.node {
                 Node::Star(path) => {
-                    let columns = self.star(path, item.place)?;
+                    let columns = self.star(path, item.location)?;
                     bound.extend(columns.into_iter().map(|column| column.expression));
                 }
                 Node::Field {
@@ -47,9 +47,9 @@ impl Binder<'_> {
         elements: &[Expr],
         element: &Type,
         ty: Type,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
-        let operand = Box::new(self.array(elements, Some(element.clone()), place)?);
+        let operand = Box::new(self.array(elements, Some(element.clone()), location)?);
         let kind = ExpressionKind::Cast {
             operand,
             explicit: true,

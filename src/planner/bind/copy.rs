@@ -14,7 +14,7 @@ impl Binder<'_> {
         let copied: Vec<&String> = match &planned.direction {
             CopyDirection::In { table, columns, .. } => columns
                 .iter()
-                .map(|place| &table.columns[*place].name)
+                .map(|position| &table.columns[*position].name)
                 .collect(),
             CopyDirection::Out { query } => query.columns.iter().map(|it| &it.name).collect(),
         };
@@ -36,12 +36,12 @@ impl Binder<'_> {
             if names.is_none() {
                 planned
                     .forced
-                    .extend((0..copied.len()).map(|place| (*force, place)));
+                    .extend((0..copied.len()).map(|position| (*force, position)));
             }
             for name in names.iter().flatten() {
-                let place = copied.iter().position(|it| **it == name.text);
-                let place = place.ok_or_else(|| self.not_copied(copy, option, &name.text))?;
-                planned.forced.insert((*force, place));
+                let position = copied.iter().position(|it| **it == name.text);
+                let position = position.ok_or_else(|| self.not_copied(copy, option, &name.text))?;
+                planned.forced.insert((*force, position));
             }
         }
         Ok(())

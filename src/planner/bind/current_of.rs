@@ -37,10 +37,10 @@ impl Binder<'_> {
                 },
                 Expression::constant(Value::Int(number), Type::Int4),
             ];
-            let mut value = self.builtin("pyql_cursor_key", arguments, cursor.place)?;
+            let mut value = self.builtin("pyql_cursor_key", arguments, cursor.location)?;
             value.ty = written.table.columns[*at].ty.clone();
             let column = Expression::column(written.relation, *at, value.ty.clone());
-            terms.push(self.apply("=", column, value, cursor.place)?);
+            terms.push(self.apply("=", column, value, cursor.location)?);
         }
         if terms.is_empty() {
             Err(Error::unsupported(

@@ -18,11 +18,11 @@ use pyql_expression::function::names;
 use pyql_expression::query::{OutputColumn, Query, RelationId};
 use pyql_expression::stored::resolve;
 use pyql_parser::parse;
-use pyql_parser::syntax::{Expr, Name, Place, Statement, TypeName};
+use pyql_parser::syntax::{Expr, Location, Name, Statement, TypeName};
 use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 
-use super::naming::{Assigned, Names};
+use super::naming::{AssignedNames, NamesInUse};
 use super::scope::{Clause, Item, Scope};
 use super::{Binder, Binding};
 use crate::statement::{ColumnFill, SchemaCheck, SchemaStatement, Statement as Planned};
@@ -33,8 +33,8 @@ const RESERVED_PREFIX: &str = "_pyql_";
 /// The relation to which the columns in stored expressions over a table refer.
 pub(super) const TABLE_RELATION: RelationId = RelationId(0);
 
-/// The state while a DDL statement is converted.
-pub(super) struct Definer<'a> {
+/// Converts a DDL statement to schema changes, and applies each to a working copy of the schema.
+pub(super) struct DdlPlanner<'a> {
     pub(super) binding: Binding<'a>,
     pub(super) text: &'a str,
     /// The working copy: the schema after the changes so far.
@@ -52,15 +52,15 @@ pub(super) struct Definer<'a> {
     pub(super) replaced: HashMap<ColumnId, Expression>,
     /// The properties that the statement may have changed.
     pub(super) properties: BTreeMap<CommentTarget, Properties>,
-    /// The comments that new objects get from their models.
+    /// The comments that new objects copy from their sources, as with LIKE.
     pub(super) comments: Vec<(CommentTarget, String)>,
     pub(super) next_object: u32,
     pub(super) next_temporary: u32,
     pub(super) on_commit: Option<(TableId, OnCommit)>,
     /// The namespace of the object that is created or altered.
     pub(super) namespace: Namespace,
-    /// The names that the statement has assigned there.
-    pub(super) names: Assigned,
+    /// The names that the statement has assigned in `namespace`.
+    pub(super) names: AssignedNames,
     /// Whether the statement names its table with ONLY, and so leaves out the partitions.
     pub(super) is_only: bool,
     /// See [`SchemaStatement::is_concurrent`].
@@ -71,7 +71,7 @@ pub(super) struct Definer<'a> {
 
 impl Binder<'_> {
     pub(super) fn define(&mut self, statement: &Statement) -> Result<(Planned, Vec<OutputColumn>)> {
-        let mut definer = Definer {
+        let mut planner = DdlPlanner {
             binding: self.binding,
             text: self.text,
             schema: Arc::clone(self.binding.schema),
@@ -89,37 +89,37 @@ impl Binder<'_> {
             next_object: self.binding.schema.next_object,
             next_temporary: 0,
             on_commit: None,
-            names: Assigned::default(),
+            names: AssignedNames::default(),
             is_only: false,
             is_concurrent: false,
             replaced_routine: None,
             namespace: Namespace::Public,
         };
-        let tag = self.define_with(&mut definer, statement).map_err(|error| {
-            let notices = definer.notices.drain(..);
+        let tag = self.define_with(&mut planner, statement).map_err(|error| {
+            let notices = planner.notices.drain(..);
             error.after_notices(
                 notices
                     .filter(|it| matches!(it, StatementNotice::Skipped(..)))
                     .collect(),
             )
         })?;
-        for table in definer.touched() {
+        for table in planner.touched() {
             if self.binding.schema.tables.contains_key(&table) && !self.tables.contains(&table) {
                 self.tables.push(table);
             }
         }
-        Ok((definer.finish(tag), Vec::new()))
+        Ok((planner.finish(tag), Vec::new()))
     }
 
     /// Adds the changes of a statement, and returns its tag.
     fn define_with(
         &mut self,
-        definer: &mut Definer<'_>,
+        planner: &mut DdlPlanner<'_>,
         statement: &Statement,
     ) -> Result<&'static str> {
-        let is_allowed = definer.authorize_named(statement)?;
+        let is_allowed = planner.authorize_named(statement)?;
         let tag = match statement {
-            Statement::CreateTable(create) => definer.create_table(create)?,
+            Statement::CreateTable(create) => planner.create_table(create)?,
             Statement::CreateTableAs(create) => {
                 if create
                     .query
@@ -131,55 +131,55 @@ impl Binder<'_> {
                     return Err(Error::unsupported(what));
                 }
                 let query = self.query(&create.query, true)?;
-                definer.create_table_as(create, query)?
+                planner.create_table_as(create, query)?
             }
-            Statement::CreateIndex(create) => definer.create_index(create)?,
+            Statement::CreateIndex(create) => planner.create_index(create)?,
             Statement::CreateSequence {
                 path,
                 if_not_exists,
                 options,
-            } => definer.create_sequence(path, *if_not_exists, options)?,
-            Statement::AlterTable(alter) => definer.alter_table(alter)?,
-            Statement::View(statement) => definer.view_statement(statement, self)?,
-            Statement::AlterIndex(alter) => definer.alter_table(alter).map(|_| "ALTER INDEX")?,
+            } => planner.create_sequence(path, *if_not_exists, options)?,
+            Statement::AlterTable(alter) => planner.alter_table(alter)?,
+            Statement::View(statement) => planner.view_statement(statement, self)?,
+            Statement::AlterIndex(alter) => planner.alter_table(alter).map(|_| "ALTER INDEX")?,
             Statement::AlterIndexRename {
                 path,
                 name,
                 if_exists,
-            } => definer.rename_index(path, name, *if_exists)?,
+            } => planner.rename_index(path, name, *if_exists)?,
             Statement::AlterSequence {
                 path,
                 if_exists,
                 options,
                 rename,
-            } => definer.alter_sequence(path, *if_exists, options, rename.as_ref())?,
-            Statement::Namespace(statement) => definer.namespace_statement(statement)?,
-            Statement::Drop(drop) => definer.drop_relations(drop)?,
-            Statement::Routine(statement) => definer.routine_statement(statement)?,
-            Statement::Extension(statement) => definer.extension_statement(statement)?,
-            Statement::Comment(comment) => definer.comment(comment)?,
-            Statement::Type(statement) => definer.type_statement(statement)?,
-            Statement::Rights(statement) => definer.rights_statement(statement)?,
+            } => planner.alter_sequence(path, *if_exists, options, rename.as_ref())?,
+            Statement::Namespace(statement) => planner.namespace_statement(statement)?,
+            Statement::Drop(drop) => planner.drop_relations(drop)?,
+            Statement::Routine(statement) => planner.routine_statement(statement)?,
+            Statement::Extension(statement) => planner.extension_statement(statement)?,
+            Statement::Comment(comment) => planner.comment(comment)?,
+            Statement::Type(statement) => planner.type_statement(statement)?,
+            Statement::Privileges(statement) => planner.privilege_statement(statement)?,
             _ => return Err(Error::unsupported("this statement")),
         };
-        definer.authorize_changes(is_allowed)?;
-        definer.own_new_objects()?;
-        definer.drop_routines_without_types(statement.cascades())?;
-        definer.complete_partitions()?;
-        definer.check_row_type_names()?;
-        definer.drop_constant_users(statement.cascades())?;
-        definer.follow_bodies(statement.cascades())?;
-        definer.verify_triggers()?;
-        definer.retype_views()?;
-        definer.retype_policies(statement.cascades())?;
-        definer.count_cascades();
-        definer.put_remarks()?;
-        definer.record_authors()?;
+        planner.authorize_changes(is_allowed)?;
+        planner.own_new_objects()?;
+        planner.drop_routines_without_types(statement.cascades())?;
+        planner.complete_partitions()?;
+        planner.check_row_type_names()?;
+        planner.drop_constant_users(statement.cascades())?;
+        planner.follow_bodies(statement.cascades())?;
+        planner.verify_triggers()?;
+        planner.retype_views()?;
+        planner.retype_policies(statement.cascades())?;
+        planner.count_cascades();
+        planner.put_properties_and_comments()?;
+        planner.record_authors()?;
         Ok(tag)
     }
 }
 
-impl<'a> Definer<'a> {
+impl<'a> DdlPlanner<'a> {
     fn finish(self, tag: &'static str) -> Planned {
         let idle = self.changes.is_empty() && self.restarts.is_empty() && self.emptied.is_none();
         if idle && self.notices.len() <= 1 {
@@ -219,18 +219,18 @@ impl<'a> Definer<'a> {
 
     /// Returns the names in use in the working copy, including those assigned
     /// since.
-    pub(super) fn names(&mut self) -> Names<'_> {
-        Names {
+    pub(super) fn names(&mut self) -> NamesInUse<'_> {
+        NamesInUse {
             schema: &self.schema,
             namespace: self.namespace,
             assigned: &mut self.names,
         }
     }
 
-    /// Lets the following names be those of a namespace.
+    /// Sets the namespace in which further names are created.
     pub(super) fn enter(&mut self, namespace: Namespace) {
         if namespace != self.namespace {
-            (self.namespace, self.names) = (namespace, Assigned::default());
+            (self.namespace, self.names) = (namespace, AssignedNames::default());
         }
     }
 
@@ -248,8 +248,13 @@ impl<'a> Definer<'a> {
         id
     }
 
-    pub(super) fn error(&self, state: SqlState, place: Place, message: impl Into<String>) -> Error {
-        Error::new(state, message).with_position(Some(parse::position(self.text, place)))
+    pub(super) fn error(
+        &self,
+        state: SqlState,
+        location: Location,
+        message: impl Into<String>,
+    ) -> Error {
+        Error::new(state, message).with_position(Some(parse::position(self.text, location)))
     }
 
     /// Binds an expression of the statement against the working copy.
@@ -336,7 +341,7 @@ impl<'a> Definer<'a> {
                 format!("column has pseudo-type {ty}"),
             )),
             ty => Err(Error::unsupported(format!("a column of type {ty}"))
-                .with_position(Some(parse::position(self.text, name.place)))),
+                .with_position(Some(parse::position(self.text, name.location)))),
         }
     }
 
@@ -368,7 +373,7 @@ impl<'a> Definer<'a> {
                 Some(namespace) => Some(*namespace),
                 None => {
                     let message = "no schema has been selected to create in";
-                    return Err(self.error(SqlState::INVALID_SCHEMA_NAME, name.place, message));
+                    return Err(self.error(SqlState::INVALID_SCHEMA_NAME, name.location, message));
                 }
             },
             qualifiers => self.binder(None, Clause::Default, |b| b.namespace(qualifiers))?,
@@ -386,7 +391,7 @@ impl<'a> Definer<'a> {
                 let schema = &qualifiers[qualifiers.len() - 1];
                 return Err(self.error(
                     SqlState::INVALID_SCHEMA_NAME,
-                    schema.place,
+                    schema.location,
                     format!("schema \"{}\" does not exist", schema.text),
                 ));
             }
@@ -414,7 +419,7 @@ impl<'a> Definer<'a> {
             return Err(self
                 .error(
                     SqlState::RESERVED_NAME,
-                    name.place,
+                    name.location,
                     format!("unacceptable name \"{}\"", name.text),
                 )
                 .detail(format!("The prefix \"{RESERVED_PREFIX}\" is reserved.")));

@@ -7,7 +7,7 @@ use pyql_base::error::{Result, SqlState};
 use pyql_expression::coerce::Strength;
 use pyql_expression::expression::Expression;
 use pyql_expression::query::{From, OutputColumn};
-use pyql_parser::syntax::{Alias, Call, Expr, Node, Place};
+use pyql_parser::syntax::{Alias, Call, Expr, Location, Node};
 use pyql_types::{Array, Type, Value};
 
 use super::Binder;
@@ -31,7 +31,7 @@ impl Binder<'_> {
         lateral: bool,
     ) -> Result<(From, Item)> {
         let Node::Call(call) = &expr.node else {
-            return Err(self.error(SqlState::SYNTAX_ERROR, expr.place, REFUSED));
+            return Err(self.error(SqlState::SYNTAX_ERROR, expr.location, REFUSED));
         };
         let mut columns = Vec::with_capacity(alias.columns.len());
         let mut fields = Vec::with_capacity(alias.columns.len());
@@ -46,11 +46,11 @@ impl Binder<'_> {
             });
         }
         let before = self.set_lateral(true);
-        let call = self.call_with_columns(call, &columns, &fields, expr.place);
+        let call = self.call_with_columns(call, &columns, &fields, expr.location);
         self.set_lateral(before);
         let call = call?;
         if ordinality {
-            return self.unsupported("ORDINALITY with a column definition list", expr.place);
+            return self.unsupported("ORDINALITY with a column definition list", expr.location);
         }
         let relation = self.relation();
         let item = Item::derived(&alias.name.text, relation, &columns);
@@ -76,39 +76,39 @@ impl Binder<'_> {
         call: &Call,
         columns: &[OutputColumn],
         declared: &[(String, Type)],
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
-        match self.routine_call(call, place)? {
+        match self.routine_call(call, location)? {
             Some(called) if called.ty == Type::Record => {
                 let fields = columns.iter().map(|it| (it.name.clone(), it.ty.clone()));
                 return Ok(Expression {
-                    ty: self.row_type(fields.collect(), place)?,
+                    ty: self.row_type(fields.collect(), location)?,
                     ..called
                 });
             }
-            Some(_) => return Err(self.error(SqlState::SYNTAX_ERROR, place, REFUSED)),
+            Some(_) => return Err(self.error(SqlState::SYNTAX_ERROR, location, REFUSED)),
             None => {}
         }
-        let name = self.function_name(call, place)?;
+        let name = self.function_name(call, location)?;
         let Some(name) = BUILT_IN.iter().find(|known| **known == name) else {
-            return Err(self.error(SqlState::SYNTAX_ERROR, place, REFUSED));
+            return Err(self.error(SqlState::SYNTAX_ERROR, location, REFUSED));
         };
         let [json] =
             <[Expression; 1]>::try_from(self.expressions(&call.arguments)?).map_err(|_| {
                 let message = format!("function {name} takes one argument");
-                self.error(SqlState::UNDEFINED_FUNCTION, place, message)
+                self.error(SqlState::UNDEFINED_FUNCTION, location, message)
             })?;
         let wanted = if name.starts_with("jsonb") {
             Type::Jsonb
         } else {
             Type::Json
         };
-        let json = self.coerce(json, &wanted, Strength::Implicit, place)?;
+        let json = self.coerce(json, &wanted, Strength::Implicit, location)?;
         let json = self.with_column_domains(json, declared)?;
         self.builtin(
             "pyql_to_records",
             record_arguments(name, json, columns),
-            place,
+            location,
         )
     }
 }

@@ -17,14 +17,14 @@ use pyql_types::id::{ColumnId, TableId};
 use pyql_types::ty::Shape;
 
 use super::Binding;
-use super::define::{Definer, TABLE_RELATION};
+use super::define::{DdlPlanner, TABLE_RELATION};
 use super::expression::boolean;
 use super::properties::collation;
 use super::scope::Clause;
 use super::typed_value::checked;
 use crate::statement::SchemaCheck;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn create_domain(
         &mut self,
         path: &Path,
@@ -138,24 +138,24 @@ impl Definer<'_> {
                 condition,
                 not_valid,
             } => self.add_domain_check(&mut new, name.as_ref(), condition, *not_valid)?,
-            TypeAction::DropCheck { name, if_exists } => match check_place(&new, name) {
+            TypeAction::DropCheck { name, if_exists } => match check_position(&new, name) {
                 Err(error) if *if_exists => {
                     self.notices.push(StatementNotice::skipped(error.message()))
                 }
-                place => drop(new.checks.remove(place?)),
+                position => drop(new.checks.remove(position?)),
             },
             TypeAction::RenameCheck(from, to) => {
-                let place = check_place(&new, from)?;
+                let position = check_position(&new, from)?;
                 expect_no_check(&new, to)?;
-                new.checks[place].name.clone_from(to);
+                new.checks[position].name.clone_from(to);
             }
             TypeAction::ValidateCheck(name) => {
-                let place = check_place(&new, name)?;
-                new.checks[place].not_valid = false;
+                let position = check_position(&new, name)?;
+                new.checks[position].not_valid = false;
             }
             _ => return Err(Error::internal("an action that no domain has")),
         }
-        // This also claims the tables, so that no rows are written under the old constraints.
+        // This also locks the tables, so that no rows are written under the old constraints.
         self.redefine_type(&new, false)?;
         match action {
             TypeAction::AddCheck {
@@ -265,8 +265,12 @@ impl Definer<'_> {
                 negated: true,
             })
         };
-        let place = stored.key_positions().first().copied().unwrap_or_default();
-        let key = Expression::column(TABLE_RELATION, place, stored.columns[place].ty.clone());
+        let position = stored.key_positions().first().copied().unwrap_or_default();
+        let key = Expression::column(
+            TABLE_RELATION,
+            position,
+            stored.columns[position].ty.clone(),
+        );
         let branches = vec![(exists(key), exists(exists(checked(value, guard))))];
         let condition = boolean(ExpressionKind::Case {
             operand: None,
@@ -288,12 +292,12 @@ impl Definer<'_> {
     ) -> Result<CommentTarget> {
         let domain = self.own_type(domain, true)?;
         Ok(CommentTarget::Constraint(
-            domain.checks[check_place(&domain, name)?].id,
+            domain.checks[check_position(&domain, name)?].id,
         ))
     }
 }
 
-fn check_place(domain: &UserType, name: &str) -> Result<usize> {
+fn check_position(domain: &UserType, name: &str) -> Result<usize> {
     domain
         .checks
         .iter()
@@ -309,7 +313,7 @@ fn check_place(domain: &UserType, name: &str) -> Result<usize> {
 
 fn expect_no_check(domain: &UserType, name: &str) -> Result<()> {
     let of = &domain.defined.name;
-    match check_place(domain, name) {
+    match check_position(domain, name) {
         Ok(_) => Err(Error::new(
             SqlState::DUPLICATE_OBJECT,
             format!("constraint \"{name}\" for domain \"{of}\" already exists"),

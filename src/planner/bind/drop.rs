@@ -9,13 +9,13 @@ use pyql_parser::syntax::{Drop, DropKind, Path};
 use pyql_types::id::{ObjectId, TableId};
 
 use super::constraint::is_unique;
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::sequence::users_of;
 
-/// What messages call the objects of a DROP that names more than one.
+/// The words in messages for the objects of a DROP that names more than one.
 pub(super) const SEVERAL: &str = "desired object(s)";
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn drop_relations(&mut self, drop: &Drop) -> Result<&'static str> {
         let tag = match drop.kind {
             DropKind::Table => {
@@ -47,7 +47,7 @@ impl Definer<'_> {
                 for path in &drop.paths {
                     match self.schema.namespace_named(&super::dotted(path)) {
                         Some(namespace) => self.drop_namespace(namespace, drop.cascade)?,
-                        None => self.nothing_there("schema", path, drop)?,
+                        None => self.report_missing("schema", path, drop)?,
                     }
                 }
                 "DROP SCHEMA"
@@ -58,7 +58,7 @@ impl Definer<'_> {
 
     /// Reports that there is no object with this name: as a notice with IF
     /// EXISTS, otherwise as an error.
-    pub(super) fn nothing_there(&mut self, what: &str, path: &Path, drop: &Drop) -> Result<()> {
+    pub(super) fn report_missing(&mut self, what: &str, path: &Path, drop: &Drop) -> Result<()> {
         let (what, name) = match path.as_slice() {
             [.., schema, _] if self.schema.namespace_named(&schema.text).is_none() => {
                 ("schema", schema.text.clone())
@@ -118,7 +118,7 @@ impl Definer<'_> {
                         tables.push(table.id);
                     }
                 }
-                None => self.nothing_there("table", path, drop)?,
+                None => self.report_missing("table", path, drop)?,
             }
         }
         let oids: Vec<u32> = tables.iter().map(|id| id.0).collect();
@@ -137,7 +137,10 @@ impl Definer<'_> {
     /// Without CASCADE, they are an error.
     fn drop_referring(&mut self, id: TableId, going: &[TableId], cascade: bool) -> Result<()> {
         let table = self.current(id)?;
-        let what = format!("table {}", self.shown(table.namespace, &table.name));
+        let what = format!(
+            "table {}",
+            self.relation_display_name(table.namespace, &table.name)
+        );
         for sequence in self.owned_sequences(id).iter().filter(|it| !it.hidden) {
             self.drop_defaults(sequence, going, &what, cascade)?;
         }
@@ -149,7 +152,7 @@ impl Definer<'_> {
             .map(|(child, key)| {
                 (
                     child.id,
-                    self.shown(child.namespace, &child.name),
+                    self.relation_display_name(child.namespace, &child.name),
                     key.id,
                     key.name.clone(),
                 )
@@ -190,7 +193,7 @@ impl Definer<'_> {
     fn drop_index(&mut self, path: &Path, drop: &Drop) -> Result<()> {
         let Some((table, id)) = self.find_index(path) else {
             self.expect_kind(path, "index")?;
-            return self.nothing_there("index", path, drop);
+            return self.report_missing("index", path, drop);
         };
         let table = self.current(table)?;
         self.set_concurrent(drop.concurrently, &table)?;
@@ -233,7 +236,7 @@ impl Definer<'_> {
             .map(|(child, key)| {
                 (
                     child.id,
-                    self.shown(child.namespace, &child.name),
+                    self.relation_display_name(child.namespace, &child.name),
                     key.id,
                     key.name.clone(),
                 )
@@ -269,7 +272,7 @@ impl Definer<'_> {
     fn drop_sequence(&mut self, path: &Path, drop: &Drop) -> Result<()> {
         let Some(sequence) = self.find_sequence(path) else {
             self.expect_kind(path, "sequence")?;
-            return self.nothing_there("sequence", path, drop);
+            return self.report_missing("sequence", path, drop);
         };
         for table in self.schema.tables.values() {
             for column in &table.columns {
@@ -296,7 +299,7 @@ impl Definer<'_> {
         }
         let what = format!(
             "sequence {}",
-            self.shown(sequence.namespace, &sequence.name)
+            self.relation_display_name(sequence.namespace, &sequence.name)
         );
         self.drop_defaults(&sequence, &[], &what, drop.cascade)?;
         self.change(SchemaChange::DropSequence(sequence.id))
@@ -314,11 +317,11 @@ impl Definer<'_> {
         self.drop_views_using(what, cascade, |view| view.depends_on(sequence.id.0))?;
         let mut details = Vec::new();
         let users = users_of(&self.schema, sequence);
-        for (table, place) in users.iter().filter(|(table, _)| !going.contains(&table.id)) {
-            let column = &table.columns[*place];
-            let of = self.shown(table.namespace, &table.name);
+        for (table, position) in users.iter().filter(|(table, _)| !going.contains(&table.id)) {
+            let column = &table.columns[*position];
+            let of = self.relation_display_name(table.namespace, &table.name);
             let default = format!("default value for column {} of table {of}", column.name);
-            let name = self.shown(sequence.namespace, &sequence.name);
+            let name = self.relation_display_name(sequence.namespace, &sequence.name);
             details.push(format!("{default} depends on sequence {name}"));
             self.notices.push(StatementNotice::Cascade(default));
             self.put_default(table.id, column.id, None)?;
@@ -348,7 +351,7 @@ impl Definer<'_> {
     }
 
     /// The name of a relation in messages.
-    pub(super) fn shown(&self, namespace: Namespace, name: &str) -> String {
+    pub(super) fn relation_display_name(&self, namespace: Namespace, name: &str) -> String {
         names::shown_name(namespace, name, self.binding.context)
     }
 }

@@ -1,4 +1,4 @@
-//! DROP FUNCTION, and the routines that go with their types or their schema.
+//! DROP FUNCTION, and the routines that are dropped with their types or their schema.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use pyql_expression::function::resolve;
 use pyql_expression::function::routine_text::is_aggregate;
 use pyql_parser::syntax::{Path, RoutineKind, Signature};
 
-use super::callers::Called;
-use super::define::Definer;
+use super::callers::CallTarget;
+use super::define::DdlPlanner;
 use super::dotted;
 use super::drop::{SEVERAL, has_dependents};
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn drop_routines(
         &mut self,
         signatures: &[Signature],
@@ -76,7 +76,7 @@ impl Definer<'_> {
         let mut details = Vec::new();
         for routine in routines {
             let earlier = self.notices.len();
-            let what = self.shown_routine(routine);
+            let what = self.routine_display_name(routine);
             self.remove_routine(routine)?;
             let dropped = self.notices[earlier..]
                 .iter()
@@ -86,7 +86,7 @@ impl Definer<'_> {
         match routines {
             _ if cascade || details.is_empty() => Ok(()),
             [only] => Err(has_dependents(
-                &format!("function {}", self.shown_routine(only)),
+                &format!("function {}", self.routine_display_name(only)),
                 &details,
             )),
             _ => Err(has_dependents(SEVERAL, &details)),
@@ -106,7 +106,7 @@ impl Definer<'_> {
         )));
     }
 
-    /// Drops a routine after all that calls it, with a notice for each of those.
+    /// Drops a routine and its dependent callers, with a notice for each of these.
     pub(super) fn remove_routine(&mut self, routine: &Routine) -> Result<()> {
         if !self.schema.routines.contains_key(&routine.id) {
             return Ok(());
@@ -114,7 +114,7 @@ impl Definer<'_> {
         let object = ObjectRef::Routine(routine.id);
         let calls = |sql: &StoredSql| sql.depends_on(object);
         self.drop_views_using("", true, |view| calls(&view.query))?;
-        let mut dropped = self.drop_callers(Called::Object(object))?;
+        let mut dropped = self.drop_callers(CallTarget::Object(object))?;
         for table in self.schema.triggers.clone().keys() {
             dropped.extend(self.drop_triggers(*table, |it| {
                 it.routine == routine.id || it.condition.iter().any(calls)
@@ -130,7 +130,7 @@ impl Definer<'_> {
         while let Some(other) = self.schema.routines.values().find(is_caller).cloned() {
             self.notices.push(StatementNotice::Cascade(format!(
                 "function {}",
-                self.shown_routine(&other)
+                self.routine_display_name(&other)
             )));
             self.remove_routine(&other)?;
         }
@@ -152,17 +152,20 @@ impl Definer<'_> {
             let Some(ty) = gone.filter(|_| self.schema.routines.contains_key(&routine.id)) else {
                 continue;
             };
-            let name = self.shown_type(ty.element());
-            let shown = self.shown_routine(routine);
+            let name = self.type_display_name(ty.element());
+            let routine_name = self.routine_display_name(routine);
             if !cascade {
                 let kind = before
                     .table_of_type(ty.oid())
                     .map_or("type", |it| before.kind_of(it.id.0));
-                let detail = format!("function {shown} depends on type {}", self.shown_type(&ty));
+                let detail = format!(
+                    "function {routine_name} depends on type {}",
+                    self.type_display_name(&ty)
+                );
                 return Err(has_dependents(&format!("{kind} {name}"), &[detail]));
             }
             self.notices
-                .push(StatementNotice::Cascade(format!("function {shown}")));
+                .push(StatementNotice::Cascade(format!("function {routine_name}")));
             self.remove_routine(routine)?;
         }
         Ok(())

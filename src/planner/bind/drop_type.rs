@@ -5,28 +5,28 @@ use std::sync::Arc;
 use pyql_base::error::{Result, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::stored_sql::{ObjectRef, StoredSql};
-use pyql_parser::syntax::{Drop, DropKind, Name, Place, TypeAction};
+use pyql_parser::syntax::{Drop, DropKind, Location, Name, TypeAction};
 use pyql_types::Type;
 use pyql_types::id::{ObjectId, TableId};
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::drop::{SEVERAL, has_dependents};
 
 /// The descriptions of dropped objects, each with the type on which it depended.
 type Dependents = Vec<(String, Type)>;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn drop_types(&mut self, drop: &Drop) -> Result<&'static str> {
         let is_domain = drop.kind == DropKind::Domain;
         let mut types = Vec::new();
         for path in &drop.paths {
             match self.find_own_type(path, is_domain)? {
                 Some(user) => types.push(user.ty()),
-                None => self.nothing_there("type", path, drop)?,
+                None => self.report_missing("type", path, drop)?,
             }
         }
         let what = match types.as_slice() {
-            [only] => format!("type {}", self.shown_type(only)),
+            [only] => format!("type {}", self.type_display_name(only)),
             _ => SEVERAL.to_owned(),
         };
         self.remove_types(&types, &what, drop.cascade)?;
@@ -37,8 +37,7 @@ impl Definer<'_> {
         })
     }
 
-    /// Drops types, which go with the object `what`. Without CASCADE, dependent objects are an
-    /// error.
+    /// Drops types along with the object `what`. Without CASCADE, dependent objects are an error.
     pub(super) fn remove_types(&mut self, types: &[Type], what: &str, cascade: bool) -> Result<()> {
         let mut dependents = Vec::new();
         for ty in types {
@@ -52,7 +51,7 @@ impl Definer<'_> {
         if !cascade && !dependents.is_empty() {
             let details = dependents
                 .iter()
-                .map(|(it, ty)| format!("{it} depends on type {}", self.shown_type(ty)));
+                .map(|(it, ty)| format!("{it} depends on type {}", self.type_display_name(ty)));
             return Err(has_dependents(what, &details.collect::<Vec<_>>()));
         }
         self.notices.extend(
@@ -113,14 +112,20 @@ impl Definer<'_> {
         let ty = user.ty();
         let is_named = named.iter().any(|it| it.oid() == id.0);
         if ty.parts().iter().any(|it| it.same_base(used)) && (is_named || ty.is_domain()) {
-            dependents.extend(
-                (!is_named).then(|| (format!("type {}", self.shown_type(&ty)), used.clone())),
-            );
+            dependents.extend((!is_named).then(|| {
+                (
+                    format!("type {}", self.type_display_name(&ty)),
+                    used.clone(),
+                )
+            }));
             return self.remove_type(&ty, named, dependents);
         }
         let mut actions = Vec::new();
         for (_, name, _) in user.defined.attributes().filter(|it| it.2.same_base(used)) {
-            let what = format!("column {name} of composite type {}", self.shown_type(&ty));
+            let what = format!(
+                "column {name} of composite type {}",
+                self.type_display_name(&ty)
+            );
             actions.push((
                 what,
                 TypeAction::DropAttribute {
@@ -144,7 +149,7 @@ impl Definer<'_> {
             && names_type(default, used)
         {
             actions.push((
-                format!("default value for type {}", self.shown_type(&ty)),
+                format!("default value for type {}", self.type_display_name(&ty)),
                 TypeAction::SetDefault(None),
             ));
         }
@@ -171,7 +176,7 @@ impl Definer<'_> {
             if !column.declared().same_base(used) && !is_computed {
                 continue;
             }
-            let of = self.shown(table.namespace, &table.name);
+            let of = self.relation_display_name(table.namespace, &table.name);
             dependents.push((
                 format!("column {} of table {of}", column.name),
                 used.clone(),
@@ -182,7 +187,7 @@ impl Definer<'_> {
                 &self.current(id)?,
                 &Name {
                     text: column.name.clone(),
-                    place: Place(0),
+                    location: Location(0),
                 },
                 true,
                 true,
@@ -202,7 +207,7 @@ impl Definer<'_> {
         let Some(of) = self.schema.table(table).cloned() else {
             return Ok(());
         };
-        let name = self.shown(of.namespace, &of.name);
+        let name = self.relation_display_name(of.namespace, &of.name);
         let mut found = Vec::new();
         for column in &of.columns {
             if let Some(default) = &column.default
@@ -233,7 +238,10 @@ impl Definer<'_> {
         for index in &of.indexes {
             if index.expressions().any(|sql| names_type(sql, ty)) {
                 found.push((
-                    format!("index {}", self.shown(of.namespace, &index.name)),
+                    format!(
+                        "index {}",
+                        self.relation_display_name(of.namespace, &index.name)
+                    ),
                     SchemaChange::DropIndex {
                         table,
                         index: index.id,

@@ -10,13 +10,13 @@ use pyql_expression::function::resolve;
 use pyql_parser::syntax::{CreateIndex, KeyOptions, Name};
 use pyql_types::Type;
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::index::key_names;
 
 /// The operators of indexes that give the same result with their operands exchanged.
 const COMMUTATIVE: [&str; 5] = ["=", "<>", "&&", "-|-", "~="];
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     /// Returns the index of a new exclusion constraint.
     pub(super) fn exclusion_index(
         &mut self,
@@ -56,11 +56,11 @@ fn check_operator(operator: &str, ty: &Type, class: Option<&OperatorClass>) -> R
         .iter()
         .map(|it| type_name(it).to_string())
         .collect();
-    let shown = format!("operator {operator}({})", types.join(","));
+    let description = format!("operator {operator}({})", types.join(","));
     if !COMMUTATIVE.contains(&operator) {
         let error = Error::new(
             SqlState::WRONG_OBJECT_TYPE,
-            format!("{shown} is not commutative"),
+            format!("{description} is not commutative"),
         );
         return Err(
             error.detail("Only commutative operators can be used in exclusion constraints.")
@@ -70,7 +70,7 @@ fn check_operator(operator: &str, ty: &Type, class: Option<&OperatorClass>) -> R
         return Ok(());
     }
     let family = class.map_or("", |it| it.family_name);
-    let message = format!("{shown} is not a member of operator family \"{family}\"");
+    let message = format!("{description} is not a member of operator family \"{family}\"");
     Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message).detail(
         "The exclusion operator must be related to the index operator class for the constraint.",
     ))

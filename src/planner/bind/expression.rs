@@ -5,7 +5,7 @@ use pyql_expression::coerce;
 use pyql_expression::coerce::Strength;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve;
-use pyql_parser::syntax::{Expr, Node, Place, TypeName};
+use pyql_parser::syntax::{Expr, Location, Node, TypeName};
 use pyql_types::interval::Interval;
 use pyql_types::packed::Kind;
 use pyql_types::settings::IntervalStyle;
@@ -29,28 +29,28 @@ impl Binder<'_> {
     }
 
     fn expression_here(&mut self, expr: &Expr) -> Result<Expression> {
-        let place = expr.place;
+        let location = expr.location;
         match &expr.node {
             Node::Null => Ok(Expression::constant(Value::Null, Type::Unknown)),
             Node::Bool(value) => Ok(Expression::constant(Value::Bool(*value), Type::Bool)),
-            Node::Integer(digits) => self.integer(digits, place),
-            Node::Decimal(digits) => self.decimal(digits, place),
+            Node::Integer(digits) => self.integer(digits, location),
+            Node::Decimal(digits) => self.decimal(digits, location),
             Node::String(text) => Ok(Expression::constant(
                 Value::text(text.as_str()),
                 Type::Unknown,
             )),
-            Node::Parameter(number) => self.parameter(*number, place),
-            Node::Column(path) => self.column_or_variable(path, place),
+            Node::Parameter(number) => self.parameter(*number, location),
+            Node::Column(path) => self.column_or_variable(path, location),
             Node::Star(path) if self.variable_fields(path).is_some() => {
-                self.column_or_variable(path, place)
+                self.column_or_variable(path, location)
             }
-            Node::Star(path) if !path.is_empty() => self.whole_row_of(path, place),
-            Node::Star(_) => self.unsupported("row expansion via \"*\" here", place),
+            Node::Star(path) if !path.is_empty() => self.whole_row_of(path, location),
+            Node::Star(_) => self.unsupported("row expansion via \"*\" here", location),
             Node::Operator {
                 symbol,
                 left,
                 right,
-            } => self.operator(symbol, left.as_deref(), right, place),
+            } => self.operator(symbol, left.as_deref(), right, location),
             Node::And(operands) => Ok(boolean(ExpressionKind::And(
                 self.conditions(operands, "AND")?,
             ))),
@@ -61,28 +61,28 @@ impl Binder<'_> {
                 let operand = self.condition(operand, "NOT")?;
                 Ok(boolean(ExpressionKind::Not(Box::new(operand))))
             }
-            Node::Cast { operand, ty } => self.cast(operand, ty, place),
-            Node::Call(call) => self.function_call(call, place),
-            Node::Grouping(keys) => self.grouping_call(keys, place),
-            Node::Special { name, precision } => self.special(name, *precision, place),
-            Node::Row(items) => self.record(items, place),
+            Node::Cast { operand, ty } => self.cast(operand, ty, location),
+            Node::Call(call) => self.function_call(call, location),
+            Node::Grouping(keys) => self.grouping_call(keys, location),
+            Node::Special { name, precision } => self.special(name, *precision, location),
+            Node::Row(items) => self.record(items, location),
             Node::Field {
                 operand,
                 field: Some(field),
             } => self.field(operand, field),
             Node::Field { field: None, .. } => {
-                self.unsupported("row expansion via \"*\" here", place)
+                self.unsupported("row expansion via \"*\" here", location)
             }
             Node::Default => Err(self.error(
                 SqlState::SYNTAX_ERROR,
-                place,
+                location,
                 "DEFAULT is not allowed in this context",
             )),
             Node::Collate { operand, collation } => {
                 // It has no effect, since all collations order text by bytes.
                 let operand = self.expression(operand)?;
                 super::properties::collation(collation, &operand.ty)
-                    .map_err(|error| error.with_position(self.position(place)))?;
+                    .map_err(|error| error.with_position(self.position(location)))?;
                 Ok(operand)
             }
             _ => self.test_or_choice(expr),
@@ -90,7 +90,7 @@ impl Binder<'_> {
     }
 
     fn test_or_choice(&mut self, expr: &Expr) -> Result<Expression> {
-        let place = expr.place;
+        let location = expr.location;
         match &expr.node {
             Node::IsNull { operand, negated } => self.is_null(operand, *negated),
             Node::IsTruth {
@@ -109,19 +109,19 @@ impl Binder<'_> {
                 left,
                 right,
                 negated,
-            } => self.is_distinct(left, right, *negated, place),
+            } => self.is_distinct(left, right, *negated, location),
             Node::Between {
                 operand,
                 low,
                 high,
                 negated,
                 symmetric,
-            } => self.between(operand, low, high, *negated, *symmetric, place),
+            } => self.between(operand, low, high, *negated, *symmetric, location),
             Node::InList {
                 operand,
                 list,
                 negated,
-            } => self.in_list(operand, list, *negated, place),
+            } => self.in_list(operand, list, *negated, location),
             Node::Like {
                 operator,
                 operand,
@@ -135,7 +135,7 @@ impl Binder<'_> {
                     Some(escape) => Some(self.expression(escape)?),
                     None => None,
                 };
-                self.like(*operator, operand, pattern, escape, *negated, place)
+                self.like(*operator, operand, pattern, escape, *negated, location)
             }
             Node::InQuery {
                 operand,
@@ -143,31 +143,31 @@ impl Binder<'_> {
                 negated,
             } => {
                 let symbol = if *negated { "<>" } else { "=" };
-                self.quantified_query(operand, symbol, *negated, query, place)
+                self.quantified_query(operand, symbol, *negated, query, location)
             }
             Node::Quantified {
                 left,
                 symbol,
                 all,
                 right,
-            } => self.quantified(left, symbol, *all, right, place),
-            Node::Exists(query) => self.exists(query, place),
-            Node::Scalar(query) => self.scalar(query, place),
-            Node::ArrayQuery(query) => self.array_query(query, place),
+            } => self.quantified(left, symbol, *all, right, location),
+            Node::Exists(query) => self.exists(query, location),
+            Node::Scalar(query) => self.scalar(query, location),
+            Node::ArrayQuery(query) => self.array_query(query, location),
             _ => self.choice(expr),
         }
     }
 
     fn choice(&mut self, expr: &Expr) -> Result<Expression> {
-        let place = expr.place;
+        let location = expr.location;
         match &expr.node {
             Node::Case {
                 operand,
                 branches,
                 otherwise,
-            } => self.case(operand.as_deref(), branches, otherwise.as_deref(), place),
+            } => self.case(operand.as_deref(), branches, otherwise.as_deref(), location),
             Node::Coalesce(arguments) => {
-                let (arguments, ty) = self.with_common_type(arguments, "COALESCE", place)?;
+                let (arguments, ty) = self.with_common_type(arguments, "COALESCE", location)?;
                 Ok(Expression {
                     kind: ExpressionKind::Coalesce(arguments),
                     ty,
@@ -178,17 +178,17 @@ impl Binder<'_> {
                 arguments,
             } => {
                 let what = if *greatest { "GREATEST" } else { "LEAST" };
-                let (arguments, ty) = self.with_common_type(arguments, what, place)?;
+                let (arguments, ty) = self.with_common_type(arguments, what, location)?;
                 let kind = ExpressionKind::Extreme {
                     greatest: *greatest,
                     arguments,
                 };
                 Ok(Expression { kind, ty })
             }
-            Node::NullIf(left, right) => self.null_if(left, right, place),
-            Node::Array(elements) => self.array(elements, None, place),
+            Node::NullIf(left, right) => self.null_if(left, right, location),
+            Node::Array(elements) => self.array(elements, None, location),
             Node::Slices { operand, steps } => self.slices(operand, steps),
-            Node::Subscript { operand, index } => self.element(operand, index, place),
+            Node::Subscript { operand, index } => self.element(operand, index, location),
             Node::Slice {
                 operand,
                 lower,
@@ -212,7 +212,7 @@ impl Binder<'_> {
                     ty,
                 })
             }
-            _ => self.unsupported("this expression", place),
+            _ => self.unsupported("this expression", location),
         }
     }
 
@@ -223,7 +223,7 @@ impl Binder<'_> {
     /// Binds an expression that must be boolean.
     pub(super) fn condition(&mut self, expr: &Expr, what: &str) -> Result<Expression> {
         let condition = self.expression(expr)?;
-        let condition = self.infer_parameter_type(condition, &Type::Bool, expr.place)?;
+        let condition = self.infer_parameter_type(condition, &Type::Bool, expr.location)?;
         if condition.ty != Type::Bool && condition.ty != Type::Unknown {
             let message = format!(
                 "argument of {what} must be type boolean, not type {}",
@@ -254,21 +254,21 @@ impl Binder<'_> {
         &mut self,
         operand: &Expr,
         name: &TypeName,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let declared = self.type_without_fields(name)?;
         let ty = declared.base();
         if let (Node::Array(elements), Type::Array(element)) = (&operand.node, &ty) {
-            let array = self.array(elements, Some(element.as_ref().clone()), place)?;
+            let array = self.array(elements, Some(element.as_ref().clone()), location)?;
             return self.guarded(array, &declared);
         }
         if let (Node::Array(elements), Some(array)) = (&operand.node, coerce::vector_as_array(&ty))
         {
-            return self.vector(elements, array.element(), ty, place);
+            return self.vector(elements, array.element(), ty, location);
         }
         let bound = match (&operand.node, &name.fields) {
             (Node::String(text), Some(fields)) => {
-                let text = self.interval_text(text, fields, operand.place)?;
+                let text = self.interval_text(text, fields, operand.location)?;
                 Expression::constant(Value::text(text), Type::Unknown)
             }
             _ => {
@@ -277,8 +277,8 @@ impl Binder<'_> {
             }
         };
         let at = match operand.node {
-            Node::String(_) => operand.place,
-            _ => place,
+            Node::String(_) => operand.location,
+            _ => location,
         };
         let value = self.coerce(bound, &ty, Strength::Explicit, at)?;
         self.guarded(value, &declared)
@@ -286,10 +286,10 @@ impl Binder<'_> {
 
     /// Converts an interval literal with fields, such as `interval '1' day`, to
     /// text that does not need them.
-    fn interval_text(&self, text: &str, fields: &str, place: Place) -> Result<String> {
+    fn interval_text(&self, text: &str, fields: &str, location: Location) -> Result<String> {
         let (first, last) = fields.split_once(" to ").unwrap_or((fields, fields));
         let interval = Interval::parse_within(text, first, last);
-        let interval = interval.map_err(|error| error.with_position(self.position(place)))?;
+        let interval = interval.map_err(|error| error.with_position(self.position(location)))?;
         let mut plain = String::new();
         interval.write(IntervalStyle::Postgres, &mut plain);
         Ok(plain)
@@ -301,19 +301,19 @@ impl Binder<'_> {
         &mut self,
         list: &[Expr],
         what: &str,
-        place: Place,
+        location: Location,
     ) -> Result<(Vec<Expression>, Type)> {
         let bound = self.expressions(list)?;
-        let places: Vec<Place> = list.iter().map(start).collect();
-        self.unify(bound, &places, what, place)
+        let locations: Vec<Location> = list.iter().map(start).collect();
+        self.unify(bound, &locations, what, location)
     }
 
     pub(super) fn unify(
         &mut self,
         bound: Vec<Expression>,
-        places: &[Place],
+        locations: &[Location],
         what: &str,
-        place: Place,
+        location: Location,
     ) -> Result<(Vec<Expression>, Type)> {
         let types: Vec<Type> = bound.iter().map(|item| item.ty.clone()).collect();
         let ty = coerce::common_type(&types, what).map_err(|error| {
@@ -328,13 +328,13 @@ impl Binder<'_> {
                     Err(_) => last = middle,
                 }
             }
-            let at = places.get(odd).copied().unwrap_or(place);
+            let at = locations.get(odd).copied().unwrap_or(location);
             error.with_position(self.position(at))
         })?;
-        let pairs = bound.into_iter().zip(places);
+        let pairs = bound.into_iter().zip(locations);
         let unified = pairs
-            .map(|(item, place)| {
-                let item = self.coerce(item, &ty, Strength::Implicit, *place)?;
+            .map(|(item, location)| {
+                let item = self.coerce(item, &ty, Strength::Implicit, *location)?;
                 Ok(match ty {
                     Type::Char(None) => coerce::padded(item),
                     _ => item,
@@ -349,37 +349,37 @@ impl Binder<'_> {
         operand: Option<&Expr>,
         branches: &[(Expr, Expr)],
         otherwise: Option<&Expr>,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let operand = match operand {
             Some(operand) => {
                 let bound = self.expression(operand)?;
-                Some(self.resolve_unknown(bound, operand.place)?)
+                Some(self.resolve_unknown(bound, operand.location)?)
             }
             None => None,
         };
         let compared = operand.as_ref().map(case_operand);
         let mut conditions = Vec::with_capacity(branches.len());
         let mut results = Vec::with_capacity(branches.len() + 1);
-        let mut places = Vec::with_capacity(branches.len() + 1);
+        let mut locations = Vec::with_capacity(branches.len() + 1);
         for (condition, result) in branches {
             conditions.push(match &compared {
                 Some(compared) => {
                     let value = self.expression(condition)?;
-                    self.apply("=", compared.clone(), value, condition.place)?
+                    self.apply("=", compared.clone(), value, condition.location)?
                 }
                 None => self.condition(condition, "CASE/WHEN")?,
             });
             results.push(self.expression(result)?);
-            places.push(start(result));
+            locations.push(start(result));
         }
         // PostgreSQL considers ELSE first when it chooses the type.
         let has_else = otherwise.is_some();
         if let Some(otherwise) = otherwise {
             results.insert(0, self.expression(otherwise)?);
-            places.insert(0, start(otherwise));
+            locations.insert(0, start(otherwise));
         }
-        let (mut results, mut ty) = self.unify(results, &places, "CASE", place)?;
+        let (mut results, mut ty) = self.unify(results, &locations, "CASE", location)?;
         if !has_else {
             // A missing ELSE is a NULL without a type modifier, which removes that
             // of the other branches.
@@ -399,23 +399,27 @@ impl Binder<'_> {
         })
     }
 
-    fn null_if(&mut self, left: &Expr, right: &Expr, place: Place) -> Result<Expression> {
+    fn null_if(&mut self, left: &Expr, right: &Expr, location: Location) -> Result<Expression> {
         let left_value = self.expression(left)?;
         let right_value = self.expression(right)?;
         // Rows are compared as values, not column by column.
         let types = [left_value.ty.clone(), right_value.ty.clone()];
         let resolved = resolve::operator("=", &types)
-            .map_err(|error| error.with_position(self.position(place)))?;
-        let compared = self.call_at(resolved, vec![left_value, right_value], &[place, place])?;
+            .map_err(|error| error.with_position(self.position(location)))?;
+        let compared = self.call_at(
+            resolved,
+            vec![left_value, right_value],
+            &[location, location],
+        )?;
         let ExpressionKind::Call {
             function: equal,
             arguments,
         } = compared.kind
         else {
-            return self.unsupported("NULLIF here", place);
+            return self.unsupported("NULLIF here", location);
         };
         let Ok([left, right]) = <[Expression; 2]>::try_from(arguments) else {
-            return self.unsupported("NULLIF here", place);
+            return self.unsupported("NULLIF here", location);
         };
         let ty = left.ty.clone();
         let left = Box::new(left);
@@ -432,22 +436,22 @@ impl Binder<'_> {
         &mut self,
         elements: &[Expr],
         element: Option<Type>,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let dimensions = dimensions(elements);
         if dimensions > DIMENSIONS_MAX {
             let message = format!(
                 "number of array dimensions ({dimensions}) exceeds the maximum allowed ({DIMENSIONS_MAX})"
             );
-            return Err(self.error(SqlState::PROGRAM_LIMIT_EXCEEDED, place, message));
+            return Err(self.error(SqlState::PROGRAM_LIMIT_EXCEEDED, location, message));
         }
         let nested = elements
             .iter()
             .any(|item| matches!(item.node, Node::Array(_)));
-        let places: Vec<Place> = elements.iter().map(|item| item.place).collect();
+        let locations: Vec<Location> = elements.iter().map(|item| item.location).collect();
         let bound = if nested {
             let inner = elements.iter().map(|item| match &item.node {
-                Node::Array(items) => self.array(items, element.clone(), item.place),
+                Node::Array(items) => self.array(items, element.clone(), item.location),
                 _ => self.expression(item),
             });
             inner.collect::<Result<Vec<_>>>()?
@@ -467,7 +471,7 @@ impl Binder<'_> {
                 } else {
                     element
                 };
-                let pairs = bound.into_iter().zip(&places);
+                let pairs = bound.into_iter().zip(&locations);
                 let items = pairs
                     .map(|(item, at)| {
                         self.coerce(item, element.by_itself(), Strength::Explicit, *at)
@@ -479,17 +483,17 @@ impl Binder<'_> {
                 return Err(self
                     .error(
                         SqlState::INDETERMINATE_DATATYPE,
-                        place,
+                        location,
                         "cannot determine type of empty array",
                     )
                     .hint("Explicitly cast to the desired type, for example ARRAY[]::integer[]."));
             }
-            _ => self.unify(bound, &places, "ARRAY", place)?,
+            _ => self.unify(bound, &locations, "ARRAY", location)?,
         };
         let ty = match ty {
             Type::Array(_) => ty,
             element if element.array_oid() == 0 => {
-                return self.unsupported(&format!("an array of {element}"), place);
+                return self.unsupported(&format!("an array of {element}"), location);
             }
             element => Type::Array(Box::new(element)),
         };
@@ -501,7 +505,7 @@ impl Binder<'_> {
 
     /// Binds `a[i][j]`. On a value of type `name`, a single index returns a
     /// character.
-    fn element(&mut self, operand: &Expr, index: &Expr, place: Place) -> Result<Expression> {
+    fn element(&mut self, operand: &Expr, index: &Expr, location: Location) -> Result<Expression> {
         let mut operand = operand;
         let mut chain = vec![index];
         while let Node::Subscript {
@@ -512,7 +516,7 @@ impl Binder<'_> {
             chain.push(index);
             operand = inner;
         }
-        self.element_at(operand, &chain, place)
+        self.element_at(operand, &chain, location)
     }
 
     /// Binds subscripts, which are listed from the last to the first.
@@ -520,32 +524,32 @@ impl Binder<'_> {
         &mut self,
         operand: &Expr,
         chain: &[&Expr],
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let array = self.expression(operand)?;
         if array.ty == Type::Name
             && let [index] = chain
         {
             let letter = self.subscript(index)?;
-            return self.builtin("pyql_letter", vec![array, letter], place);
+            return self.builtin("pyql_letter", vec![array, letter], location);
         }
         if array.ty.kind() == Some(Kind::Point)
             && let [index] = chain
         {
             let index = self.subscript(index)?;
-            return self.builtin("pyql_coordinate", vec![array, index], place);
+            return self.builtin("pyql_coordinate", vec![array, index], location);
         }
         if array.ty.is_hstore()
             && let [index] = chain
         {
             let key = self.hstore_key(index)?;
-            return self.builtin("fetchval", vec![array, key], place);
+            return self.builtin("fetchval", vec![array, key], location);
         }
         let indexes = chain.iter().copied().rev();
         if array.ty == Type::Jsonb {
-            return self.json_element(array, indexes, place);
+            return self.json_element(array, indexes, location);
         }
-        let array = self.subscriptable(array, operand.place)?;
+        let array = self.subscriptable(array, operand.location)?;
         if chain.len() > DIMENSIONS_MAX && !self.stored {
             let message = format!(
                 "number of array dimensions ({}) exceeds the maximum allowed ({DIMENSIONS_MAX})",
@@ -563,14 +567,14 @@ impl Binder<'_> {
         &mut self,
         json: Expression,
         keys: impl Iterator<Item = &'e Expr>,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let mut arguments = vec![json];
         for key in keys {
             let bound = self.json_subscript(key)?;
-            arguments.push(self.coerce(bound, &Type::Text, Strength::Explicit, key.place)?);
+            arguments.push(self.coerce(bound, &Type::Text, Strength::Explicit, key.location)?);
         }
-        self.builtin("jsonb_extract_path", arguments, place)
+        self.builtin("jsonb_extract_path", arguments, location)
     }
 
     pub(super) fn json_subscript(&mut self, key: &Expr) -> Result<Expression> {
@@ -578,28 +582,32 @@ impl Binder<'_> {
         let fits = |ty| coerce::can_coerce(&bound.ty, ty, Strength::Implicit);
         if !fits(&Type::Int4) && !fits(&Type::Text) {
             let message = format!("subscript type {} is not supported", bound.ty);
-            let error = self.error(SqlState::DATATYPE_MISMATCH, key.place, message);
+            let error = self.error(SqlState::DATATYPE_MISMATCH, key.location, message);
             return Err(error.hint("jsonb subscript must be coercible to either integer or text."));
         }
         if bound.ty.is_integer() {
             Ok(bound)
         } else {
-            self.coerce(bound, &Type::Text, Strength::Explicit, key.place)
+            self.coerce(bound, &Type::Text, Strength::Explicit, key.location)
         }
     }
 
     pub(super) fn array_operand(&mut self, operand: &Expr) -> Result<Expression> {
         let array = self.expression(operand)?;
-        self.subscriptable(array, operand.place)
+        self.subscriptable(array, operand.location)
     }
 
-    pub(super) fn subscriptable(&self, array: Expression, place: Place) -> Result<Expression> {
+    pub(super) fn subscriptable(
+        &self,
+        array: Expression,
+        location: Location,
+    ) -> Result<Expression> {
         match &array.ty {
             Type::Array(_) | Type::Int2Vector | Type::OidVector => Ok(array),
             ty => {
                 let message =
                     format!("cannot subscript type {ty} because it does not support subscripting");
-                Err(self.error(SqlState::DATATYPE_MISMATCH, place, message))
+                Err(self.error(SqlState::DATATYPE_MISMATCH, location, message))
             }
         }
     }
@@ -609,11 +617,11 @@ impl Binder<'_> {
         if !coerce::can_coerce(&bound.ty, &Type::Int4, Strength::Assignment) {
             return Err(self.error(
                 SqlState::DATATYPE_MISMATCH,
-                index.place,
+                index.location,
                 "array subscript must have type integer",
             ));
         }
-        self.coerce(bound, &Type::Int4, Strength::Assignment, index.place)
+        self.coerce(bound, &Type::Int4, Strength::Assignment, index.location)
     }
 }
 

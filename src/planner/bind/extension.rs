@@ -15,9 +15,9 @@ use pyql_parser::syntax::{Comment, Drop, ExtensionAction, ExtensionStatement, Na
 use pyql_types::Type;
 
 use super::Binder;
-use super::callers::{Called, calls};
+use super::callers::{CallTarget, calls};
 use super::canonical::Analysed;
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::drop::has_dependents;
 
 impl Binder<'_> {
@@ -50,7 +50,7 @@ impl Binder<'_> {
     }
 }
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn extension_statement(
         &mut self,
         statement: &ExtensionStatement,
@@ -147,7 +147,7 @@ impl Definer<'_> {
         for path in &drop.paths {
             match path.last().and_then(|name| self.extension(&name.text).ok()) {
                 Some((available, _)) => self.drop_extension(available.name, drop.cascade)?,
-                None => self.nothing_there("extension", path, drop)?,
+                None => self.report_missing("extension", path, drop)?,
             }
         }
         Ok("DROP EXTENSION")
@@ -163,7 +163,7 @@ impl Definer<'_> {
         if let Some(user) = self.extension_type(name) {
             self.remove_types(&[user.ty()], &what, cascade)?;
         }
-        let mut dropped = self.drop_callers(Called::Extension(name))?;
+        let mut dropped = self.drop_callers(CallTarget::Extension(name))?;
         if name == MODDATETIME {
             for table in Vec::from_iter(self.schema.triggers.keys().copied()) {
                 dropped.extend(self.drop_triggers(table, |it| it.routine == SET_TIME)?);
@@ -199,7 +199,7 @@ impl Definer<'_> {
             )));
         }
         if let Some(extension) = &state {
-            self.place_extension_type(name, extension.namespace)?;
+            self.move_extension_type(name, extension.namespace)?;
         }
         let name = name.to_owned();
         self.change(SchemaChange::Extension { name, state })

@@ -8,7 +8,9 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::{Intrinsic, Returns};
 use pyql_expression::query::{From, OutputColumn, RelationId};
 use pyql_parser::keywords::JoinKind;
-use pyql_parser::syntax::{Alias, Expr, FromItem, JoinCondition, Name, Node, Path, Place, Query};
+use pyql_parser::syntax::{
+    Alias, Expr, FromItem, JoinCondition, Location, Name, Node, Path, Query,
+};
 use pyql_types::Type;
 
 use super::Binder;
@@ -18,7 +20,7 @@ use super::scope::{
 };
 
 /// A bound FROM item and the names that it makes visible.
-struct Bound {
+struct BoundFromItem {
     from: From,
     items: Vec<Item>,
 }
@@ -71,7 +73,7 @@ impl Binder<'_> {
         Ok(())
     }
 
-    fn bind_item(&mut self, item: &FromItem) -> Result<Bound> {
+    fn bind_item(&mut self, item: &FromItem) -> Result<BoundFromItem> {
         let mut bound = self.nested(|binder| match item {
             FromItem::Table {
                 path, only, alias, ..
@@ -95,8 +97,8 @@ impl Binder<'_> {
                 right,
                 condition,
                 alias,
-                place,
-            } => binder.bind_join(*kind, (left, right), condition, alias.as_ref(), *place),
+                location,
+            } => binder.bind_join(*kind, (left, right), condition, alias.as_ref(), *location),
         })?;
         self.note_item(item, &bound.from, &bound.items)?;
         if let FromItem::Table {
@@ -110,7 +112,12 @@ impl Binder<'_> {
         Ok(bound)
     }
 
-    fn bind_table(&mut self, path: &Path, only: bool, alias: Option<&Alias>) -> Result<Bound> {
+    fn bind_table(
+        &mut self,
+        path: &Path,
+        only: bool,
+        alias: Option<&Alias>,
+    ) -> Result<BoundFromItem> {
         let relation = self.relation();
         if let [name] = path.as_slice()
             && let Some(entry) = self.commons.iter_mut().rev().find(|e| e.name == name.text)
@@ -123,28 +130,32 @@ impl Binder<'_> {
                         "WITH query \"{}\" does not have a RETURNING clause",
                         name.text
                     );
-                    return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, name.place, message));
+                    return Err(self.error(
+                        SqlState::FEATURE_NOT_SUPPORTED,
+                        name.location,
+                        message,
+                    ));
                 }
-                ReferenceResult::Itself(place) => {
+                ReferenceResult::Itself(location) => {
                     let message = format!(
                         "recursive query \"{}\" must not contain data-modifying statements",
                         name.text
                     );
-                    return Err(self.error(SqlState::INVALID_RECURSION, place, message));
+                    return Err(self.error(SqlState::INVALID_RECURSION, location, message));
                 }
             }
             let id = entry.id;
             let columns = [&entry.columns[..], &entry.tracked].concat();
-            let shown = alias.map_or(name.text.as_str(), |alias| &alias.name.text);
-            let mut item = Item::derived(shown, relation, &columns);
+            let visible_name = alias.map_or(name.text.as_str(), |alias| &alias.name.text);
+            let mut item = Item::derived(visible_name, relation, &columns);
             item.unlisted = entry.tracked.len();
             self.rename_columns(&mut item, alias)?;
             self.note_relation(relation);
-            return Ok(Bound {
+            return Ok(BoundFromItem {
                 from: From::Common {
                     relation,
                     common: id,
-                    alias: shown.to_owned(),
+                    alias: visible_name.to_owned(),
                 },
                 items: vec![item],
             });
@@ -152,14 +163,14 @@ impl Binder<'_> {
         if let Some((call, own)) = self.transition_table(path) {
             return self.bind_function((&call, &[]), alias.or(Some(&own)), false, false);
         }
-        let shown = alias.map(|alias| alias.name.text.as_str());
-        let Some((from, mut item)) = self.table_or_view(path, only, relation, shown)? else {
+        let visible_name = alias.map(|alias| alias.name.text.as_str());
+        let Some((from, mut item)) = self.table_or_view(path, only, relation, visible_name)? else {
             let (query, own) = self.sequence_row(path)?;
             return self.unnoted(|it| it.bind_subquery(&query, alias.or(Some(&own)), false));
         };
         self.rename_columns(&mut item, alias)?;
         self.note_relation(relation);
-        Ok(Bound {
+        Ok(BoundFromItem {
             from,
             items: vec![item],
         })
@@ -199,7 +210,7 @@ impl Binder<'_> {
         query: &Query,
         alias: Option<&Alias>,
         lateral: bool,
-    ) -> Result<Bound> {
+    ) -> Result<BoundFromItem> {
         let before = self.set_lateral(lateral);
         let query = self.query(query, true);
         self.set_lateral(before);
@@ -210,7 +221,7 @@ impl Binder<'_> {
         let mut item = Item::derived(name, relation, &query.columns);
         self.rename_columns(&mut item, alias)?;
         self.note_relation(relation);
-        Ok(Bound {
+        Ok(BoundFromItem {
             from: From::Subquery {
                 relation,
                 query: Box::new(query),
@@ -236,7 +247,7 @@ impl Binder<'_> {
         alias: Option<&Alias>,
         ordinality: bool,
         lateral: bool,
-    ) -> Result<Bound> {
+    ) -> Result<BoundFromItem> {
         if more.is_empty()
             && !ordinality
             && let Some((query, own)) = super::listing_call::query_for(call)?
@@ -245,7 +256,7 @@ impl Binder<'_> {
         }
         if let Some(alias) = alias.filter(|alias| !alias.types.is_empty()) {
             let (from, item) = self.bind_defined(call, alias, ordinality, lateral)?;
-            return Ok(Bound {
+            return Ok(BoundFromItem {
                 from,
                 items: vec![item],
             });
@@ -259,7 +270,7 @@ impl Binder<'_> {
         let bound = bound?;
         let name = bound.first().map_or("", |(_, name)| name.as_str());
         let relation = self.relation();
-        let shown = alias.map_or(name, |alias| &alias.name.text).to_owned();
+        let visible_name = alias.map_or(name, |alias| &alias.name.text).to_owned();
         // If there is only one column, it is named after the alias of the
         // relation.
         let alone = alias.filter(|_| bound.len() == 1);
@@ -278,7 +289,7 @@ impl Binder<'_> {
                 domain: None,
             });
         }
-        let mut item = Item::derived(&shown, relation, &columns);
+        let mut item = Item::derived(&visible_name, relation, &columns);
         item.scalar = columns.len() == 1 && !bound.iter().any(|(call, _)| call.is_spread());
         self.rename_columns(&mut item, alias)?;
         for (column, named) in columns.iter_mut().zip(&item.columns) {
@@ -289,12 +300,12 @@ impl Binder<'_> {
         let Some(call) = calls.next() else {
             return Err(Error::internal("a function in FROM without a call"));
         };
-        Ok(Bound {
+        Ok(BoundFromItem {
             from: From::Function {
                 relation,
                 call,
                 more: calls.collect(),
-                alias: shown,
+                alias: visible_name,
                 columns,
                 ordinality,
                 lateral,
@@ -312,13 +323,13 @@ impl Binder<'_> {
         };
         let name = call.name.last().map_or("", |name| &name.text).to_owned();
         if call.over.is_some() {
-            return self.unsupported("a window function in FROM", expr.place);
+            return self.unsupported("a window function in FROM", expr.location);
         }
-        if let Some(called) = self.routine_call(call, expr.place)? {
+        if let Some(called) = self.routine_call(call, expr.location)? {
             if called.ty == Type::Record {
                 let message =
                     "a column definition list is required for functions returning \"record\"";
-                return Err(self.error(SqlState::SYNTAX_ERROR, expr.place, message));
+                return Err(self.error(SqlState::SYNTAX_ERROR, expr.location, message));
             }
             return Ok((called, self.routine_label(call)));
         }
@@ -326,17 +337,17 @@ impl Binder<'_> {
         if !rows {
             return Ok((self.expression(expr)?, name));
         }
-        self.function_name(call, expr.place)?;
+        self.function_name(call, expr.location)?;
         let arguments = self.expressions(&call.arguments)?;
-        let resolved = self.resolve(&name, call, &arguments, expr.place)?;
-        let mut bound = self.call(resolved, arguments, expr.place)?;
+        let resolved = self.resolve(&name, call, &arguments, expr.location)?;
+        let mut bound = self.call(resolved, arguments, expr.location)?;
         if let ExpressionKind::Call { arguments, .. } = &mut bound.kind {
             for argument in arguments {
                 let value = std::mem::replace(
                     argument,
                     Expression::constant(pyql_types::Value::Null, Type::Unknown),
                 );
-                *argument = self.resolve_unknown(value, expr.place)?;
+                *argument = self.resolve_unknown(value, expr.location)?;
             }
         }
         Ok((self.with_populated_domains(bound)?, name))
@@ -348,8 +359,8 @@ impl Binder<'_> {
         (left, right): (&FromItem, &FromItem),
         condition: &JoinCondition,
         alias: Option<&Alias>,
-        place: Place,
-    ) -> Result<Bound> {
+        location: Location,
+    ) -> Result<BoundFromItem> {
         let first = self.relations_here();
         let left = self.bind_item(left)?;
         let middle = self.relations_here();
@@ -372,7 +383,7 @@ impl Binder<'_> {
         }
         let names = match condition {
             JoinCondition::Using(names, _) => names.clone(),
-            JoinCondition::Natural => natural_names(&left.items, &right.items, place),
+            JoinCondition::Natural => natural_names(&left.items, &right.items, location),
             _ => Vec::new(),
         };
         let (on, merged) = match condition {
@@ -398,7 +409,7 @@ impl Binder<'_> {
             (_, on) => on,
         };
         let items = self.joined_items(left.items, right.items, merged, &names, alias)?;
-        Ok(Bound {
+        Ok(BoundFromItem {
             from: From::Join {
                 kind,
                 left: Box::new(left.from),
@@ -456,7 +467,7 @@ impl Binder<'_> {
             if merged.iter().any(|column| column.name == name.text) {
                 return Err(self.error(
                     SqlState::DUPLICATE_COLUMN,
-                    name.place,
+                    name.location,
                     format!(
                         "column name \"{}\" appears more than once in USING clause",
                         name.text
@@ -467,20 +478,20 @@ impl Binder<'_> {
             let right = self.using_column(name, right, "right")?;
             let types = [left.expression.ty.clone(), right.expression.ty.clone()];
             let ty = coerce::common_type(&types, "JOIN/USING")
-                .map_err(|error| error.with_position(self.position(name.place)))?;
+                .map_err(|error| error.with_position(self.position(name.location)))?;
             let implicit = Strength::Implicit;
             let l = left.expression.clone();
             let r = right.expression.clone();
             if let Some(notes) = &mut self.notes {
                 notes
                     .compared
-                    .entry(name.place)
+                    .entry(name.location)
                     .or_default()
                     .push([l.clone(), r.clone()]);
             }
-            equal.push(self.apply("=", l, r, name.place)?);
-            let l = self.coerce(left.expression, &ty, implicit, name.place)?;
-            let r = self.coerce(right.expression, &ty, implicit, name.place)?;
+            equal.push(self.apply("=", l, r, name.location)?);
+            let l = self.coerce(left.expression, &ty, implicit, name.location)?;
+            let r = self.coerce(right.expression, &ty, implicit, name.location)?;
             let (expression, origin) = match kind {
                 JoinKind::Right => (r, right.origin),
                 JoinKind::Full => (
@@ -659,7 +670,7 @@ fn spread_unnest(expr: &Expr) -> Vec<Expr> {
         return vec![expr.clone()];
     }
     let one = |argument: &Expr| Expr {
-        place: expr.place,
+        location: expr.location,
         node: Node::Call(Box::new(pyql_parser::syntax::Call {
             arguments: vec![argument.clone()],
             ..call.as_ref().clone()

@@ -9,14 +9,14 @@ use pyql_catalog::schema::{Column, Table};
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::{evaluate, visit};
-use pyql_parser::syntax::{ColumnConstraintKind, ColumnDefinition, Expr, Name, Place};
+use pyql_parser::syntax::{ColumnConstraintKind, ColumnDefinition, Expr, Location, Name};
 use pyql_types::id::ColumnId;
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::drop::has_dependents;
 use super::scope::Clause;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     /// Returns the expression of a new column if it is generated.
     pub(super) fn generation<'d>(
         &self,
@@ -45,13 +45,13 @@ impl Definer<'_> {
                 "{what} specified for column \"{}\" of table \"{}\"",
                 column.name, table.name
             );
-            return Err(self.error(SqlState::SYNTAX_ERROR, constraint.place, message));
+            return Err(self.error(SqlState::SYNTAX_ERROR, constraint.location, message));
         }
         Ok(found)
     }
 
-    /// Whether an expression is immutable if routines are what they say. Only the leader computes
-    /// it, so that replicas agree even if they are not.
+    /// Whether an expression is immutable, trusting the declared volatility of routines. Only the
+    /// leader computes it, so replicas agree even if a declaration is wrong.
     fn is_declared_immutable(&self, value: &Expression) -> bool {
         let mut value = value.clone();
         visit::each_part_mut(&mut value, &mut |part| {
@@ -77,17 +77,17 @@ impl Definer<'_> {
         let value = self.binder(Some(table), Clause::Generated, |binder| {
             let value = binder.expression(expr)?;
             let used = binder.scopes.iter().flat_map(|scope| &scope.uses);
-            let used = used.map(|((_, at), (place, _))| (*place, &table.columns[*at]));
+            let used = used.map(|((_, at), (location, _))| (*location, &table.columns[*at]));
             match used
                 .filter(|(_, it)| it.generated.is_some())
                 .min_by_key(|it| it.0)
             {
-                Some((place, other)) => {
+                Some((location, other)) => {
                     let message = format!(
                         "cannot use generated column \"{}\" in column generation expression",
                         other.name
                     );
-                    let error = self.error(SqlState::INVALID_OBJECT_DEFINITION, place, message);
+                    let error = self.error(SqlState::INVALID_OBJECT_DEFINITION, location, message);
                     Err(error
                         .detail("A generated column cannot reference another generated column."))
                 }
@@ -99,7 +99,7 @@ impl Definer<'_> {
                         "generation expression is not immutable",
                     ))
                 }
-                None => binder.assigned(value, column, expr.place),
+                None => binder.assigned(value, column, expr.location),
             }
         })?;
         self.text_of(expr, &value, Some(table))
@@ -114,7 +114,7 @@ impl Definer<'_> {
     ) -> Result<Expression> {
         let value = self.stored(text, table)?;
         self.binder(None, Clause::Generated, |binder| {
-            binder.assigned(value, column, Place(0))
+            binder.assigned(value, column, Location(0))
         })
     }
 
@@ -128,7 +128,7 @@ impl Definer<'_> {
         cascade: bool,
     ) -> Result<()> {
         if let Some((_, column)) = table.column_named(&name.text) {
-            let of = self.shown(table.namespace, &table.name);
+            let of = self.relation_display_name(table.namespace, &table.name);
             let what = format!("column {} of table {of}", name.text);
             self.drop_views_using(&what, cascade, |view| view.uses_column(table, column.id))?;
             self.drop_triggers_of_column(table, column, &what, cascade)?;
@@ -149,7 +149,7 @@ impl Definer<'_> {
                 self.notices.push(StatementNotice::Cascade(other));
                 let name = Name {
                     text: generated.name.clone(),
-                    place: name.place,
+                    location: name.location,
                 };
                 self.drop_used_column(&self.current(table.id)?, &name, false, true)?;
             }

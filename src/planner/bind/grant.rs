@@ -3,59 +3,63 @@
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::actor::denied;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::object_privileges::{DefaultGrants, ObjectPrivileges, PrivilegeChange};
 use pyql_catalog::privilege;
 use pyql_catalog::privilege::{Grants, Kind, Privileges, Role};
-use pyql_catalog::rights::{DefaultGrants, Rights, RightsChange};
 use pyql_catalog::schema::Namespace;
 use pyql_expression::function::names;
 use pyql_parser::syntax::{Grant, Objects, Path, TypeName};
 use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::scope::Clause;
 
 /// What a statement grants or revokes on an object as a whole, or on one of its columns.
 #[derive(Clone, Copy)]
-struct Part {
+struct GrantItem {
     column: Option<ColumnId>,
     privileges: Privileges,
-    /// Whether they were given as ALL, or follow from those on the table.
+    /// Whether the privileges were given as ALL, or follow from those on the table.
     is_implied: bool,
 }
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn grant(&mut self, objects: &Objects, grant: &Grant) -> Result<&'static str> {
         let oids = self.granted_objects(objects)?;
         let grantees = self.grantees(grant)?;
         for oid in oids {
             let kind = self.schema.privilege_kind(oid).unwrap_or(Kind::Table);
             let owner = self.owner_role(oid);
-            let mut rights = self.schema.rights_of(oid).clone();
-            rights.map_grants(|it| it.replacing(owner, Role::Owner));
+            let mut privileges = self.schema.privileges_of(oid).clone();
+            privileges.map_grants(|it| it.replacing(owner, Role::Owner));
             for part in self.parts(oid, kind, grant)? {
-                let (grantor, allowed) = self.grantor((oid, kind), &rights, part, grant)?;
+                let (grantor, allowed) = self.grantor((oid, kind), &privileges, part, grant)?;
                 let grants = match part.column {
-                    Some(column) => rights.columns.entry(column).or_default(),
-                    None => rights.grants.get_or_insert_with(|| kind.usual_grants()),
+                    Some(column) => privileges.columns.entry(column).or_default(),
+                    None => privileges.grants.get_or_insert_with(|| kind.usual_grants()),
                 };
                 apply(grants, grant, (grantor, allowed), &grantees, owner);
             }
-            self.revoke_dependent(&mut rights, grant.cascade)?;
-            self.put_rights(oid, rights)?;
+            self.revoke_dependent(&mut privileges, grant.cascade)?;
+            self.put_privileges(oid, privileges)?;
         }
         Ok(grant.tag())
     }
 
     /// Removes the grants that have lost their grant option. Without CASCADE, they are an error.
-    pub(super) fn revoke_dependent(&self, rights: &mut Rights, cascade: bool) -> Result<()> {
-        rights.map_grants(Grants::clone);
-        let before = rights.clone();
+    pub(super) fn revoke_dependent(
+        &self,
+        privileges: &mut ObjectPrivileges,
+        cascade: bool,
+    ) -> Result<()> {
+        privileges.map_grants(Grants::clone);
+        let before = privileges.clone();
         let none = Grants::default();
-        let above = rights.grants.as_ref().map(|it| it.supported(&none));
-        rights.map_grants(|it| it.supported(above.as_ref().unwrap_or(&none)));
-        rights.grants = above;
-        if cascade || *rights == before {
+        let above = privileges.grants.as_ref().map(|it| it.supported(&none));
+        privileges.map_grants(|it| it.supported(above.as_ref().unwrap_or(&none)));
+        privileges.grants = above;
+        if cascade || *privileges == before {
             return Ok(());
         }
         let message = "dependent privileges exist";
@@ -159,16 +163,16 @@ impl Definer<'_> {
         names.iter().map(role).collect()
     }
 
-    /// The privileges on the object first, then those on each column.
-    fn parts(&self, oid: u32, kind: Kind, grant: &Grant) -> Result<Vec<Part>> {
+    /// Splits a grant into the privileges on the object, followed by those on each column.
+    fn parts(&self, oid: u32, kind: Kind, grant: &Grant) -> Result<Vec<GrantItem>> {
         let heading = self.schema.heading(TableId(oid));
-        let mut parts = Vec::<Part>::new();
+        let mut parts = Vec::<GrantItem>::new();
         let mut add = |column, privileges, is_implied| match parts
             .iter_mut()
             .find(|it| it.column == column)
         {
             Some(part) => part.privileges |= privileges,
-            None => parts.push(Part {
+            None => parts.push(GrantItem {
                 column,
                 privileges,
                 is_implied,
@@ -190,7 +194,7 @@ impl Definer<'_> {
             }
             let privileges = named(word, kind.privileges(), kind.word())?;
             add(None, privileges, word == "all");
-            let columns = self.schema.rights_of(oid).columns.keys();
+            let columns = self.schema.privileges_of(oid).columns.keys();
             for column in columns.filter(|_| grant.is_revoke) {
                 add(Some(*column), privileges & Privileges::OF_COLUMN, true);
             }
@@ -200,12 +204,13 @@ impl Definer<'_> {
         Ok(parts)
     }
 
-    /// Finds the role in whose name the user can grant most of a part, and these privileges.
+    /// Finds the grantor: the role as which the user can grant most of the privileges. Also
+    /// returns these.
     fn grantor(
         &mut self,
         (oid, kind): (u32, Kind),
-        rights: &Rights,
-        part: Part,
+        privileges: &ObjectPrivileges,
+        part: GrantItem,
         grant: &Grant,
     ) -> Result<(Role, Privileges)> {
         let actor = self.actor();
@@ -213,8 +218,8 @@ impl Definer<'_> {
         if actor.owns(schema, oid) {
             return Ok((Role::Owner, part.privileges));
         }
-        let lists =
-            (rights.grants.iter()).chain(part.column.and_then(|it| rights.columns.get(&it)));
+        let lists = (privileges.grants.iter())
+            .chain(part.column.and_then(|it| privileges.columns.get(&it)));
         let options = |role: &Role| {
             let own = lists.clone().map(|it| it.held_by(|it| it == *role).1);
             (
@@ -320,24 +325,24 @@ impl Definer<'_> {
         all.find(|(_, it)| (it.owner, it.namespace, it.kind) == (owner, namespace, kind))
     }
 
-    /// Those that change nothing are removed.
+    /// Stores default privileges, or removes the entry if they equal the built-in defaults.
     pub(super) fn put_defaults(&mut self, id: ObjectId, new: Option<DefaultGrants>) -> Result<()> {
         let initial = |it: &DefaultGrants| DefaultGrants::initial(it.owner, it.namespace, it.kind);
         let new = new.filter(|it| !it.grants.is_like(&initial(it).grants));
         if self.schema.default_grants.get(&id) == new.as_ref() {
             Ok(())
         } else {
-            self.change(SchemaChange::Rights(RightsChange::Defaults(id, new)))
+            self.change(SchemaChange::Privileges(PrivilegeChange::Defaults(id, new)))
         }
     }
 
-    /// The rights on a new object. `oid` is given unless it is a namespace.
-    pub(super) fn new_rights(
+    /// The privileges on a new object. `oid` is given unless it is a namespace.
+    pub(super) fn new_privileges(
         &self,
         owner: Option<Role>,
         oid: Option<u32>,
         kind: Option<Kind>,
-    ) -> Rights {
+    ) -> ObjectPrivileges {
         let kind = kind.filter(|_| !self.schema.default_grants.is_empty());
         let grants = kind.and_then(|kind| {
             let of = |namespace| self.defaults(owner, namespace, kind).map(|it| &it.1.grants);
@@ -351,10 +356,10 @@ impl Definer<'_> {
             grants.put_public_first();
             Some(grants).filter(|it| !it.is_like(&kind.usual_grants()))
         });
-        Rights {
+        ObjectPrivileges {
             owner,
             grants,
-            ..Rights::default()
+            ..ObjectPrivileges::default()
         }
     }
 }

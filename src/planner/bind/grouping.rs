@@ -8,14 +8,14 @@ use pyql_catalog::schema::{PrimaryKey, Table};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{From, RelationId, Select, SortBy, SortKey};
 use pyql_expression::visit;
-use pyql_parser::syntax::Place;
+use pyql_parser::syntax::Location;
 
 use super::Binder;
-use super::checked::Checked;
+use super::checked::PrivilegeChecks;
 use super::grouping_sets::Grouping;
 
 /// The grouping keys and relations of one query.
-struct Groups<'a> {
+struct GroupingScope<'a> {
     keys: &'a [Expression],
     /// The keys that all grouping sets contain.
     common: &'a [Expression],
@@ -27,7 +27,7 @@ struct Groups<'a> {
     /// The relations whose primary key is among the grouping keys, which
     /// determines all their columns.
     determined: Vec<RelationId>,
-    checked: &'a Checked,
+    checked: &'a PrivilegeChecks,
 }
 
 impl Binder<'_> {
@@ -42,7 +42,7 @@ impl Binder<'_> {
         };
         let common = grouping.common();
         let around = self.scopes.iter().flat_map(|scope| &scope.relations);
-        let mut groups = Groups {
+        let mut groups = GroupingScope {
             keys: &grouping.keys,
             common: &common,
             relations: &scope.relations,
@@ -76,7 +76,7 @@ impl Binder<'_> {
     fn check_grouped(
         &self,
         expression: &Expression,
-        groups: &Groups<'_>,
+        groups: &GroupingScope<'_>,
         in_subquery: bool,
     ) -> Result<()> {
         let is_column = matches!(expression.kind, ExpressionKind::Column { .. });
@@ -125,9 +125,9 @@ impl Binder<'_> {
     ) -> pyql_base::error::Error {
         let scope = self.scopes.last();
         let used = scope.and_then(|scope| scope.uses.get(&(relation, column)));
-        let (place, name) = match used {
-            Some((place, name)) => (*place, name.clone()),
-            None => (Place(0), "?".to_owned()),
+        let (location, name) = match used {
+            Some((location, name)) => (*location, name.clone()),
+            None => (Location(0), "?".to_owned()),
         };
         let message = if in_subquery {
             format!("subquery uses ungrouped column \"{name}\" from outer query")
@@ -136,11 +136,11 @@ impl Binder<'_> {
                 "column \"{name}\" must appear in the GROUP BY clause or be used in an aggregate function"
             )
         };
-        self.error(SqlState::GROUPING_ERROR, place, message)
+        self.error(SqlState::GROUPING_ERROR, location, message)
     }
 }
 
-impl Groups<'_> {
+impl GroupingScope<'_> {
     /// Whether an aggregate within a subquery belongs to this query.
     fn is_own(&self, aggregate: &Expression) -> bool {
         let mut own = false;
@@ -178,10 +178,10 @@ impl Groups<'_> {
         let PrimaryKey::Declared { .. } = table.key else {
             return false;
         };
-        table.key_positions().into_iter().all(|place| {
+        table.key_positions().into_iter().all(|position| {
             self.common.iter().any(|key| {
                 matches!(key.kind, ExpressionKind::Column { relation: r, column }
-                    if r == relation && column == place)
+                    if r == relation && column == position)
             })
         })
     }

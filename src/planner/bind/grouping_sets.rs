@@ -1,11 +1,11 @@
 //! GROUP BY with several grouping sets: GROUPING SETS, ROLLUP and CUBE.
 //!
-//! The query is rewritten to constructs that every engine supports. A common
-//! table has its FROM and WHERE. For each grouping set, a grouped SELECT over
+//! The query is rewritten to constructs that every engine supports. A
+//! CTE has its FROM and WHERE. For each grouping set, a grouped SELECT over
 //! this table returns the keys (NULL if they are not in the set), the
 //! aggregates and the values of GROUPING. UNION ALL combines these, and the
 //! select list, HAVING, window functions and ORDER BY are applied to the
-//! result. If one set has all keys, as with ROLLUP and CUBE, the common table is
+//! result. If one set has all keys, as with ROLLUP and CUBE, the CTE is
 //! already grouped by them where possible, so that the rows are read only once.
 
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ use pyql_expression::query::{
 };
 use pyql_expression::visit;
 use pyql_parser::keywords::SetOperator;
-use pyql_parser::syntax::{Expr, GroupBy, GroupItem, Place};
+use pyql_parser::syntax::{Expr, GroupBy, GroupItem, Location};
 use pyql_types::{Type, Value};
 
 use super::Binder;
@@ -44,8 +44,8 @@ pub(super) struct Grouping {
 impl Grouping {
     /// Returns the keys that all sets contain.
     pub(super) fn common(&self) -> Vec<Expression> {
-        let places = 0..self.keys.len();
-        let everywhere = places.filter(|at| self.sets.iter().all(|set| set.contains(at)));
+        let positions = 0..self.keys.len();
+        let everywhere = positions.filter(|at| self.sets.iter().all(|set| set.contains(at)));
         everywhere.map(|at| self.keys[at].clone()).collect()
     }
 }
@@ -149,32 +149,36 @@ impl Binder<'_> {
         keys: &mut Vec<Expression>,
         targets: &mut Targets,
     ) -> Result<Vec<usize>> {
-        let mut places = Vec::with_capacity(list.len());
+        let mut positions = Vec::with_capacity(list.len());
         for expr in list {
             let key = self.group_key(expr, targets)?;
             let known = keys.iter().position(|other| *other == key);
-            places.push(known.unwrap_or(keys.len()));
+            positions.push(known.unwrap_or(keys.len()));
             if known.is_none() {
                 keys.push(key);
             }
         }
-        Ok(places)
+        Ok(positions)
     }
 
     /// Binds GROUPING(…). Its arguments are checked when the keys are known.
-    pub(super) fn grouping_call(&mut self, list: &[Expr], place: Place) -> Result<Expression> {
+    pub(super) fn grouping_call(
+        &mut self,
+        list: &[Expr],
+        location: Location,
+    ) -> Result<Expression> {
         let clause = self.scopes.last().map(|scope| scope.clause);
         if let Some(what) = clause.and_then(|clause| clause.forbids_aggregates()) {
             return Err(self.error(
                 SqlState::GROUPING_ERROR,
-                place,
+                location,
                 format!("grouping operations are not allowed in {what}"),
             ));
         }
         if list.len() > MAX_GROUPING {
             return Err(self.error(
                 SqlState::TOO_MANY_ARGUMENTS,
-                place,
+                location,
                 "GROUPING must have fewer than 32 arguments",
             ));
         }
@@ -218,7 +222,7 @@ impl Binder<'_> {
     }
 
     /// Rewrites a SELECT with several grouping sets to one without them and a
-    /// common table.
+    /// CTE.
     pub(super) fn spread(
         &mut self,
         select: Select,
@@ -233,7 +237,7 @@ impl Binder<'_> {
             own: own.unwrap_or_default(),
             known: around.copied().collect(),
             top: self.relation(),
-            pieces: Vec::new(),
+            subexpressions: Vec::new(),
         };
         let mut projection = select.projection;
         let mut having = select.having;
@@ -299,7 +303,7 @@ struct GroupingRewrite<'a> {
     /// The relation that contains the groups.
     top: RelationId,
     /// The columns of `top`, as expressions over the query's FROM.
-    pieces: Vec<Expression>,
+    subexpressions: Vec<Expression>,
 }
 
 impl GroupingRewrite<'_> {
@@ -311,7 +315,7 @@ impl GroupingRewrite<'_> {
         in_subquery: bool,
     ) -> Result<()> {
         let is_key = self.grouping.keys.contains(expression);
-        let is_piece = match &expression.kind {
+        let is_extracted = match &expression.kind {
             _ if is_key => true,
             ExpressionKind::Aggregate(_) => !in_subquery || self.is_own_aggregate(expression),
             ExpressionKind::Grouping(asked) => {
@@ -323,13 +327,16 @@ impl GroupingRewrite<'_> {
             ExpressionKind::Column { relation, .. } => self.own.contains(relation),
             _ => false,
         };
-        if is_piece {
-            let place = self.pieces.iter().position(|piece| piece == expression);
-            let place = place.unwrap_or(self.pieces.len());
-            let column = Expression::column(self.top, place, expression.ty.clone());
-            let piece = std::mem::replace(expression, column);
-            if place == self.pieces.len() {
-                self.pieces.push(piece);
+        if is_extracted {
+            let position = self
+                .subexpressions
+                .iter()
+                .position(|subexpression| subexpression == expression);
+            let position = position.unwrap_or(self.subexpressions.len());
+            let column = Expression::column(self.top, position, expression.ty.clone());
+            let subexpression = std::mem::replace(expression, column);
+            if position == self.subexpressions.len() {
+                self.subexpressions.push(subexpression);
             }
             return Ok(());
         }
@@ -375,26 +382,28 @@ impl GroupingRewrite<'_> {
             return None;
         }
         let mut columns = keys.iter().all(is_plain).then(|| keys.clone())?;
-        let mut pieces = self.pieces.clone();
-        for piece in &mut pieces {
-            if keys.contains(piece) || matches!(piece.kind, ExpressionKind::Grouping(_)) {
+        let mut subexpressions = self.subexpressions.clone();
+        for subexpression in &mut subexpressions {
+            if keys.contains(subexpression)
+                || matches!(subexpression.kind, ExpressionKind::Grouping(_))
+            {
                 continue;
             }
             let mut is_own = true;
-            visit::columns(piece, &mut |it, _| is_own &= self.own.contains(&it));
-            let split = split(piece).filter(|_| is_own)?;
-            *piece = split.total;
+            visit::columns(subexpression, &mut |it, _| is_own &= self.own.contains(&it));
+            let split = split(subexpression).filter(|_| is_own)?;
+            *subexpression = split.total;
             for partial in split.partial {
                 if !columns.contains(&partial) {
                     columns.push(partial);
                 }
             }
         }
-        self.pieces = pieces;
+        self.subexpressions = subexpressions;
         Some(columns)
     }
 
-    /// Returns the columns of FROM to which the pieces and keys refer.
+    /// Returns the columns of FROM to which the subexpressions and keys refer.
     fn source_columns(&self) -> Vec<Expression> {
         // Volatile keys are evaluated once for all sets.
         let keys = self.grouping.keys.iter();
@@ -402,8 +411,8 @@ impl GroupingRewrite<'_> {
             .filter(|key| visit::is_volatile(key))
             .cloned()
             .collect();
-        for piece in self.pieces.iter().chain(&self.grouping.keys) {
-            collect(piece, &self.own, &mut columns);
+        for subexpression in self.subexpressions.iter().chain(&self.grouping.keys) {
+            collect(subexpression, &self.own, &mut columns);
         }
         if columns.is_empty() {
             columns.push(Expression::constant(Value::Int(1), Type::Int4));
@@ -428,24 +437,30 @@ impl GroupingRewrite<'_> {
         for at in set {
             group_by.push(over(&self.grouping.keys[*at]));
         }
-        let mut projection = Vec::with_capacity(self.pieces.len());
-        for piece in &self.pieces {
-            let key = self.grouping.keys.iter().position(|key| key == piece);
-            projection.push(match (&piece.kind, key) {
+        let mut projection = Vec::with_capacity(self.subexpressions.len());
+        for subexpression in &self.subexpressions {
+            let key = self
+                .grouping
+                .keys
+                .iter()
+                .position(|key| key == subexpression);
+            projection.push(match (&subexpression.kind, key) {
                 (_, Some(at)) if !set.contains(&at) => {
-                    Expression::constant(Value::Null, piece.ty.clone())
+                    Expression::constant(Value::Null, subexpression.ty.clone())
                 }
                 (ExpressionKind::Grouping(asked), _) => self.bits(asked, set),
                 (ExpressionKind::Column { .. }, None) => {
                     // This column is determined by a primary key that is in
                     // every set.
-                    group_by.push(over(piece));
-                    over(piece)
+                    group_by.push(over(subexpression));
+                    over(subexpression)
                 }
-                _ => over(piece),
+                _ => over(subexpression),
             });
         }
-        let types = projection.iter().map(|piece| piece.ty.clone());
+        let types = projection
+            .iter()
+            .map(|subexpression| subexpression.ty.clone());
         let columns = named(types);
         Ok(plain(
             Select {
@@ -491,7 +506,7 @@ fn collect(expression: &Expression, own: &BTreeSet<RelationId>, found: &mut Vec<
     }
 }
 
-/// Replaces columns of FROM by those of the common table.
+/// Replaces columns of FROM by those of the CTE.
 fn over_source(expression: &mut Expression, relation: RelationId, columns: &[Expression]) {
     if let Some(at) = columns.iter().position(|column| column == expression) {
         *expression = Expression::column(relation, at, expression.ty.clone());
@@ -505,7 +520,7 @@ fn over_source(expression: &mut Expression, relation: RelationId, columns: &[Exp
     }
 }
 
-/// Builds the query of the common table: FROM and WHERE, with the columns that
+/// Builds the query of the CTE: FROM and WHERE, with the columns that
 /// the groups need. With `keys` it is grouped.
 fn source(
     from: Vec<From>,

@@ -17,7 +17,7 @@ use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 
 use super::Binder;
-use super::define::{Definer, TABLE_RELATION};
+use super::define::{DdlPlanner, TABLE_RELATION};
 use super::naming::joined;
 use super::output::{UNNAMED, name_of};
 use super::properties::collation;
@@ -26,7 +26,7 @@ use super::typed_value::uses_label;
 use super::volatility::{is_declared_immutable, is_same_everywhere};
 use crate::statement::SchemaCheck;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn create_index(&mut self, create: &CreateIndex) -> Result<&'static str> {
         const TAG: &str = "CREATE INDEX";
         let Some(table) = self.table(&create.table)? else {
@@ -39,7 +39,7 @@ impl Definer<'_> {
         if let Some(name) = &create.name
             && self.is_taken(&name.text)
         {
-            return self.already_there(name, create.if_not_exists, TAG);
+            return self.report_existing(name, create.if_not_exists, TAG);
         }
         let (mut index, keys, filter) =
             self.unnamed_index(create, &table, method, create.unique)?;
@@ -99,8 +99,8 @@ impl Definer<'_> {
             keys.push(key);
         }
         let filter = create.filter.as_ref().map(|filter| {
-            let place = (Clause::Predicate, "predicate");
-            self.index_expression(table, place, is_computed, |binder| {
+            let usage = (Clause::Predicate, "predicate");
+            self.index_expression(table, usage, is_computed, |binder| {
                 binder.condition(filter, "WHERE")
             })
         });
@@ -170,7 +170,7 @@ impl Definer<'_> {
         }
     }
 
-    /// The text as it was written, unless it has calls that were replaced.
+    /// The text to store for an index expression: as it was written, unless calls were inlined.
     fn index_text(&self, expr: &Expr, bound: &Expression, table: &Arc<Table>) -> Result<StoredSql> {
         let sql = self.text_of(expr, bound, Some(table))?;
         if sql.has_calls() && !visit::any(bound, &mut |it| it.called_routine().is_some()) {
@@ -180,15 +180,16 @@ impl Definer<'_> {
         }
     }
 
-    /// Replicas compute the keys of unique indexes and of partitions, and no others.
+    /// Binds a key of an index. Replicas compute only the keys of unique indexes and of
+    /// partitions.
     pub(super) fn index_column(
         &self,
         item: &SortItem,
         table: &Arc<Table>,
         is_computed: bool,
     ) -> Result<(IndexColumn, Expression)> {
-        let place = (Clause::Index, "expression");
-        let bound = self.index_expression(table, place, is_computed, |binder| {
+        let usage = (Clause::Index, "expression");
+        let bound = self.index_expression(table, usage, is_computed, |binder| {
             if let Node::Column(path) = &item.by.node
                 && let [name] = path.as_slice()
                 && table.column_named(&name.text).is_none()
@@ -200,7 +201,7 @@ impl Definer<'_> {
                 ));
             }
             let bound = binder.expression(&item.by)?;
-            binder.resolve_unknown(bound, item.by.place)
+            binder.resolve_unknown(bound, item.by.location)
         })?;
 
         let key = match bound.kind {
@@ -241,7 +242,7 @@ impl Definer<'_> {
         self.enter(self.current(table)?.namespace);
         self.not_reserved(name)?;
         if self.is_taken(&name.text) {
-            return self.already_there(name, false, TAG);
+            return self.report_existing(name, false, TAG);
         }
         self.change(SchemaChange::RenameIndex {
             table,

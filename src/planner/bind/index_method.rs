@@ -10,11 +10,11 @@ use pyql_parser::syntax::{CreateIndex, Path};
 use pyql_types::Type;
 use pyql_types::id::ColumnId;
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::scope::Clause;
 use super::storage_parameter;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn index_method(&self, create: &CreateIndex) -> Result<IndexMethod> {
         use IndexMethod::{Brin, Btree, Gin, Hash, Spgist};
         let name = create.method.as_ref().map_or("btree", |name| &name.text);
@@ -131,7 +131,7 @@ impl Definer<'_> {
         ))
     }
 
-    /// Tells the client what it gets for a method other than B-tree.
+    /// Adds a notice on how an index with a method other than B-tree is implemented.
     pub(super) fn explain_method(&mut self, index: &Index) {
         let method = index.options.method;
         let what = match method {
@@ -157,7 +157,7 @@ fn check_accepted(class: &OperatorClass, ty: &Type) -> Result<()> {
     Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
 }
 
-/// The classes of arrays and records need the order of their parts.
+/// Whether a type can be indexed. Arrays and records need an order for their elements and fields.
 fn is_indexable(ty: &Type) -> bool {
     !ty.parts().into_iter().any(Type::lacks_order)
 }

@@ -1,5 +1,5 @@
-//! Replaces the call of a routine in SQL by its body, if that is one expression. The call then
-//! costs nothing, and indexes can be used and built.
+//! Inlines SQL routines whose body is a single expression. The call then costs nothing, and
+//! indexes can be used and built.
 
 use pyql_catalog::routine::{Language, Routine};
 use pyql_expression::coerce::{Strength, can_coerce};
@@ -7,7 +7,7 @@ use pyql_expression::evaluate::is_evaluable;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::{evaluate, stored, visit};
 use pyql_parser::parse;
-use pyql_parser::syntax::{Place, Statement};
+use pyql_parser::syntax::{Location, Statement};
 use pyql_types::{Type, Value};
 
 use super::Binder;
@@ -16,11 +16,12 @@ use super::routine_body::parameter_names;
 /// The maximum number of routines that are inlined into each other.
 const DEPTH_MAX: usize = 4;
 
-/// The maximum number of parts of the resulting expression.
+/// The maximum number of nodes in an inlined expression.
 const PARTS_MAX: usize = 500;
 
 impl Binder<'_> {
-    /// `None` if the routine must be called. That also reports the errors in its body.
+    /// Returns the inlined body, or `None` if the routine must be called. Errors in the body are
+    /// left to that call.
     pub(super) fn inlined(
         &self,
         routine: &Routine,
@@ -76,7 +77,7 @@ impl Binder<'_> {
         // A row that already has the type of the result was checked when it was made.
         let is_checked = body.ty.is_composite() && body.ty.same_base(result);
         let body = binder
-            .coerce(body.clone(), result, Strength::Explicit, Place(0))
+            .coerce(body.clone(), result, Strength::Explicit, Location(0))
             .ok()?;
         let mut body = match self
             .binding
@@ -99,7 +100,7 @@ impl Binder<'_> {
     }
 }
 
-/// Replaces the parameters by the arguments, until these have `room` parts.
+/// Replaces the parameters by the arguments, up to a total of `room` nodes.
 fn substitute<'e>(
     part: &mut Expression,
     argument: &dyn Fn(usize) -> &'e Expression,

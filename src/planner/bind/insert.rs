@@ -15,7 +15,8 @@ use pyql_expression::query::{
 use pyql_expression::stored;
 use pyql_expression::visit::is_volatile;
 use pyql_parser::syntax::{
-    ConflictTarget, Expr, Insert, Name, Node, OnConflict, Overriding, Path, Place, Query, QueryBody,
+    ConflictTarget, Expr, Insert, Location, Name, Node, OnConflict, Overriding, Path, Query,
+    QueryBody,
 };
 use pyql_types::id::{ColumnId, ObjectId};
 use pyql_types::{Type, Value};
@@ -106,7 +107,7 @@ impl Binder<'_> {
 
     fn row_of_defaults(&mut self, table: &Arc<Table>) -> Result<Vec<Expression>> {
         (0..table.columns.len())
-            .map(|place| self.default_of(table, place))
+            .map(|position| self.default_of(table, position))
             .collect()
     }
 
@@ -115,12 +116,12 @@ impl Binder<'_> {
         insert: &Insert,
         targets: usize,
         supplied: usize,
-        place: Place,
+        location: Location,
     ) -> Result<()> {
         if supplied > targets {
             return Err(self.error(
                 SqlState::SYNTAX_ERROR,
-                place,
+                location,
                 "INSERT has more expressions than target columns",
             ));
         }
@@ -129,7 +130,7 @@ impl Binder<'_> {
         {
             return Err(self.error(
                 SqlState::SYNTAX_ERROR,
-                names[supplied].place,
+                names[supplied].location,
                 "INSERT has more target columns than expressions",
             ));
         }
@@ -156,13 +157,13 @@ impl Binder<'_> {
             if row.len() != width {
                 return Err(self.error(
                     SqlState::SYNTAX_ERROR,
-                    row.first().map_or(Place(0), |expr| expr.place),
+                    row.first().map_or(Location(0), |expr| expr.location),
                     "VALUES lists must all be the same length",
                 ));
             }
             let last = row.get(targets.len()).or(row.last());
-            let place = last.map_or(Place(0), |expr| expr.place);
-            self.check_width(insert, targets.len(), row.len(), place)?;
+            let location = last.map_or(Location(0), |expr| expr.location);
+            self.check_width(insert, targets.len(), row.len(), location)?;
             let mut full = defaults.clone();
             for (at, (target, expr)) in targets.iter().zip(row).enumerate() {
                 let column = &table.columns[*target];
@@ -215,16 +216,19 @@ impl Binder<'_> {
         query: &Query,
     ) -> Result<InsertSource> {
         let mut bound = self.query(query, false)?;
-        self.ease_barriers(&mut bound, false);
-        let places = super::output::column_places(query, bound.columns.len());
-        let extra = places.get(targets.len()).copied().unwrap_or(query.place);
+        self.push_into_barriers(&mut bound, false);
+        let locations = super::output::column_locations(query, bound.columns.len());
+        let extra = locations
+            .get(targets.len())
+            .copied()
+            .unwrap_or(query.location);
         self.check_width(insert, targets.len(), bound.columns.len(), extra)?;
         let mut types = Vec::with_capacity(bound.columns.len());
-        for ((target, output), place) in targets.iter().zip(&bound.columns).zip(&places) {
+        for ((target, output), location) in targets.iter().zip(&bound.columns).zip(&locations) {
             let column = &table.columns[*target];
             let steps = insert.parts.get(types.len()).map_or(&[][..], Vec::as_slice);
             if steps.is_empty() {
-                self.check_assignable(&output.ty, column, *place)?;
+                self.check_assignable(&output.ty, column, *location)?;
             }
             not_generated(column, true)?;
             if column.identity.is_some() && insert.overriding.is_none() {
@@ -233,7 +237,7 @@ impl Binder<'_> {
             types.push(part_type(&column.ty, steps));
         }
         if in_place(&bound) {
-            self.coerce_columns(&mut bound, &types, Strength::Assignment, &places)?;
+            self.coerce_columns(&mut bound, &types, Strength::Assignment, &locations)?;
         } else {
             // Untyped literals get the type of the column. Other values are
             // converted outside the query.
@@ -246,27 +250,27 @@ impl Binder<'_> {
                     known => known.clone(),
                 })
                 .collect();
-            self.coerce_columns(&mut bound, &inner, Strength::Assignment, &places)?;
+            self.coerce_columns(&mut bound, &inner, Strength::Assignment, &locations)?;
             if inner != types {
-                self.wrap(&mut bound, &types, Strength::Assignment, &places)?;
+                self.wrap(&mut bound, &types, Strength::Assignment, &locations)?;
             }
         }
         if insert.parts.iter().any(|it| !it.is_empty()) {
             self.unnoted(|binder| {
-                binder.assemble_parts(insert, table, &targets, &mut bound, &places)
+                binder.assemble_parts(insert, table, &targets, &mut bound, &locations)
             })?;
         }
         let mut columns = Vec::with_capacity(table.columns.len());
-        for place in 0..table.columns.len() {
+        for position in 0..table.columns.len() {
             let supplied = targets
                 .iter()
                 .take(types.len())
-                .position(|target| *target == place);
-            let overridden = table.columns[place].identity.is_some()
+                .position(|target| *target == position);
+            let overridden = table.columns[position].identity.is_some()
                 && insert.overriding == Some(Overriding::User);
             columns.push(match supplied.filter(|_| !overridden) {
                 Some(at) => InsertColumn::Result(at),
-                None => InsertColumn::Default(self.default_of(table, place)?),
+                None => InsertColumn::Default(self.default_of(table, position)?),
             });
         }
         let results = self.relation();
@@ -290,12 +294,12 @@ impl Binder<'_> {
         let target = match &conflict.target {
             ConflictTarget::Any => None,
             ConflictTarget::Columns(columns, filter) => {
-                Some(self.arbiters(columns, filter.as_ref(), written, conflict.target_place)?)
+                Some(self.arbiters(columns, filter.as_ref(), written, conflict.target_location)?)
             }
             ConflictTarget::Constraint(name) => {
                 let id = named_arbiter(table, name)?;
                 if let Some(notes) = &mut self.notes {
-                    notes.arbiters.insert(name.place, id);
+                    notes.arbiters.insert(name.location, id);
                 }
                 Some(vec![(id, truth(true))])
             }
@@ -309,7 +313,7 @@ impl Binder<'_> {
         let excluded = self.relation();
         let alias = Name {
             text: "excluded".to_owned(),
-            place: conflict.place,
+            location: conflict.location,
         };
         let mut proposed = self.written(path, Some(&alias), excluded, "insert into")?;
         proposed.assign(set.iter().flat_map(|it| &it.columns))?;
@@ -354,7 +358,7 @@ impl Binder<'_> {
         columns: &[Expr],
         filter: Option<&Expr>,
         Written { table, named, .. }: &Written,
-        place: Place,
+        location: Location,
     ) -> Result<Vec<(ObjectId, Expression)>> {
         let mut ids: Vec<ColumnId> = Vec::with_capacity(columns.len());
         let mut expressions: Vec<Expression> = Vec::new();
@@ -366,7 +370,7 @@ impl Binder<'_> {
                     let Some((_, column)) = named.column_named(&name.text) else {
                         return Err(self.error(
                             SqlState::UNDEFINED_COLUMN,
-                            place,
+                            location,
                             format!("column \"{}\" does not exist", name.text),
                         ));
                     };
@@ -400,7 +404,7 @@ impl Binder<'_> {
         Ok(found)
     }
 
-    /// The condition over the parameters under which the target means this index.
+    /// The condition over the parameters under which the conflict target infers this index.
     fn infers(
         &mut self,
         index: &Index,
@@ -472,9 +476,11 @@ fn volatile_defaults(source: &InsertSource, targets: &[usize]) -> Vec<usize> {
     let [first, others @ ..] = rows.as_slice() else {
         return Vec::new();
     };
-    let is_default = |place: &usize| !targets.contains(place) && is_volatile(&first[*place]);
+    let is_default =
+        |position: &usize| !targets.contains(position) && is_volatile(&first[*position]);
     let defaults: Vec<usize> = (0..first.len()).filter(is_default).collect();
-    let listed = |row: &Vec<Expression>| targets.iter().any(|place| is_volatile(&row[*place]));
+    let listed =
+        |row: &Vec<Expression>| targets.iter().any(|position| is_volatile(&row[*position]));
     // A single row calls its functions in the order of the columns. If only defaults call any,
     // they still come last, so that a value that is refused uses up no number.
     if others.is_empty() && listed(first) {

@@ -17,10 +17,10 @@ impl Binder<'_> {
         declared: &[(String, Type)],
     ) -> Result<Expression> {
         let mut parts = Vec::new();
-        for (place, (_, ty)) in declared.iter().enumerate() {
+        for (position, (_, ty)) in declared.iter().enumerate() {
             let guard = self.binding.guard(ty)?;
             if !guard.parts.is_empty() {
-                parts.push(GuardPart::Field(place, guard));
+                parts.push(GuardPart::Field(position, guard));
             }
         }
         let fields = declared.iter().map(|(name, ty)| (name.clone(), ty.base()));

@@ -8,7 +8,7 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::{names, registry};
 use pyql_expression::stored::object_kind;
 use pyql_parser::parse;
-use pyql_parser::syntax::Place;
+use pyql_parser::syntax::Location;
 use pyql_types::{Numeric, Type, Value};
 
 use super::Binder;
@@ -16,24 +16,24 @@ use super::Binder;
 impl Binder<'_> {
     /// Returns an integer literal: int4 if it fits, otherwise int8, otherwise
     /// numeric.
-    pub(super) fn integer(&self, digits: &str, place: Place) -> Result<Expression> {
+    pub(super) fn integer(&self, digits: &str, location: Location) -> Result<Expression> {
         Ok(match digits.parse::<i64>() {
             Ok(value) if i32::try_from(value).is_ok() => {
                 Expression::constant(Value::Int(value), Type::Int4)
             }
             Ok(value) => Expression::constant(Value::Int(value), Type::Int8),
-            Err(_) => return self.decimal(digits, place),
+            Err(_) => return self.decimal(digits, location),
         })
     }
 
-    pub(super) fn decimal(&self, digits: &str, place: Place) -> Result<Expression> {
+    pub(super) fn decimal(&self, digits: &str, location: Location) -> Result<Expression> {
         let number =
-            Numeric::parse(digits).map_err(|error| error.with_position(self.position(place)))?;
+            Numeric::parse(digits).map_err(|error| error.with_position(self.position(location)))?;
         Ok(Expression::constant(Value::Numeric(number), Type::NUMERIC))
     }
 
     /// Binds `$n`, with its type if that is already known.
-    pub(super) fn parameter(&mut self, number: u32, place: Place) -> Result<Expression> {
+    pub(super) fn parameter(&mut self, number: u32, location: Location) -> Result<Expression> {
         // The parameters of a script's statement are known only by name.
         if let Some(variable) = self.numbered_variable(number) {
             return Ok(variable);
@@ -44,7 +44,7 @@ impl Binder<'_> {
         else {
             return Err(self.error(
                 SqlState::UNDEFINED_PARAMETER,
-                place,
+                location,
                 format!("there is no parameter ${number}"),
             ));
         };
@@ -64,12 +64,12 @@ impl Binder<'_> {
         &mut self,
         name: &str,
         precision: Option<u8>,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         if self.as_written && registry::named(name).next().is_some() {
             let digits = precision.map(|digits| Value::Int(digits.into()));
             let digits = digits.map(|digits| Expression::constant(digits, Type::Int4));
-            return self.builtin(name, digits.into_iter().collect(), place);
+            return self.builtin(name, digits.into_iter().collect(), location);
         }
         let (function, ty) = match name {
             "current_timestamp" => ("now", Type::Timestamptz(precision)),
@@ -81,8 +81,8 @@ impl Binder<'_> {
             "current_catalog" => ("current_database", Type::Name),
             other => (other, Type::Name),
         };
-        let call = self.builtin(function, Vec::new(), place)?;
-        self.coerce(call, &ty, Strength::Explicit, place)
+        let call = self.builtin(function, Vec::new(), location)?;
+        self.coerce(call, &ty, Strength::Explicit, location)
     }
 
     /// Converts a literal with the name of an object to the current oid of this
@@ -91,7 +91,7 @@ impl Binder<'_> {
         &self,
         expression: &Expression,
         to: &Type,
-        place: Place,
+        location: Location,
     ) -> Result<Option<Expression>> {
         let ExpressionKind::Constant(Value::Text(text)) = &expression.kind else {
             return Ok(None);
@@ -101,20 +101,20 @@ impl Binder<'_> {
             return Ok(None);
         }
         if !matches!(to, Type::Regclass | Type::Regtype | Type::Regnamespace) {
-            return self.defined_objects(text, to, place);
+            return self.defined_objects(text, to, location);
         }
         let oid = match (text.parse::<u32>(), to) {
             (Ok(oid), _) => oid,
             _ if &**text == "-" => 0,
-            (Err(_), Type::Regclass) => self.relation_oid(text, place)?,
+            (Err(_), Type::Regclass) => self.relation_oid(text, location)?,
             (Err(_), Type::Regtype) => {
-                let name =
-                    parse::parse_type(text).map_err(|e| e.with_position(self.position(place)))?;
+                let name = parse::parse_type(text)
+                    .map_err(|e| e.with_position(self.position(location)))?;
                 let declared = self.declared_type(&name).map(|it| it.oid());
                 declared.or_else(|error| names::pseudo_type_oid(text).ok_or(error))?
             }
             (Err(_), _) => names::schema_oid(text, self.binding.context)
-                .map_err(|error| error.with_position(self.position(place)))?,
+                .map_err(|error| error.with_position(self.position(location)))?,
         };
         let value = Value::Int(i64::from(oid));
         Ok(Some(Expression::constant(value, to.clone())))
@@ -122,7 +122,12 @@ impl Binder<'_> {
 
     /// Binds a literal that names a routine, or an array of objects, if it is in a definition.
     /// Other statements look the names up when they run.
-    fn defined_objects(&self, text: &str, to: &Type, place: Place) -> Result<Option<Expression>> {
+    fn defined_objects(
+        &self,
+        text: &str,
+        to: &Type,
+        location: Location,
+    ) -> Result<Option<Expression>> {
         if !self.stored && !self.as_written && self.notes.is_none() {
             return Ok(None);
         }
@@ -131,15 +136,15 @@ impl Binder<'_> {
             Ok(oids) => Ok(Some(Expression::constant(oids, to.clone()))),
             // A restored definition may name something that was dropped.
             Err(_) if self.stored => Ok(None),
-            Err(error) => Err(error.with_position(self.position(place))),
+            Err(error) => Err(error.with_position(self.position(location))),
         }
     }
 
     /// Finds the oid of the table, index or sequence that a text names.
-    fn relation_oid(&self, text: &str, place: Place) -> Result<u32> {
+    fn relation_oid(&self, text: &str, location: Location) -> Result<u32> {
         let path = parse::parse_path(text).map_err(|_| {
             Error::new(SqlState::INVALID_NAME, "invalid name syntax")
-                .with_position(self.position(place))
+                .with_position(self.position(location))
         })?;
         let found = self.locate(&path)?.and_then(|(namespace, name)| {
             self.definitions(namespace).relation_named(namespace, name)
@@ -147,7 +152,7 @@ impl Binder<'_> {
         found.map(|relation| relation.oid).ok_or_else(|| {
             self.error(
                 SqlState::UNDEFINED_TABLE,
-                place,
+                location,
                 format!("relation \"{}\" does not exist", super::dotted(&path)),
             )
         })

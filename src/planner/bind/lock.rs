@@ -2,7 +2,7 @@
 //! lock.
 //!
 //! A lock on a subquery in FROM applies to the tables in it, as if the subquery
-//! had the clause itself. Functions, VALUES and common tables have no rows to
+//! had the clause itself. Functions, VALUES and CTEs have no rows to
 //! lock.
 
 use pyql_base::error::{Error, Result, SqlState};
@@ -39,7 +39,7 @@ impl Binder<'_> {
                 let Some(alias) = path.last().filter(|_| path.len() == 1) else {
                     return Err(self.error(
                         SqlState::SYNTAX_ERROR,
-                        lock.place,
+                        lock.location,
                         format!("{name} must specify unqualified relation names"),
                     ));
                 };
@@ -50,7 +50,7 @@ impl Binder<'_> {
                     let message = format!(
                         "relation \"{relation}\" in {name} clause not found in FROM clause"
                     );
-                    return Err(self.error(SqlState::UNDEFINED_TABLE, alias.place, message));
+                    return Err(self.error(SqlState::UNDEFINED_TABLE, alias.location, message));
                 };
                 let other = match item {
                     From::Common { .. } => Some("a WITH query"),
@@ -60,7 +60,7 @@ impl Binder<'_> {
                 if let Some(other) = other {
                     return Err(self.error(
                         SqlState::FEATURE_NOT_SUPPORTED,
-                        alias.place,
+                        alias.location,
                         format!("{name} cannot be applied to {other}"),
                     ));
                 }

@@ -10,7 +10,7 @@ use pyql_expression::expression::Expression;
 use pyql_expression::query::RelationId;
 use pyql_expression::stored;
 use pyql_parser::parse;
-use pyql_parser::syntax::Place;
+use pyql_parser::syntax::Location;
 use pyql_types::Type;
 
 use super::scope::{self, Scope};
@@ -59,5 +59,5 @@ pub fn argument(text: &str, ty: &Type, binding: &Binding<'_>) -> Result<Expressi
         ..Scope::default()
     });
     let value = binder.expression(&syntax)?;
-    binder.coerce(value, ty, Strength::Assignment, Place(0))
+    binder.coerce(value, ty, Strength::Assignment, Location(0))
 }

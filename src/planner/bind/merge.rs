@@ -10,7 +10,7 @@ use pyql_expression::evaluate::is_evaluable;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{From, OutputColumn, Query, RelationId};
 use pyql_parser::keywords::JoinKind;
-use pyql_parser::syntax::{Merge, MergeAction, MergeClause, Place};
+use pyql_parser::syntax::{Location, Merge, MergeAction, MergeClause};
 use pyql_types::{Type, Value};
 
 use super::Binder;
@@ -198,7 +198,7 @@ impl Binder<'_> {
                 continue;
             }
             let choice = Expression::column(actions.results, 0, Type::Record);
-            let field = self.field_at(choice, fields.len(), value.ty.clone(), Place(0))?;
+            let field = self.field_at(choice, fields.len(), value.ty.clone(), Location(0))?;
             fields.push(std::mem::replace(value, field));
         }
         actions.statements.push(statement);

@@ -3,7 +3,7 @@
 //! Not handled: functions that are not listed here.
 
 use pyql_base::error::{Result, SqlState};
-use pyql_parser::syntax::{Call, Expr, Node, Place};
+use pyql_parser::syntax::{Call, Expr, Location, Node};
 
 use super::Binder;
 
@@ -60,13 +60,13 @@ const PATH: &[&str] = &["target", "path", "vars", "silent"];
 
 impl Binder<'_> {
     /// Returns the call with all arguments in the order of the parameters.
-    pub(super) fn in_order(&self, name: &str, call: &Call, place: Place) -> Result<Call> {
+    pub(super) fn in_order(&self, name: &str, call: &Call, location: Location) -> Result<Call> {
         let Some((_, parameters, missing)) = PARAMETERS.iter().find(|known| known.0 == name) else {
-            return self.unsupported("naming an argument of this function", place);
+            return self.unsupported("naming an argument of this function", location);
         };
         let missing_function = || {
             let message = format!("function {name} with these arguments does not exist");
-            self.error(SqlState::UNDEFINED_FUNCTION, place, message)
+            self.error(SqlState::UNDEFINED_FUNCTION, location, message)
         };
         let first = call.arguments.len() - call.names.len();
         let mut given: Vec<Option<Expr>> = vec![None; parameters.len()];
@@ -84,7 +84,7 @@ impl Binder<'_> {
                 Some(Some(_)) => {
                     let message =
                         format!("argument name \"{}\" used more than once", parameters[at]);
-                    return Err(self.error(SqlState::SYNTAX_ERROR, place, message));
+                    return Err(self.error(SqlState::SYNTAX_ERROR, location, message));
                 }
                 None => return Err(missing_function()),
             }
@@ -98,7 +98,7 @@ impl Binder<'_> {
             arguments.push(match (argument, missing) {
                 (Some(argument), _) => argument,
                 (None, Some(value)) => Expr {
-                    place,
+                    location,
                     node: Node::Integer((*value).to_owned()),
                 },
                 (None, None) => return Err(missing_function()),

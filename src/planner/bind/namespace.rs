@@ -7,25 +7,25 @@ use pyql_catalog::actor::denied;
 use pyql_catalog::change::{Remark, SchemaChange};
 use pyql_catalog::schema::{CommentTarget, Namespace, Sequence, Table};
 use pyql_expression::function::names;
-use pyql_parser::syntax::{Drop, DropKind, Name, NamespaceStatement, Path, Place};
+use pyql_parser::syntax::{Drop, DropKind, Location, Name, NamespaceStatement, Path};
 use pyql_types::id::TableId;
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::drop::has_dependents;
 use super::scope::Clause;
 
-/// The schema to which a PostgreSQL replica moves tables that are in the way.
-const KEPT: &str = "pyql_kept";
+/// The schema to which a PostgreSQL replica moves existing tables with conflicting names.
+const KEPT_SCHEMA: &str = "pyql_kept";
 
 /// An object of a namespace that belongs to no other object.
-struct Member {
+struct NamespaceMember {
     kind: DropKind,
-    /// Its kind in messages.
+    /// The word for the object's kind in messages.
     word: &'static str,
     name: String,
 }
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn namespace_statement(
         &mut self,
         statement: &NamespaceStatement,
@@ -109,7 +109,7 @@ impl Definer<'_> {
 
     fn create_namespace(&mut self, namespace: Namespace) -> Result<()> {
         let name = namespace.name();
-        if let Some(prefix) = ["pg_", "_pyql_", KEPT]
+        if let Some(prefix) = ["pg_", "_pyql_", KEPT_SCHEMA]
             .iter()
             .find(|it| name.starts_with(**it))
         {
@@ -138,7 +138,7 @@ impl Definer<'_> {
             _ => Namespace::new(old.oid(), name),
         };
         self.create_namespace(new)?;
-        self.move_rights(old.oid(), new.oid())?;
+        self.move_privileges(old.oid(), new.oid())?;
         self.move_extensions(old, new)?;
         self.move_routines(old, new)?;
         for member in self.members(old) {
@@ -169,9 +169,13 @@ impl Definer<'_> {
         }
         let members = self.members(namespace);
         let what = format!("schema {}", namespace.name());
-        let shown = |it: &Member| match it.kind {
+        let shown = |it: &NamespaceMember| match it.kind {
             DropKind::Extension => format!("extension {}", it.name),
-            _ => format!("{} {}", it.word, self.shown(namespace, &it.name)),
+            _ => format!(
+                "{} {}",
+                it.word,
+                self.relation_display_name(namespace, &it.name)
+            ),
         };
         let mut shown: Vec<String> = members.iter().map(shown).collect();
         let routines = self
@@ -183,7 +187,7 @@ impl Definer<'_> {
         shown.extend(
             routines
                 .iter()
-                .map(|it| format!("function {}", self.shown_routine(it))),
+                .map(|it| format!("function {}", self.routine_display_name(it))),
         );
         if !cascade && !shown.is_empty() {
             let details: Vec<String> = shown
@@ -222,11 +226,11 @@ impl Definer<'_> {
     }
 
     /// The objects of a namespace by kind. Those that may depend on others come first.
-    fn members(&self, namespace: Namespace) -> Vec<Member> {
+    fn members(&self, namespace: Namespace) -> Vec<NamespaceMember> {
         let mut members = Vec::new();
         let mut add = |kind, word, of: Namespace, name: &String| {
             if of == namespace {
-                members.push(Member {
+                members.push(NamespaceMember {
                     kind,
                     word,
                     name: name.clone(),
@@ -338,12 +342,12 @@ impl Definer<'_> {
     }
 }
 
-impl Member {
+impl NamespaceMember {
     fn path(&self, namespace: Namespace) -> Path {
         [namespace.name(), &self.name]
             .map(|text| Name {
                 text: text.to_owned(),
-                place: Place(0),
+                location: Location(0),
             })
             .into()
     }

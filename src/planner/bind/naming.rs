@@ -9,8 +9,8 @@ use pyql_parser::parse::MAX_IDENTIFIER_BYTES;
 
 /// The names that a DDL statement has assigned in one namespace. The schema may not have them yet.
 #[derive(Default)]
-pub(super) struct Assigned {
-    /// Tables, indexes and sequences share one namespace.
+pub(super) struct AssignedNames {
+    /// The names of tables, indexes and sequences, which must all differ.
     relations: HashSet<String>,
     constraints: HashSet<String>,
     /// For each name without a number, the last number appended to it. All
@@ -19,13 +19,13 @@ pub(super) struct Assigned {
 }
 
 /// The names in use during a DDL statement.
-pub(super) struct Names<'a> {
+pub(super) struct NamesInUse<'a> {
     pub(super) schema: &'a Schema,
     pub(super) namespace: Namespace,
-    pub(super) assigned: &'a mut Assigned,
+    pub(super) assigned: &'a mut AssignedNames,
 }
 
-impl Assigned {
+impl AssignedNames {
     /// Forgets the names if a schema change may have removed some.
     pub(super) fn follow(&mut self, change: &SchemaChange) {
         match change {
@@ -41,14 +41,14 @@ impl Assigned {
             | SchemaChange::SetNotNull { .. }
             | SchemaChange::SetIdentity { .. }
             | SchemaChange::Extension { .. }
-            | SchemaChange::Arrival { .. }
+            | SchemaChange::Import { .. }
             | SchemaChange::Comment { .. } => {}
-            _ => *self = Assigned::default(),
+            _ => *self = AssignedNames::default(),
         }
     }
 }
 
-impl Names<'_> {
+impl NamesInUse<'_> {
     /// Adds the name that the client specified for a new relation. Returns
     /// `false` if it is already in use.
     pub(super) fn take_relation(&mut self, name: &str) -> bool {
@@ -66,12 +66,12 @@ impl Names<'_> {
     /// Returns `first_second_label`, with a number appended if a relation
     /// already has this name.
     pub(super) fn new_relation(&mut self, first: &str, second: &str, label: &str) -> String {
-        self.numbered((first, second, label), Names::take_relation)
+        self.numbered((first, second, label), NamesInUse::take_relation)
     }
 
     /// Like `new_relation`, but for the names of constraints.
     pub(super) fn new_constraint(&mut self, first: &str, second: &str, label: &str) -> String {
-        self.numbered((first, second, label), Names::take_constraint)
+        self.numbered((first, second, label), NamesInUse::take_constraint)
     }
 
     /// Takes the first unused name. Relations and constraints can share
@@ -146,10 +146,10 @@ mod tests {
 
     #[test]
     fn new_names_are_the_first_free_ones() {
-        let mut names = Names {
+        let mut names = NamesInUse {
             schema: &Schema::empty(),
             namespace: Namespace::Public,
-            assigned: &mut Assigned::default(),
+            assigned: &mut AssignedNames::default(),
         };
         for taken in ["t_a_check", "t_a_check2"] {
             names.take_constraint(taken);

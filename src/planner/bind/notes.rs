@@ -10,7 +10,7 @@ use pyql_catalog::schema::{FIRST_USER_OID, PrimaryKey, Schema, Table};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::RelationId;
 use pyql_expression::visit;
-use pyql_parser::syntax::{Expr, FromItem, Name, Node, Place};
+use pyql_parser::syntax::{Expr, FromItem, Location, Name, Node};
 use pyql_types::id::{ColumnId, ObjectId};
 use pyql_types::ty::Defined;
 use pyql_types::{Type, Value};
@@ -18,10 +18,10 @@ use pyql_types::{Type, Value};
 use super::output::start;
 
 /// Identifies an expression in the text.
-type Key = (u32, Discriminant<Node>);
+type ExpressionKey = (u32, Discriminant<Node>);
 
-/// The bound operands of one expression that are not converted yet, by where they start.
-pub(super) type Operands = BTreeMap<Place, (Key, Expression)>;
+/// The bound operands of one expression that are not coerced yet, by their start offsets.
+pub(super) type Operands = BTreeMap<Location, (ExpressionKey, Expression)>;
 
 #[derive(Default)]
 pub(super) struct Notes {
@@ -32,27 +32,27 @@ pub(super) struct Notes {
     pub(super) operands: Operands,
     /// See [`pyql_catalog::schema::View::attributes`].
     pub(super) attributes: BTreeSet<(u32, u16)>,
-    pub(super) types: HashMap<Key, Type>,
+    pub(super) types: HashMap<ExpressionKey, Type>,
     /// The domains that casts name.
-    pub(super) domains: HashMap<Key, Type>,
+    pub(super) domains: HashMap<ExpressionKey, Type>,
     /// The types of casts that are written as calls.
-    pub(super) called_types: BTreeMap<Place, Type>,
-    /// The routines that calls mean.
-    pub(super) routines: BTreeMap<Place, ObjectId>,
+    pub(super) called_types: BTreeMap<Location, Type>,
+    /// The routine to which each call was resolved.
+    pub(super) routines: BTreeMap<Location, ObjectId>,
     /// The values of literals.
-    pub(super) constants: HashMap<Key, Expression>,
+    pub(super) constants: HashMap<ExpressionKey, Expression>,
     /// The types to which expressions are converted implicitly.
-    pub(super) casts: HashMap<Key, Type>,
-    pub(super) columns: BTreeMap<Place, Expression>,
+    pub(super) casts: HashMap<ExpressionKey, Type>,
+    pub(super) columns: BTreeMap<Location, Expression>,
     /// The names and values that each `*` stands for.
-    pub(super) stars: BTreeMap<Place, Vec<(String, Expression)>>,
-    pub(super) whole_rows: BTreeMap<Place, RelationId>,
-    /// The columns that USING and NATURAL compare, by the place of the name or the join.
-    pub(super) compared: BTreeMap<Place, Vec<[Expression; 2]>>,
-    /// The relation that a statement writes to has the place of its alias, or else of its name.
-    pub(super) items: BTreeMap<Place, NotedItem>,
+    pub(super) stars: BTreeMap<Location, Vec<(String, Expression)>>,
+    pub(super) whole_rows: BTreeMap<Location, RelationId>,
+    /// The columns that USING and NATURAL compare, by the location of the name or the join.
+    pub(super) compared: BTreeMap<Location, Vec<[Expression; 2]>>,
+    /// The relation that a statement writes to has the location of its alias, or else of its name.
+    pub(super) items: BTreeMap<Location, NotedItem>,
     /// The constraints that ON CONFLICT names.
-    pub(super) arbiters: BTreeMap<Place, ObjectId>,
+    pub(super) arbiters: BTreeMap<Location, ObjectId>,
     /// What stands in stored text for each variable, if the text is the body of a routine.
     pub(super) variables: Vec<Expr>,
 }
@@ -65,28 +65,30 @@ pub(super) struct NotedItem {
     pub(super) table: Option<Arc<Table>>,
     pub(super) alias: String,
     pub(super) columns: Vec<(String, Type)>,
-    /// Whether it is a function that refers to other items.
+    /// Whether the item is a function that refers to other items.
     pub(super) is_lateral: bool,
     /// The composite types whose fields functions return as columns, each with the position of
     /// its first column.
     pub(super) composites: Vec<(usize, Arc<Defined>)>,
 }
 
-pub(super) fn key(expr: &Expr) -> Key {
-    (expr.place.0, discriminant(&expr.node))
+pub(super) fn key(expr: &Expr) -> ExpressionKey {
+    (expr.location.0, discriminant(&expr.node))
 }
 
-pub(super) fn place_of(item: &FromItem) -> Place {
+pub(super) fn location_of(item: &FromItem) -> Location {
     match item {
-        FromItem::Table { path, .. } => path.first().map_or(Place(0), |name| name.place),
-        FromItem::Function { call, .. } => call.place,
-        FromItem::Subquery { place, .. } | FromItem::Join { place, .. } => *place,
+        FromItem::Table { path, .. } => path.first().map_or(Location(0), |name| name.location),
+        FromItem::Function { call, .. } => call.location,
+        FromItem::Subquery { location, .. } | FromItem::Join { location, .. } => *location,
     }
 }
 
 /// The key in [`Notes::items`] of the relation that a statement writes to.
-pub(super) fn target_place(path: &[Name], alias: Option<&Name>) -> Place {
-    alias.or(path.first()).map_or(Place(0), |name| name.place)
+pub(super) fn target_location(path: &[Name], alias: Option<&Name>) -> Location {
+    alias
+        .or(path.first())
+        .map_or(Location(0), |name| name.location)
 }
 
 impl Notes {
@@ -97,7 +99,7 @@ impl Notes {
         })
     }
 
-    /// Notes a bound expression. `beside` are the earlier operands of the one around it.
+    /// Records a bound expression. `beside` are the preceding operands of its parent.
     pub(super) fn bound(&mut self, expr: &Expr, bound: &Expression, beside: Operands) {
         self.operands = beside;
         self.operands
@@ -116,17 +118,21 @@ impl Notes {
     }
 
     /// Finds the operand that is about to be converted. Of equal ones, it is the next from
-    /// the place that an error would point at.
-    pub(super) fn take_operand(&mut self, operand: &Expression, place: Place) -> Option<Key> {
+    /// the location that an error would point at.
+    pub(super) fn take_operand(
+        &mut self,
+        operand: &Expression,
+        location: Location,
+    ) -> Option<ExpressionKey> {
         let mut all = self
             .operands
-            .range(place..)
-            .chain(self.operands.range(..place));
-        let place = *all.find(|(_, (_, it))| it == operand)?.0;
-        self.operands.remove(&place).map(|(key, _)| key)
+            .range(location..)
+            .chain(self.operands.range(..location));
+        let location = *all.find(|(_, (_, it))| it == operand)?.0;
+        self.operands.remove(&location).map(|(key, _)| key)
     }
 
-    pub(super) fn converted(&mut self, key: Key, result: &Expression, is_implicit: bool) {
+    pub(super) fn converted(&mut self, key: ExpressionKey, result: &Expression, is_implicit: bool) {
         let Some(from) = self.types.get(&key).filter(|from| **from != result.ty) else {
             return;
         };

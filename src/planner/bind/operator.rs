@@ -5,7 +5,7 @@ use pyql_expression::coerce::Strength;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve;
 use pyql_expression::{coerce, visit};
-use pyql_parser::syntax::{Expr, LikeOperator, Node, Place, Quantified};
+use pyql_parser::syntax::{Expr, LikeOperator, Location, Node, Quantified};
 use pyql_types::{Type, Value};
 
 use super::Binder;
@@ -18,29 +18,29 @@ impl Binder<'_> {
         symbol: &str,
         left: Option<&Expr>,
         right: &Expr,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let Some(left) = left else {
             let operand = self.expression(right)?;
             let resolved = self
                 .visible_operator(symbol, std::slice::from_ref(&operand.ty))
-                .map_err(|error| prefix_hint(error).with_position(self.position(place)))?;
+                .map_err(|error| prefix_hint(error).with_position(self.position(location)))?;
             return self.call_at(resolved, vec![operand], &[start(right)]);
         };
         match (&left.node, &right.node) {
             (Node::Row(left), Node::Row(right)) => {
                 let left = self.row_fields(left)?;
                 let right = self.row_fields(right)?;
-                self.compare_rows(symbol, left, right, place)
+                self.compare_rows(symbol, left, right, location)
             }
             (Node::Row(_), Node::Scalar(_)) => {
-                self.unsupported("comparing a row with a scalar subquery", place)
+                self.unsupported("comparing a row with a scalar subquery", location)
             }
             _ => {
-                let places = [start(left), start(right)];
+                let locations = [start(left), start(right)];
                 let left = self.expression(left)?;
                 let right = self.expression(right)?;
-                self.apply_at(symbol, left, right, &places, place)
+                self.apply_at(symbol, left, right, &locations, location)
             }
         }
     }
@@ -51,23 +51,23 @@ impl Binder<'_> {
         symbol: &str,
         left: Expression,
         right: Expression,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
-        self.apply_at(symbol, left, right, &[place, place], place)
+        self.apply_at(symbol, left, right, &[location, location], location)
     }
 
-    /// Like `apply`, with the places of both operands for errors.
+    /// Like `apply`, with the locations of both operands for errors.
     fn apply_at(
         &mut self,
         symbol: &str,
         left: Expression,
         right: Expression,
-        places: &[Place],
-        place: Place,
+        locations: &[Location],
+        location: Location,
     ) -> Result<Expression> {
         match (left.kind, right.kind) {
             (ExpressionKind::Record(left), ExpressionKind::Record(right)) => {
-                self.compare_rows(symbol, left, right, place)
+                self.compare_rows(symbol, left, right, location)
             }
             (left_kind, right_kind) => {
                 let left = Expression {
@@ -78,7 +78,7 @@ impl Binder<'_> {
                     kind: right_kind,
                     ty: right.ty,
                 };
-                self.apply_to_values(symbol, left, right, places, place)
+                self.apply_to_values(symbol, left, right, locations, location)
             }
         }
     }
@@ -89,14 +89,14 @@ impl Binder<'_> {
         symbol: &str,
         left: Expression,
         right: Expression,
-        places: &[Place],
-        place: Place,
+        locations: &[Location],
+        location: Location,
     ) -> Result<Expression> {
         let types = [left.ty.clone(), right.ty.clone()];
         let resolved = self
             .visible_operator(symbol, &types)
-            .map_err(|error| error.with_position(self.position(place)))?;
-        let called = self.call_at(resolved, vec![left, right], places)?;
+            .map_err(|error| error.with_position(self.position(location)))?;
+        let called = self.call_at(resolved, vec![left, right], locations)?;
         self.with_populated_domains(called)
     }
 
@@ -106,36 +106,36 @@ impl Binder<'_> {
         symbol: &str,
         left: Vec<Expression>,
         right: Vec<Expression>,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         if left.len() != right.len() {
             return Err(self.error(
                 SqlState::SYNTAX_ERROR,
-                place,
+                location,
                 "unequal number of entries in row expressions",
             ));
         }
         if left.is_empty() {
             return Err(self.error(
                 SqlState::FEATURE_NOT_SUPPORTED,
-                place,
+                location,
                 "cannot compare rows of zero length",
             ));
         }
-        self.check_row_comparison(left.iter().chain(&right), place)?;
+        self.check_row_comparison(left.iter().chain(&right), location)?;
         let is_ordered = matches!(symbol, "<" | "<=" | ">" | ">=");
         let scope = self.scopes.last();
         let is_stored = scope.is_some_and(|scope| scope.clause.forbids_subqueries().is_some());
         if is_ordered && !is_stored && left.iter().chain(&right).any(visit::is_volatile) {
-            return self.compare_rows_once(symbol, left, right, place);
+            return self.compare_rows_once(symbol, left, right, location);
         }
-        let places = [place, place];
+        let locations = [location, location];
         let mut pairs: Vec<(Expression, Expression)> = left.into_iter().zip(right).collect();
         match symbol {
             "=" | "<>" => {
-                let each = pairs
-                    .into_iter()
-                    .map(|(left, right)| self.apply_to_values(symbol, left, right, &places, place));
+                let each = pairs.into_iter().map(|(left, right)| {
+                    self.apply_to_values(symbol, left, right, &locations, location)
+                });
                 let each = each.collect::<Result<Vec<_>>>()?;
                 Ok(boolean(if symbol == "=" {
                     ExpressionKind::And(each)
@@ -145,21 +145,21 @@ impl Binder<'_> {
             }
             "<" | "<=" | ">" | ">=" => {
                 let Some((left, right)) = pairs.pop() else {
-                    return self.unsupported("an empty row", place);
+                    return self.unsupported("an empty row", location);
                 };
                 let strict = &symbol[..1];
-                let mut result = self.apply_to_values(symbol, left, right, &places, place)?;
+                let mut result = self.apply_to_values(symbol, left, right, &locations, location)?;
                 while let Some((left, right)) = pairs.pop() {
                     let first = self.copy_of(&left)?;
                     let second = self.copy_of(&right)?;
-                    let less = self.apply_to_values(strict, first, second, &places, place)?;
-                    let equal = self.apply_to_values("=", left, right, &places, place)?;
+                    let less = self.apply_to_values(strict, first, second, &locations, location)?;
+                    let equal = self.apply_to_values("=", left, right, &locations, location)?;
                     let tie = boolean(ExpressionKind::And(vec![equal, result]));
                     result = boolean(ExpressionKind::Or(vec![less, tie]));
                 }
                 Ok(result)
             }
-            _ => self.unsupported(&format!("operator {symbol} over rows"), place),
+            _ => self.unsupported(&format!("operator {symbol} over rows"), location),
         }
     }
 
@@ -171,7 +171,7 @@ impl Binder<'_> {
         symbol: &str,
         mut left: Vec<Expression>,
         mut right: Vec<Expression>,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let mut values = Vec::new();
         for column in left.iter_mut().chain(&mut right) {
@@ -181,12 +181,12 @@ impl Binder<'_> {
                     ty: Type::Record,
                 };
                 let number = Expression::constant(Value::Int(values.len() as i64), Type::Int4);
-                let mut value = self.builtin("pyql_field", vec![operand, number], place)?;
+                let mut value = self.builtin("pyql_field", vec![operand, number], location)?;
                 value.ty = column.ty.clone();
                 values.push(std::mem::replace(column, value));
             }
         }
-        let holds = self.compare_rows(symbol, left, right, place)?;
+        let holds = self.compare_rows(symbol, left, right, location)?;
         let fails = boolean(ExpressionKind::Not(Box::new(self.copy_of(&holds)?)));
         let answer = |holds| Expression::constant(Value::Bool(holds), Type::Bool);
         Ok(boolean(ExpressionKind::Case {
@@ -204,10 +204,10 @@ impl Binder<'_> {
             // A field that is itself a row counts as null only if it is the null value.
             let fields = self.row_fields(items)?.into_iter();
             let each = fields.map(|field| {
-                let field = self.resolve_unknown(field, operand.place)?;
+                let field = self.resolve_unknown(field, operand.location)?;
                 if field.ty.is_record() {
                     let null = Expression::constant(Value::Null, field.ty.clone());
-                    return self.distinct_pair(vec![field, null], !negated, operand.place);
+                    return self.distinct_pair(vec![field, null], !negated, operand.location);
                 }
                 let operand = Box::new(field);
                 Ok(boolean(ExpressionKind::IsNull { operand, negated }))
@@ -215,7 +215,7 @@ impl Binder<'_> {
             return Ok(boolean(ExpressionKind::And(each.collect::<Result<_>>()?)));
         }
         let bound = self.expression(operand)?;
-        let bound = self.resolve_unknown(bound, operand.place)?;
+        let bound = self.resolve_unknown(bound, operand.location)?;
         Ok(boolean(ExpressionKind::IsNull {
             operand: Box::new(bound),
             negated,
@@ -227,7 +227,7 @@ impl Binder<'_> {
         left: &Expr,
         right: &Expr,
         negated: bool,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         if let (Node::Row(left), Node::Row(right)) = (&left.node, &right.node) {
             let left = self.row_fields(left)?;
@@ -235,13 +235,13 @@ impl Binder<'_> {
             if left.len() != right.len() {
                 return Err(self.error(
                     SqlState::SYNTAX_ERROR,
-                    place,
+                    location,
                     "unequal number of entries in row expressions",
                 ));
             }
             let pairs = left.into_iter().zip(right);
             let each = pairs
-                .map(|(left, right)| self.distinct_values(left, right, negated, place))
+                .map(|(left, right)| self.distinct_values(left, right, negated, location))
                 .collect::<Result<_>>()?;
             return Ok(boolean(if negated {
                 ExpressionKind::And(each)
@@ -251,7 +251,7 @@ impl Binder<'_> {
         }
         let left = self.expression(left)?;
         let right = self.expression(right)?;
-        self.distinct_values(left, right, negated, place)
+        self.distinct_values(left, right, negated, location)
     }
 
     fn distinct_values(
@@ -259,36 +259,36 @@ impl Binder<'_> {
         left: Expression,
         right: Expression,
         negated: bool,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         if matches!(
             (&left.kind, &right.kind),
             (ExpressionKind::Record(_), ExpressionKind::Record(_))
         ) {
-            return self.distinct_pair(vec![left, right], negated, place);
+            return self.distinct_pair(vec![left, right], negated, location);
         }
-        let equal = self.apply("=", left, right, place)?;
+        let equal = self.apply("=", left, right, location)?;
         let ExpressionKind::Call { arguments, .. } = equal.kind else {
-            return self.unsupported("IS DISTINCT FROM over rows", place);
+            return self.unsupported("IS DISTINCT FROM over rows", location);
         };
-        self.distinct_pair(arguments, negated, place)
+        self.distinct_pair(arguments, negated, location)
     }
 
     fn distinct_pair(
         &mut self,
         arguments: Vec<Expression>,
         negated: bool,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let Ok([left, right]) = <[Expression; 2]>::try_from(arguments) else {
-            return self.unsupported("IS DISTINCT FROM here", place);
+            return self.unsupported("IS DISTINCT FROM here", location);
         };
         // For an operator with two different types, such as int4 = int8, both
         // operands are converted to the larger type.
         let ty = coerce::common_type(&[left.ty.clone(), right.ty.clone()], "IS DISTINCT FROM")
-            .map_err(|error| error.with_position(self.position(place)))?;
-        let left = self.coerce(left, &ty, Strength::Implicit, place)?;
-        let right = self.coerce(right, &ty, Strength::Implicit, place)?;
+            .map_err(|error| error.with_position(self.position(location)))?;
+        let left = self.coerce(left, &ty, Strength::Implicit, location)?;
+        let right = self.coerce(right, &ty, Strength::Implicit, location)?;
         Ok(boolean(ExpressionKind::IsDistinct {
             left: Box::new(left),
             right: Box::new(right),
@@ -303,16 +303,16 @@ impl Binder<'_> {
         high: &Expr,
         negated: bool,
         symmetric: bool,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let operand = self.expression(operand)?;
         let low = self.expression(low)?;
         let high = self.expression(high)?;
-        let inside = self.within(&operand, &low, &high, negated, place)?;
+        let inside = self.within(&operand, &low, &high, negated, location)?;
         if !symmetric {
             return Ok(inside);
         }
-        let mirrored = self.within(&operand, &high, &low, negated, place)?;
+        let mirrored = self.within(&operand, &high, &low, negated, location)?;
         Ok(boolean(if negated {
             ExpressionKind::And(vec![inside, mirrored])
         } else {
@@ -326,12 +326,12 @@ impl Binder<'_> {
         low: &Expression,
         high: &Expression,
         negated: bool,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let (above, below) = if negated { ("<", ">") } else { (">=", "<=") };
         let lower = self.copy_of(operand)?;
         let low = self.copy_of(low)?;
-        let first = self.apply(above, lower, low, place)?;
+        let first = self.apply(above, lower, low, location)?;
         let mut upper = self.copy_of(operand)?;
         // The first comparison may have determined the type of a parameter.
         if let (ExpressionKind::Parameter(index), Type::Unknown) = (&upper.kind, &upper.ty)
@@ -340,7 +340,7 @@ impl Binder<'_> {
             upper.ty = ty.clone();
         }
         let high = self.copy_of(high)?;
-        let second = self.apply(below, upper, high, place)?;
+        let second = self.apply(below, upper, high, location)?;
         let both = vec![first, second];
         Ok(boolean(if negated {
             ExpressionKind::Or(both)
@@ -354,12 +354,12 @@ impl Binder<'_> {
         operand: &Expr,
         list: &[Expr],
         negated: bool,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         if let Node::Row(columns) = &operand.node
             && list.iter().all(|item| matches!(item.node, Node::Row(_)))
         {
-            return self.in_rows(columns, list, negated, place);
+            return self.in_rows(columns, list, negated, location);
         }
         let value = self.expression(operand)?;
         let items = self.expressions(list)?;
@@ -367,21 +367,21 @@ impl Binder<'_> {
         types.extend(items.iter().map(|item| item.ty.clone()));
         let common = coerce::common_type(&types, "IN").ok();
         let Some(common) = common.filter(|ty| !ty.is_record()) else {
-            return self.in_each(&value, items, list, negated, place);
+            return self.in_each(&value, items, list, negated, location);
         };
         let left = match &value.ty {
             Type::Unknown => common.clone(),
             known => known.clone(),
         };
         let resolved = resolve::operator("=", &[left, common])
-            .map_err(|error| error.with_position(self.position(place)))?;
+            .map_err(|error| error.with_position(self.position(location)))?;
         let [left, right] = resolved.arguments.as_slice() else {
-            return self.unsupported("IN here", place);
+            return self.unsupported("IN here", location);
         };
-        let operand = self.coerce(value, left, Strength::Implicit, place)?;
+        let operand = self.coerce(value, left, Strength::Implicit, location)?;
         let pairs = items.into_iter().zip(list);
         let list = pairs
-            .map(|(item, expr)| self.coerce(item, right, Strength::Implicit, expr.place))
+            .map(|(item, expr)| self.coerce(item, right, Strength::Implicit, expr.location))
             .collect::<Result<_>>()?;
         Ok(boolean(ExpressionKind::InList {
             operand: Box::new(operand),
@@ -398,19 +398,19 @@ impl Binder<'_> {
         columns: &[Expr],
         rows: &[Expr],
         negated: bool,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let columns = self.row_fields(columns)?;
         let symbol = if negated { "<>" } else { "=" };
         let mut each = Vec::with_capacity(rows.len());
         for row in rows {
             let Node::Row(values) = &row.node else {
-                return self.unsupported("IN here", place);
+                return self.unsupported("IN here", location);
             };
             let left = columns.iter().map(|column| self.copy_of(column));
             let left = left.collect::<Result<Vec<_>>>()?;
             let right = self.row_fields(values)?;
-            each.push(self.compare_rows(symbol, left, right, place)?);
+            each.push(self.compare_rows(symbol, left, right, location)?);
         }
         Ok(boolean(if negated {
             ExpressionKind::And(each)
@@ -427,14 +427,14 @@ impl Binder<'_> {
         items: Vec<Expression>,
         list: &[Expr],
         negated: bool,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let symbol = if negated { "<>" } else { "=" };
         let pairs = items.into_iter().zip(list);
         let each = pairs
             .map(|(item, _)| {
                 let value = self.copy_of(value)?;
-                self.apply(symbol, value, item, place)
+                self.apply(symbol, value, item, location)
             })
             .collect::<Result<_>>()?;
         Ok(boolean(if negated {
@@ -451,19 +451,19 @@ impl Binder<'_> {
         pattern: Expression,
         escape: Option<Expression>,
         negated: bool,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let pattern = match (operator, escape) {
             (LikeOperator::Similar, None) => {
-                self.builtin("similar_to_escape", vec![pattern], place)?
+                self.builtin("similar_to_escape", vec![pattern], location)?
             }
             (LikeOperator::Similar, Some(escape)) => {
-                self.builtin("similar_to_escape", vec![pattern, escape], place)?
+                self.builtin("similar_to_escape", vec![pattern, escape], location)?
             }
-            (_, Some(escape)) => self.builtin("like_escape", vec![pattern, escape], place)?,
+            (_, Some(escape)) => self.builtin("like_escape", vec![pattern, escape], location)?,
             (_, None) => pattern,
         };
-        self.apply(operator.symbol(negated), operand, pattern, place)
+        self.apply(operator.symbol(negated), operand, pattern, location)
     }
 
     pub(super) fn quantified(
@@ -472,14 +472,14 @@ impl Binder<'_> {
         symbol: &str,
         all: bool,
         right: &Quantified,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         match right {
-            Quantified::Query(query) => self.quantified_query(left, symbol, all, query, place),
+            Quantified::Query(query) => self.quantified_query(left, symbol, all, query, location),
             Quantified::Array(array) => {
                 let operand = self.expression(left)?;
                 let array_value = self.expression(array)?;
-                self.quantified_array(operand, symbol, all, array_value, place, array.place)
+                self.quantified_array(operand, symbol, all, array_value, location, array.location)
             }
         }
     }
@@ -490,8 +490,8 @@ impl Binder<'_> {
         symbol: &str,
         all: bool,
         array: Expression,
-        place: Place,
-        array_place: Place,
+        location: Location,
+        array_location: Location,
     ) -> Result<Expression> {
         let element = match &array.ty {
             Type::Unknown => Type::Unknown,
@@ -501,31 +501,31 @@ impl Binder<'_> {
             _ => {
                 return Err(self.error(
                     SqlState::WRONG_OBJECT_TYPE,
-                    place,
+                    location,
                     "op ANY/ALL (array) requires array on right side",
                 ));
             }
         };
         let resolved = self
             .visible_operator(symbol, &[operand.ty.clone(), element])
-            .map_err(|error| error.with_position(self.position(place)))?;
+            .map_err(|error| error.with_position(self.position(location)))?;
         if resolved.result != Type::Bool {
             return Err(self.error(
                 SqlState::WRONG_OBJECT_TYPE,
-                place,
+                location,
                 "op ANY/ALL (array) requires operator to yield boolean",
             ));
         }
         let [left, right] = resolved.arguments.as_slice() else {
-            return self.unsupported("ANY or ALL here", place);
+            return self.unsupported("ANY or ALL here", location);
         };
         let wanted = if array.ty.element().is_domain() {
             array.ty.clone()
         } else {
             Type::Array(Box::new(right.clone()))
         };
-        let operand = self.coerce(operand, left, Strength::Implicit, place)?;
-        let array = self.coerce(array, &wanted, Strength::Implicit, array_place)?;
+        let operand = self.coerce(operand, left, Strength::Implicit, location)?;
+        let array = self.coerce(array, &wanted, Strength::Implicit, array_location)?;
         let negated = match (symbol, all) {
             ("=", false) => Some(false),
             ("<>", true) => Some(true),
@@ -539,7 +539,7 @@ impl Binder<'_> {
         {
             let types = [left.clone(), right.clone()];
             let equal = resolve::operator("=", &types)
-                .map_err(|e| e.with_position(self.position(place)))?;
+                .map_err(|e| e.with_position(self.position(location)))?;
             return Ok(boolean(ExpressionKind::InList {
                 operand: Box::new(operand),
                 list: items.clone(),

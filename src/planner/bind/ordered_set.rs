@@ -12,11 +12,11 @@ use pyql_expression::coerce;
 use pyql_expression::coerce::Strength;
 use pyql_expression::expression::{Aggregate, Expression, ExpressionKind};
 use pyql_expression::function::resolve;
-use pyql_parser::syntax::{Call, Place};
+use pyql_parser::syntax::{Call, Location};
 use pyql_types::{Type, Value};
 
 use super::Binder;
-use super::call::argument_places;
+use super::call::argument_locations;
 use super::expression::boolean;
 
 /// The hypothetical-set aggregates.
@@ -45,27 +45,27 @@ impl Binder<'_> {
         &mut self,
         name: &str,
         call: &Call,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         if call.over.is_some() {
             let message = format!("OVER is not supported for ordered-set aggregate {name}");
-            return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, place, message));
+            return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, location, message));
         }
         if let Some(asked) = Hypothetical::named(name) {
-            return self.hypothetical(asked, name, call, place);
+            return self.hypothetical(asked, name, call, location);
         }
-        let direct = self.direct_arguments(call, place)?;
-        self.enter_aggregate(place)?;
-        let bound = self.ordered_parts(name, call, direct, place);
-        self.leave_aggregate(bound, place)
+        let direct = self.direct_arguments(call, location)?;
+        self.enter_aggregate(location)?;
+        let bound = self.ordered_parts(name, call, direct, location);
+        self.leave_aggregate(bound, location)
     }
 
     /// Binds the arguments before WITHIN GROUP, and keeps them for the check of the groups.
-    fn direct_arguments(&mut self, call: &Call, place: Place) -> Result<Vec<Expression>> {
+    fn direct_arguments(&mut self, call: &Call, location: Location) -> Result<Vec<Expression>> {
         let direct = self.expressions(&call.arguments)?;
         if direct.iter().any(super::select::contains_aggregate) {
             let message = "aggregate function calls cannot be nested";
-            return Err(self.error(SqlState::GROUPING_ERROR, place, message));
+            return Err(self.error(SqlState::GROUPING_ERROR, location, message));
         }
         if let Some(scope) = self.scopes.last_mut() {
             scope.direct_arguments.extend(direct.iter().cloned());
@@ -78,24 +78,24 @@ impl Binder<'_> {
         name: &str,
         call: &Call,
         mut arguments: Vec<Expression>,
-        place: Place,
+        location: Location,
     ) -> Result<(Aggregate, Type)> {
         let direct = arguments.len();
-        let mut places = argument_places(call);
+        let mut locations = argument_locations(call);
         for item in &call.within {
             arguments.push(self.expression(&item.by)?);
-            places.push(item.by.place);
+            locations.push(item.by.location);
         }
-        let resolved = self.resolve(name, call, &arguments, place)?;
+        let resolved = self.resolve(name, call, &arguments, location)?;
         if !resolved.function.is_ordered_set() {
             let message =
                 format!("{name} is not an ordered-set aggregate, so it cannot have WITHIN GROUP");
-            return Err(self.error(SqlState::WRONG_OBJECT_TYPE, place, message));
+            return Err(self.error(SqlState::WRONG_OBJECT_TYPE, location, message));
         }
-        let arguments = self.call_arguments(&resolved.arguments, arguments, &places)?;
+        let arguments = self.call_arguments(&resolved.arguments, arguments, &locations)?;
         let mut settled = Vec::with_capacity(arguments.len());
         for argument in arguments {
-            settled.push(self.resolve_unknown(argument, place)?);
+            settled.push(self.resolve_unknown(argument, location)?);
         }
         let mut order_by = Vec::with_capacity(call.within.len());
         for (item, key) in call.within.iter().zip(&settled[direct..]) {
@@ -111,7 +111,7 @@ impl Binder<'_> {
         if level.is_some() && self.innermost_level(settled[..direct].iter()) > level && !self.stored
         {
             let message = "outer-level aggregate cannot contain a lower-level variable in its direct arguments";
-            return Err(self.error(SqlState::GROUPING_ERROR, place, message));
+            return Err(self.error(SqlState::GROUPING_ERROR, location, message));
         }
         let aggregate = Aggregate {
             function: resolved.function,
@@ -129,7 +129,7 @@ impl Binder<'_> {
         asked: Hypothetical,
         name: &str,
         call: &Call,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         if call.arguments.len() != call.within.len() {
             let message = format!("function {name} does not exist");
@@ -138,11 +138,11 @@ impl Binder<'_> {
                  arguments must match the number of ordering columns (here {}).",
                 call.within.len()
             );
-            let error = self.error(SqlState::UNDEFINED_FUNCTION, place, message);
+            let error = self.error(SqlState::UNDEFINED_FUNCTION, location, message);
             return Err(error.hint(hint));
         }
-        let direct = self.direct_arguments(call, place)?;
-        self.enter_aggregate(place)?;
+        let direct = self.direct_arguments(call, location)?;
+        self.enter_aggregate(location)?;
         let keys = call.within.iter().map(|item| self.expression(&item.by));
         let keys = keys.collect::<Result<Vec<_>>>();
         let filter = call.filter.as_ref();
@@ -162,13 +162,13 @@ impl Binder<'_> {
         {
             let types = [key.ty.clone(), given.ty.clone()];
             let ty = coerce::common_type(&types, "WITHIN GROUP")
-                .map_err(|error| error.with_position(self.position(item.by.place)))?;
-            let key = self.coerce(key, &ty, Strength::Implicit, item.by.place)?;
-            let given = self.coerce(given, &ty, Strength::Implicit, place)?;
+                .map_err(|error| error.with_position(self.position(item.by.location)))?;
+            let key = self.coerce(key, &ty, Strength::Implicit, item.by.location)?;
+            let given = self.coerce(given, &ty, Strength::Implicit, location)?;
             self.sortable_by(&key, item)?;
             let nulls_first = item.nulls_first.unwrap_or(item.descending);
             let symbol = if item.descending { ">" } else { "<" };
-            let less = self.apply(symbol, key.clone(), given.clone(), place)?;
+            let less = self.apply(symbol, key.clone(), given.clone(), location)?;
             let (first, second) = if nulls_first {
                 (is_null(&key, false), is_null(&given, true))
             } else {
@@ -184,7 +184,7 @@ impl Binder<'_> {
             equal = all([same, equal]);
             values.insert(0, key);
         }
-        self.hypothetical_result(asked, (before, equal, values), filter, place)
+        self.hypothetical_result(asked, (before, equal, values), filter, location)
     }
 
     fn hypothetical_result(
@@ -192,7 +192,7 @@ impl Binder<'_> {
         asked: Hypothetical,
         (before, equal, values): (Expression, Expression, Vec<Expression>),
         filter: Option<Expression>,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let within = |condition: Expression| match &filter {
             Some(filter) => all([condition, filter.clone()]),
@@ -201,23 +201,23 @@ impl Binder<'_> {
         let one = Expression::constant(Value::Int(1), Type::Int8);
         match asked {
             Hypothetical::Rank => {
-                let before = self.count(Vec::new(), Some(within(before)), place)?;
-                self.apply("+", before, one, place)
+                let before = self.count(Vec::new(), Some(within(before)), location)?;
+                self.apply("+", before, one, location)
             }
             Hypothetical::DenseRank => {
                 let row = Expression {
                     kind: ExpressionKind::Record(values),
                     ty: Type::Record,
                 };
-                let before = self.count(vec![row], Some(within(before)), place)?;
-                self.apply("+", before, one, place)
+                let before = self.count(vec![row], Some(within(before)), location)?;
+                self.apply("+", before, one, location)
             }
             Hypothetical::PercentRank => {
-                let before = self.count(Vec::new(), Some(within(before)), place)?;
-                let total = self.count(Vec::new(), filter, place)?;
-                let share = self.share(before, total.clone(), place)?;
+                let before = self.count(Vec::new(), Some(within(before)), location)?;
+                let total = self.count(Vec::new(), filter, location)?;
+                let share = self.share(before, total.clone(), location)?;
                 let none = Expression::constant(Value::Int(0), Type::Int8);
-                let empty = self.apply("=", total, none, place)?;
+                let empty = self.apply("=", total, none, location)?;
                 let zero = Expression::constant(Value::Float(0.0), Type::Float8);
                 Ok(Expression {
                     kind: ExpressionKind::Case {
@@ -230,11 +230,11 @@ impl Binder<'_> {
             }
             Hypothetical::CumeDist => {
                 let upto = any([before, equal]);
-                let upto = self.count(Vec::new(), Some(within(upto)), place)?;
-                let total = self.count(Vec::new(), filter, place)?;
-                let upto = self.apply("+", upto, one.clone(), place)?;
-                let total = self.apply("+", total, one, place)?;
-                self.share(upto, total, place)
+                let upto = self.count(Vec::new(), Some(within(upto)), location)?;
+                let total = self.count(Vec::new(), filter, location)?;
+                let upto = self.apply("+", upto, one.clone(), location)?;
+                let total = self.apply("+", total, one, location)?;
+                self.share(upto, total, location)
             }
         }
     }
@@ -244,7 +244,7 @@ impl Binder<'_> {
         &mut self,
         arguments: Vec<Expression>,
         filter: Option<Expression>,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let types: Vec<Type> = arguments.iter().map(|a| a.ty.clone()).collect();
         let resolved = resolve::function("count", &types)?;
@@ -256,13 +256,18 @@ impl Binder<'_> {
             filter,
             order_by: Vec::new(),
         };
-        self.leave_aggregate(Ok((aggregate, Type::Int8)), place)
+        self.leave_aggregate(Ok((aggregate, Type::Int8)), location)
     }
 
-    fn share(&mut self, part: Expression, whole: Expression, place: Place) -> Result<Expression> {
-        let part = self.coerce(part, &Type::Float8, Strength::Implicit, place)?;
-        let whole = self.coerce(whole, &Type::Float8, Strength::Implicit, place)?;
-        self.apply("/", part, whole, place)
+    fn share(
+        &mut self,
+        part: Expression,
+        whole: Expression,
+        location: Location,
+    ) -> Result<Expression> {
+        let part = self.coerce(part, &Type::Float8, Strength::Implicit, location)?;
+        let whole = self.coerce(whole, &Type::Float8, Strength::Implicit, location)?;
+        self.apply("/", part, whole, location)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Names of output columns.
 
-use pyql_parser::syntax::{Expr, Node, Place, Query, QueryBody};
+use pyql_parser::syntax::{Expr, Location, Node, Query, QueryBody};
 
 /// PostgreSQL's name for an output column without a name.
 pub(super) const UNNAMED: &str = "?column?";
@@ -10,9 +10,9 @@ pub(super) fn name_of(expr: &Expr) -> String {
     find(expr).map_or_else(|| UNNAMED.to_owned(), |(name, _)| name)
 }
 
-/// Returns the place where an expression starts. PostgreSQL reports this
+/// Returns the location where an expression starts. PostgreSQL reports this
 /// position for errors about the whole expression.
-pub(super) fn start(expr: &Expr) -> Place {
+pub(super) fn start(expr: &Expr) -> Location {
     let inner = match &expr.node {
         Node::Operator { left, .. } => left.as_deref(),
         Node::Cast { operand, .. }
@@ -31,26 +31,26 @@ pub(super) fn start(expr: &Expr) -> Place {
         _ => None,
     };
     match inner {
-        Some(inner) => start(inner).min(expr.place),
-        None => expr.place,
+        Some(inner) => start(inner).min(expr.location),
+        None => expr.location,
     }
 }
 
-/// Returns the place of each output column of a query, as far as its syntax
+/// Returns the location of each output column of a query, as far as its syntax
 /// tells.
-pub(super) fn column_places(query: &Query, count: usize) -> Vec<Place> {
-    let known: Vec<Place> = match &query.body {
+pub(super) fn column_locations(query: &Query, count: usize) -> Vec<Location> {
+    let known: Vec<Location> = match &query.body {
         QueryBody::Select(select) => {
             let targets = select.targets.iter();
             targets.map(|target| start(&target.expr)).collect()
         }
         QueryBody::Values(rows) => rows.first().into_iter().flatten().map(start).collect(),
-        QueryBody::SetOperation { left, .. } => column_places(left, count),
+        QueryBody::SetOperation { left, .. } => column_locations(left, count),
     };
-    let fallback = known.first().copied().unwrap_or(query.place);
+    let fallback = known.first().copied().unwrap_or(query.location);
     let exact = known.len() == count;
-    let place = |at: usize| if exact { known[at] } else { fallback };
-    (0..count).map(place).collect()
+    let location = |at: usize| if exact { known[at] } else { fallback };
+    (0..count).map(location).collect()
 }
 
 /// Returns the name and whether it is a strong one. A cast replaces a weak name
@@ -72,7 +72,7 @@ fn find(expr: &Expr) -> Option<(String, bool)> {
         Node::Array(_) | Node::ArrayQuery(_) => good("array"),
         Node::Row(_) => good("row"),
         // The type of a bit string literal is not written.
-        Node::Cast { operand, ty } if ty.place == operand.place && ty.path == ["bit"] => None,
+        Node::Cast { operand, ty } if ty.location == operand.location && ty.path == ["bit"] => None,
         Node::Cast { operand, ty } => match find(operand) {
             Some((name, true)) => Some((name, true)),
             _ => ty.path.last().map(|name| (name.clone(), false)),

@@ -1,34 +1,39 @@
-//! The owners of objects: of new ones, OWNER TO, REASSIGN OWNED and DROP OWNED.
+//! Ownership: the owners of new objects, OWNER TO, REASSIGN OWNED and DROP OWNED.
 
 use std::collections::BTreeSet;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::actor::Actor;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::object_privileges::{ObjectPrivileges, PrivilegeChange};
 use pyql_catalog::privilege::{Grants, Kind, Privileges, Role};
-use pyql_catalog::rights::{Rights, RightsChange};
 use pyql_catalog::schema::Namespace;
 use pyql_expression::function::roles;
-use pyql_parser::syntax::{Drop, DropKind, Name, Owned, Path, Place, RightsStatement, TableRights};
+use pyql_parser::syntax::{
+    Drop, DropKind, Location, Name, Owned, Path, PrivilegeStatement, SecurityAction,
+};
 use pyql_types::id::{ObjectId, TableId};
 
 use super::authorize::refused;
-use super::define::Definer;
+use super::define::DdlPlanner;
 
-impl Definer<'_> {
-    pub(super) fn rights_statement(&mut self, statement: &RightsStatement) -> Result<&'static str> {
+impl DdlPlanner<'_> {
+    pub(super) fn privilege_statement(
+        &mut self,
+        statement: &PrivilegeStatement,
+    ) -> Result<&'static str> {
         match statement {
-            RightsStatement::Grant(objects, grant) => self.grant(objects, grant),
-            RightsStatement::Defaults {
+            PrivilegeStatement::Grant(objects, grant) => self.grant(objects, grant),
+            PrivilegeStatement::Defaults {
                 owners,
                 schemas,
                 kind,
                 grant,
             } => self.alter_defaults((owners, schemas, *kind), grant),
-            RightsStatement::Owner(object, role) => self.alter_owner(object, role),
-            RightsStatement::Policy(name, table, action) => self.policy(name, table, action),
-            RightsStatement::Reassign(roles, to) => self.reassign(roles, to),
-            RightsStatement::DropOwned(roles, cascade) => self.drop_owned(roles, *cascade),
+            PrivilegeStatement::Owner(object, role) => self.alter_owner(object, role),
+            PrivilegeStatement::Policy(name, table, action) => self.policy(name, table, action),
+            PrivilegeStatement::Reassign(roles, to) => self.reassign(roles, to),
+            PrivilegeStatement::DropOwned(roles, cascade) => self.drop_owned(roles, *cascade),
         }
     }
 
@@ -52,11 +57,14 @@ impl Definer<'_> {
         self.actor().roles.owning(self.schema.owner_of(oid))
     }
 
-    pub(super) fn put_rights(&mut self, oid: u32, rights: Rights) -> Result<()> {
-        if *self.schema.rights_of(oid) == rights {
+    pub(super) fn put_privileges(&mut self, oid: u32, privileges: ObjectPrivileges) -> Result<()> {
+        if *self.schema.privileges_of(oid) == privileges {
             Ok(())
         } else {
-            self.change(SchemaChange::Rights(RightsChange::Put(oid, rights.into())))
+            self.change(SchemaChange::Privileges(PrivilegeChange::Put(
+                oid,
+                privileges.into(),
+            )))
         }
     }
 
@@ -68,12 +76,12 @@ impl Definer<'_> {
             (None, Some(user)) => actor.roles.creator(user),
             (None, None) => return Ok(()),
         };
-        self.put_rights(oid, self.new_rights(owner, None, Some(Kind::Namespace)))
+        self.put_privileges(oid, self.new_privileges(owner, None, Some(Kind::Namespace)))
     }
 
-    /// Lets the rights on a renamed namespace follow it, since that of `public` has a fixed oid.
-    pub(super) fn move_rights(&mut self, old: u32, new: u32) -> Result<()> {
-        self.put_rights(new, self.schema.rights_of(old).clone())?;
+    /// Moves the privileges of a renamed namespace to its new oid. The oid of `public` is fixed.
+    pub(super) fn move_privileges(&mut self, old: u32, new: u32) -> Result<()> {
+        self.put_privileges(new, self.schema.privileges_of(old).clone())?;
         for (id, mut defaults) in self.schema.default_grants.clone() {
             defaults.namespace = defaults
                 .namespace
@@ -94,22 +102,22 @@ impl Definer<'_> {
         for oid in objects {
             let column = self.schema.sequences.get(&ObjectId(oid));
             let table = column.and_then(|it| it.owner).map(|it| it.0.0);
-            let rights = match before.has_object(oid) {
+            let privileges = match before.has_object(oid) {
                 // A sequence that leaves its table keeps that table's owner.
-                true if column.is_some() && table.is_none() => Rights {
+                true if column.is_some() && table.is_none() => ObjectPrivileges {
                     owner: before.owner_of(oid),
-                    ..self.schema.rights_of(oid).clone()
+                    ..self.schema.privileges_of(oid).clone()
                 },
                 false if self.schema.has_object(oid) => {
                     let owner = match table.filter(|it| before.has_object(*it)) {
                         Some(table) => before.owner_of(table),
                         None => actor.roles.creator(user),
                     };
-                    self.new_rights(owner, Some(oid), self.schema.privilege_kind(oid))
+                    self.new_privileges(owner, Some(oid), self.schema.privilege_kind(oid))
                 }
                 _ => continue,
             };
-            self.put_rights(oid, rights)?;
+            self.put_privileges(oid, privileges)?;
         }
         Ok(())
     }
@@ -128,23 +136,23 @@ impl Definer<'_> {
             Owned::Type(path, false) => (self.own_type(path, false)?.id().0, "ALTER TYPE"),
             Owned::Schema(name) => (self.own_namespace(name)?.oid(), "ALTER SCHEMA"),
         };
-        self.give_away(oid, role).map(|()| tag)
+        self.transfer_ownership(oid, role).map(|()| tag)
     }
 
-    /// Applies an action of ALTER TABLE to a table, view or sequence.
-    pub(super) fn alter_rights(&mut self, oid: u32, action: &TableRights) -> Result<()> {
+    /// Changes the owner or the row security of a table, view or sequence.
+    pub(super) fn alter_security(&mut self, oid: u32, action: &SecurityAction) -> Result<()> {
         self.expect_owner(oid)?;
-        let mut rights = self.schema.rights_of(oid).clone();
+        let mut privileges = self.schema.privileges_of(oid).clone();
         match action {
-            TableRights::Owner(role) => return self.give_away(oid, role),
-            TableRights::RowSecurity(is_on) => rights.has_row_security = *is_on,
-            TableRights::Forced(is_on) => rights.is_forced = *is_on,
+            SecurityAction::Owner(role) => return self.transfer_ownership(oid, role),
+            SecurityAction::RowSecurity(is_on) => privileges.has_row_security = *is_on,
+            SecurityAction::Forced(is_on) => privileges.is_forced = *is_on,
         }
         self.expect_table(oid)?;
-        self.put_rights(oid, rights)
+        self.put_privileges(oid, privileges)
     }
 
-    fn give_away(&mut self, oid: u32, name: &str) -> Result<()> {
+    fn transfer_ownership(&mut self, oid: u32, name: &str) -> Result<()> {
         let actor = self.actor();
         let role = self.role(name)?;
         if role == self.owner_role(oid) {
@@ -175,21 +183,21 @@ impl Definer<'_> {
         self.set_owner(oid, role)
     }
 
-    /// The sequences of a table's columns follow it.
+    /// Sets the owner of an object, and of the sequences that belong to its columns.
     fn set_owner(&mut self, oid: u32, role: Role) -> Result<()> {
         let old = self.owner_role(oid);
         let sequences = self.owned_sequences(TableId(oid));
         let sequences = sequences.iter().filter(|it| !it.hidden).map(|it| it.id.0);
         for oid in sequences.chain([oid]) {
-            let mut rights = self.schema.rights_of(oid).clone();
-            rights.owner = self.actor().roles.as_owner(role);
-            rights.map_grants(|it| it.replacing(old, Role::Owner).replacing(role, Role::Owner));
-            self.put_rights(oid, rights)?;
+            let mut privileges = self.schema.privileges_of(oid).clone();
+            privileges.owner = self.actor().roles.as_owner(role);
+            privileges.map_grants(|it| it.replacing(old, Role::Owner).replacing(role, Role::Owner));
+            self.put_privileges(oid, privileges)?;
         }
         Ok(())
     }
 
-    /// The objects that are recorded as those of these roles.
+    /// The objects that these roles own.
     fn objects_of(&self, roles: &[Role]) -> Vec<u32> {
         let is_theirs = |it: &u32| {
             self.schema
@@ -241,21 +249,21 @@ impl Definer<'_> {
         Ok("DROP OWNED")
     }
 
-    /// Removes roles from all grants and policies. A policy for nobody else is dropped.
+    /// Removes roles from all grants and policies. A policy that is left without roles is dropped.
     fn forget_roles(&mut self, roles: &[Role]) -> Result<()> {
         let without = |grants: &Grants| {
             let kept = grants.0.iter().filter(|it| !roles.contains(&it.grantee));
             Grants(kept.copied().collect())
         };
         for oid in self.schema.stored_objects() {
-            let mut rights = self.schema.rights_of(oid).clone();
-            rights.map_grants(without);
-            self.revoke_dependent(&mut rights, true)?;
-            for policy in &mut rights.policies {
+            let mut privileges = self.schema.privileges_of(oid).clone();
+            privileges.map_grants(without);
+            self.revoke_dependent(&mut privileges, true)?;
+            for policy in &mut privileges.policies {
                 policy.roles.retain(|it| !roles.contains(it));
             }
-            rights.policies.retain(|it| !it.roles.is_empty());
-            self.put_rights(oid, rights)?;
+            privileges.policies.retain(|it| !it.roles.is_empty());
+            self.put_privileges(oid, privileges)?;
         }
         for (id, mut defaults) in self.schema.default_grants.clone() {
             defaults.grants = without(&defaults.grants);
@@ -268,10 +276,10 @@ impl Definer<'_> {
     fn path_of(&self, oid: u32) -> Path {
         let (_, name, namespace) = self.schema.describe(oid);
         let texts = namespace.map(|it| it.name().to_owned()).into_iter();
-        let place = Place(0);
+        let location = Location(0);
         texts
             .chain([name])
-            .map(|text| Name { text, place })
+            .map(|text| Name { text, location })
             .collect()
     }
 }

@@ -2,7 +2,7 @@
 
 use pyql_base::error::{Result, SqlState};
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_parser::syntax::Place;
+use pyql_parser::syntax::Location;
 use pyql_types::Type;
 
 use super::Binder;
@@ -13,7 +13,7 @@ impl Binder<'_> {
         &mut self,
         mut expression: Expression,
         to: &Type,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let ExpressionKind::Parameter(index) = expression.kind else {
             return Ok(expression);
@@ -29,7 +29,7 @@ impl Binder<'_> {
                 return Err(self
                     .error(
                         SqlState(*b"42P08"),
-                        place,
+                        location,
                         format!("inconsistent types deduced for parameter ${}", index + 1),
                     )
                     .detail(format!("{known} versus {wanted}")));

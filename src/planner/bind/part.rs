@@ -10,7 +10,7 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::parts::OMITTED;
 use pyql_expression::function::registry;
 use pyql_expression::query::{Body, Query, RelationId};
-use pyql_parser::syntax::{Assignment, Expr, Insert, Name, Node, Place, Step};
+use pyql_parser::syntax::{Assignment, Expr, Insert, Location, Name, Node, Step};
 use pyql_types::packed::Kind;
 use pyql_types::{Type, Value};
 
@@ -84,19 +84,19 @@ impl Binder<'_> {
             .collect()
     }
 
-    /// Lets the query of INSERT return each column that is listed in parts, in the place of
-    /// the first of them.
+    /// Makes the query of INSERT assemble each column that is listed by elements or fields, at the
+    /// position of the first of them.
     pub(super) fn assemble_parts(
         &mut self,
         insert: &Insert,
         table: &Table,
         targets: &[usize],
         query: &mut Query,
-        places: &[Place],
+        locations: &[Location],
     ) -> Result<()> {
         let types: Vec<Type> = query.columns.iter().map(|it| it.ty.clone()).collect();
         let relation = RelationId(self.next_relation);
-        self.wrap(query, &types, Strength::Assignment, places)?;
+        self.wrap(query, &types, Strength::Assignment, locations)?;
         let Body::Select(select) = &mut query.body else {
             return Err(Error::internal("a wrapped query is no SELECT"));
         };
@@ -115,7 +115,7 @@ impl Binder<'_> {
             .enumerate();
         for (at, (name, steps)) in listed.filter(|(_, (_, steps))| !steps.is_empty()) {
             let ty = &table.columns[targets[at]].ty;
-            let place = places[at];
+            let location = locations[at];
             let first = targets
                 .iter()
                 .position(|it| *it == targets[at])
@@ -125,8 +125,9 @@ impl Binder<'_> {
                 std::mem::swap(&mut old, &mut select.projection[first]);
             }
             let text = results.columns[at].name.clone();
-            let node = Node::Column(vec![Name { text, place }]);
-            select.projection[first] = self.with_part(old, steps, name, &Expr { place, node })?;
+            let node = Node::Column(vec![Name { text, location }]);
+            select.projection[first] =
+                self.with_part(old, steps, name, &Expr { location, node })?;
             query.columns[first].ty = ty.clone();
         }
         self.scopes.pop();
@@ -143,7 +144,7 @@ impl Binder<'_> {
     ) -> Result<Expression> {
         let ty = old.ty.clone();
         let (function, arguments) = if let [Step::Field(field), rest @ ..] = steps {
-            let (place, ty) = self.assigned_field(&ty, field, name)?;
+            let (position, ty) = self.assigned_field(&ty, field, name)?;
             let new = match rest {
                 [] => self.part_value(
                     value,
@@ -153,11 +154,11 @@ impl Binder<'_> {
                 )?,
                 _ => {
                     let copy = self.copy_of(&old)?;
-                    let inner = self.field_at(copy, place, ty, value.place)?;
+                    let inner = self.field_at(copy, position, ty, value.location)?;
                     self.with_part(inner, rest, field, value)?
                 }
             };
-            ("pyql_set_field", vec![old, new, number(place as i64)])
+            ("pyql_set_field", vec![old, new, number(position as i64)])
         } else if let ([Step::Index(key)], true) = (steps, ty.is_hstore()) {
             return self.with_key(old, key, name, value);
         } else if let ([Step::Index(index)], Some(Kind::Point)) = (steps, ty.kind()) {
@@ -170,7 +171,7 @@ impl Binder<'_> {
         } else if ty == Type::Jsonb {
             return self.with_json_part(old, steps, name, value);
         } else {
-            let old = self.subscriptable(old, name.place)?;
+            let old = self.subscriptable(old, name.location)?;
             let (steps, rest) = steps.split_at(
                 steps
                     .iter()
@@ -221,7 +222,7 @@ impl Binder<'_> {
                 Step::Field(field) => drop(self.assigned_field(&Type::Jsonb, field, name)?),
                 Step::Slice(..) => {
                     let message = "jsonb subscript does not support slices";
-                    return Err(self.error(SqlState::DATATYPE_MISMATCH, name.place, message));
+                    return Err(self.error(SqlState::DATATYPE_MISMATCH, name.location, message));
                 }
             }
         }
@@ -242,12 +243,12 @@ impl Binder<'_> {
             self.hstore_key(key)?,
             self.part_value(value, &Type::Text, &what, name)?,
         ];
-        self.builtin("pyql_set_key", arguments, name.place)
+        self.builtin("pyql_set_key", arguments, name.location)
     }
 
     pub(super) fn hstore_key(&mut self, key: &Expr) -> Result<Expression> {
         let bound = self.expression(key)?;
-        self.coerce(bound, &Type::Text, Strength::Assignment, key.place)
+        self.coerce(bound, &Type::Text, Strength::Assignment, key.location)
     }
 
     /// The position and type of a field that is assigned to.
@@ -258,7 +259,7 @@ impl Binder<'_> {
                 format!("its type {} is not a composite type", ty.without_modifier()),
             ),
             Some(fields) => match fields.iter().position(|it| it.0 == field.text) {
-                Some(place) => return Ok((place, fields[place].1.clone())),
+                Some(position) => return Ok((position, fields[position].1.clone())),
                 None => (
                     SqlState::UNDEFINED_COLUMN,
                     format!("there is no such column in data type {ty}"),
@@ -269,7 +270,7 @@ impl Binder<'_> {
         let column = &of.text;
         Err(self.error(
             state,
-            of.place,
+            of.location,
             format!("cannot assign to field \"{field}\" of column \"{column}\" because {reason}"),
         ))
     }
@@ -277,16 +278,16 @@ impl Binder<'_> {
     /// Binds the new value of a part. `what` begins the message for a wrong type.
     fn part_value(&mut self, value: &Expr, to: &Type, what: &str, of: &Name) -> Result<Expression> {
         if matches!(value.node, Node::Default) {
-            return self.unsupported("DEFAULT for a part of a column", of.place);
+            return self.unsupported("DEFAULT for a part of a column", of.location);
         }
         let bound = self.expression_for(value, to, Strength::Assignment)?;
         if !can_coerce(&bound.ty, to, Strength::Assignment) {
             let message = format!("{what} type {to} but expression is of type {}", bound.ty);
             return Err(self
-                .error(SqlState::DATATYPE_MISMATCH, of.place, message)
+                .error(SqlState::DATATYPE_MISMATCH, of.location, message)
                 .hint("You will need to rewrite or cast the expression."));
         }
-        self.coerce(bound, to, Strength::Assignment, value.place)
+        self.coerce(bound, to, Strength::Assignment, value.location)
     }
 
     /// Binds `a[1:2][3]` and `(a[1])[2]`.
@@ -296,7 +297,7 @@ impl Binder<'_> {
             _ => None,
         });
         if let Some(chain) = indexes.collect::<Option<Vec<_>>>() {
-            return self.element_at(operand, &chain, operand.place);
+            return self.element_at(operand, &chain, operand.location);
         }
         let array = self.array_operand(operand)?;
         let ty = array.ty.clone();

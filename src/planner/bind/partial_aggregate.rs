@@ -8,7 +8,7 @@ use pyql_types::{Type, Value};
 
 const NUMERIC: Type = Type::Numeric(None);
 
-/// An aggregate in two levels.
+/// An aggregate that is split into a partial and a final stage.
 pub(super) struct Split {
     /// The aggregates over the rows of each part.
     pub(super) partial: Vec<Expression>,
@@ -16,7 +16,8 @@ pub(super) struct Split {
     pub(super) total: Expression,
 }
 
-/// `None` if the expression is no aggregate, or one that needs all rows at once.
+/// Splits an aggregate. Returns `None` for other expressions, and for aggregates that need all
+/// rows at once.
 pub(super) fn split(whole: &Expression) -> Option<Split> {
     let ExpressionKind::Aggregate(aggregate) = &whole.kind else {
         return None;

@@ -4,20 +4,20 @@
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use std::collections::{BTreeMap, BTreeSet};
 
+use pyql_catalog::object_privileges::{Policy, PolicyCondition};
 use pyql_catalog::privilege::{Privileges, Role};
-use pyql_catalog::rights::{Condition, Policy};
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_parser::syntax::{Name, Path, PolicyAction, PolicyClauses};
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 
 use super::canonical::Analysed;
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::drop::has_dependents;
 
 /// The oids of the relations that a definition names, with the columns that it uses.
 type UsedColumns = BTreeMap<u32, BTreeSet<ColumnId>>;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn policy(
         &mut self,
         name: &Name,
@@ -35,10 +35,15 @@ impl Definer<'_> {
         self.expect_owner(table.id.0)?;
         self.expect_table(table.id.0)?;
         self.enter(table.namespace);
-        let mut rights = self.schema.rights_of(table.id.0).clone();
-        let found = rights.policies.iter().position(|it| it.name == *name);
-        let shown = |name: &str| format!("policy \"{name}\" for table \"{}\"", table.name);
-        let taken = |name| Error::new(SqlState::DUPLICATE_OBJECT, shown(name) + " already exists");
+        let mut privileges = self.schema.privileges_of(table.id.0).clone();
+        let found = privileges.policies.iter().position(|it| it.name == *name);
+        let describe = |name: &str| format!("policy \"{name}\" for table \"{}\"", table.name);
+        let taken = |name| {
+            Error::new(
+                SqlState::DUPLICATE_OBJECT,
+                describe(name) + " already exists",
+            )
+        };
         let tag = match (action, found) {
             (PolicyAction::Create { .. }, Some(_)) => return Err(taken(name)),
             (
@@ -51,46 +56,44 @@ impl Definer<'_> {
             ) => {
                 let mut policy = Policy::new(self.object(), name, *is_permissive, *command);
                 self.set_clauses(&mut policy, clauses)?;
-                rights.policies.push(policy);
+                privileges.policies.push(policy);
                 "CREATE POLICY"
             }
             (_, None) if may_lack => {
-                self.skip_missing(
-                    path,
-                    format!("policy \"{name}\" for relation \"{}\"", super::dotted(path)),
-                );
+                let missing = format!("policy \"{name}\" for relation \"{}\"", super::dotted(path));
+                self.skip_missing(path, missing);
                 "DROP POLICY"
             }
             (_, None) => {
                 return Err(Error::new(
                     SqlState::UNDEFINED_OBJECT,
-                    shown(name) + " does not exist",
+                    describe(name) + " does not exist",
                 ));
             }
             (PolicyAction::Drop { .. }, Some(at)) => {
-                rights.policies.remove(at);
+                privileges.policies.remove(at);
                 "DROP POLICY"
             }
             (PolicyAction::Rename(new), Some(at)) => {
-                if rights.policies.iter().any(|it| it.name == new.text) {
+                if privileges.policies.iter().any(|it| it.name == new.text) {
                     return Err(taken(&new.text));
                 }
-                rights.policies[at].name.clone_from(&new.text);
+                privileges.policies[at].name.clone_from(&new.text);
                 "ALTER POLICY"
             }
             (PolicyAction::Comment(text), Some(at)) => {
-                rights.policies[at].comment.clone_from(text);
+                privileges.policies[at].comment.clone_from(text);
                 "COMMENT"
             }
             (PolicyAction::Alter(clauses), Some(at)) => {
-                self.set_clauses(&mut rights.policies[at], clauses)?;
+                self.set_clauses(&mut privileges.policies[at], clauses)?;
                 "ALTER POLICY"
             }
         };
-        rights
+        privileges
             .policies
             .sort_by(|one, other| one.name.cmp(&other.name));
-        self.put_rights(table.id.0, rights).map(|()| tag)
+        self.put_privileges(table.id.0, privileges).map(|()| tag)
     }
 
     /// Fails unless a relation can have row security.
@@ -135,40 +138,41 @@ impl Definer<'_> {
         Ok(())
     }
 
-    fn stored_condition(&self, query: &Analysed) -> Result<Condition> {
+    fn stored_condition(&self, query: &Analysed) -> Result<PolicyCondition> {
         let query = query.canonical(&["one".to_owned()], &self.schema, &self.binding)?;
-        Ok(Condition {
+        Ok(PolicyCondition {
             uses: query.notes.uses(),
             types: query.notes.user_types(&self.schema),
             query: query.resolved(&self.schema, &self.binding)?,
         })
     }
 
-    /// Adapts the policies to the columns and types that the statement has changed. Those that have
-    /// lost something are dropped by CASCADE, and are otherwise an error.
+    /// Adapts the policies to the columns and types that the statement has changed. A policy that
+    /// uses a dropped object is dropped with CASCADE, and is an error without.
     pub(super) fn retype_policies(&mut self, cascade: bool) -> Result<()> {
-        for (oid, old) in &self.binding.schema.rights {
+        for (oid, old) in &self.binding.schema.privileges {
             if old.policies.is_empty() || !self.schema.has_object(*oid) {
                 continue;
             }
-            let mut rights = self.schema.rights_of(*oid).clone();
-            let table = self.in_words(*oid);
-            for mut policy in std::mem::take(&mut rights.policies) {
-                let shown = format!("policy {} on {table}", policy.name);
+            let mut privileges = self.schema.privileges_of(*oid).clone();
+            let table = self.describe_object(*oid);
+            for mut policy in std::mem::take(&mut privileges.policies) {
+                let description = format!("policy {} on {table}", policy.name);
                 let is_old = old.policies.contains(&policy);
                 match policy
                     .conditions()
                     .filter(|_| is_old)
-                    .find_map(|it| self.lost(&it.query, &it.uses, &it.types))
+                    .find_map(|it| self.dropped_dependency(&it.query, &it.uses, &it.types))
                 {
                     Some(_) if cascade => {
-                        self.notices.push(StatementNotice::Cascade(shown.clone()));
+                        self.notices
+                            .push(StatementNotice::Cascade(description.clone()));
                         continue;
                     }
                     Some(what) => {
                         return Err(has_dependents(
                             &what,
-                            &[format!("{shown} depends on {what}")],
+                            &[format!("{description} depends on {what}")],
                         ));
                     }
                     None => {}
@@ -179,29 +183,29 @@ impl Definer<'_> {
                     .chain(&mut policy.check)
                     .filter(|_| is_old)
                 {
-                    self.retype_condition(condition, &shown)?;
+                    self.retype_condition(condition, &description)?;
                 }
-                rights.policies.push(policy);
+                privileges.policies.push(policy);
             }
-            self.put_rights(*oid, rights)?;
+            self.put_privileges(*oid, privileges)?;
         }
         Ok(())
     }
 
     /// The kind and the name that an object had before the statement.
-    fn in_words(&self, oid: u32) -> String {
+    fn describe_object(&self, oid: u32) -> String {
         let before = self.binding.schema;
         match (before.routines.get(&ObjectId(oid)), before.describe(oid)) {
-            (Some(routine), _) => format!("function {}", self.shown_routine(routine)),
+            (Some(routine), _) => format!("function {}", self.routine_display_name(routine)),
             (_, (kind, name, Some(namespace))) => {
-                format!("{kind} {}", self.shown(namespace, &name))
+                format!("{kind} {}", self.relation_display_name(namespace, &name))
             }
             (_, (kind, name, None)) => format!("{kind} {name}"),
         }
     }
 
-    /// Something that a definition uses and that the statement has dropped.
-    pub(super) fn lost(
+    /// Describes a dependency of a definition that the statement has dropped.
+    pub(super) fn dropped_dependency(
         &self,
         sql: &StoredSql,
         uses: &UsedColumns,
@@ -212,7 +216,7 @@ impl Definer<'_> {
         let named = uses.keys().chain(types).copied();
         let mut objects = named.chain(sql.calls().map(|id| id.0));
         if let Some(oid) = objects.find(|it| before.has_object(*it) && !after.has_object(*it)) {
-            return Some(self.in_words(oid));
+            return Some(self.describe_object(oid));
         }
         let mut dropped = sql.constants().filter(|object| !after.contains(*object));
         if let Some(what) = dropped.find_map(|object| self.described_before(object)) {
@@ -221,7 +225,7 @@ impl Definer<'_> {
         columns(uses).find_map(|(table, id)| {
             let name = &before.heading(table)?.column(id)?.name;
             let is_lost = after.heading(table)?.column(id).is_none();
-            is_lost.then(|| format!("column {name} of {}", self.in_words(table.0)))
+            is_lost.then(|| format!("column {name} of {}", self.describe_object(table.0)))
         })
     }
 
@@ -250,16 +254,17 @@ impl Definer<'_> {
             || before.extensions != self.schema.extensions
     }
 
-    fn retype_condition(&self, condition: &mut Condition, shown: &str) -> Result<()> {
+    fn retype_condition(&self, condition: &mut PolicyCondition, description: &str) -> Result<()> {
         if let Some(column) = self.retyped_column(&condition.uses) {
             let message = "cannot alter type of a column used in a policy definition";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-                .detail(format!("{shown} depends on column \"{column}\"")));
+                .detail(format!("{description} depends on column \"{column}\"")));
         }
         if self.is_outdated(&condition.query, &condition.uses, &condition.types) {
             let query = Analysed::stored(&condition.query, &self.binding)?;
             *condition = self.stored_condition(&query).map_err(|error| {
-                let message = format!("cannot make this change because {shown} depends on it");
+                let message =
+                    format!("cannot make this change because {description} depends on it");
                 Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
                     .detail(error.message().to_owned())
             })?;

@@ -56,9 +56,10 @@ impl Binder<'_> {
             if !elements.all(|other| other.is_some_and(|it| it.same_base(&element))) {
                 return None;
             }
-            match role.is_array {
-                true => Some((at, Type::Array(Box::new(element)))),
-                false => Some((at, element)),
+            if role.is_array {
+                Some((at, Type::Array(Box::new(element))))
+            } else {
+                Some((at, element))
             }
         });
         inferred.collect()
@@ -79,9 +80,10 @@ impl Binder<'_> {
     /// The declared type of an argument, or of its elements if the parameter is an array.
     fn declared_element(&self, value: &Expression, role: Polymorphic) -> Option<Type> {
         let declared = self.declared_type_of(value)?;
-        Some(match role.is_array {
-            true => declared.by_itself().element().clone(),
-            false => declared,
+        Some(if role.is_array {
+            declared.by_itself().element().clone()
+        } else {
+            declared
         })
     }
 }

@@ -1,7 +1,7 @@
 //! Checks the privileges of queries and writes while their names are resolved.
 //!
-//! A plan is therefore valid for one role only; see [`crate::Plan::is_for`]. A write of a kind
-//! that does not apply the rights on its target is only allowed to who has all of them.
+//! A plan is therefore valid for one role only; see [`crate::Plan::is_for`]. A kind of write that
+//! does not check the privileges on its target is allowed only to roles that have all of them.
 
 use std::sync::Arc;
 
@@ -15,12 +15,12 @@ use pyql_parser::syntax::Path;
 use pyql_types::id::{ColumnId, TableId};
 
 use super::Binder;
-use super::checked::{Level, Opened};
+use super::checked::{RelationAccess, WriteLevel};
 use super::scope::{Item, ItemColumn};
 use super::view::write::Written;
 
 impl Binder<'_> {
-    fn is_unlimited(&self, Opened { id, actor }: &Opened) -> bool {
+    fn is_unlimited(&self, RelationAccess { id, actor }: &RelationAccess) -> bool {
         let schema = self.binding.schema;
         actor.privileges(schema, id.0, Kind::Table).0 == Privileges::OF_TABLE
             && !actor.has_row_security(schema, *id)
@@ -34,7 +34,7 @@ impl Binder<'_> {
         Ok(table)
     }
 
-    /// Finds a table that is no system relation. The caller checks the rights on it.
+    /// Finds a table that is no system relation. The caller checks the privileges on it.
     pub(super) fn changeable_table(&mut self, path: &Path) -> Result<Arc<Table>> {
         let table = self.unchecked_table(path)?;
         if table.namespace.is_system() {
@@ -45,7 +45,11 @@ impl Binder<'_> {
     }
 
     /// Fails unless the user of a relation has one of these privileges on one of its columns.
-    pub(super) fn need(&self, Opened { id, actor }: &Opened, wanted: Privileges) -> Result<()> {
+    pub(super) fn need(
+        &self,
+        RelationAccess { id, actor }: &RelationAccess,
+        wanted: Privileges,
+    ) -> Result<()> {
         let schema = self.binding.schema;
         if actor.on_any_column(schema, *id).0.has_any(wanted) {
             Ok(())
@@ -57,7 +61,7 @@ impl Binder<'_> {
     /// Fails unless the user of a relation has a privilege on all these columns.
     pub(super) fn need_on(
         &self,
-        Opened { id, actor }: &Opened,
+        RelationAccess { id, actor }: &RelationAccess,
         columns: impl IntoIterator<Item = ColumnId>,
         wanted: Privileges,
     ) -> Result<()> {
@@ -80,7 +84,7 @@ impl Binder<'_> {
         Ok(())
     }
 
-    fn watch_columns(&mut self, id: TableId) -> Opened {
+    fn watch_columns(&mut self, id: TableId) -> RelationAccess {
         let schema = self.binding.schema;
         let checked = &mut self.checked;
         checked.has_closed_columns |=
@@ -101,7 +105,7 @@ impl Binder<'_> {
         }
     }
 
-    /// Binds the text of a view with the rights of its owner, unless it has `security_invoker`.
+    /// Binds the text of a view with the privileges of its owner, unless it has `security_invoker`.
     pub(super) fn inside_view<T>(
         &mut self,
         view: &View,
@@ -119,9 +123,9 @@ impl Binder<'_> {
         bound
     }
 
-    /// Notes a table or view that a write goes through. Unless its user may do everything with
+    /// Records a table or view that a write goes through. Unless its user has all privileges on
     /// it, the statement fails if it does not call [`Binder::secure`].
-    pub(super) fn level(&mut self, id: TableId, item: &Item, barrier: Option<usize>) -> Level {
+    pub(super) fn level(&mut self, id: TableId, item: &Item, barrier: Option<usize>) -> WriteLevel {
         let opened = self.watch_columns(id);
         if barrier.is_some() || !self.is_unlimited(&opened) {
             self.checked.unsecured.extend(item.relation);
@@ -133,7 +137,7 @@ impl Binder<'_> {
                 ExpressionKind::Column { column, .. } => Some((ColumnId(it.origin?.1), column)),
                 _ => None,
             });
-        Level {
+        WriteLevel {
             opened,
             columns: assignable.collect(),
             barrier,
@@ -165,7 +169,7 @@ impl Binder<'_> {
         })
     }
 
-    /// Fails if a write has not applied the rights on its target.
+    /// Fails if a write has not checked the privileges on its target.
     pub(super) fn expect_secured(&self) -> Result<()> {
         if self.checked.unsecured.is_empty() {
             Ok(())

@@ -10,11 +10,11 @@ use pyql_expression::function::names;
 use pyql_expression::function::resolve::Chosen;
 use pyql_expression::procedure::{Parameter, Procedure};
 use pyql_expression::query::OutputColumn;
-use pyql_parser::syntax::{Call, Place};
+use pyql_parser::syntax::{Call, Location};
 use pyql_types::{Type, Value};
 
 use super::Binder;
-use super::call::argument_places;
+use super::call::argument_locations;
 use super::routine_call::{Fit, output_name, signature};
 use super::scope::{Clause, Scope};
 use crate::evaluation::{of_select, plain};
@@ -25,7 +25,7 @@ impl Binder<'_> {
     pub(super) fn call_statement(
         &mut self,
         call: &Call,
-        place: Place,
+        location: Location,
     ) -> Result<(Statement, Vec<OutputColumn>)> {
         self.check_argument_names(call)?;
         // pgJDBC gives this type to the arguments of outputs.
@@ -36,7 +36,7 @@ impl Binder<'_> {
         {
             ty.take_if(|it| *it == Type::Void);
         }
-        self.only_plain(call, &super::dotted(&call.name), place)?;
+        self.only_plain(call, &super::dotted(&call.name), location)?;
         self.scopes.push(Scope {
             clause: Clause::Call,
             ..Scope::default()
@@ -48,19 +48,19 @@ impl Binder<'_> {
         } else {
             self.routines(&call.name)?
         };
-        let chosen = match self.choose_routine(call, &routines, &arguments, place) {
+        let chosen = match self.choose_routine(call, &routines, &arguments, location) {
             Err(error) if error.state() == SqlState::UNDEFINED_FUNCTION => None,
             chosen => chosen?,
         };
         let planned = match chosen {
             Some((fit, _)) if !fit.routine.is_procedure => {
                 let message = format!("{} is not a procedure", signature(call, &arguments));
-                let error = self.error(SqlState::WRONG_OBJECT_TYPE, place, message);
+                let error = self.error(SqlState::WRONG_OBJECT_TYPE, location, message);
                 return Err(error.hint("To call a function, use SELECT."));
             }
             Some((fit, chosen)) => self.user_procedure(call, (&fit, &chosen), arguments)?,
             None => (
-                Statement::Call(self.system_procedure(call, arguments, place)?),
+                Statement::Call(self.system_procedure(call, arguments, location)?),
                 Vec::new(),
             ),
         };
@@ -80,7 +80,7 @@ impl Binder<'_> {
         let mut targets = Vec::new();
         let mut outputs = Vec::new();
         let variables: Vec<_> = arguments.iter().map(parameter_of).collect();
-        let values = self.complete(fit, chosen, arguments, &argument_places(call))?;
+        let values = self.complete(fit, chosen, arguments, &argument_locations(call))?;
         for (at, (parameter, value)) in routine.parameters.iter().zip(values).enumerate() {
             if parameter.mode.is_output() {
                 let argument = fit.inputs.iter().position(|it| *it == at);
@@ -119,7 +119,7 @@ impl Binder<'_> {
         &mut self,
         call: &Call,
         arguments: Vec<Expression>,
-        place: Place,
+        location: Location,
     ) -> Result<ProcedureCall> {
         let path = call.name.iter().map(|name| name.text.as_str());
         let procedure = match path.collect::<Vec<_>>().as_slice() {
@@ -133,18 +133,18 @@ impl Binder<'_> {
         let assigned = assign(call, &arguments, &parameters);
         let Some((procedure, assigned)) = procedure.zip(assigned) else {
             let message = format!("procedure {} does not exist", signature(call, &arguments));
-            let error = self.error(SqlState::UNDEFINED_FUNCTION, place, message);
+            let error = self.error(SqlState::UNDEFINED_FUNCTION, location, message);
             return Err(error.hint(
                 "No procedure matches the given name and argument types. You might need to add explicit type casts.",
             ));
         };
-        let places = argument_places(call);
+        let locations = argument_locations(call);
         let mut complete = Vec::with_capacity(parameters.len());
         for (Parameter { ty, default, .. }, argument) in parameters.into_iter().zip(assigned) {
             complete.push(match argument {
                 Some(at) => {
                     let argument = arguments[at].clone();
-                    self.coerce(argument, &ty, Strength::Implicit, places[at])?
+                    self.coerce(argument, &ty, Strength::Implicit, locations[at])?
                 }
                 None => Expression::constant(default.unwrap_or(Value::Null), ty),
             });
@@ -160,7 +160,7 @@ impl Binder<'_> {
         for (at, name) in call.names.iter().enumerate() {
             if call.names[..at].iter().any(|other| other.text == name.text) {
                 let message = format!("argument name \"{}\" used more than once", name.text);
-                return Err(self.error(SqlState::SYNTAX_ERROR, name.place, message));
+                return Err(self.error(SqlState::SYNTAX_ERROR, name.location, message));
             }
         }
         Ok(())
@@ -184,15 +184,19 @@ fn assign(
     let first_named = arguments.len() - call.names.len();
     let mut assigned = vec![None; parameters.len()];
     for (at, argument) in arguments.iter().enumerate() {
-        let place = match at.checked_sub(first_named) {
+        let position = match at.checked_sub(first_named) {
             None => at,
             Some(named) => {
                 let name = &call.names[named].text;
                 parameters.iter().position(|it| it.name == name)?
             }
         };
-        let fits = can_coerce(&argument.ty, &parameters.get(place)?.ty, Strength::Implicit);
-        if !fits || call.variadic || assigned[place].replace(at).is_some() {
+        let fits = can_coerce(
+            &argument.ty,
+            &parameters.get(position)?.ty,
+            Strength::Implicit,
+        );
+        if !fits || call.variadic || assigned[position].replace(at).is_some() {
             return None;
         }
     }

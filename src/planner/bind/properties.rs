@@ -12,14 +12,14 @@ use pyql_parser::syntax::{
 use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::storage_parameter;
 use super::typename::interval_mask;
 
 /// The greatest statistics target, as in PostgreSQL.
 const STATISTICS_MAX: i64 = 10_000;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     /// The properties that an object has after the statement.
     pub(super) fn properties(&mut self, of: CommentTarget) -> &mut Properties {
         self.properties
@@ -31,9 +31,9 @@ impl Definer<'_> {
         self.properties(CommentTarget::Relation(ObjectId(oid)))
     }
 
-    /// Adds the changes of properties and comments, after those that create their objects.
-    /// Indexes and constraints that were dropped and added again get theirs back.
-    pub(super) fn put_remarks(&mut self) -> Result<()> {
+    /// Adds the changes of properties and comments, after those that create their objects. Indexes
+    /// and constraints that were dropped and recreated keep theirs.
+    pub(super) fn put_properties_and_comments(&mut self) -> Result<()> {
         let added = self.changes.iter().filter_map(|change| match change {
             SchemaChange::AddIndex { index, .. } => Some(index.id),
             SchemaChange::AddCheck { check, .. } => Some(check.id),
@@ -145,7 +145,7 @@ impl Definer<'_> {
     }
 
     /// Copies the properties and the comment of a part of a table, as far as LIKE includes them.
-    pub(super) fn copy_remarks(
+    pub(super) fn copy_properties_and_comment(
         &mut self,
         from: CommentTarget,
         on: CommentTarget,

@@ -9,7 +9,7 @@ use pyql_expression::query::{
     Select as BoundSelect, SortBy, SortKey,
 };
 use pyql_parser::keywords::{JoinKind, SetOperator};
-use pyql_parser::syntax::{CommonBody, Expr, Name, Node, Place, Query, QueryBody, With};
+use pyql_parser::syntax::{CommonBody, Expr, Location, Name, Node, Query, QueryBody, With};
 use pyql_types::Type;
 
 use super::lock::lock_name;
@@ -29,7 +29,7 @@ impl Binder<'_> {
                 if query.with_ties {
                     bound = binder.with_ties(bound, query)?;
                 }
-                // Common tables that nothing refers to are removed, since
+                // CTEs that nothing refers to are removed, since
                 // PostgreSQL does not run them either.
                 let entries = &binder.commons[outside..];
                 let named = with
@@ -60,15 +60,15 @@ impl Binder<'_> {
                 left,
                 right,
             } => {
-                let places = (left.as_ref(), right.as_ref());
+                let written = (left.as_ref(), right.as_ref());
                 let left = self.query(left, false)?;
                 let right = self.query(right, false)?;
-                self.combine(*operator, *all, (left, right), places, query)
+                self.combine(*operator, *all, (left, right), written, query)
             }
         }
     }
 
-    /// Binds the common tables of a WITH. They stay visible until the caller
+    /// Binds the CTEs of a WITH. They stay visible until the caller
     /// removes them.
     pub(super) fn with(&mut self, with: Option<&With>) -> Result<Vec<CommonTable>> {
         let Some(with) = with else {
@@ -80,7 +80,7 @@ impl Binder<'_> {
             let CommonBody::Query(query) = &common.body else {
                 return Err(self.error(
                     SqlState::FEATURE_NOT_SUPPORTED,
-                    common.name.place,
+                    common.name.location,
                     "WITH clause containing a data-modifying statement must be at the top level",
                 ));
             };
@@ -89,7 +89,7 @@ impl Binder<'_> {
         Ok(bound)
     }
 
-    /// Binds a common table and makes it visible.
+    /// Binds a CTE and makes it visible.
     pub(super) fn common_table(
         &mut self,
         common: &pyql_parser::syntax::CommonTable,
@@ -134,7 +134,7 @@ impl Binder<'_> {
         if names.len() > columns.len() {
             return Err(self.error(
                 SqlState::INVALID_COLUMN_REFERENCE,
-                with.place,
+                with.location,
                 format!(
                     "WITH query \"{}\" has {} columns available but {} columns specified",
                     with.text,
@@ -149,8 +149,8 @@ impl Binder<'_> {
         Ok(())
     }
 
-    /// Binds `first UNION \[ALL\] next`, where `next` may refer to the common
-    /// table itself.
+    /// Binds `first UNION \[ALL\] next`, where `next` may refer to the
+    /// CTE itself.
     fn recursive_query(
         &mut self,
         query: &Query,
@@ -189,7 +189,7 @@ impl Binder<'_> {
         if references > 1 {
             return Err(self.error(
                 SqlState::INVALID_RECURSION,
-                name.place,
+                name.location,
                 format!(
                     "recursive reference to query \"{}\" must not appear more than once",
                     name.text
@@ -204,12 +204,12 @@ impl Binder<'_> {
                 );
                 return Err(Error::new(SqlState::INVALID_RECURSION, message));
             }
-            let places = output::column_places(syntax.0, left.columns.len());
-            self.check_recursion(&left, &right, name, &places)?;
+            let locations = output::column_locations(syntax.0, left.columns.len());
+            self.check_recursion(&left, &right, name, &locations)?;
             if !query.order_by.is_empty() || query.limit.is_some() || query.offset.is_some() {
                 return self.unsupported(
                     "ORDER BY, LIMIT or OFFSET in a recursive query",
-                    query.place,
+                    query.location,
                 );
             }
         }
@@ -230,7 +230,7 @@ impl Binder<'_> {
         left: &Bound,
         right: &Bound,
         name: &Name,
-        places: &[Place],
+        locations: &[Location],
     ) -> Result<()> {
         for (at, (first, next)) in left.columns.iter().zip(&right.columns).enumerate() {
             if next.ty == Type::Unknown {
@@ -244,7 +244,7 @@ impl Binder<'_> {
                 return Err(self
                     .error(
                         SqlState::DATATYPE_MISMATCH,
-                        places[at],
+                        locations[at],
                         format!(
                             "recursive query \"{}\" column {} has type {} in non-recursive term but type {overall} overall",
                             name.text,
@@ -268,28 +268,28 @@ impl Binder<'_> {
         query: &Query,
     ) -> Result<Bound> {
         let name = operator_name(operator);
-        let left_places = output::column_places(left_syntax, left.columns.len());
-        let right_places = output::column_places(right_syntax, right.columns.len());
+        let left_locations = output::column_locations(left_syntax, left.columns.len());
+        let right_locations = output::column_locations(right_syntax, right.columns.len());
         if left.columns.len() != right.columns.len() {
             return Err(self.error(
                 SqlState::SYNTAX_ERROR,
-                right_places.first().copied().unwrap_or(query.place),
+                right_locations.first().copied().unwrap_or(query.location),
                 format!("each {name} query must have the same number of columns"),
             ));
         }
         let mut types = Vec::with_capacity(left.columns.len());
         let pairs = left.columns.iter().zip(&right.columns);
-        for ((left, right), place) in pairs.zip(&right_places) {
+        for ((left, right), location) in pairs.zip(&right_locations) {
             let pair = [left.ty.clone(), right.ty.clone()];
             let ty = coerce::common_type(&pair, name)
-                .map_err(|error| error.with_position(self.position(*place)))?;
+                .map_err(|error| error.with_position(self.position(*location)))?;
             if !all || operator != SetOperator::Union {
-                self.groupable(&ty, *place)?;
+                self.groupable(&ty, *location)?;
             }
             types.push(ty);
         }
-        self.coerce_columns(&mut left, &types, Strength::Implicit, &left_places)?;
-        self.coerce_columns(&mut right, &types, Strength::Implicit, &right_places)?;
+        self.coerce_columns(&mut left, &types, Strength::Implicit, &left_locations)?;
+        self.coerce_columns(&mut right, &types, Strength::Implicit, &right_locations)?;
         pad_columns(&mut left, &types);
         pad_columns(&mut right, &types);
         let mut columns = left.columns.clone();
@@ -343,18 +343,18 @@ impl Binder<'_> {
                 .map(|(at, column)| Expression::column(RelationId(u32::MAX), at, column.ty.clone()))
                 .collect(),
             columns: columns.to_vec(),
-            places: vec![Place(0); columns.len()],
+            locations: vec![Location(0); columns.len()],
             ..Targets::default()
         };
         let mut keys = Vec::with_capacity(items.len());
         for item in items {
-            let Some(at) = self.output_place(&item.by, &targets)? else {
+            let Some(at) = self.output_position(&item.by, &targets)? else {
                 if let Node::Column(path) = &item.by.node
                     && let [name] = path.as_slice()
                 {
                     return Err(self.error(
                         SqlState::UNDEFINED_COLUMN,
-                        name.place,
+                        name.location,
                         format!("column \"{}\" does not exist", name.text),
                     ));
                 }
@@ -388,15 +388,15 @@ impl Binder<'_> {
         self.enter_clause(Clause::Values);
         let width = rows.first().map_or(0, Vec::len);
         if width == 0 {
-            return self.unsupported("VALUES without columns", query.place);
+            return self.unsupported("VALUES without columns", query.location);
         }
         let mut bound: Vec<Vec<Expression>> = Vec::with_capacity(rows.len());
         for row in rows {
             if row.len() != width {
-                let place = row.first().map_or(query.place, |expr| expr.place);
+                let location = row.first().map_or(query.location, |expr| expr.location);
                 return Err(self.error(
                     SqlState::SYNTAX_ERROR,
-                    place,
+                    location,
                     "VALUES lists must all be the same length",
                 ));
             }
@@ -410,13 +410,13 @@ impl Binder<'_> {
                 Type::Unknown
             } else {
                 coerce::common_type(&types, "VALUES").map_err(|error| {
-                    let place = rows.first().map_or(query.place, |row| row[at].place);
-                    error.with_position(self.position(place))
+                    let location = rows.first().map_or(query.location, |row| row[at].location);
+                    error.with_position(self.position(location))
                 })?
             };
             for (row, exprs) in bound.iter_mut().zip(rows) {
                 let value = row[at].clone();
-                row[at] = self.coerce(value, &ty, Strength::Implicit, exprs[at].place)?;
+                row[at] = self.coerce(value, &ty, Strength::Implicit, exprs[at].location)?;
                 if ty == Type::Char(None) {
                     row[at] = coerce::padded(row[at].clone());
                 }
@@ -453,7 +453,7 @@ impl Binder<'_> {
         query: &mut Bound,
         types: &[Type],
         strength: Strength,
-        places: &[Place],
+        locations: &[Location],
     ) -> Result<()> {
         let same = query
             .columns
@@ -469,15 +469,15 @@ impl Binder<'_> {
             .any(|key| matches!(key.by, SortBy::Column(_)));
         match &mut query.body {
             Body::Select(select) if matches!(select.distinct, Distinct::On(_)) && sorted_here => {
-                return self.wrap(query, types, strength, places);
+                return self.wrap(query, types, strength, locations);
             }
             Body::Select(select) => {
                 // The sort keys must keep their original values.
                 let before = select.projection.clone();
                 let targets = select.projection.iter_mut().zip(types);
-                for ((target, ty), place) in targets.zip(places) {
-                    let place = *place;
-                    *target = self.coerce(target.clone(), ty, strength, place)?;
+                for ((target, ty), location) in targets.zip(locations) {
+                    let location = *location;
+                    *target = self.coerce(target.clone(), ty, strength, location)?;
                 }
                 if select.distinct == Distinct::No {
                     for key in &mut query.order_by {
@@ -492,14 +492,14 @@ impl Binder<'_> {
             }
             Body::Values(rows) => {
                 for row in rows {
-                    for ((value, ty), place) in row.iter_mut().zip(types).zip(places) {
-                        *value = self.coerce(value.clone(), ty, strength, *place)?;
+                    for ((value, ty), location) in row.iter_mut().zip(types).zip(locations) {
+                        *value = self.coerce(value.clone(), ty, strength, *location)?;
                     }
                 }
             }
             Body::SetOperation { left, right, .. } => {
-                self.coerce_columns(left, types, strength, places)?;
-                self.coerce_columns(right, types, strength, places)?;
+                self.coerce_columns(left, types, strength, locations)?;
+                self.coerce_columns(right, types, strength, locations)?;
             }
         }
         for (column, ty) in query.columns.iter_mut().zip(types) {
@@ -518,14 +518,14 @@ impl Binder<'_> {
         query: &mut Bound,
         types: &[Type],
         strength: Strength,
-        places: &[Place],
+        locations: &[Location],
     ) -> Result<()> {
         let relation = self.relation();
         let inner = query.columns.clone();
         let mut projection = Vec::with_capacity(inner.len());
-        for (at, ((column, ty), place)) in inner.iter().zip(types).zip(places).enumerate() {
+        for (at, ((column, ty), location)) in inner.iter().zip(types).zip(locations).enumerate() {
             let value = Expression::column(relation, at, column.ty.clone());
-            projection.push(self.coerce(value, ty, strength, *place)?);
+            projection.push(self.coerce(value, ty, strength, *location)?);
         }
         let columns = inner
             .iter()
@@ -592,8 +592,8 @@ fn operator_name(operator: SetOperator) -> &'static str {
     }
 }
 
-/// Whether an outer join in FROM may return rows without one of this common
-/// table.
+/// Whether an outer join in FROM may return rows without one of this
+/// CTE.
 fn may_lack(query: &Bound, id: CommonTableId) -> bool {
     let Body::Select(select) = &query.body else {
         return false;

@@ -10,13 +10,13 @@ use pyql_expression::query::{
     Body, CommonTableId, Distinct, From, OutputColumn, Query, RelationId, Select,
 };
 use pyql_expression::{coerce, visit};
-use pyql_parser::syntax::{CommonTable, Cycle, Name, Place};
+use pyql_parser::syntax::{CommonTable, Cycle, Location, Name};
 use pyql_types::{Type, Value};
 
 use super::Binder;
 use super::expression::boolean;
 
-/// What the clauses add to a common table.
+/// The columns that SEARCH and CYCLE add to a CTE.
 pub(super) struct Tracking {
     name: String,
     trails: Vec<Trail>,
@@ -24,14 +24,14 @@ pub(super) struct Tracking {
 
 struct Trail {
     name: String,
-    /// The positions of the columns that it is made of.
+    /// The positions of the tracked columns.
     columns: Vec<usize>,
     /// The type of the record of one row.
     row: Type,
-    kind: Kind,
+    kind: RecursionClause,
 }
 
-enum Kind {
+enum RecursionClause {
     DepthFirst,
     BreadthFirst,
     /// The name of the mark, which comes before the trail, and its values.
@@ -48,7 +48,7 @@ impl Tracking {
         };
         let mut all = Vec::new();
         for trail in &self.trails {
-            if let Kind::Cycle(mark, values) = &trail.kind {
+            if let RecursionClause::Cycle(mark, values) = &trail.kind {
                 all.push(column(mark, values[0].ty.clone()));
             }
             all.push(column(&trail.name, trail.ty()));
@@ -60,7 +60,7 @@ impl Tracking {
 impl Trail {
     fn ty(&self) -> Type {
         match self.kind {
-            Kind::BreadthFirst => self.row.clone(),
+            RecursionClause::BreadthFirst => self.row.clone(),
             _ => Type::Array(Box::new(self.row.clone())),
         }
     }
@@ -81,20 +81,23 @@ impl Trail {
 }
 
 impl Binder<'_> {
-    /// Fails if a common table that is not recursive has one of the clauses.
+    /// Fails if a CTE that is not recursive has SEARCH or CYCLE.
     pub(super) fn refuse_tracking(&self, common: &CommonTable) -> Result<()> {
         if common.search.is_some() || common.cycle.is_some() {
-            self.misused(common.name.place, "WITH query is not recursive".to_owned())
+            self.misused(
+                common.name.location,
+                "WITH query is not recursive".to_owned(),
+            )
         } else {
             Ok(())
         }
     }
 
-    fn misused<T>(&self, place: Place, message: String) -> Result<T> {
-        Err(self.error(SqlState::SYNTAX_ERROR, place, message))
+    fn misused<T>(&self, location: Location, message: String) -> Result<T> {
+        Err(self.error(SqlState::SYNTAX_ERROR, location, message))
     }
 
-    /// Binds the clauses of a common table that has these columns.
+    /// Binds SEARCH and CYCLE of a CTE with these columns.
     pub(super) fn tracking(
         &mut self,
         common: &CommonTable,
@@ -103,20 +106,21 @@ impl Binder<'_> {
         let mut trails = Vec::new();
         if let Some(search) = &common.search {
             let kind = if search.is_depth_first {
-                Kind::DepthFirst
+                RecursionClause::DepthFirst
             } else {
-                Kind::BreadthFirst
+                RecursionClause::BreadthFirst
             };
             trails.push(self.trail(
                 kind,
                 (&search.sequence, &search.columns),
                 all,
-                search.place,
+                search.location,
             )?);
         }
         if let Some(cycle) = &common.cycle {
-            let kind = Kind::Cycle(cycle.mark.text.clone(), Box::new(self.marks(cycle)?));
-            trails.push(self.trail(kind, (&cycle.path, &cycle.columns), all, cycle.place)?);
+            let kind =
+                RecursionClause::Cycle(cycle.mark.text.clone(), Box::new(self.marks(cycle)?));
+            trails.push(self.trail(kind, (&cycle.path, &cycle.columns), all, cycle.location)?);
         }
         self.check_added_names(common, all)?;
         let name = common.name.text.clone();
@@ -125,25 +129,25 @@ impl Binder<'_> {
 
     fn trail(
         &self,
-        kind: Kind,
+        kind: RecursionClause,
         (name, names): (&Name, &[Name]),
         all: &[OutputColumn],
-        place: Place,
+        location: Location,
     ) -> Result<Trail> {
         let (clause, mut fields) = match kind {
-            Kind::DepthFirst => ("search", Vec::new()),
-            Kind::BreadthFirst => ("search", vec![("*DEPTH*".to_owned(), Type::Int8)]),
-            Kind::Cycle(..) => ("cycle", Vec::new()),
+            RecursionClause::DepthFirst => ("search", Vec::new()),
+            RecursionClause::BreadthFirst => ("search", vec![("*DEPTH*".to_owned(), Type::Int8)]),
+            RecursionClause::Cycle(..) => ("cycle", Vec::new()),
         };
         let mut columns = Vec::new();
         for Name { text, .. } in names {
             let Some(at) = all.iter().position(|it| it.name == *text) else {
                 let message = format!("{clause} column \"{text}\" not in WITH query column list");
-                return self.misused(place, message);
+                return self.misused(location, message);
             };
             if columns.contains(&at) {
                 let message = format!("{clause} column \"{text}\" specified more than once");
-                return Err(self.error(SqlState::DUPLICATE_COLUMN, place, message));
+                return Err(self.error(SqlState::DUPLICATE_COLUMN, location, message));
             }
             columns.push(at);
             fields.push((text.clone(), all[at].ty.clone()));
@@ -160,38 +164,38 @@ impl Binder<'_> {
         let [closing, other] = &cycle.values;
         let values = [self.expression(closing)?, self.expression(other)?];
         let ty = coerce::common_type(&values.clone().map(|it| it.ty), "CYCLE")
-            .map_err(|error| error.with_position(self.position(other.place)))?;
-        self.groupable(&ty, closing.place)?;
+            .map_err(|error| error.with_position(self.position(other.location)))?;
+        self.groupable(&ty, closing.location)?;
         let [first, second] = values;
         Ok([
-            self.coerce(first, &ty, Strength::Implicit, closing.place)?,
-            self.coerce(second, &ty, Strength::Implicit, other.place)?,
+            self.coerce(first, &ty, Strength::Implicit, closing.location)?,
+            self.coerce(second, &ty, Strength::Implicit, other.location)?,
         ])
     }
 
     fn check_added_names(&self, common: &CommonTable, all: &[OutputColumn]) -> Result<()> {
         let search = common.search.iter();
         let mut added: Vec<_> = search
-            .map(|it| ("search sequence", &it.sequence.text, it.place))
+            .map(|it| ("search sequence", &it.sequence.text, it.location))
             .collect();
         if let Some(cycle) = &common.cycle {
-            added.push(("cycle mark", &cycle.mark.text, cycle.place));
-            added.push(("cycle path", &cycle.path.text, cycle.place));
+            added.push(("cycle mark", &cycle.mark.text, cycle.location));
+            added.push(("cycle path", &cycle.path.text, cycle.location));
         }
-        for (at, (role, name, place)) in added.iter().enumerate() {
+        for (at, (role, name, location)) in added.iter().enumerate() {
             if all.iter().any(|it| it.name == **name) {
                 let used = "already used in WITH query column list";
-                return self.misused(*place, format!("{role} column name \"{name}\" {used}"));
+                return self.misused(*location, format!("{role} column name \"{name}\" {used}"));
             }
-            if let Some((first, _, place)) = added[..at].iter().find(|it| it.1 == *name) {
+            if let Some((first, _, location)) = added[..at].iter().find(|it| it.1 == *name) {
                 let message = format!("{first} column name and {role} column name are the same");
-                return self.misused(*place, message);
+                return self.misused(*location, message);
             }
         }
         Ok(())
     }
 
-    /// Adds the columns to the union of the common table `id`.
+    /// Adds the columns of SEARCH and CYCLE to both terms of the CTE `id`.
     pub(super) fn track(
         &mut self,
         union: &mut Query,
@@ -205,8 +209,8 @@ impl Binder<'_> {
             return Ok(());
         }
         let types: Vec<Type> = left.columns.iter().map(|it| it.ty.clone()).collect();
-        let places = vec![Place(0); types.len()];
-        self.unnoted(|it| it.wrap(left, &types, Strength::Implicit, &places))?;
+        let locations = vec![Location(0); types.len()];
+        self.unnoted(|it| it.wrap(left, &types, Strength::Implicit, &locations))?;
         let (Body::Select(first), Body::Select(next)) = (&mut left.body, &mut right.body) else {
             let message =
                 "with a SEARCH or CYCLE clause, the right side of the UNION must be a SELECT";
@@ -240,7 +244,7 @@ impl Binder<'_> {
         trail: &Trail,
         earlier: RelationId,
     ) -> Result<()> {
-        let place = Place(0);
+        let location = Location(0);
         let own = trail
             .columns
             .iter()
@@ -249,23 +253,24 @@ impl Binder<'_> {
         if fields.iter().any(visit::is_volatile) {
             return Err(Error::unsupported("SEARCH or CYCLE by a volatile column"));
         }
-        let at = next.projection.len() + usize::from(matches!(trail.kind, Kind::Cycle(..)));
+        let at =
+            next.projection.len() + usize::from(matches!(trail.kind, RecursionClause::Cycle(..)));
         let before = Expression::column(earlier, at, trail.ty());
-        if let Kind::BreadthFirst = trail.kind {
-            let depth = self.field_at(before, 0, Type::Int8, place)?;
-            fields.insert(0, self.apply("+", depth, number(1), place)?);
+        if let RecursionClause::BreadthFirst = trail.kind {
+            let depth = self.field_at(before, 0, Type::Int8, location)?;
+            fields.insert(0, self.apply("+", depth, number(1), location)?);
             next.projection.push(trail.record(fields));
             return Ok(());
         }
         let arguments = vec![before, trail.record(fields)];
-        if let Kind::Cycle(_, values) = &trail.kind {
+        if let RecursionClause::Cycle(_, values) = &trail.kind {
             let [closing, other] = (**values).clone();
             let mark = Expression::column(earlier, at - 1, closing.ty.clone());
-            let is_open = self.apply("<>", mark, closing.clone(), place)?;
+            let is_open = self.apply("<>", mark, closing.clone(), location)?;
             let terms = std::iter::once(is_open).chain(next.filter.take());
             next.filter = Some(boolean(ExpressionKind::And(terms.collect())));
             let is_repeated = boolean(ExpressionKind::IsNull {
-                operand: Box::new(self.builtin("array_position", arguments.clone(), place)?),
+                operand: Box::new(self.builtin("array_position", arguments.clone(), location)?),
                 negated: true,
             });
             next.projection.push(Expression {
@@ -278,7 +283,7 @@ impl Binder<'_> {
             });
         }
         next.projection
-            .push(self.builtin("array_append", arguments, place)?);
+            .push(self.builtin("array_append", arguments, location)?);
         Ok(())
     }
 }
@@ -287,11 +292,11 @@ impl Binder<'_> {
 fn begin_trail(first: &mut Select, trail: &Trail) {
     let own = trail.columns.iter().map(|at| first.projection[*at].clone());
     let mut fields: Vec<Expression> = own.collect();
-    if let Kind::BreadthFirst = trail.kind {
+    if let RecursionClause::BreadthFirst = trail.kind {
         fields.insert(0, number(0));
         return first.projection.push(trail.record(fields));
     }
-    if let Kind::Cycle(_, values) = &trail.kind {
+    if let RecursionClause::Cycle(_, values) = &trail.kind {
         first.projection.push(values[1].clone());
     }
     first.projection.push(Expression {
@@ -304,7 +309,7 @@ fn number(value: i64) -> Expression {
     Expression::constant(Value::Int(value), Type::Int8)
 }
 
-/// Finds the relation of a common table, outside of subqueries.
+/// Finds the relation of a CTE, outside of subqueries.
 fn reference(item: &From, id: CommonTableId) -> Option<RelationId> {
     match item {
         From::Common {

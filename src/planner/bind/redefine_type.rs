@@ -15,9 +15,9 @@ use pyql_types::settings::Io;
 use pyql_types::ty::Defined;
 use pyql_types::{Type, cast, text};
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 
-/// Changes an expression, and returns whether that has made a difference.
+/// Edits an expression, and returns whether it has changed.
 pub(super) type SqlEdit<'a> = &'a dyn Fn(&mut StoredSql) -> Result<bool>;
 
 /// A new definition, and the schema that has the old one.
@@ -26,7 +26,7 @@ struct Redefinition<'a> {
     new: &'a Arc<Defined>,
 }
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     /// Replaces the type with the same id. If it `changes_values`, tables are rewritten.
     pub(super) fn redefine_type(&mut self, new: &UserType, changes_values: bool) -> Result<()> {
         let before = Arc::clone(&self.schema);
@@ -117,8 +117,8 @@ impl Definer<'_> {
         Ok(())
     }
 
-    /// Drops the checks and indexes whose expressions change, and collects the steps that bring the
-    /// new ones.
+    /// Drops the checks and indexes whose expressions change, and collects the changes that
+    /// recreate them.
     fn withdraw_expressions(
         &mut self,
         of: &Table,

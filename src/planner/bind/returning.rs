@@ -12,7 +12,7 @@ use pyql_expression::query::{CommonTable, From, RelationId};
 use pyql_expression::stored;
 use pyql_expression::{coerce, visit};
 use pyql_parser::parse;
-use pyql_parser::syntax::{Name, Place, Target};
+use pyql_parser::syntax::{Location, Name, SelectItem};
 use pyql_types::id::ObjectId;
 use pyql_types::{Type, Value};
 
@@ -23,7 +23,7 @@ use crate::memory_table;
 use crate::statement::Returning;
 
 impl Binder<'_> {
-    pub(super) fn returning(&mut self, list: &[Target]) -> Result<Option<Returning>> {
+    pub(super) fn returning(&mut self, list: &[SelectItem]) -> Result<Option<Returning>> {
         if list.is_empty() {
             return Ok(None);
         }
@@ -92,27 +92,27 @@ impl Binder<'_> {
 
     /// Returns the positions of the named columns. Fails if one is repeated.
     pub(super) fn written_columns(&self, table: &Table, names: &[Name]) -> Result<Vec<usize>> {
-        let mut places: Vec<usize> = Vec::with_capacity(names.len());
+        let mut positions: Vec<usize> = Vec::with_capacity(names.len());
         for name in names {
-            let place = self.written_column(table, name)?;
-            if places.contains(&place) {
+            let position = self.written_column(table, name)?;
+            if positions.contains(&position) {
                 return Err(self.error(
                     SqlState::DUPLICATE_COLUMN,
-                    name.place,
+                    name.location,
                     format!("column \"{}\" specified more than once", name.text),
                 ));
             }
-            places.push(place);
+            positions.push(position);
         }
-        Ok(places)
+        Ok(positions)
     }
 
     pub(super) fn written_column(&self, table: &Table, name: &Name) -> Result<usize> {
         match table.column_named(&name.text) {
-            Some((place, _)) => Ok(place),
+            Some((position, _)) => Ok(position),
             None => Err(self.error(
                 SqlState::UNDEFINED_COLUMN,
-                name.place,
+                name.location,
                 format!(
                     "column \"{}\" of relation \"{}\" does not exist",
                     name.text, table.name
@@ -126,17 +126,17 @@ impl Binder<'_> {
         &mut self,
         value: Expression,
         column: &Column,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
-        self.check_assignable(&value.ty, column, place)?;
-        self.coerce(value, &column.ty, Strength::Assignment, place)
+        self.check_assignable(&value.ty, column, location)?;
+        self.coerce(value, &column.ty, Strength::Assignment, location)
     }
 
     pub(super) fn check_assignable(
         &self,
         from: &Type,
         column: &Column,
-        place: Place,
+        location: Location,
     ) -> Result<()> {
         if coerce::can_coerce(from, &column.ty, Strength::Assignment) {
             return Ok(());
@@ -144,7 +144,7 @@ impl Binder<'_> {
         Err(self
             .error(
                 SqlState::DATATYPE_MISMATCH,
-                place,
+                location,
                 format!(
                     "column \"{}\" is of type {} but expression is of type {}",
                     column.name,
@@ -156,8 +156,8 @@ impl Binder<'_> {
     }
 
     /// Returns the value of a column for which none is specified.
-    pub(super) fn default_of(&mut self, table: &Arc<Table>, place: usize) -> Result<Expression> {
-        let column = &table.columns[place];
+    pub(super) fn default_of(&mut self, table: &Arc<Table>, position: usize) -> Result<Expression> {
+        let column = &table.columns[position];
         if let PrimaryKey::Hidden {
             column: hidden,
             sequence,
@@ -175,13 +175,13 @@ impl Binder<'_> {
         }
         if let Some(identity) = &column.identity {
             let value = self.next_value(identity.sequence)?;
-            return self.coerce(value, &column.ty, Strength::Assignment, Place(0));
+            return self.coerce(value, &column.ty, Strength::Assignment, Location(0));
         }
         let Some(text) = self.binding.schema.default_of(column) else {
             return Ok(Expression::constant(Value::Null, column.ty.clone()));
         };
         let value = self.stored_expression(text)?;
-        self.coerce(value, &column.ty, Strength::Assignment, Place(0))
+        self.coerce(value, &column.ty, Strength::Assignment, Location(0))
     }
 
     /// Binds a stored expression without columns.
@@ -201,7 +201,7 @@ impl Binder<'_> {
     pub(super) fn next_value(&mut self, sequence: ObjectId) -> Result<Expression> {
         let oid = Value::Int(i64::from(sequence.0));
         let argument = Expression::constant(oid, Type::Regclass);
-        self.builtin("pyql_next_key", vec![argument], Place(0))
+        self.builtin("pyql_next_key", vec![argument], Location(0))
     }
 
     /// Fails if a value is specified for a GENERATED ALWAYS column.
@@ -224,7 +224,7 @@ impl Binder<'_> {
     }
 }
 
-/// Fails if WITH contains a volatile query. Its common tables are evaluated a
+/// Fails if WITH contains a volatile query. Its CTEs are evaluated a
 /// second time for expressions over the written rows, and must return the same
 /// rows.
 pub(super) fn runs_twice(with: &[CommonTable]) -> Result<()> {

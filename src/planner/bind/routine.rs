@@ -18,17 +18,17 @@ use pyql_parser::syntax::{
 use pyql_types::Type;
 use pyql_types::id::ObjectId;
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::dotted;
 use super::scope::Clause;
 
 /// The maximum number of parameters, as in PostgreSQL.
 const PARAMETERS_MAX: usize = 100;
 
-/// The maximum length of a body. Each version of the schema has all of them.
+/// The maximum length of a routine's body. Each version of the schema contains all bodies.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn routine_statement(
         &mut self,
         statement: &RoutineStatement,
@@ -108,7 +108,7 @@ impl Definer<'_> {
 
     /// Gives a routine a new id or that of the one that it replaces, and adds it.
     pub(super) fn add_routine(&mut self, routine: &mut Routine, or_replace: bool) -> Result<()> {
-        match self.namesake(routine) {
+        match self.same_signature_routine(routine) {
             Some(old) if or_replace && old.kind() != routine.kind() => {
                 return Err(Error::new(
                     SqlState::WRONG_OBJECT_TYPE,
@@ -145,7 +145,9 @@ impl Definer<'_> {
             self.binder(None, Clause::Default, |binder| {
                 let value = binder.expression(expr)?;
                 match self.schema.type_with(ty) {
-                    Some(ty) => binder.coerce(value, &ty.base(), Strength::Assignment, expr.place),
+                    Some(ty) => {
+                        binder.coerce(value, &ty.base(), Strength::Assignment, expr.location)
+                    }
                     None => Ok(value),
                 }
             })
@@ -165,7 +167,7 @@ impl Definer<'_> {
             .iter()
             .map(|text| Name {
                 text: text.clone(),
-                place: name.place,
+                location: name.location,
             })
             .collect();
         if let (Some((column, table)), true) = (path.split_last(), is_of_column) {
@@ -277,7 +279,7 @@ impl Definer<'_> {
     }
 
     /// The other routine with the same schema, name and signature.
-    fn namesake(&self, routine: &Routine) -> Option<Arc<Routine>> {
+    fn same_signature_routine(&self, routine: &Routine) -> Option<Arc<Routine>> {
         let named = self
             .schema
             .routines_named(&[routine.namespace], &routine.name);
@@ -287,7 +289,7 @@ impl Definer<'_> {
             .cloned()
     }
 
-    /// Fails if what calls a routine might not work with its replacement.
+    /// Fails if the replacement of a routine could break its callers.
     fn check_replacement(&self, old: &Routine, new: &Routine) -> Result<()> {
         let outputs = |it: &Routine| {
             it.outputs()
@@ -320,7 +322,7 @@ impl Definer<'_> {
         Err(error.hint(format!(
             "Use DROP {} {} first.",
             old.word().to_uppercase(),
-            self.shown_routine(old)
+            self.routine_display_name(old)
         )))
     }
 
@@ -350,7 +352,7 @@ impl Definer<'_> {
             }
             RoutineAction::Move(to) => routine.namespace = self.own_namespace(to)?,
         }
-        if self.namesake(&routine).is_some() {
+        if self.same_signature_routine(&routine).is_some() {
             let types = self.type_list(&routine.signature());
             let message = format!(
                 "function {}({types}) already exists in schema \"{}\"",
@@ -425,7 +427,10 @@ impl Definer<'_> {
             ([only], _) if *kind == RoutineKind::Aggregate && only.aggregate.is_none() => {
                 Error::new(
                     SqlState::WRONG_OBJECT_TYPE,
-                    format!("function {} is not an aggregate", self.shown_routine(only)),
+                    format!(
+                        "function {} is not an aggregate",
+                        self.routine_display_name(only)
+                    ),
                 )
             }
             ([only], Some(types)) if !kind.includes(only) => Error::new(
@@ -465,7 +470,7 @@ impl Definer<'_> {
     }
 
     /// The name and signature of a routine in messages.
-    pub(super) fn shown_routine(&self, routine: &Routine) -> String {
+    pub(super) fn routine_display_name(&self, routine: &Routine) -> String {
         let context = self.binding.context;
         names::routine_name(routine, context) + &type_names::signature(routine, context)
     }

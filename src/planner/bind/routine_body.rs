@@ -8,15 +8,15 @@ use pyql_expression::function::names::type_name;
 use pyql_expression::query::OutputColumn;
 use pyql_parser::parse;
 use pyql_parser::parse::parse_body;
-use pyql_parser::script::{Conflict, Named};
+use pyql_parser::script::{Conflict, VisibleVariable};
 use pyql_parser::syntax::Statement;
 use pyql_types::Type;
 
 use super::Binding;
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::variable::plan_in_script;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn check_body(&self, routine: &Routine) -> Result<()> {
         let context = &self.binding.context.over(&self.schema);
         if !self.checks_bodies() {
@@ -100,9 +100,9 @@ fn mismatch(columns: &[OutputColumn], result: &Type) -> Option<String> {
     })
 }
 
-/// The names by which a routine in SQL knows its inputs and their fields, each with the place
+/// The names by which a routine in SQL knows its inputs and their fields, each with the position
 /// of the input.
-pub(super) fn parameter_names(routine: &Routine, types: &[Type]) -> Vec<(Named, usize)> {
+pub(super) fn parameter_names(routine: &Routine, types: &[Type]) -> Vec<(VisibleVariable, usize)> {
     let mut all = Vec::new();
     for (at, (input, ty)) in routine.inputs().zip(types).enumerate() {
         let mut paths = vec![vec![format!("${}", at + 1)]];
@@ -118,7 +118,7 @@ pub(super) fn parameter_names(routine: &Routine, types: &[Type]) -> Vec<(Named, 
                 fields.map(|(name, ty)| ([&path[..], std::slice::from_ref(name)].concat(), ty));
             for (path, ty) in fields.chain([(path.clone(), ty)]) {
                 all.push((
-                    Named {
+                    VisibleVariable {
                         path,
                         ty: ty.clone(),
                         conflict: Conflict::Column,

@@ -1,4 +1,4 @@
-//! Calls of routines: finds the one that a call means, and completes its arguments.
+//! Calls of routines: overload resolution and default arguments.
 
 use std::sync::Arc;
 
@@ -12,26 +12,26 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve::Chosen;
 use pyql_expression::function::{Parameter, RoutineCall, names, registry, resolve};
 use pyql_expression::replay::Repetition;
-use pyql_parser::syntax::{Call, Expr, Name, Node, Place};
+use pyql_parser::syntax::{Call, Expr, Location, Name, Node};
 use pyql_types::{Type, Value};
 
-use super::call::argument_places;
+use super::call::argument_locations;
 use super::scope::Clause;
 use super::volatility::is_same_everywhere;
 use super::{Binder, dotted};
-use crate::reach::Reach;
+use crate::routine_effects::RoutineEffects;
 
 /// How the arguments of a call fit a routine.
 pub(super) struct Fit<'a> {
     pub(super) routine: &'a Arc<Routine>,
-    /// For each argument the place of its input.
+    /// For each argument the position of its input.
     pub(super) inputs: Vec<usize>,
     /// Whether the last input is an array of several arguments.
     is_spread: bool,
 }
 
 impl<'a> Binder<'a> {
-    /// The routines that a path can mean. Temporary ones are only found with their schema.
+    /// The candidate routines for a path. Temporary ones are found only by a qualified name.
     pub(super) fn routines(&self, path: &[Name]) -> Result<Vec<&'a Arc<Routine>>> {
         let schema = &**self.binding.schema;
         let Some((name, qualifiers)) = path.split_last().filter(|_| !schema.routines.is_empty())
@@ -68,14 +68,18 @@ impl<'a> Binder<'a> {
         Some(only.name.clone())
     }
 
-    /// Binds a call, unless it means no routine.
-    pub(super) fn routine_call(&mut self, call: &Call, place: Place) -> Result<Option<Expression>> {
+    /// Binds a call if it resolves to a user's routine.
+    pub(super) fn routine_call(
+        &mut self,
+        call: &Call,
+        location: Location,
+    ) -> Result<Option<Expression>> {
         let routines = self.routines(&call.name)?;
         if !routines.is_empty() && call.arguments.iter().any(|it| self.is_placeholder(it)) {
             let mut call = call.clone();
             call.arguments.retain(|it| !self.is_placeholder(it));
             call.names.truncate(call.arguments.len());
-            return self.routine_call(&call, place);
+            return self.routine_call(&call, location);
         }
         let is_possible = |it: &&Arc<Routine>| call.over.is_none() || it.aggregate.is_some();
         let routines: Vec<_> = routines.into_iter().filter(is_possible).collect();
@@ -91,16 +95,17 @@ impl<'a> Binder<'a> {
             return Ok(None);
         }
         let arguments = self.expressions(&call.arguments)?;
-        let Some((fit, chosen)) = self.choose_routine(call, &routines, &arguments, place)? else {
+        let Some((fit, chosen)) = self.choose_routine(call, &routines, &arguments, location)?
+        else {
             return Ok(None);
         };
         if fit.routine.is_procedure {
             let message = format!("{} is a procedure", signature(call, &arguments));
-            let error = self.error(SqlState::WRONG_OBJECT_TYPE, place, message);
+            let error = self.error(SqlState::WRONG_OBJECT_TYPE, location, message);
             return Err(error.hint("To call a procedure, use CALL."));
         }
         if let Some(notes) = &mut self.notes {
-            notes.routines.insert(place, fit.routine.id);
+            notes.routines.insert(location, fit.routine.id);
         }
         let type_of = |oid| chosen.type_of(&parameter(oid, schema).ok_or_else(no_type)?);
         if let Some(aggregate) = &fit.routine.aggregate {
@@ -111,13 +116,14 @@ impl<'a> Binder<'a> {
                 type_of(fit.routine.result)?,
             );
             return self
-                .aggregate_call(fit.routine, types, call, place)
+                .aggregate_call(fit.routine, types, call, location)
                 .map(Some);
         }
-        self.only_plain(call, &name.text, place)?;
-        let arguments = self.complete(&fit, &chosen, arguments, &argument_places(call))?;
+        self.only_plain(call, &name.text, location)?;
+        let arguments = self.complete(&fit, &chosen, arguments, &argument_locations(call))?;
         let result = self.result_type(fit.routine, &chosen)?;
-        self.called(fit.routine, arguments, result, place).map(Some)
+        self.called(fit.routine, arguments, result, location)
+            .map(Some)
     }
 
     /// Whether an argument is a parameter of the type `void`, which pgJDBC passes for an output.
@@ -136,7 +142,7 @@ impl<'a> Binder<'a> {
         call: &Call,
         routines: &[&'a Arc<Routine>],
         arguments: &[Expression],
-        place: Place,
+        location: Location,
     ) -> Result<Option<(Fit<'a>, Chosen)>> {
         let Some((name, qualifiers)) = call.name.split_last().filter(|_| !routines.is_empty())
         else {
@@ -156,8 +162,8 @@ impl<'a> Binder<'a> {
             .enumerate()
             .filter_map(|(at, it)| Some((at, it.parameters(self.binding.schema)?)));
         let chosen = resolve::routine(&dotted(&call.name), &built_in, candidates.collect(), &types);
-        let chosen = chosen.map_err(|error| error.with_position(self.position(place)))?;
-        Ok(chosen.map(|it| (fits.swap_remove(it.place), it)))
+        let chosen = chosen.map_err(|error| error.with_position(self.position(location)))?;
+        Ok(chosen.map(|it| (fits.swap_remove(it.position), it)))
     }
 
     /// The type of a routine's result, with the names and types of its outputs if it has several.
@@ -177,7 +183,7 @@ impl<'a> Binder<'a> {
     pub(super) fn computed_column(
         &mut self,
         path: &[Name],
-        place: Place,
+        location: Location,
     ) -> Result<Option<Expression>> {
         let ([row, name], None, false) = (path, &self.notes, self.as_written) else {
             return Ok(None);
@@ -196,8 +202,8 @@ impl<'a> Binder<'a> {
             return Ok(None);
         }
         let node = Node::Star(row);
-        let call = Call::plain(name, vec![Expr { place, node }]);
-        self.function_call(&call, place).map(Some)
+        let call = Call::plain(name, vec![Expr { location, node }]);
+        self.function_call(&call, location).map(Some)
     }
 
     /// Returns an argument of the right type for each input.
@@ -206,7 +212,7 @@ impl<'a> Binder<'a> {
         fit: &Fit<'_>,
         chosen: &Chosen,
         arguments: Vec<Expression>,
-        places: &[Place],
+        locations: &[Location],
     ) -> Result<Vec<Expression>> {
         let schema = self.binding.schema;
         let count = fit.routine.passed().count();
@@ -217,7 +223,7 @@ impl<'a> Binder<'a> {
         for (at, argument) in arguments.into_iter().enumerate() {
             converted.push(match &chosen.arguments[at] {
                 Type::Record => argument,
-                ty => self.coerce(argument, ty, Strength::Implicit, places[at])?,
+                ty => self.coerce(argument, ty, Strength::Implicit, locations[at])?,
             });
         }
         self.guard_inferred(&mut converted, &inferred)?;
@@ -241,7 +247,7 @@ impl<'a> Binder<'a> {
                         Some(sql) => self.stored_expression(sql)?,
                         None => Expression::constant(Value::Null, Type::Unknown),
                     };
-                    self.coerce(default, &ty, Strength::Assignment, Place(0))?
+                    self.coerce(default, &ty, Strength::Assignment, Location(0))?
                 }
             };
             complete.push(match schema.type_with(input.ty) {
@@ -273,9 +279,9 @@ impl<'a> Binder<'a> {
         routine: &Routine,
         mut arguments: Vec<Expression>,
         ty: Type,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
-        let reach = Reach::of(routine, self.binding.schema);
+        let effects = RoutineEffects::of(routine, self.binding.schema);
         let clause = self
             .scopes
             .last()
@@ -289,7 +295,7 @@ impl<'a> Binder<'a> {
             || self.notes.is_some()
             || is_in_index
             || clause == Some(Clause::From);
-        if reach == Reach::default()
+        if effects == RoutineEffects::default()
             && (is_key && routine.is_immutable() || !is_kept || self.inlined > 0)
             && let Some(inlined) = self.inlined(routine, &arguments, &ty)
             && (!is_key || is_same_everywhere(&inlined))
@@ -299,10 +305,10 @@ impl<'a> Binder<'a> {
         if is_key && routine.is_immutable() {
             return self.unsupported(
                 "a unique index on a function that is more than one immutable expression in SQL",
-                place,
+                location,
             );
         }
-        let function = kind_of_call(routine, reach).function();
+        let function = kind_of_call(routine, effects).function();
         arguments.insert(
             0,
             Expression::constant(Value::Int(routine.id.0.into()), Type::Oid),
@@ -317,15 +323,15 @@ impl<'a> Binder<'a> {
     }
 }
 
-/// Chooses how to call a routine, from what it may do.
-fn kind_of_call(routine: &Routine, reach: Reach) -> RoutineCall {
-    let is_volatile = reach.is_volatile || routine.is_volatile();
-    if !reach.needs_session {
+/// Chooses how to call a routine, according to its possible effects.
+fn kind_of_call(routine: &Routine, effects: RoutineEffects) -> RoutineCall {
+    let is_volatile = effects.is_volatile || routine.is_volatile();
+    if !effects.needs_session {
         return RoutineCall::Direct { is_volatile };
     }
-    let repetition = if reach.changes || reach.is_opaque && routine.is_volatile() {
+    let repetition = if effects.changes || effects.is_opaque && routine.is_volatile() {
         Repetition::Changing
-    } else if reach.is_opaque {
+    } else if effects.is_opaque {
         Repetition::StableChanging
     } else if is_volatile {
         Repetition::Harmless
@@ -382,7 +388,7 @@ impl<'a> Fit<'a> {
     }
 }
 
-/// What a type in the heading of a routine accepts.
+/// The argument types that a declared parameter type accepts.
 pub(super) fn parameter(oid: u32, schema: &Schema) -> Option<Parameter> {
     Some(match pyql_catalog::routine::pseudo_type_name(oid) {
         Some("anyelement") => Parameter::AnyElement,

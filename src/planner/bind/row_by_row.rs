@@ -25,23 +25,23 @@ pub(super) fn take_volatile(query: &mut Query, results: RelationId) -> Vec<(usiz
         return Vec::new();
     }
     let width = query.columns.len();
-    let sorts = |place: usize| {
+    let sorts = |position: usize| {
         let mut keys = query.order_by.iter();
-        keys.any(|key| matches!(key.by, SortBy::Column(by) if by == place))
+        keys.any(|key| matches!(key.by, SortBy::Column(by) if by == position))
     };
-    let moves = |place: &usize| {
-        let expression = &select.projection[*place];
-        is_volatile(expression) && is_evaluable(expression) && !sorts(*place)
+    let moves = |position: &usize| {
+        let expression = &select.projection[*position];
+        is_volatile(expression) && is_evaluable(expression) && !sorts(*position)
     };
-    let places: Vec<usize> = (0..width).filter(moves).collect();
+    let positions: Vec<usize> = (0..width).filter(moves).collect();
     let sort_only = select.projection.split_off(width);
-    let mut taken = Vec::with_capacity(places.len());
-    for place in places {
-        let ty = select.projection[place].ty.clone();
+    let mut taken = Vec::with_capacity(positions.len());
+    for position in positions {
+        let ty = select.projection[position].ty.clone();
         let nothing = Expression::constant(Value::Null, ty);
-        let mut expression = std::mem::replace(&mut select.projection[place], nothing);
+        let mut expression = std::mem::replace(&mut select.projection[position], nothing);
         over_results(&mut expression, results, &mut select.projection);
-        taken.push((place, expression));
+        taken.push((position, expression));
     }
     let added = select.projection.len() - width;
     for column in &select.projection[width..] {
@@ -53,10 +53,10 @@ pub(super) fn take_volatile(query: &mut Query, results: RelationId) -> Vec<(usiz
         });
     }
     for key in &mut query.order_by {
-        if let SortBy::Column(place) = &mut key.by
-            && *place >= width
+        if let SortBy::Column(position) = &mut key.by
+            && *position >= width
         {
-            *place += added;
+            *position += added;
         }
     }
     select.projection.extend(sort_only);
@@ -71,8 +71,8 @@ pub(super) fn over_results(
 ) {
     if let ExpressionKind::Column { .. } = part.kind {
         let known = projection.iter().position(|column| column == part);
-        let place = known.unwrap_or(projection.len());
-        let column = Expression::column(results, place, part.ty.clone());
+        let position = known.unwrap_or(projection.len());
+        let column = Expression::column(results, position, part.ty.clone());
         let column = std::mem::replace(part, column);
         if known.is_none() {
             projection.push(column);

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::object_privileges::{Policy, PolicyCondition};
 use pyql_catalog::privilege::Privileges;
-use pyql_catalog::rights::{Condition, Policy};
 use pyql_catalog::schema::Table;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{From, Query, RelationId};
@@ -17,7 +17,7 @@ use pyql_types::id::ObjectId;
 use pyql_types::{Type, Value};
 
 use super::Binder;
-use super::checked::Opened;
+use super::checked::RelationAccess;
 use super::expression::boolean;
 use super::scope::{Clause, Item, Scope};
 use super::view::write::Written;
@@ -30,7 +30,10 @@ type Conditions<'a> = Vec<(Option<&'a str>, Expression)>;
 
 impl<'a> Binder<'a> {
     /// Whether policies apply. Fails if they do, and `row_security` is off.
-    pub(super) fn has_row_security(&self, Opened { id, actor }: &Opened) -> Result<bool> {
+    pub(super) fn has_row_security(
+        &self,
+        RelationAccess { id, actor }: &RelationAccess,
+    ) -> Result<bool> {
         let schema = self.binding.schema;
         let applies = actor.has_row_security(schema, *id);
         if applies && !actor.filters_rows {
@@ -62,10 +65,10 @@ impl<'a> Binder<'a> {
         }
     }
 
-    /// A barrier with the rows of a table that the policies for all these commands let pass.
+    /// A barrier with the rows of a table that pass the policies of all these commands.
     fn filtered(
         &mut self,
-        opened: &Opened,
+        opened: &RelationAccess,
         table: &Arc<Table>,
         commands: &[Privileges],
         (relation, alias): (RelationId, &str),
@@ -216,14 +219,14 @@ impl<'a> Binder<'a> {
     /// if it is new, otherwise their USING.
     fn policies(
         &mut self,
-        (opened, table, relation): (&Opened, &Arc<Table>, RelationId),
+        (opened, table, relation): (&RelationAccess, &Arc<Table>, RelationId),
         command: Privileges,
         is_new: bool,
     ) -> Result<Conditions<'a>> {
         let mut permissive = Vec::new();
         let mut all = Vec::new();
         let outside = std::mem::replace(&mut self.checked.actor, opened.actor.clone());
-        for policy in &self.binding.schema.rights_of(table.id.0).policies {
+        for policy in &self.binding.schema.privileges_of(table.id.0).policies {
             let applies = policy.command.is_none_or(|it| it == command)
                 && policy.roles.iter().any(|it| opened.actor.acts_as(*it));
             let condition = policy.check.as_ref().filter(|_| is_new);
@@ -249,7 +252,7 @@ impl<'a> Binder<'a> {
 
     fn policy(
         &mut self,
-        (policy, condition): (&Policy, &'a Condition),
+        (policy, condition): (&Policy, &'a PolicyCondition),
         table: &Arc<Table>,
         relation: RelationId,
     ) -> Result<Expression> {
@@ -279,7 +282,7 @@ impl<'a> Binder<'a> {
         self.rename_columns(&mut item, alias)?;
         // A policy may read columns that the user may not.
         item.columns.iter_mut().for_each(|it| it.origin = None);
-        let bound = self.apart(|binder| {
+        let bound = self.isolated(|binder| {
             binder.scopes.push(Scope {
                 items: vec![item],
                 relations: vec![relation],
@@ -292,8 +295,9 @@ impl<'a> Binder<'a> {
         bound
     }
 
-    /// Lets a query use indexes in spite of its barriers. `is_whole` if it is all of the statement.
-    pub(super) fn ease_barriers(&self, query: &mut Query, is_whole: bool) {
+    /// Pushes leakproof conditions into the barriers of a query, so that it can use indexes.
+    /// `is_whole` if the query is the whole statement.
+    pub(super) fn push_into_barriers(&self, query: &mut Query, is_whole: bool) {
         let Some((_, owner)) = self.checked.barriers.first() else {
             return;
         };

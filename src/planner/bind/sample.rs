@@ -6,7 +6,7 @@ use pyql_expression::coerce::{Strength, can_coerce};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::From;
 use pyql_parser::keywords::JoinKind;
-use pyql_parser::syntax::{Expr, Path, Place, Sample};
+use pyql_parser::syntax::{Expr, Location, Path, Sample};
 use pyql_types::Type;
 
 use super::scope::{Clause, Scope};
@@ -16,7 +16,7 @@ use crate::evaluation::{of_select, plain, whole_row};
 
 impl Binder<'_> {
     pub(super) fn sampled(&mut self, from: From, path: &Path, sample: &Sample) -> Result<From> {
-        let place = path.first().map_or(Place(0), |name| name.place);
+        let location = path.first().map_or(Location(0), |name| name.location);
         let is_view = self.find_view(path)?.is_some();
         let (
             From::Table {
@@ -26,7 +26,7 @@ impl Binder<'_> {
         ) = (&from, is_view)
         else {
             let message = "TABLESAMPLE clause can only be applied to tables and materialized views";
-            return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, place, message));
+            return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, location, message));
         };
         let mut key = whole_row(table, *relation);
         let positions = table.key_positions();
@@ -37,7 +37,7 @@ impl Binder<'_> {
         let percent = self.sample_argument(percent, &Type::Float4, "TABLESAMPLE")?;
         let seed = match &sample.seed {
             Some(seed) => self.sample_argument(seed, &Type::Float8, "REPEATABLE")?,
-            None => self.builtin("random", Vec::new(), place)?,
+            None => self.builtin("random", Vec::new(), location)?,
         };
         let chosen = self.relation();
         let arguments = vec![
@@ -53,27 +53,30 @@ impl Binder<'_> {
             kind: JoinKind::Inner,
             left: Box::new(source(chosen, row, false)),
             right: Box::new(from),
-            on: Some(self.unnoted(|it| it.builtin("pyql_is_sampled", arguments, place))?),
+            on: Some(self.unnoted(|it| it.builtin("pyql_is_sampled", arguments, location))?),
         })
     }
 
     /// Returns the only argument of a known method.
     fn percentage<'s>(&self, sample: &'s Sample) -> Result<&'s Expr> {
         let name = dotted(&sample.method);
-        let place = sample.method.first().map_or(Place(0), |name| name.place);
+        let location = sample
+            .method
+            .first()
+            .map_or(Location(0), |name| name.location);
         if !matches!(
             name.trim_start_matches("pg_catalog."),
             "bernoulli" | "system"
         ) {
             let message = format!("tablesample method {name} does not exist");
-            return Err(self.error(SqlState::UNDEFINED_OBJECT, place, message));
+            return Err(self.error(SqlState::UNDEFINED_OBJECT, location, message));
         }
         match sample.arguments.as_slice() {
             [percent] => Ok(percent),
             all => {
                 let count = all.len();
                 let message = format!("tablesample method {name} requires 1 argument, not {count}");
-                Err(self.error(SqlState::INVALID_TABLESAMPLE_ARGUMENT, place, message))
+                Err(self.error(SqlState::INVALID_TABLESAMPLE_ARGUMENT, location, message))
             }
         }
     }
@@ -89,9 +92,9 @@ impl Binder<'_> {
         if !can_coerce(&value.ty, ty, Strength::Assignment) {
             let found = value.ty.without_modifier();
             let message = format!("argument of {clause} must be type {ty}, not type {found}");
-            return Err(self.error(SqlState::DATATYPE_MISMATCH, expr.place, message));
+            return Err(self.error(SqlState::DATATYPE_MISMATCH, expr.location, message));
         }
         // The definition of a view does not show this cast.
-        self.unnoted(|it| it.coerce(value, ty, Strength::Assignment, expr.place))
+        self.unnoted(|it| it.coerce(value, ty, Strength::Assignment, expr.location))
     }
 }

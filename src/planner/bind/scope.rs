@@ -7,7 +7,7 @@ use pyql_base::error::{Error, SqlState};
 use pyql_catalog::schema::Table;
 use pyql_expression::expression::Expression;
 use pyql_expression::query::{CommonTableId, OutputColumn, RelationId};
-use pyql_parser::syntax::{Name, Place, WindowSpec};
+use pyql_parser::syntax::{Location, Name, WindowSpec};
 use pyql_types::Type;
 
 /// The scope of one query.
@@ -35,16 +35,16 @@ pub(super) struct Scope {
     pub(super) in_window: bool,
     /// The arguments before WITHIN GROUP, which must be the same for all rows of a group.
     pub(super) direct_arguments: Vec<Expression>,
-    /// Whether it is a VALUES list of one row in INSERT, which PostgreSQL treats
-    /// as a select list.
+    /// Whether the query is a single-row VALUES list in INSERT, which PostgreSQL treats as a
+    /// select list.
     pub(super) single_row: bool,
     /// The value of `xmax`, which exists only in the RETURNING of an INSERT.
     pub(super) xmax: Option<Expression>,
-    /// The place of the first set-returning function, other than in FROM.
-    pub(super) set_call: Option<Place>,
-    /// The place and name of the first reference to each column outside
+    /// The location of the first set-returning function, other than in FROM.
+    pub(super) set_call: Option<Location>,
+    /// The location and name of the first reference to each column outside
     /// aggregates.
-    pub(super) uses: HashMap<(RelationId, usize), (Place, String)>,
+    pub(super) uses: HashMap<(RelationId, usize), (Location, String)>,
     pub(super) windows: Vec<(String, WindowSpec)>,
     /// The table's relation, if it is the scope of a MERGE.
     pub(super) merged: Option<RelationId>,
@@ -146,22 +146,20 @@ pub(super) struct Item {
     pub(super) unaliased: bool,
     pub(super) relation: Option<RelationId>,
     pub(super) columns: Vec<ItemColumn>,
-    /// Whether its columns can be referred to as `alias.column`.
+    /// Whether the item's columns can be referred to as `alias.column`.
     pub(super) named: bool,
-    /// Whether its columns can be referred to without a qualifier.
+    /// Whether the item's columns can be referred to without a qualifier.
     pub(super) bare: bool,
-    /// Whether the alias of a join hides it. Its name is still known for error
-    /// messages, but cannot be used.
+    /// Whether the alias of a join hides the item. Its name is then used only in error messages.
     pub(super) covered: bool,
-    /// Whether only LATERAL items can refer to it at this point.
+    /// Whether only LATERAL items can refer to the item at this point.
     pub(super) lateral_only: bool,
-    /// Whether LATERAL items are allowed to refer to it, which depends on the
-    /// kind of the join.
+    /// Whether LATERAL items may refer to the item, which depends on the kind of the join.
     pub(super) lateral_allowed: bool,
-    /// Whether it is a function that returns single values. Its name used as an
-    /// expression is then that value, not a row of one column.
+    /// Whether the item is a function that returns scalars. Its name used as an expression is then
+    /// that value, not a row of one column.
     pub(super) scalar: bool,
-    /// The number of columns at its end that `*` omits.
+    /// The number of trailing columns that `*` omits.
     pub(super) unlisted: usize,
 }
 
@@ -175,7 +173,7 @@ pub(super) struct ItemColumn {
     pub(super) hidden: bool,
 }
 
-/// A visible common table.
+/// A visible CTE.
 #[derive(Clone)]
 pub(super) struct CommonEntry {
     pub(super) name: String,
@@ -183,29 +181,28 @@ pub(super) struct CommonEntry {
     pub(super) columns: Vec<OutputColumn>,
     /// The columns of SEARCH and CYCLE, while the recursive term is bound. `*` omits them.
     pub(super) tracked: Vec<OutputColumn>,
-    /// The number of references to it. This shows whether a query is recursive.
+    /// The number of references to the CTE. This shows whether a query is recursive.
     pub(super) references: usize,
     pub(super) gives: ReferenceResult,
 }
 
-/// What a reference to a common table returns.
+/// What a reference to a CTE returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReferenceResult {
     Rows,
     /// An error, since it is a writing statement without RETURNING.
     Nothing,
-    /// An error at this place: a writing statement refers to its own common
-    /// table.
-    Itself(Place),
+    /// An error at this offset: a writing statement refers to its own CTE.
+    Itself(Location),
 }
 
 impl Item {
     /// Returns the item for a stored relation.
     pub(super) fn table(table: &Arc<Table>, relation: RelationId, alias: Option<&str>) -> Item {
         let user = !table.namespace.is_system();
-        let column = |(place, column): (usize, &pyql_catalog::schema::Column)| ItemColumn {
+        let column = |(position, column): (usize, &pyql_catalog::schema::Column)| ItemColumn {
             name: column.name.clone(),
-            expression: Expression::column(relation, place, column.ty.clone()),
+            expression: Expression::column(relation, position, column.ty.clone()),
             origin: Some((table.id.0, column.id.0)).filter(|_| user || table.id.0 != 0),
             domain: column.domain.clone(),
             hidden: column.hidden,
@@ -226,11 +223,11 @@ impl Item {
         }
     }
 
-    /// Returns the item for a subquery, common table or function.
+    /// Returns the item for a subquery, CTE or function.
     pub(super) fn derived(alias: &str, relation: RelationId, columns: &[OutputColumn]) -> Item {
-        let column = |(place, column): (usize, &OutputColumn)| ItemColumn {
+        let column = |(position, column): (usize, &OutputColumn)| ItemColumn {
             name: column.name.clone(),
-            expression: Expression::column(relation, place, column.ty.clone()),
+            expression: Expression::column(relation, position, column.ty.clone()),
             origin: column.origin,
             domain: column.domain.clone(),
             hidden: false,
@@ -282,7 +279,7 @@ pub(super) fn clashes(one: &Item, other: &Item) -> bool {
 }
 
 /// Returns the column names of NATURAL, which are those that both sides have.
-pub(super) fn natural_names(left: &[Item], right: &[Item], place: Place) -> Vec<Name> {
+pub(super) fn natural_names(left: &[Item], right: &[Item], location: Location) -> Vec<Name> {
     let has = |items: &[Item], name: &str| {
         let mut bare = items.iter().filter(|item| item.bare);
         bare.any(|item| item.visible().any(|column| column.name == name))
@@ -292,7 +289,7 @@ pub(super) fn natural_names(left: &[Item], right: &[Item], place: Place) -> Vec<
     common
         .map(|column| Name {
             text: column.name.clone(),
-            place,
+            location,
         })
         .collect()
 }

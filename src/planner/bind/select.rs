@@ -6,7 +6,7 @@ use pyql_expression::query::{
     Body, CommonTable, Distinct, Query as Bound, Select as BoundSelect, SortBy, SortKey,
 };
 use pyql_parser::syntax;
-use pyql_parser::syntax::{Expr, Node, Place, Query, Select, SortItem, Target};
+use pyql_parser::syntax::{Expr, Location, Node, Query, Select, SelectItem, SortItem};
 use pyql_types::Type;
 
 use super::grouping_sets::Grouping;
@@ -114,7 +114,7 @@ impl Binder<'_> {
             .find(|(name, _)| !defined.insert(&name.text))
         {
             let message = format!("window \"{}\" is already defined", name.text);
-            return Err(self.error(SqlState::WINDOWING_ERROR, name.place, message));
+            return Err(self.error(SqlState::WINDOWING_ERROR, name.location, message));
         }
         if let Some(scope) = self.scopes.last_mut() {
             let named = select.windows.iter();
@@ -127,7 +127,7 @@ impl Binder<'_> {
 
     /// Rewrites the parts of a grouped query that engines do not support:
     /// several grouping sets, GROUPING, and set-returning functions over
-    /// groups. Also returns the common tables that this needs.
+    /// groups. Also returns the CTEs that this needs.
     fn settle_groups(
         &mut self,
         mut select: BoundSelect,
@@ -162,17 +162,17 @@ impl Binder<'_> {
     }
 
     /// Binds a select list or RETURNING list and expands `*`.
-    pub(super) fn targets(&mut self, list: &[Target]) -> Result<Targets> {
+    pub(super) fn targets(&mut self, list: &[SelectItem]) -> Result<Targets> {
         let mut targets = Targets::default();
         for target in list {
-            let place = output::start(&target.expr);
+            let location = output::start(&target.expr);
             if let Node::Star(path) = &target.expr.node {
-                for column in self.star(path, place)? {
+                for column in self.star(path, location)? {
                     targets.push(
                         column.expression,
                         column.name,
                         (column.origin, column.domain),
-                        place,
+                        location,
                     );
                 }
                 continue;
@@ -183,7 +183,7 @@ impl Binder<'_> {
             } = &target.expr.node
             {
                 for (name, expression) in self.all_fields(operand)? {
-                    targets.push(expression, name, (None, None), place);
+                    targets.push(expression, name, (None, None), location);
                 }
                 continue;
             }
@@ -199,7 +199,7 @@ impl Binder<'_> {
                 _ => output::name_of(&target.expr),
             };
             let source = (self.origin(&expression), self.domain_of(&expression));
-            targets.push(expression, name, source, place);
+            targets.push(expression, name, source, location);
         }
         if targets.expressions.len() > MAX_COLUMNS {
             return Err(pyql_base::error::Error::new(
@@ -230,10 +230,10 @@ impl Binder<'_> {
 
     /// Converts literals and parameters that are still of unknown type to text.
     pub(super) fn resolve_targets(&mut self, targets: &mut Targets) -> Result<()> {
-        for (at, place) in targets.places.clone().into_iter().enumerate() {
+        for (at, location) in targets.locations.clone().into_iter().enumerate() {
             if targets.expressions[at].ty == Type::Unknown {
                 let unknown = targets.expressions[at].clone();
-                let resolved = self.resolve_unknown(unknown, place)?;
+                let resolved = self.resolve_unknown(unknown, location)?;
                 targets.columns[at].ty = resolved.ty.clone();
                 targets.expressions[at] = resolved;
             }
@@ -247,10 +247,10 @@ impl Binder<'_> {
     pub(super) fn group_key(&mut self, expr: &Expr, targets: &mut Targets) -> Result<Expression> {
         let output = match &expr.node {
             Node::Column(path) if path.len() == 1 && self.find_bare(&path[0])?.is_none() => {
-                self.output_named(&path[0].text, targets, "GROUP BY", expr.place)?
+                self.output_named(&path[0].text, targets, "GROUP BY", expr.location)?
             }
             Node::Integer(digits) => {
-                Some(self.output_numbered(digits, targets, "GROUP BY", expr.place)?)
+                Some(self.output_numbered(digits, targets, "GROUP BY", expr.location)?)
             }
             _ => None,
         };
@@ -261,15 +261,19 @@ impl Binder<'_> {
                 self.copy_of(&targets.expressions[at])?
             }
             None => {
-                self.constant_place(expr, "GROUP BY")?;
+                self.reject_constant(expr, "GROUP BY")?;
                 let key = self.expression(expr)?;
-                self.resolve_unknown(key, expr.place)?
+                self.resolve_unknown(key, expr.location)?
             }
         };
-        self.groupable(&key.ty, expr.place)?;
-        let place = output.map_or(expr.place, |at| targets.places[at]);
+        self.groupable(&key.ty, expr.location)?;
+        let location = output.map_or(expr.location, |at| targets.locations[at]);
         let refused = |state: SqlState, what: &str| {
-            self.error(state, place, format!("{what} are not allowed in GROUP BY"))
+            self.error(
+                state,
+                location,
+                format!("{what} are not allowed in GROUP BY"),
+            )
         };
         if contains_aggregate(&key) {
             return Err(refused(SqlState::GROUPING_ERROR, "aggregate functions"));
@@ -281,8 +285,8 @@ impl Binder<'_> {
     }
 
     fn resolve_one(&mut self, targets: &mut Targets, at: usize) -> Result<()> {
-        let place = targets.places[at];
-        let resolved = self.resolve_unknown(targets.expressions[at].clone(), place)?;
+        let location = targets.locations[at];
+        let resolved = self.resolve_unknown(targets.expressions[at].clone(), location)?;
         targets.columns[at].ty = resolved.ty.clone();
         targets.expressions[at] = resolved;
         Ok(())
@@ -294,7 +298,7 @@ impl Binder<'_> {
         name: &str,
         targets: &Targets,
         clause: &str,
-        place: Place,
+        location: Location,
     ) -> Result<Option<usize>> {
         let mut found: Option<usize> = None;
         for (at, column) in targets.columns.iter().enumerate() {
@@ -305,7 +309,7 @@ impl Binder<'_> {
                 Some(first) if targets.expressions[first] != targets.expressions[at] => {
                     return Err(self.error(
                         SqlState::AMBIGUOUS_COLUMN,
-                        place,
+                        location,
                         format!("{clause} \"{name}\" is ambiguous"),
                     ));
                 }
@@ -321,14 +325,14 @@ impl Binder<'_> {
         digits: &str,
         targets: &Targets,
         clause: &str,
-        place: Place,
+        location: Location,
     ) -> Result<usize> {
         if digits.parse::<i32>().is_err() {
             // The number is too large for an integer literal, so PostgreSQL
             // treats it as a non-integer constant.
             return Err(self.error(
                 SqlState::SYNTAX_ERROR,
-                place,
+                location,
                 format!("non-integer constant in {clause}"),
             ));
         }
@@ -337,20 +341,20 @@ impl Binder<'_> {
             Some(number) => Ok(number - 1),
             None => Err(self.error(
                 SqlState::INVALID_COLUMN_REFERENCE,
-                place,
+                location,
                 format!("{clause} position {digits} is not in select list"),
             )),
         }
     }
 
-    fn constant_place(&self, expr: &Expr, clause: &str) -> Result<()> {
+    fn reject_constant(&self, expr: &Expr, clause: &str) -> Result<()> {
         if matches!(
             expr.node,
             Node::String(_) | Node::Decimal(_) | Node::Bool(_) | Node::Null
         ) {
             return Err(self.error(
                 SqlState::SYNTAX_ERROR,
-                expr.place,
+                expr.location,
                 format!("non-integer constant in {clause}"),
             ));
         }
@@ -362,16 +366,16 @@ impl Binder<'_> {
     fn order_by(&mut self, items: &[SortItem], targets: &mut Targets) -> Result<Vec<SortKey>> {
         let mut keys = Vec::with_capacity(items.len());
         for item in items {
-            let by = match self.output_place(&item.by, targets)? {
+            let by = match self.output_position(&item.by, targets)? {
                 Some(at) => {
                     self.resolve_one(targets, at)?;
                     self.sortable_by(&targets.expressions[at], item)?;
                     SortBy::Column(at)
                 }
                 None => {
-                    self.constant_place(&item.by, "ORDER BY")?;
+                    self.reject_constant(&item.by, "ORDER BY")?;
                     let key = self.expression(&item.by)?;
-                    let key = self.resolve_unknown(key, item.by.place)?;
+                    let key = self.resolve_unknown(key, item.by.location)?;
                     self.sortable_by(&key, item)?;
                     match targets.expressions.iter().position(|target| *target == key) {
                         Some(at) => SortBy::Column(at),
@@ -389,13 +393,13 @@ impl Binder<'_> {
     }
 
     /// Finds the output column to which a name or number in ORDER BY refers.
-    pub(super) fn output_place(&self, by: &Expr, targets: &Targets) -> Result<Option<usize>> {
+    pub(super) fn output_position(&self, by: &Expr, targets: &Targets) -> Result<Option<usize>> {
         match &by.node {
             Node::Column(path) if path.len() == 1 => {
-                self.output_named(&path[0].text, targets, "ORDER BY", by.place)
+                self.output_named(&path[0].text, targets, "ORDER BY", by.location)
             }
             Node::Integer(digits) => self
-                .output_numbered(digits, targets, "ORDER BY", by.place)
+                .output_numbered(digits, targets, "ORDER BY", by.location)
                 .map(Some),
             _ => Ok(None),
         }
@@ -411,8 +415,8 @@ impl Binder<'_> {
         match distinct {
             syntax::Distinct::No => Ok(Distinct::No),
             syntax::Distinct::Rows => {
-                for (column, place) in targets.columns.iter().zip(&targets.places) {
-                    self.groupable(&column.ty, *place)?;
+                for (column, location) in targets.columns.iter().zip(&targets.locations) {
+                    self.groupable(&column.ty, *location)?;
                 }
                 let outside = order_by
                     .iter()
@@ -422,7 +426,7 @@ impl Binder<'_> {
                         SqlState::INVALID_COLUMN_REFERENCE,
                         sorted
                             .get(at)
-                            .map_or(Place(0), |item| output::start(&item.by)),
+                            .map_or(Location(0), |item| output::start(&item.by)),
                         "for SELECT DISTINCT, ORDER BY expressions must appear in select list",
                     ));
                 }
@@ -440,18 +444,18 @@ impl Binder<'_> {
     ) -> Result<Distinct> {
         let mut keys = Vec::with_capacity(list.len());
         for expr in list {
-            let key = match self.output_place(expr, targets)? {
+            let key = match self.output_position(expr, targets)? {
                 Some(at) => {
                     self.resolve_one(targets, at)?;
                     self.copy_of(&targets.expressions[at])?
                 }
                 None => {
-                    self.constant_place(expr, "DISTINCT ON")?;
+                    self.reject_constant(expr, "DISTINCT ON")?;
                     let key = self.expression(expr)?;
-                    self.resolve_unknown(key, expr.place)?
+                    self.resolve_unknown(key, expr.location)?
                 }
             };
-            self.groupable(&key.ty, expr.place)?;
+            self.groupable(&key.ty, expr.location)?;
             if !keys.contains(&key) {
                 keys.push(key);
             }
@@ -464,7 +468,7 @@ impl Binder<'_> {
         if leading < keys.len() && leading < order_by.len() {
             return Err(self.error(
                 SqlState::INVALID_COLUMN_REFERENCE,
-                list.first().map_or(Place(0), |expr| expr.place),
+                list.first().map_or(Location(0), |expr| expr.location),
                 "SELECT DISTINCT ON expressions must match initial ORDER BY expressions",
             ));
         }
@@ -495,7 +499,7 @@ impl Binder<'_> {
         if has_column {
             return Err(self.error(
                 SqlState::INVALID_COLUMN_REFERENCE,
-                expr.place,
+                expr.location,
                 format!("argument of {what} must not contain variables"),
             ));
         }

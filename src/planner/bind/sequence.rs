@@ -10,12 +10,12 @@ use pyql_parser::syntax::{Name, Path, SequenceOption};
 use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 
 /// The name of the hidden key column of a table without a declared key.
 pub(super) const HIDDEN_KEY: &str = "_pyql_key";
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn create_sequence(
         &mut self,
         path: &Path,
@@ -25,7 +25,7 @@ impl Definer<'_> {
         const TAG: &str = "CREATE SEQUENCE";
         let name = self.new_name(path)?;
         if self.is_taken(&name.text) {
-            return self.already_there(name, if_not_exists, TAG);
+            return self.report_existing(name, if_not_exists, TAG);
         }
         let id = self.object();
         let mut sequence = new_sequence(id, self.namespace, &name.text, Type::Int8);
@@ -65,7 +65,7 @@ impl Definer<'_> {
 
     /// Reports that a relation already exists: as a notice with IF NOT EXISTS,
     /// otherwise as an error.
-    pub(super) fn already_there(
+    pub(super) fn report_existing(
         &mut self,
         name: &Name,
         if_not_exists: bool,
@@ -105,7 +105,7 @@ impl Definer<'_> {
         if let Some(name) = rename {
             self.not_reserved(name)?;
             if self.is_taken(&name.text) {
-                return self.already_there(name, false, TAG);
+                return self.report_existing(name, false, TAG);
             }
             sequence.name.clone_from(&name.text);
         }
@@ -123,7 +123,7 @@ impl Definer<'_> {
             .filter(|sequence| !sequence.hidden)
     }
 
-    /// Fails for the sequence of an identity column, which cannot be without that column.
+    /// Fails for the sequence of an identity column, which cannot exist without that column.
     fn check_not_of_identity(&self, sequence: &Sequence) -> Result<()> {
         let column = sequence
             .owner
@@ -376,13 +376,13 @@ pub(super) fn users_of(schema: &Schema, sequence: &Sequence) -> Vec<(Arc<Table>,
         .tables_with_default(sequence.id.0)
         .chain(schema.view_headings())
     {
-        for (place, column) in table.visible() {
+        for (position, column) in table.visible() {
             if column
                 .default
                 .as_ref()
                 .is_some_and(|sql| sql.depends_on(object))
             {
-                users.push((table.clone(), place));
+                users.push((table.clone(), position));
             }
         }
     }

@@ -19,7 +19,7 @@ impl Binder<'_> {
         let Some((name, id)) = named else {
             return Err(self.unknown_relation(path));
         };
-        // The row is shown by the rights of the current user, also inside a view.
+        // The row is shown by the privileges of the current user, also inside a view.
         for actor in [&self.checked.actor, &self.binding.context.actor] {
             if self.notes.is_none() {
                 actor.expect(

@@ -1,6 +1,6 @@
 //! Set-returning functions in a select list, in ORDER BY and in GROUP BY.
 //!
-//! Those of a select list become an additional FROM item, in which an engine
+//! The calls in a select list become an additional FROM item, in which an engine
 //! evaluates them side by side. Those in the arguments of others are evaluated
 //! first. A key of ORDER BY becomes a hidden column of the select list. In a
 //! grouped query they are evaluated over its groups, except for those in keys
@@ -16,7 +16,7 @@ use pyql_expression::query::{
     Distinct, From, OutputColumn, RelationId, Select as BoundSelect, SortBy, SortKey,
 };
 use pyql_expression::visit;
-use pyql_parser::syntax::Place;
+use pyql_parser::syntax::Location;
 
 use super::Binder;
 use super::grouping_sets::Grouping;
@@ -27,10 +27,10 @@ const HINT: &str = "You might be able to move the set-returning function into a 
 impl Binder<'_> {
     /// Records a call of a set-returning function. Fails if it is not allowed
     /// here.
-    pub(super) fn note_set_call(&mut self, place: Place) -> Result<()> {
+    pub(super) fn note_set_call(&mut self, location: Location) -> Result<()> {
         let construct = "a set-returning function at this place";
         let Some(scope) = self.scopes.last_mut() else {
-            return self.unsupported(construct, place);
+            return self.unsupported(construct, location);
         };
         let refused = match (scope.in_aggregate, scope.in_window, scope.clause) {
             (true, ..) => Some("aggregate function calls cannot contain"),
@@ -41,27 +41,27 @@ impl Binder<'_> {
         };
         if let Some(refused) = refused {
             let message = format!("{refused} set-returning function calls");
-            let error = self.error(SqlState::FEATURE_NOT_SUPPORTED, place, message);
+            let error = self.error(SqlState::FEATURE_NOT_SUPPORTED, location, message);
             return Err(error.hint(HINT));
         }
         match scope.clause {
             Clause::Targets | Clause::OrderBy | Clause::GroupBy => {
-                scope.set_call.get_or_insert(place);
+                scope.set_call.get_or_insert(location);
                 Ok(())
             }
             Clause::Values if scope.single_row => {
-                scope.set_call.get_or_insert(place);
+                scope.set_call.get_or_insert(location);
                 Ok(())
             }
-            Clause::DistinctOn | Clause::Window => self.unsupported(construct, place),
+            Clause::DistinctOn | Clause::Window => self.unsupported(construct, location),
             Clause::From => {
                 let message = "set-returning functions must appear at top level of FROM";
-                Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, place, message))
+                Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, location, message))
             }
             clause => {
                 let clause = clause.forbids_aggregates().unwrap_or("HAVING");
                 let message = format!("set-returning functions are not allowed in {clause}");
-                Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, place, message))
+                Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, location, message))
             }
         }
     }
@@ -73,7 +73,7 @@ impl Binder<'_> {
         expressions: impl Iterator<Item = &'e Expression>,
         order_by: &'e [SortKey],
     ) -> Result<()> {
-        let Some(place) = self.scopes.last().and_then(|scope| scope.set_call) else {
+        let Some(location) = self.scopes.last().and_then(|scope| scope.set_call) else {
             return Ok(());
         };
         let mut misplaced = None;
@@ -90,7 +90,7 @@ impl Binder<'_> {
         match misplaced {
             Some(construct) => {
                 let message = format!("set-returning functions are not allowed in {construct}");
-                let error = self.error(SqlState::FEATURE_NOT_SUPPORTED, place, message);
+                let error = self.error(SqlState::FEATURE_NOT_SUPPORTED, location, message);
                 Err(error.hint(HINT))
             }
             None => Ok(()),
@@ -101,12 +101,12 @@ impl Binder<'_> {
     pub(super) fn check_row_comparison<'e>(
         &self,
         mut operands: impl Iterator<Item = &'e Expression>,
-        place: Place,
+        location: Location,
     ) -> Result<()> {
         if operands.any(has_set_call) {
             Err(self.error(
                 SqlState::DATATYPE_MISMATCH,
-                place,
+                location,
                 "row comparison operator must not return a set",
             ))
         } else {
@@ -203,8 +203,8 @@ fn take_calls(part: &mut Expression, relation: RelationId, calls: &mut Vec<Expre
         return walk::each_child(part, &mut |child| take_calls(child, relation, calls));
     }
     let known = calls.iter().position(|call| call == part);
-    let place = known.unwrap_or(calls.len());
-    let column = Expression::column(relation, place, part.ty.clone());
+    let position = known.unwrap_or(calls.len());
+    let column = Expression::column(relation, position, part.ty.clone());
     let call = std::mem::replace(part, column);
     if known.is_none() {
         calls.push(call);

@@ -13,13 +13,13 @@ use pyql_types::Type;
 use pyql_types::id::TableId;
 
 use super::canonical::statement::AnalysedStatement;
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::drop::has_dependents;
 use super::routine::{check_heading, invalid};
 use super::routine_body::check_result;
 
-impl Definer<'_> {
-    /// Replaces the text of a new routine's body by the statements that it means now.
+impl DdlPlanner<'_> {
+    /// Binds the body of a new routine, and replaces its text by the resolved statements.
     pub(super) fn bind_body(&self, routine: &mut Routine, is_return: bool) -> Result<()> {
         if routine.language != Language::Sql {
             return Err(invalid(
@@ -84,8 +84,8 @@ impl Definer<'_> {
         Ok(statements)
     }
 
-    /// Adapts the bodies to what the statement has changed. A routine whose body has lost something
-    /// is dropped by CASCADE, and is otherwise an error.
+    /// Adapts the bodies of routines to the statement's changes. A routine that uses a dropped
+    /// object is dropped with CASCADE, and is an error without.
     pub(super) fn follow_bodies(&mut self, cascade: bool) -> Result<()> {
         let before = self.binding.schema;
         let bound = || {
@@ -96,17 +96,17 @@ impl Definer<'_> {
         };
         // What goes with one routine may be what another one needs.
         while let Some((routine, what)) =
-            bound().find_map(|old| self.broken(old).map(|what| (old, what)))
+            bound().find_map(|old| self.dropped_body_dependency(old).map(|what| (old, what)))
         {
-            let shown = format!("function {}", self.shown_routine(routine));
+            let description = format!("function {}", self.routine_display_name(routine));
             if !cascade {
                 return Err(has_dependents(
                     &what,
-                    &[format!("{shown} depends on {what}")],
+                    &[format!("{description} depends on {what}")],
                 ));
             }
             self.notices
-                .push(format!("drop cascades to {shown}").into());
+                .push(format!("drop cascades to {description}").into());
             self.remove_routine(routine)?;
             self.drop_routines_without_types(cascade)?;
             self.drop_constant_users(cascade)?;
@@ -120,11 +120,11 @@ impl Definer<'_> {
         current.filter(|new| std::ptr::eq(old, &***new) || new.sql_body == old.sql_body)
     }
 
-    /// Something that the body of a routine needs and that the statement has dropped.
-    fn broken(&self, old: &Routine) -> Option<String> {
+    /// Describes a dependency of a routine's body that the statement has dropped.
+    fn dropped_body_dependency(&self, old: &Routine) -> Option<String> {
         let mut statements = self.with_same_body(old)?.statements().iter();
         statements.find_map(|statement| {
-            let lost = self.lost(&statement.sql, &statement.uses, &statement.types);
+            let lost = self.dropped_dependency(&statement.sql, &statement.uses, &statement.types);
             lost.or_else(|| self.lost_key(statement))
         })
     }
@@ -136,7 +136,7 @@ impl Definer<'_> {
             is_lost.then(|| {
                 format!(
                     "a constraint on table {}",
-                    self.shown(table.namespace, &table.name)
+                    self.relation_display_name(table.namespace, &table.name)
                 )
             })
         })
@@ -158,13 +158,13 @@ impl Definer<'_> {
         if !current.statements().iter().any(is_outdated) {
             return Ok(());
         }
-        let shown = format!("function {}", self.shown_routine(old));
+        let description = format!("function {}", self.routine_display_name(old));
         let mut routine = Routine::clone(current);
         for statement in routine.statements_mut() {
             if let Some(column) = self.retyped_column(&statement.uses) {
                 let message = "cannot alter type of a column used by a function or procedure";
                 return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-                    .detail(format!("{shown} depends on column \"{column}\"")));
+                    .detail(format!("{description} depends on column \"{column}\"")));
             }
             let analysed = match AnalysedStatement::stored(&statement.sql, old, &self.binding) {
                 // Another session can break a temporary routine, which must not block this one.
@@ -172,7 +172,8 @@ impl Definer<'_> {
                 analysed => analysed?,
             };
             *statement = (analysed.canonical(&self.schema, &self.binding)).map_err(|error| {
-                let message = format!("cannot make this change because {shown} depends on it");
+                let message =
+                    format!("cannot make this change because {description} depends on it");
                 Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
                     .detail(error.message().to_owned())
             })?;

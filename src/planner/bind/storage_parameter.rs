@@ -6,7 +6,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::index_method::{IndexMethod, OperatorClass};
 
 /// The values that a parameter takes.
-enum Values {
+enum AllowedValues {
     /// The least and the greatest number.
     Number(f64, f64),
     Boolean,
@@ -43,22 +43,28 @@ pub(super) fn check_of_class(class: &OperatorClass, parameters: &[(String, Strin
     Ok(())
 }
 
-fn check_value((name, value): &(String, String), values: Option<Values>) -> Result<()> {
+fn check_value((name, value): &(String, String), values: Option<AllowedValues>) -> Result<()> {
     let invalid = |message| Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
     let word = value.to_lowercase();
     match (values, word.trim().parse::<f64>()) {
         (None, _) => invalid(format!("unrecognized parameter \"{name}\"")),
-        (Some(Values::Number(min, max)), Ok(number)) if (min..=max).contains(&number) => Ok(()),
-        (Some(Values::Number(..)), Ok(_)) => {
+        (Some(AllowedValues::Number(min, max)), Ok(number)) if (min..=max).contains(&number) => {
+            Ok(())
+        }
+        (Some(AllowedValues::Number(..)), Ok(_)) => {
             invalid(format!("value {value} out of bounds for option \"{name}\""))
         }
-        (Some(Values::Boolean | Values::BooleanOrAuto), _) if BOOLEANS.contains(&&*word) => Ok(()),
-        (Some(Values::BooleanOrAuto), _) if word == "auto" => Ok(()),
+        (Some(AllowedValues::Boolean | AllowedValues::BooleanOrAuto), _)
+            if BOOLEANS.contains(&&*word) =>
+        {
+            Ok(())
+        }
+        (Some(AllowedValues::BooleanOrAuto), _) if word == "auto" => Ok(()),
         _ => invalid(format!("invalid value for option \"{name}\": {value}")),
     }
 }
 
-fn of_class(class: &OperatorClass, name: &str) -> Option<Values> {
+fn of_class(class: &OperatorClass, name: &str) -> Option<AllowedValues> {
     let has_signatures = matches!(
         class.name,
         "tsvector_ops" | "gist_trgm_ops" | "gist_hstore_ops"
@@ -71,15 +77,16 @@ fn of_class(class: &OperatorClass, name: &str) -> Option<Values> {
         "values_per_range" if class.name.ends_with("_minmax_multi_ops") => (8.0, 256.0),
         _ => return None,
     };
-    Some(Values::Number(min, max))
+    Some(AllowedValues::Number(min, max))
 }
 
-fn of_column(name: &str) -> Option<Values> {
-    matches!(name, "n_distinct" | "n_distinct_inherited").then_some(Values::Number(-1.0, f64::MAX))
+fn of_column(name: &str) -> Option<AllowedValues> {
+    matches!(name, "n_distinct" | "n_distinct_inherited")
+        .then_some(AllowedValues::Number(-1.0, f64::MAX))
 }
 
-fn of_relation(name: &str) -> Option<Values> {
-    use Values::{Boolean, BooleanOrAuto, Number};
+fn of_relation(name: &str) -> Option<AllowedValues> {
+    use AllowedValues::{Boolean, BooleanOrAuto, Number};
     Some(match name {
         "autovacuum_enabled" | "user_catalog_table" | "vacuum_truncate" | "fastupdate"
         | "autosummarize" | "deduplicate_items" => Boolean,

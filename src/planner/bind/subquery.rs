@@ -5,45 +5,45 @@ use pyql_expression::coerce::Strength;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve;
 use pyql_expression::query::Query as Bound;
-use pyql_parser::syntax::{Expr, Node, Place, Query};
+use pyql_parser::syntax::{Expr, Location, Node, Query};
 use pyql_types::Type;
 
 use super::Binder;
 use super::expression::boolean;
 
 impl Binder<'_> {
-    fn subquery(&mut self, query: &Query, place: Place) -> Result<Bound> {
+    fn subquery(&mut self, query: &Query, location: Location) -> Result<Bound> {
         let clause = self.scopes.last().map(|scope| scope.clause);
         if let Some(what) = clause.and_then(|clause| clause.forbids_subqueries()) {
             return Err(self.error(
                 SqlState::FEATURE_NOT_SUPPORTED,
-                place,
+                location,
                 format!("cannot use subquery in {what}"),
             ));
         }
         self.query(query, true)
     }
 
-    pub(super) fn exists(&mut self, query: &Query, place: Place) -> Result<Expression> {
-        let query = Box::new(self.subquery(query, place)?);
+    pub(super) fn exists(&mut self, query: &Query, location: Location) -> Result<Expression> {
+        let query = Box::new(self.subquery(query, location)?);
         Ok(boolean(ExpressionKind::Exists {
             query,
             negated: false,
         }))
     }
 
-    pub(super) fn scalar(&mut self, query: &Query, place: Place) -> Result<Expression> {
-        let query = self.subquery(query, place)?;
-        let ty = self.single_column(&query, place)?;
+    pub(super) fn scalar(&mut self, query: &Query, location: Location) -> Result<Expression> {
+        let query = self.subquery(query, location)?;
+        let ty = self.single_column(&query, location)?;
         Ok(Expression {
             kind: ExpressionKind::Scalar(Box::new(query)),
             ty,
         })
     }
 
-    pub(super) fn array_query(&mut self, query: &Query, place: Place) -> Result<Expression> {
-        let query = self.subquery(query, place)?;
-        let element = self.single_column(&query, place)?;
+    pub(super) fn array_query(&mut self, query: &Query, location: Location) -> Result<Expression> {
+        let query = self.subquery(query, location)?;
+        let element = self.single_column(&query, location)?;
         let domain = super::typed_value::as_element(query.columns[0].domain.clone());
         let ty = match domain.unwrap_or(element) {
             array @ Type::Array(_) => array,
@@ -55,17 +55,17 @@ impl Binder<'_> {
         })
     }
 
-    fn single_column(&self, query: &Bound, place: Place) -> Result<Type> {
+    fn single_column(&self, query: &Bound, location: Location) -> Result<Type> {
         match query.columns.as_slice() {
             [column] => Ok(column.ty.clone()),
             [] => Err(self.error(
                 SqlState::SYNTAX_ERROR,
-                place,
+                location,
                 "subquery must return a column",
             )),
             _ => Err(self.error(
                 SqlState::SYNTAX_ERROR,
-                place,
+                location,
                 "subquery must return only one column",
             )),
         }
@@ -79,14 +79,14 @@ impl Binder<'_> {
         symbol: &str,
         all: bool,
         query: &Query,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let operands = match &operand.node {
             Node::Row(items) => self.row_fields(items)?,
             _ => vec![self.expression(operand)?],
         };
-        self.check_row_comparison(operands.iter(), place)?;
-        let mut query = self.subquery(query, place)?;
+        self.check_row_comparison(operands.iter(), location)?;
+        let mut query = self.subquery(query, location)?;
         if operands.len() != query.columns.len() {
             let many = if operands.len() < query.columns.len() {
                 "many"
@@ -95,28 +95,28 @@ impl Binder<'_> {
             };
             return Err(self.error(
                 SqlState::SYNTAX_ERROR,
-                place,
+                location,
                 format!("subquery has too {many} columns"),
             ));
         }
         if operands.len() > 1 && !matches!(symbol, "=" | "<>") {
-            return self.unsupported("ordering a row against a subquery", place);
+            return self.unsupported("ordering a row against a subquery", location);
         }
         let mut bound = Vec::with_capacity(operands.len());
         let mut operators = Vec::with_capacity(operands.len());
         let mut wanted = Vec::with_capacity(operands.len());
         for (operand, column) in operands.into_iter().zip(&query.columns) {
             let resolved = resolve::operator(symbol, &[operand.ty.clone(), column.ty.clone()])
-                .map_err(|error| error.with_position(self.position(place)))?;
+                .map_err(|error| error.with_position(self.position(location)))?;
             let [left, right] = resolved.arguments.as_slice() else {
-                return self.unsupported("ANY or ALL here", place);
+                return self.unsupported("ANY or ALL here", location);
             };
             wanted.push(right.clone());
-            bound.push(self.coerce(operand, left, Strength::Implicit, place)?);
+            bound.push(self.coerce(operand, left, Strength::Implicit, location)?);
             operators.push(resolved.function);
         }
-        let places = vec![place; wanted.len()];
-        self.coerce_columns(&mut query, &wanted, Strength::Implicit, &places)?;
+        let locations = vec![location; wanted.len()];
+        self.coerce_columns(&mut query, &wanted, Strength::Implicit, &locations)?;
         Ok(boolean(ExpressionKind::AnyQuery {
             operands: bound,
             query: Box::new(query),

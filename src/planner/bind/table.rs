@@ -12,13 +12,13 @@ use pyql_expression::coerce::Strength;
 use pyql_expression::query::Query;
 use pyql_parser::syntax::{
     ColumnConstraintKind, ColumnDefinition, CreateTable, CreateTableAs, Expr, KeyOptions,
-    LikeOption, Name, Path, Place, SequenceOption, TableConstraint, TableConstraintKind,
+    LikeOption, Location, Name, Path, SequenceOption, TableConstraint, TableConstraintKind,
     TableElement,
 };
 use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::scope::Clause;
 use super::sequence::{HIDDEN_KEY, new_sequence};
 
@@ -49,12 +49,12 @@ impl Draft {
     }
 }
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn create_table(&mut self, create: &CreateTable) -> Result<&'static str> {
         const TAG: &str = "CREATE TABLE";
         let name = self.new_name(&create.path)?;
         if self.is_taken(&name.text) {
-            return self.already_there(name, create.if_not_exists, TAG);
+            return self.report_existing(name, create.if_not_exists, TAG);
         }
         let mut draft = self.draft(&name.text);
         draft.is_partitioned = create.partition_by.is_some();
@@ -204,10 +204,10 @@ impl Definer<'_> {
         let mut null = false;
         let mut not_null = column.not_null;
         let mut has_default = column.default.is_some();
-        let clash = |what: &str, place: Place, definer: &Self, table: &str| {
+        let clash = |what: &str, location: Location, planner: &Self, table: &str| {
             let name = &definition.name.text;
             let message = format!("{what} for column \"{name}\" of table \"{table}\"");
-            definer.error(SqlState::SYNTAX_ERROR, place, message)
+            planner.error(SqlState::SYNTAX_ERROR, location, message)
         };
         for constraint in &definition.constraints {
             let own = vec![definition.name.clone()];
@@ -219,7 +219,7 @@ impl Definer<'_> {
                 ColumnConstraintKind::Default(expr) => {
                     if has_default || column.identity.is_some() {
                         let what = "multiple default values specified";
-                        return Err(clash(what, constraint.place, self, &draft.table.name));
+                        return Err(clash(what, constraint.location, self, &draft.table.name));
                     }
                     has_default = true;
                     draft.defaults.push((column.id, expr.clone()));
@@ -228,7 +228,7 @@ impl Definer<'_> {
                 ColumnConstraintKind::Identity { always, options } => {
                     if has_default || column.identity.is_some() {
                         let what = "both default and identity specified";
-                        return Err(clash(what, constraint.place, self, &draft.table.name));
+                        return Err(clash(what, constraint.location, self, &draft.table.name));
                     }
                     self.draft_identity(draft, column, *always, options)?;
                     not_null = true;
@@ -255,12 +255,12 @@ impl Definer<'_> {
             };
             if null && not_null {
                 let what = "conflicting NULL/NOT NULL declarations";
-                return Err(clash(what, constraint.place, self, &draft.table.name));
+                return Err(clash(what, constraint.location, self, &draft.table.name));
             }
             if let Some(kind) = kind {
                 draft.constraints.push(TableConstraint {
                     name: constraint.name.clone(),
-                    place: constraint.place,
+                    location: constraint.location,
                     kind,
                     not_valid: false,
                     no_inherit: constraint.no_inherit,
@@ -339,7 +339,7 @@ impl Definer<'_> {
             }
             // The length is checked when the default is used, as in PostgreSQL.
             let base = column.ty.without_modifier();
-            binder.coerce(value, &base, Strength::Assignment, expr.place)
+            binder.coerce(value, &base, Strength::Assignment, expr.location)
         })?;
 
         // NULL overrides the default of a domain.
@@ -359,8 +359,8 @@ impl Definer<'_> {
         options: &[LikeOption],
     ) -> Result<()> {
         let Some(source) = self.heading(path)? else {
-            let place = path.first().map_or(Place(0), |name| name.place);
-            let position = pyql_parser::parse::position(self.text, place);
+            let location = path.first().map_or(Location(0), |name| name.location);
+            let position = pyql_parser::parse::position(self.text, location);
             return Err(self.unknown_relation(path).with_position(Some(position)));
         };
         let first = draft.table.columns.len();
@@ -384,7 +384,7 @@ impl Definer<'_> {
             draft.edit().next_column += 1;
 
             let from = CommentTarget::Column(source.id, original.id);
-            self.copy_remarks(
+            self.copy_properties_and_comment(
                 from,
                 CommentTarget::Column(draft.table.id, column.id),
                 options,
@@ -433,7 +433,7 @@ impl Definer<'_> {
             let id = self.object();
             self.names().take_constraint(&check.name);
             let [from, to] = [check.id, id].map(CommentTarget::Constraint);
-            self.copy_remarks(from, to, options);
+            self.copy_properties_and_comment(from, to, options);
             let expression = draft.table.expression_like(&check.expression, source);
             // The new table has no rows that could violate it.
             draft.edit().checks.push(Check {
@@ -458,13 +458,13 @@ impl Definer<'_> {
                 let columns = ids.iter().filter_map(|id| source.column(*id));
                 let names = columns.map(|column| Name {
                     text: column.name.clone(),
-                    place: Place(0),
+                    location: Location(0),
                 });
                 names.collect()
             };
             draft.constraints.push(TableConstraint {
                 name: None,
-                place: Place(0),
+                location: Location(0),
                 kind: TableConstraintKind::PrimaryKey {
                     columns: names(columns),
                     options: KeyOptions {
@@ -481,7 +481,7 @@ impl Definer<'_> {
             let mut copy = draft.table.index_like(index, source);
             copy.id = self.object();
             let [from, to] = [index.id, copy.id].map(CommentTarget::Relation);
-            self.copy_remarks(from, to, options);
+            self.copy_properties_and_comment(from, to, options);
             draft.copied.push(copy);
         }
     }
@@ -545,7 +545,7 @@ impl Definer<'_> {
         const TAG: &str = "CREATE TABLE AS";
         let name = self.new_name(&create.path)?;
         if self.is_taken(&name.text) {
-            return self.already_there(name, create.if_not_exists, TAG);
+            return self.report_existing(name, create.if_not_exists, TAG);
         }
         if create.columns.len() > query.columns.len() {
             return Err(Error::new(
@@ -623,7 +623,7 @@ pub(super) fn in_order(mut written: Vec<TableConstraint>) -> Vec<TableConstraint
         _ => 2,
     });
     let mut kept = Vec::<TableConstraint>::new();
-    let mut places = HashMap::new();
+    let mut positions = HashMap::new();
     for constraint in written {
         if let PrimaryKey { columns, options } | Unique { columns, options } = &constraint.kind {
             let names = [columns, &options.include]
@@ -633,8 +633,8 @@ pub(super) fn in_order(mut written: Vec<TableConstraint>) -> Vec<TableConstraint
                 options.deferrable,
                 options.initially_deferred,
             ];
-            let place = *places.entry((names, flags)).or_insert(kept.len());
-            if let (Some(first), Unique { .. }) = (kept.get_mut(place), &constraint.kind) {
+            let position = *positions.entry((names, flags)).or_insert(kept.len());
+            if let (Some(first), Unique { .. }) = (kept.get_mut(position), &constraint.kind) {
                 first.name = first.name.take().or(constraint.name);
                 continue;
             }

@@ -2,15 +2,15 @@
 
 use pyql_expression::expression::Expression;
 use pyql_expression::query::OutputColumn;
-use pyql_parser::syntax::Place;
+use pyql_parser::syntax::Location;
 use pyql_types::Type;
 
-/// A bound select list with the place of each item.
+/// A bound select list with the location of each item.
 #[derive(Default)]
 pub(super) struct Targets {
     pub(super) expressions: Vec<Expression>,
     pub(super) columns: Vec<OutputColumn>,
-    pub(super) places: Vec<Place>,
+    pub(super) locations: Vec<Location>,
     /// The positions that GROUP BY refers to.
     pub(super) grouped: std::collections::BTreeSet<usize>,
 }
@@ -21,7 +21,7 @@ impl Targets {
         expression: Expression,
         name: String,
         (origin, domain): (Option<(u32, u16)>, Option<Type>),
-        place: Place,
+        location: Location,
     ) {
         self.columns.push(OutputColumn {
             name,
@@ -30,6 +30,6 @@ impl Targets {
             domain,
         });
         self.expressions.push(expression);
-        self.places.push(place);
+        self.locations.push(location);
     }
 }

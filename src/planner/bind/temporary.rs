@@ -5,19 +5,20 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::rights::RightsChange;
+use pyql_catalog::object_privileges::PrivilegeChange;
 use pyql_catalog::schema::{Namespace, Schema};
 use pyql_catalog::stored_sql::{ObjectRef, StoredSql};
 use pyql_catalog::temporary::{OnCommit, names_temporary};
 use pyql_types::Type;
 use pyql_types::id::{ObjectId, TEMPORARY_IDS, TableId};
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 
-/// No statement creates more objects than this, so it cannot run out of ids halfway.
+/// The number of ids that must be free before a statement, so that it cannot run out of them
+/// halfway.
 const IDS_RESERVED: u32 = 1 << 26;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     /// Returns the temporary namespace, which exists from its first object on.
     pub(super) fn temporary_namespace(&mut self) -> Namespace {
         Arc::make_mut(&mut self.schema)
@@ -130,8 +131,8 @@ fn depends_on_temporary(change: &SchemaChange, schema: &Schema) -> bool {
                     .flat_map(|it| &it.default)
                     .any(uses_temporary);
         }
-        SchemaChange::Rights(RightsChange::Put(_, rights)) => {
-            let mut conditions = rights.policies.iter().flat_map(|it| it.conditions());
+        SchemaChange::Privileges(PrivilegeChange::Put(_, privileges)) => {
+            let mut conditions = privileges.policies.iter().flat_map(|it| it.conditions());
             return conditions.any(|condition| {
                 uses_temporary(&condition.query)
                     || condition.uses.keys().any(|oid| TEMPORARY_IDS.contains(oid))

@@ -2,7 +2,7 @@
 //!
 //! Each line of a case file is `statement => answer`. The answer has the output
 //! columns and parameter types that PREPARE and Describe report, or
-//! `!SQLSTATE message @place # hint`. Every query is also converted to text and
+//! `!SQLSTATE message @position # hint`. Every query is also converted to text and
 //! bound again, which must give the same text.
 
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use pyql_expression::query::{Body, Distinct, Query, SortBy, SortKey};
 use pyql_expression::visit;
 use pyql_parser::keywords::LockWait;
 use pyql_parser::syntax;
-use pyql_parser::syntax::{Node, Place};
+use pyql_parser::syntax::{Location, Node};
 use pyql_types::{Type, Value};
 
 use super::Binder;
@@ -19,16 +19,16 @@ use crate::evaluation::{of_select, plain};
 impl Binder<'_> {
     pub(super) fn with_ties(&mut self, query: Query, written: &syntax::Query) -> Result<Query> {
         check_ties(&query, written)?;
-        self.unnoted(|binder| binder.ranked(query, written.place))
+        self.unnoted(|binder| binder.ranked(query, written.location))
     }
 
-    fn ranked(&mut self, mut query: Query, place: Place) -> Result<Query> {
+    fn ranked(&mut self, mut query: Query, location: Location) -> Result<Query> {
         let count = query.limit.take();
         let offset = query.offset.take();
         let count = count.ok_or_else(|| Error::internal("WITH TIES without a count"))?;
         let mut columns = query.columns.clone();
         let order_by = return_keys(&mut query);
-        let untyped = self.take_untyped(&mut query, place)?;
+        let untyped = self.take_untyped(&mut query, location)?;
         let inner = self.relation();
         let outer = self.relation();
         let all = |relation, query: &Query| -> Vec<Expression> {
@@ -44,7 +44,7 @@ impl Binder<'_> {
         self.note_fields(inner, &query);
         let ranked = of_select(plain(projection, vec![source(inner, query, false)], None));
         self.note_fields(outer, &ranked);
-        let (filter, limit) = self.rank_bounds(rank, &count, offset.as_ref(), place)?;
+        let (filter, limit) = self.rank_bounds(rank, &count, offset.as_ref(), location)?;
         let order_by = order_by.into_iter().map(|key| match key.by {
             SortBy::Column(at) => SortKey {
                 by: SortBy::Expression(result[at].clone()),
@@ -78,7 +78,7 @@ impl Binder<'_> {
     fn take_untyped(
         &mut self,
         query: &mut Query,
-        place: Place,
+        location: Location,
     ) -> Result<Vec<(usize, Expression)>> {
         let mut untyped = Vec::new();
         for (at, column) in query.columns.iter_mut().enumerate() {
@@ -93,7 +93,7 @@ impl Binder<'_> {
                 }
                 Body::Values(rows) => {
                     for row in rows {
-                        row[at] = self.resolve_unknown(row[at].clone(), place)?;
+                        row[at] = self.resolve_unknown(row[at].clone(), location)?;
                     }
                 }
                 Body::SetOperation { .. } => {}
@@ -108,7 +108,7 @@ impl Binder<'_> {
         mut rank: Expression,
         count: &Expression,
         offset: Option<&Expression>,
-        place: Place,
+        location: Location,
     ) -> Result<(Expression, Expression)> {
         let zero = Expression::constant(Value::Int(0), Type::Int8);
         if let Some(offset) = offset {
@@ -119,19 +119,19 @@ impl Binder<'_> {
                 },
                 ty: Type::Int8,
             };
-            rank = self.apply("-", rank, offset, place)?;
+            rank = self.apply("-", rank, offset, location)?;
         }
         let compared = self.copy_of(count)?;
         let tested = self.copy_of(count)?;
         let filter = boolean(ExpressionKind::IsTruth {
-            operand: Box::new(self.apply("<=", rank, compared, place)?),
+            operand: Box::new(self.apply("<=", rank, compared, location)?),
             value: Some(false),
             negated: true,
         });
         let limit = Expression {
             kind: ExpressionKind::Case {
                 operand: None,
-                branches: vec![(self.apply("<=", tested, zero, place)?, count.clone())],
+                branches: vec![(self.apply("<=", tested, zero, location)?, count.clone())],
                 otherwise: None,
             },
             ty: Type::Int8,

@@ -15,13 +15,13 @@ use pyql_parser::syntax::{
 };
 use pyql_types::id::{ObjectId, TableId};
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::scope::Clause;
 use super::trigger_condition::{NEW, OLD, canonical, names_column, trigger_condition};
 use super::trigger_kind::check_kind;
 use super::{Binding, dotted};
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn create_trigger(&mut self, create: &CreateTrigger) -> Result<()> {
         let table = self.table_with_triggers(&create.table)?;
         check_kind(create, &table, &self.schema)?;
@@ -107,7 +107,7 @@ impl Definer<'_> {
             binder.over_old_and_new(expr, table)
         })?;
         let mut obstacle = None;
-        visit::columns(&bound, &mut |row, place| {
+        visit::columns(&bound, &mut |row, position| {
             obstacle = obstacle.or(match row {
                 _ if !create.is_for_rows => {
                     Some("statement trigger's WHEN condition cannot reference column values")
@@ -118,7 +118,7 @@ impl Definer<'_> {
                 NEW if create.events.contains(&Event::Delete) => {
                     Some("DELETE trigger's WHEN condition cannot reference NEW values")
                 }
-                NEW if create.is_before && table.columns[place].generated.is_some() => {
+                NEW if create.is_before && table.columns[position].generated.is_some() => {
                     Some("BEFORE trigger's WHEN condition cannot reference NEW generated columns")
                 }
                 _ => None,
@@ -161,7 +161,7 @@ impl Definer<'_> {
         }
         let table = self.table_with_triggers(path)?;
         let mut all = self.triggers(table.id);
-        let at = place_of(name, &all, &table)?;
+        let at = position_of(name, &all, &table)?;
         let tag = match action {
             TriggerAction::Rename(new) if all.iter().any(|it| it.name == new.text) => {
                 return Err(taken(new, &table));
@@ -190,11 +190,11 @@ impl Definer<'_> {
         enabled: char,
     ) -> Result<()> {
         let mut all = self.triggers(table.id);
-        let places = match which {
-            Triggers::Named(name) => place_of(name, &all, table).map(|at| at..at + 1)?,
+        let positions = match which {
+            Triggers::Named(name) => position_of(name, &all, table).map(|at| at..at + 1)?,
             _ => 0..all.len(),
         };
-        for trigger in &mut all[places] {
+        for trigger in &mut all[positions] {
             trigger.enabled = enabled;
             if !self.is_only {
                 self.switch_in_partitions(table.id, trigger.id, enabled)?;
@@ -206,7 +206,8 @@ impl Definer<'_> {
         self.put_triggers(table.id, all)
     }
 
-    /// Switches the copies of a trigger, which may be in another state than the trigger itself.
+    /// Enables or disables the copies of a trigger in partitions, whose state may differ from the
+    /// trigger's.
     fn switch_in_partitions(&mut self, parent: TableId, of: ObjectId, enabled: char) -> Result<()> {
         let schema = &self.schema;
         let partitions = schema.partitions_of(parent).into_iter();
@@ -277,7 +278,7 @@ impl Definer<'_> {
             ..self.binding
         };
         let mut users = Vec::new();
-        let place = table.position(column.id).unwrap_or_default();
+        let position = table.position(column.id).unwrap_or_default();
         for trigger in self.triggers(table.id) {
             let condition = trigger
                 .condition
@@ -285,7 +286,7 @@ impl Definer<'_> {
                 .map(|it| trigger_condition(it, table, &binding))
                 .transpose()?;
             if trigger.columns.contains(&column.id)
-                || condition.is_some_and(|it| names_column(&it, place))
+                || condition.is_some_and(|it| names_column(&it, position))
             {
                 users.push(trigger);
             }
@@ -307,7 +308,7 @@ impl Definer<'_> {
             .collect()
     }
 
-    /// Fails if the condition of a trigger has lost its meaning.
+    /// Fails if the statement has made the condition of a trigger invalid.
     pub(super) fn verify_triggers(&self) -> Result<()> {
         let before = self.binding.schema;
         let has_new_objects =
@@ -372,12 +373,12 @@ impl Definer<'_> {
             "trigger {} on {} {}",
             trigger.name,
             self.schema.kind_of(table.id.0),
-            self.shown(table.namespace, &table.name)
+            self.relation_display_name(table.namespace, &table.name)
         )
     }
 }
 
-fn place_of(name: &Name, all: &[Trigger], table: &Table) -> Result<usize> {
+fn position_of(name: &Name, all: &[Trigger], table: &Table) -> Result<usize> {
     all.iter()
         .position(|it| it.name == name.text)
         .ok_or_else(|| {

@@ -69,12 +69,12 @@ pub(super) fn canonical(condition: &Expression, table: &Table, schema: &Schema) 
 }
 
 /// Whether a condition names a column, other than as part of a whole row.
-pub(super) fn names_column(part: &Expression, place: usize) -> bool {
+pub(super) fn names_column(part: &Expression, position: usize) -> bool {
     match &part.kind {
-        ExpressionKind::Column { column, .. } => *column == place,
+        ExpressionKind::Column { column, .. } => *column == position,
         ExpressionKind::Record(_) => false,
         _ => pyql_expression::evaluate::walk::children(part)
             .into_iter()
-            .any(|it| names_column(it, place)),
+            .any(|it| names_column(it, position)),
     }
 }

@@ -58,7 +58,7 @@ fn misplaced(create: &CreateTrigger, is_view: bool) -> Option<&'static str> {
     })
 }
 
-/// What PostgreSQL does not support either.
+/// The error for a kind of trigger that PostgreSQL does not support either.
 fn unsupported(create: &CreateTrigger) -> Option<&'static str> {
     let options = &create.options;
     let truncates = create.events.contains(&Event::Truncate);

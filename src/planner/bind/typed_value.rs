@@ -10,7 +10,7 @@ use pyql_catalog::schema::Table;
 use pyql_expression::coerce::{Strength, can_coerce};
 use pyql_expression::evaluate::walk;
 use pyql_expression::expression::{Expression, ExpressionKind, Guard, GuardPart};
-use pyql_parser::syntax::{Expr, Name, Node, Place};
+use pyql_parser::syntax::{Expr, Location, Name, Node};
 use pyql_types::Type;
 
 use super::{Binder, Binding};
@@ -19,12 +19,12 @@ impl Binding<'_> {
     /// Binds the constraints of the domains in a type.
     pub(crate) fn guard(&self, declared: &Type) -> Result<Guard> {
         let mut parts = Vec::new();
-        for (place, part) in declared.parts().into_iter().enumerate() {
+        for (position, part) in declared.parts().into_iter().enumerate() {
             let inner = self.guard(part)?;
             match declared {
                 _ if declared.is_domain() || inner.parts.is_empty() => parts.extend(inner.parts),
                 Type::Array(_) => parts.push(GuardPart::Elements(inner)),
-                _ => parts.push(GuardPart::Field(place, inner)),
+                _ => parts.push(GuardPart::Field(position, inner)),
             }
         }
         if let Some(domain) = self.schema.user_type(declared) {
@@ -47,9 +47,9 @@ impl Binding<'_> {
     /// Binds the constraints of domains for the columns of a table that have some.
     pub fn guards(&self, table: &Table) -> Result<Vec<(usize, Guard)>> {
         let mut guards = Vec::new();
-        for (place, column) in table.visible() {
+        for (position, column) in table.visible() {
             let guard = self.guard(column.declared())?;
-            guards.extend((!guard.parts.is_empty()).then_some((place, guard)));
+            guards.extend((!guard.parts.is_empty()).then_some((position, guard)));
         }
         Ok(guards)
     }
@@ -79,7 +79,7 @@ impl Binding<'_> {
 
 impl Binder<'_> {
     /// Finds the type, or array of one, that the data cluster defines under a name.
-    pub(super) fn defined_type(&self, path: &[String], place: Place) -> Result<Option<Type>> {
+    pub(super) fn defined_type(&self, path: &[String], location: Location) -> Result<Option<Type>> {
         let schema = self.binding.schema;
         let Some((name, qualifiers)) = path.split_last().filter(|_| !schema.types.is_empty())
         else {
@@ -92,7 +92,7 @@ impl Binder<'_> {
             .iter()
             .map(|text| Name {
                 text: text.clone(),
-                place,
+                location,
             })
             .collect();
         Ok(schema.find_type(&self.searched(&qualifiers)?, name))
@@ -126,11 +126,11 @@ impl Binder<'_> {
                     && !items.iter().any(|it| matches!(it.node, Node::Star(_))) =>
             {
                 let mut bound = Vec::with_capacity(items.len());
-                for (place, item) in items.iter().enumerate() {
-                    let ty = to.field(place).map_or(&Type::Unknown, |(_, ty)| ty);
+                for (position, item) in items.iter().enumerate() {
+                    let ty = to.field(position).map_or(&Type::Unknown, |(_, ty)| ty);
                     bound.push(self.expression_for(item, ty, strength)?);
                 }
-                self.composite_value(bound, to, strength, expr.place)
+                self.composite_value(bound, to, strength, expr.location)
             }
             _ => self.expression(expr),
         }
@@ -142,12 +142,12 @@ impl Binder<'_> {
         items: Vec<Expression>,
         to: &Type,
         strength: Strength,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let fields = to.fields().cloned().unwrap_or_default();
         let refused = self.error(
             SqlState::CANNOT_COERCE,
-            place,
+            location,
             format!("cannot cast type record to {to}"),
         );
         if items.len() != fields.len() {
@@ -170,7 +170,7 @@ impl Binder<'_> {
                     item.ty
                 )));
             }
-            converted.push(self.coerce(item, ty, strength, place)?);
+            converted.push(self.coerce(item, ty, strength, location)?);
         }
         let row = Expression {
             kind: ExpressionKind::Record(converted),
@@ -203,7 +203,7 @@ impl Binder<'_> {
             .then_some(domain)
     }
 
-    /// The domain, or array of one, that PostgreSQL takes for the type of a value.
+    /// The domain, or array of one, that PostgreSQL reports as the type of a value.
     pub(super) fn domain_of(&self, value: &Expression) -> Option<Type> {
         match &value.kind {
             ExpressionKind::Checked { guard, .. } => guard.declared.as_domain(),

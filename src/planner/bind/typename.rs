@@ -64,10 +64,10 @@ impl Binder<'_> {
 
     /// Like [`Binder::declared_type`], but leaves the fields of `interval` to the caller.
     pub(super) fn type_without_fields(&self, name: &TypeName) -> Result<Type> {
-        let mut ty = match self.defined_type(&name.path, name.place)? {
+        let mut ty = match self.defined_type(&name.path, name.location)? {
             Some(ty) if !name.modifiers.is_empty() => {
                 let message = format!("type modifier is not allowed for type \"{ty}\"");
-                return Err(self.error(SqlState::SYNTAX_ERROR, name.place, message));
+                return Err(self.error(SqlState::SYNTAX_ERROR, name.location, message));
             }
             Some(ty) => ty,
             None => match self.element_type(name) {
@@ -79,7 +79,7 @@ impl Binder<'_> {
         };
         if name.dimensions > 0 {
             if ty.array_oid() == 0 {
-                return self.unsupported(&format!("an array of {ty}"), name.place);
+                return self.unsupported(&format!("an array of {ty}"), name.location);
             }
             ty = Type::Array(Box::new(ty));
         }
@@ -89,19 +89,19 @@ impl Binder<'_> {
     /// Finds the row type of a table or view.
     fn table_type(&self, name: &TypeName) -> Result<Option<Type>> {
         let schema = self.binding.schema;
-        let place = name.place;
+        let location = name.location;
         let path: Vec<_> = name
             .path
             .iter()
             .cloned()
-            .map(|text| Name { text, place })
+            .map(|text| Name { text, location })
             .collect();
         let found = self
             .locate(&path)?
             .and_then(|(namespace, name)| schema.row_type_named(namespace, name));
         // Definitions would not follow changes of the table.
         if found.is_some() && (self.as_written || self.notes.is_some()) {
-            return self.unsupported("the row type of a table in a definition", place);
+            return self.unsupported("the row type of a table in a definition", location);
         }
         Ok(found)
     }
@@ -111,12 +111,12 @@ impl Binder<'_> {
             if let [.., word] = name.path.as_slice()
                 && UNBUILT.contains(&word.trim_start_matches('_'))
             {
-                let position = self.position(name.place);
+                let position = self.position(name.location);
                 return Error::unsupported(format!("type {word}")).with_position(position);
             }
             self.error(
                 SqlState::UNDEFINED_OBJECT,
-                name.place,
+                name.location,
                 format!("type \"{}\" does not exist", name.path.join(".")),
             )
         };
@@ -151,7 +151,7 @@ impl Binder<'_> {
                 if !modifiers.is_empty() {
                     return Err(self.error(
                         SqlState::SYNTAX_ERROR,
-                        name.place,
+                        name.location,
                         format!("type modifier is not allowed for type \"{word}\""),
                     ));
                 }
@@ -162,7 +162,7 @@ impl Binder<'_> {
     }
 
     fn invalid(&self, name: &TypeName, message: String) -> pyql_base::error::Error {
-        self.error(SqlState::INVALID_PARAMETER_VALUE, name.place, message)
+        self.error(SqlState::INVALID_PARAMETER_VALUE, name.location, message)
     }
 
     fn length(&self, name: &TypeName, word: &str, most: i64) -> Result<Option<u32>> {

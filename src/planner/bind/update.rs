@@ -203,17 +203,20 @@ impl Binder<'_> {
                 };
                 let mut values = Vec::with_capacity(assignment.columns.len());
                 for (at, name) in assignment.columns.iter().enumerate() {
-                    let place = self.written_column(table, name)?;
+                    let position = self.written_column(table, name)?;
                     let value = match &row {
                         Some(row) => {
                             let ty = query.columns[at].ty.clone();
-                            self.field_at(row.clone(), at, ty, assignment.value.place)?
+                            self.field_at(row.clone(), at, ty, assignment.value.location)?
                         }
                         None => self.column_of_query(&query, at),
                     };
-                    let column = &table.columns[place];
+                    let column = &table.columns[position];
                     not_generated(column, false)?;
-                    values.push((name, self.assigned(value, column, assignment.value.place)?));
+                    values.push((
+                        name,
+                        self.assigned(value, column, assignment.value.location)?,
+                    ));
                 }
                 Ok(values)
             }
@@ -224,7 +227,7 @@ impl Binder<'_> {
             }
             _ => Err(self.error(
                 SqlState::FEATURE_NOT_SUPPORTED,
-                assignment.value.place,
+                assignment.value.location,
                 "source for a multiple-column UPDATE item must be a sub-SELECT or ROW() expression",
             )),
         }
@@ -236,7 +239,7 @@ impl Binder<'_> {
         }
         Err(self.error(
             SqlState::SYNTAX_ERROR,
-            assignment.value.place,
+            assignment.value.location,
             "number of columns does not match number of values",
         ))
     }
@@ -267,10 +270,10 @@ impl Binder<'_> {
     }
 
     fn new_value(&mut self, table: &Arc<Table>, name: &Name, value: &Expr) -> Result<Expression> {
-        let place = self.written_column(table, name)?;
-        let column = &table.columns[place];
+        let position = self.written_column(table, name)?;
+        let column = &table.columns[position];
         if matches!(value.node, Node::Default) {
-            return self.default_of(table, place);
+            return self.default_of(table, position);
         }
         not_generated(column, false)?;
         if column

@@ -9,32 +9,32 @@ use pyql_catalog::schema::Schema;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve::Resolved;
 use pyql_expression::function::{FunctionRef, Intrinsic, Parameter, Returns, registry, resolve};
-use pyql_parser::syntax::{Call, CreateAggregate, Path, Place};
+use pyql_parser::syntax::{Call, CreateAggregate, Location, Path};
 use pyql_types::id::ObjectId;
 use pyql_types::{Type, Value, text};
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::routine::{check_heading, invalid};
 use super::routine_call::parameter;
 use super::scope::Clause;
 use super::{Binder, dotted};
-use crate::reach::Reach;
+use crate::routine_effects::RoutineEffects;
 
-/// What polymorphic types stand for while the functions of an aggregate are looked up. Nothing
-/// is converted to it or from it implicitly.
+/// The type substituted for polymorphic types while the functions of an aggregate are looked up.
+/// It has no implicit casts.
 const STAND_IN: Type = Type::Uuid;
 
-/// A function that was found for some types of arguments.
-struct Found {
+/// A support function of an aggregate, resolved for certain argument types.
+struct SupportFunction {
     callee: Callee,
-    /// For each argument the type that it takes, and whether it would also take others.
+    /// The type of each argument, and whether the parameter would also accept others.
     arguments: Vec<(Type, bool)>,
-    /// The same for its result.
+    /// The type of the result, and whether it could also be another.
     result: (Type, bool),
     is_strict: bool,
 }
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn create_aggregate(&mut self, create: &CreateAggregate) -> Result<()> {
         let name = self.new_name(&create.path)?.text.clone();
         let state = create
@@ -157,13 +157,13 @@ impl Definer<'_> {
     }
 
     /// Finds a function that takes values of these types as they are.
-    fn callee(&self, path: &Path, oids: &[u32]) -> Result<Found> {
+    fn callee(&self, path: &Path, oids: &[u32]) -> Result<SupportFunction> {
         let types: Vec<_> = oids.iter().map(|it| self.stand_in(*it)).collect();
-        let shown = format!("function {}({})", dotted(path), self.type_list(oids));
+        let description = format!("function {}({})", dotted(path), self.type_list(oids));
         let missing = || {
             Error::new(
                 SqlState::UNDEFINED_FUNCTION,
-                format!("{shown} does not exist"),
+                format!("{description} does not exist"),
             )
         };
         let found = match self.binder(None, Clause::Default, |binder| {
@@ -192,7 +192,7 @@ impl Definer<'_> {
 
 impl Binder<'_> {
     /// Resolves the name of a function that returns one value for its arguments.
-    fn plain_function(&self, path: &Path, types: &[Type]) -> Result<Found> {
+    fn plain_function(&self, path: &Path, types: &[Type]) -> Result<SupportFunction> {
         let schema = self.binding.schema;
         let mut routines = self.routines(path)?;
         routines
@@ -214,14 +214,14 @@ impl Binder<'_> {
             && let Some(chosen) =
                 resolve::routine(&dotted(path), &built_in, candidates.collect(), types)?
         {
-            let routine = routines[chosen.place];
+            let routine = routines[chosen.position];
             let is_pseudo = |oid| pseudo_type_name(oid).is_some();
             if !self.may_call(routine) {
                 return Err(denied(schema, routine.id.0));
             }
             let result = parameter(routine.result, schema)
                 .ok_or_else(|| invalid("cannot determine result data type"))?;
-            return Ok(Found {
+            return Ok(SupportFunction {
                 callee: Callee::Routine(routine.id),
                 result: (chosen.type_of(&result)?, is_pseudo(routine.result)),
                 arguments: chosen
@@ -247,7 +247,7 @@ impl Binder<'_> {
             .arguments
             .iter()
             .chain(function.arguments.last().into_iter().cycle());
-        Ok(Found {
+        Ok(SupportFunction {
             callee: Callee::BuiltIn(function.sql_id.clone()),
             arguments: arguments
                 .into_iter()
@@ -264,19 +264,19 @@ impl Binder<'_> {
         routine: &Routine,
         (inputs, state, result): (Vec<Type>, Type, Type),
         call: &Call,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         if !call.within.is_empty() {
             let message = format!(
                 "{} is not an ordered-set aggregate, so it cannot have WITHIN GROUP",
                 routine.name
             );
-            return Err(self.error(SqlState::WRONG_OBJECT_TYPE, place, message));
+            return Err(self.error(SqlState::WRONG_OBJECT_TYPE, location, message));
         }
         if !call.names.is_empty() {
             return Err(self.error(
                 SqlState::FEATURE_NOT_SUPPORTED,
-                place,
+                location,
                 "aggregates cannot use named arguments",
             ));
         }
@@ -293,8 +293,8 @@ impl Binder<'_> {
             result: Type::Array(Box::new(Type::Record)),
         };
         let rows = match &call.over {
-            Some(over) => self.window_call((&routine.name, Some(gather)), call, over, place)?,
-            None => self.aggregate((&routine.name, Some(gather)), call, place)?,
+            Some(over) => self.window_call((&routine.name, Some(gather)), call, over, location)?,
+            None => self.aggregate((&routine.name, Some(gather)), call, location)?,
         };
         let initial = routine
             .aggregate
@@ -326,17 +326,17 @@ impl Binder<'_> {
         if aggregate.is_some_and(|it| it.has_extra) {
             last.extend(nulls);
         }
-        self.called(finish, last, result, place)
+        self.called(finish, last, result, location)
     }
 }
 
-/// The routine, if it cannot run inside a query.
+/// The routine, if it needs the session and so cannot run inside a query.
 fn in_session<'s>(callee: &Callee, schema: &'s Schema) -> Option<&'s Routine> {
     let Callee::Routine(id) = callee else {
         return None;
     };
     let routine = schema.routines.get(id)?;
-    Reach::of(routine, schema)
+    RoutineEffects::of(routine, schema)
         .needs_session
         .then_some(&**routine)
 }

@@ -7,12 +7,12 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{CommentTarget, Namespace};
 use pyql_catalog::user_type::UserType;
 use pyql_expression::function::{names, type_names};
-use pyql_parser::syntax::{Name, Path, Place, TypeName, TypeStatement};
+use pyql_parser::syntax::{Location, Name, Path, TypeName, TypeStatement};
 use pyql_types::id::{ColumnId, TableId};
 use pyql_types::ty::{Defined, Shape};
 use pyql_types::{Type, hstore};
 
-use super::define::Definer;
+use super::define::DdlPlanner;
 use super::dotted;
 use super::scope::Clause;
 use super::table::MAX_COLUMNS;
@@ -27,14 +27,14 @@ const PARTS_MAX: usize = 20_000;
 /// The name of an extension and of its type.
 const CITEXT: &str = "citext";
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn type_statement(&mut self, statement: &TypeStatement) -> Result<&'static str> {
         match statement {
             TypeStatement::CreateEnum(path, texts) => {
                 let mut new = self.new_type(path, Shape::Enum(Vec::new()))?;
                 let mut labels = Vec::new();
-                for (place, text) in texts.iter().enumerate() {
-                    self.insert_label(&mut labels, place, text)?;
+                for (position, text) in texts.iter().enumerate() {
+                    self.insert_label(&mut labels, position, text)?;
                 }
                 Arc::make_mut(&mut new.defined).shape = Shape::Enum(labels);
                 self.put_types(vec![new])?;
@@ -137,7 +137,7 @@ impl Definer<'_> {
     }
 
     /// Creates the type of an extension, or moves it with the extension.
-    pub(super) fn place_extension_type(
+    pub(super) fn move_extension_type(
         &mut self,
         extension: &str,
         namespace: Namespace,
@@ -227,7 +227,7 @@ impl Definer<'_> {
     ) -> Result<Option<Arc<UserType>>> {
         let words: Vec<String> = path.iter().map(|it| it.text.clone()).collect();
         let found = self.binder(None, Clause::Default, |binder| {
-            binder.defined_type(&words, Place(0))
+            binder.defined_type(&words, Location(0))
         })?;
         let Some(ty) = found.or_else(|| Type::named(&dotted(path))) else {
             return Ok(None);
@@ -270,7 +270,7 @@ impl Definer<'_> {
     }
 
     /// The name of a type in messages.
-    pub(super) fn shown_type(&self, ty: &Type) -> String {
+    pub(super) fn type_display_name(&self, ty: &Type) -> String {
         type_names::shown(ty, self.binding.context)
     }
 }
@@ -282,7 +282,7 @@ fn duplicate_type(name: &str) -> Error {
     )
 }
 
-/// Whether a type may be defined, as far as its depth and the number of its parts go.
+/// Whether a type is within the limits on depth and size.
 pub fn is_small_enough(ty: &Type) -> bool {
     fits(ty, DEPTH_MAX, &mut { PARTS_MAX })
 }

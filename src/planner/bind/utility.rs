@@ -22,7 +22,7 @@ use super::scope::{Item, Scope};
 use crate::Plan;
 use crate::statement::{Copy as Planned, CopyDirection, Statement as PlannedStatement};
 
-type Outcome = Result<(PlannedStatement, Vec<OutputColumn>)>;
+type UtilityPlan = Result<(PlannedStatement, Vec<OutputColumn>)>;
 
 impl Binder<'_> {
     /// Binds EXPLAIN. The plan of the explained statement has the same
@@ -32,7 +32,7 @@ impl Binder<'_> {
         statement: &Statement,
         analyze: bool,
         format: ExplainFormat,
-    ) -> Outcome {
+    ) -> UtilityPlan {
         let (inner, columns) = self.statement(statement)?;
         let plan = Plan {
             statement: inner,
@@ -63,7 +63,7 @@ impl Binder<'_> {
         paths: &[(Path, bool)],
         restart_identity: bool,
         cascade: bool,
-    ) -> Outcome {
+    ) -> UtilityPlan {
         let mut tables: Vec<TableId> = Vec::with_capacity(paths.len());
         for (path, only) in paths {
             self.refuse_view(path, |_, name| format!("\"{name}\" is not a table"))?;
@@ -154,7 +154,7 @@ impl Binder<'_> {
         ))
     }
 
-    pub(super) fn lock(&mut self, paths: &[Path], mode: LockMode, no_wait: bool) -> Outcome {
+    pub(super) fn lock(&mut self, paths: &[Path], mode: LockMode, no_wait: bool) -> UtilityPlan {
         let mut wanted = Privileges::UPDATE | Privileges::DELETE | Privileges::TRUNCATE;
         match mode {
             LockMode::AccessShare => wanted = Privileges::SELECT,
@@ -177,12 +177,14 @@ impl Binder<'_> {
         Ok((planned, Vec::new()))
     }
 
-    pub(super) fn session(&mut self, statement: &SessionStatement) -> Outcome {
+    pub(super) fn session(&mut self, statement: &SessionStatement) -> UtilityPlan {
         if let SessionStatement::Declare { text, .. } = statement {
             self.take_parameters_of(text)?;
         }
         let columns = match statement {
-            SessionStatement::Show { name } => vec![column(&shown_name(name), Type::Text)],
+            SessionStatement::Show { name } => {
+                vec![column(&setting_display_name(name), Type::Text)]
+            }
             SessionStatement::ShowAll => ["name", "setting", "description"]
                 .map(|name| column(name, Type::Text))
                 .to_vec(),
@@ -211,7 +213,7 @@ impl Binder<'_> {
         types: &[TypeName],
         text: &str,
         source: &str,
-    ) -> Outcome {
+    ) -> UtilityPlan {
         let types = types.iter().map(|ty| self.declared_type(ty));
         let planned = PlannedStatement::Session(SessionStatement::Prepare {
             name: name.to_owned(),
@@ -222,17 +224,17 @@ impl Binder<'_> {
         Ok((planned, Vec::new()))
     }
 
-    pub(super) fn admin(&mut self, statement: &AdminStatement) -> Outcome {
+    pub(super) fn admin(&mut self, statement: &AdminStatement) -> UtilityPlan {
         Ok((PlannedStatement::Admin(statement.clone()), Vec::new()))
     }
 
-    pub(super) fn copy(&mut self, copy: &Copy) -> Outcome {
+    pub(super) fn copy(&mut self, copy: &Copy) -> UtilityPlan {
         let (direction, columns) = match (&copy.source, copy.from) {
             (CopySource::Table(path, names), true) => self.copy_in(path, names.as_deref())?,
             (CopySource::Table(path, names), false) => self.copy_table(path, names.as_deref())?,
             (CopySource::Query(query), _) => {
                 let mut query = self.query(query, true)?;
-                self.ease_barriers(&mut query, true);
+                self.push_into_barriers(&mut query, true);
                 let columns = query.columns.clone();
                 let query = Box::new(query);
                 (CopyDirection::Out { query }, columns)
@@ -258,8 +260,8 @@ impl Binder<'_> {
         let relation = self.relation();
         let mut columns = query.columns.clone();
         let mut projection = Vec::with_capacity(columns.len());
-        for (place, column) in columns.iter_mut().enumerate() {
-            let value = Expression::column(relation, place, column.ty.clone());
+        for (position, column) in columns.iter_mut().enumerate() {
+            let value = Expression::column(relation, position, column.ty.clone());
             if !prints_names(&column.ty) {
                 projection.push(value);
                 continue;
@@ -326,9 +328,9 @@ impl Binder<'_> {
             return Err(error.hint("Use INSERT statements instead."));
         }
         let mut defaults = Vec::new();
-        for place in 0..table.columns.len() {
-            if !columns.contains(&place) {
-                defaults.push((place, self.default_of(&table, place)?));
+        for position in 0..table.columns.len() {
+            if !columns.contains(&position) {
+                defaults.push((position, self.default_of(&table, position)?));
             }
         }
         let direction = CopyDirection::In {
@@ -353,13 +355,13 @@ impl Binder<'_> {
                 .filter(|at| !is_generated(at))
                 .collect());
         };
-        let places = self.written_columns(table, names)?;
-        if let Some(at) = places.iter().position(is_generated) {
+        let positions = self.written_columns(table, names)?;
+        if let Some(at) = positions.iter().position(is_generated) {
             let message = format!("column \"{}\" is a generated column", names[at].text);
             return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message)
                 .detail("Generated columns cannot be used in COPY."));
         }
-        Ok(places)
+        Ok(positions)
     }
 
     /// Converts COPY table TO into a query of the table's columns.
@@ -377,15 +379,15 @@ impl Binder<'_> {
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message)
                 .hint("Try the COPY (SELECT ...) TO variant."));
         }
-        let places = self.copied_columns(&table, names)?;
+        let positions = self.copied_columns(&table, names)?;
         let relation = self.relation();
         self.open(&table, relation)?;
         let item = Item::table(&table, relation, None);
         self.scopes.push(Scope::default());
-        let mut columns = Vec::with_capacity(places.len());
-        let mut projection = Vec::with_capacity(places.len());
-        for place in places {
-            let column = &item.columns[place];
+        let mut columns = Vec::with_capacity(positions.len());
+        let mut projection = Vec::with_capacity(positions.len());
+        for position in positions {
+            let column = &item.columns[position];
             self.read_column(column)?;
             columns.push(OutputColumn {
                 name: column.name.clone(),
@@ -395,7 +397,7 @@ impl Binder<'_> {
             });
             projection.push(Expression::column(
                 relation,
-                place,
+                position,
                 column.expression.ty.clone(),
             ));
         }
@@ -524,7 +526,7 @@ fn column(name: &str, ty: Type) -> OutputColumn {
 
 /// Returns the name of a setting in PostgreSQL's spelling, which has capital
 /// letters for some.
-fn shown_name(name: &str) -> String {
+fn setting_display_name(name: &str) -> String {
     match name.to_ascii_lowercase().as_str() {
         "timezone" => "TimeZone".to_owned(),
         "datestyle" => "DateStyle".to_owned(),

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use pyql_base::error::{Result, SqlState};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_parser::parse::Parsed;
-use pyql_parser::script::{Conflict, Named, TRANSITION};
-use pyql_parser::syntax::{Alias, Call, Expr, Name, Node, Path, Place, Statement};
+use pyql_parser::script::{Conflict, TRANSITION, VisibleVariable};
+use pyql_parser::syntax::{Alias, Call, Expr, Location, Name, Node, Path, Statement};
 use pyql_types::Type;
 
 use super::scope::{ItemColumn, Scope};
@@ -18,7 +18,7 @@ use crate::Plan;
 pub fn plan_in_script(
     parsed: &Parsed,
     binding: &Binding<'_>,
-    variables: &Arc<[Named]>,
+    variables: &Arc<[VisibleVariable]>,
 ) -> Result<Plan> {
     use Statement::{Call, CreateTableAs, Delete, Explain, Insert, Merge, Query, Update};
     if !matches!(
@@ -51,22 +51,26 @@ impl Binding<'_> {
 
 impl Binder<'_> {
     /// Binds a name in an expression. One that is both a column and a variable is an error.
-    pub(super) fn column_or_variable(&mut self, path: &Path, place: Place) -> Result<Expression> {
-        let value = self.named_value(path, place)?;
+    pub(super) fn column_or_variable(
+        &mut self,
+        path: &Path,
+        location: Location,
+    ) -> Result<Expression> {
+        let value = self.named_value(path, location)?;
         if let (Some(notes), ExpressionKind::Parameter(_)) = (&mut self.notes, &value.kind) {
-            notes.columns.insert(place, value.clone());
+            notes.columns.insert(location, value.clone());
         }
         Ok(value)
     }
 
-    fn named_value(&mut self, path: &Path, place: Place) -> Result<Expression> {
-        let column = match self.column(path, place) {
+    fn named_value(&mut self, path: &Path, location: Location) -> Result<Expression> {
+        let column = match self.column(path, location) {
             Err(error) if error.state() == SqlState::UNDEFINED_COLUMN => {
-                self.computed_column(path, place)?.ok_or(error)
+                self.computed_column(path, location)?.ok_or(error)
             }
             column => column,
         };
-        let Some(Named { conflict, .. }) = self.visible_variables().first() else {
+        let Some(VisibleVariable { conflict, .. }) = self.visible_variables().first() else {
             return column;
         };
         let conflict = *conflict;
@@ -82,7 +86,7 @@ impl Binder<'_> {
             (Some(variable), _) if conflict == Conflict::Variable => Ok(variable),
             (Some(_), Ok(_)) if conflict == Conflict::Error => {
                 let message = format!("column reference \"{}\" is ambiguous", dotted(path));
-                let error = self.error(SqlState::AMBIGUOUS_COLUMN, place, message);
+                let error = self.error(SqlState::AMBIGUOUS_COLUMN, location, message);
                 Err(error.detail("It could refer to either a PL/pgSQL variable or a table column."))
             }
             (None, Err(error)) if error.state() == SqlState::UNDEFINED_TABLE => {
@@ -132,7 +136,7 @@ impl Binder<'_> {
             if self.stored {
                 return Ok(Cow::Borrowed(rows));
             }
-            return self.unsupported("* in VALUES in a definition", star.place);
+            return self.unsupported("* in VALUES in a definition", star.location);
         }
         let mut expanded = Vec::with_capacity(rows.len());
         for row in rows {
@@ -143,15 +147,15 @@ impl Binder<'_> {
     }
 
     fn expanded_item(&mut self, item: &Expr) -> Result<Vec<Expr>> {
-        let place = item.place;
+        let location = item.location;
         let nodes: Vec<Node> = match &item.node {
             Node::Star(path) if !self.stored => {
                 self.scopes.push(Scope::default());
-                let columns = self.star(path, place);
+                let columns = self.star(path, location);
                 self.scopes.pop();
                 let names = columns?.into_iter().map(|it| Name {
                     text: it.name,
-                    place,
+                    location,
                 });
                 names
                     .map(|it| Node::Column([path.clone(), vec![it]].concat()))
@@ -166,13 +170,16 @@ impl Binder<'_> {
                 self.scopes.pop();
                 let field = |(text, _)| Node::Field {
                     operand: operand.clone(),
-                    field: Some(Name { text, place }),
+                    field: Some(Name { text, location }),
                 };
                 fields?.into_iter().map(field).collect()
             }
             other => vec![other.clone()],
         };
-        Ok(nodes.into_iter().map(|node| Expr { node, place }).collect())
+        Ok(nodes
+            .into_iter()
+            .map(|node| Expr { node, location })
+            .collect())
     }
 
     /// The call that returns the rows of the transition table with this name, and its alias.
@@ -181,15 +188,15 @@ impl Binder<'_> {
             return None;
         };
         let variable = format!("{TRANSITION} {}", name.text);
-        let place = name.place;
+        let location = name.location;
         self.variable(&[&variable])?;
         let named = |text: &str| Name {
             text: text.to_owned(),
-            place,
+            location,
         };
         let rows = Expr {
             node: Node::Column(vec![named(&variable)]),
-            place,
+            location,
         };
         let call = Call::plain(vec![named("pg_catalog"), named("unnest")], vec![rows]);
         let alias = Alias {
@@ -200,7 +207,7 @@ impl Binder<'_> {
         Some((
             Expr {
                 node: Node::Call(Box::new(call)),
-                place,
+                location,
             },
             alias,
         ))
@@ -215,7 +222,7 @@ impl Binder<'_> {
         self.variable_among(self.variables.as_deref()?, &[&format!("${number}")])
     }
 
-    fn variable_among(&self, variables: &[Named], names: &[&str]) -> Option<Expression> {
+    fn variable_among(&self, variables: &[VisibleVariable], names: &[&str]) -> Option<Expression> {
         let at = variables.iter().position(|named| named.path == names)?;
         Some(Expression {
             kind: ExpressionKind::Parameter(at),
@@ -223,8 +230,8 @@ impl Binder<'_> {
         })
     }
 
-    /// The text of a view or default that the statement uses does not see them.
-    fn visible_variables(&self) -> &[Named] {
+    /// The variables that are visible here: none in the text of a view or default.
+    fn visible_variables(&self) -> &[VisibleVariable] {
         self.variables
             .as_deref()
             .filter(|_| !self.stored)

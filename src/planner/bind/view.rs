@@ -17,13 +17,13 @@ use pyql_expression::expression::Expression;
 use pyql_expression::query::{From, Query, RelationId};
 use pyql_expression::{stored, visit};
 use pyql_parser::parse;
-use pyql_parser::syntax::{FromItem, Name, Path, Place};
+use pyql_parser::syntax::{FromItem, Location, Name, Path};
 use pyql_types::Type;
 use pyql_types::ty::Defined;
 
 use super::Binder;
 use super::from::row_columns;
-use super::notes::{NotedItem, place_of};
+use super::notes::{NotedItem, location_of};
 use super::scope::Item;
 use crate::barrier;
 
@@ -132,12 +132,12 @@ impl<'a> Binder<'a> {
         }
         let query = parse::parse_query(&stored::text(&view.query, None, self.binding.schema))?;
         self.inside_view(view, |binder| {
-            binder.apart(|binder| binder.query(&query, true))
+            binder.isolated(|binder| binder.query(&query, true))
         })
     }
 
-    /// Binds stored text, which sees no names of the statement.
-    pub(super) fn apart<T>(&mut self, inner: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+    /// Binds stored text in isolation from the names of the statement.
+    pub(super) fn isolated<T>(&mut self, inner: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         let names = (take(&mut self.scopes), take(&mut self.commons));
         let source = (take(&mut self.text), replace(&mut self.stored, true));
         let bound = self.nested(inner);
@@ -177,7 +177,7 @@ impl<'a> Binder<'a> {
             .map(|()| true)
     }
 
-    /// Builds parts of a plan that the text does not have, so that no notes are taken of them.
+    /// Builds parts of a plan that are not in the text, without recording their resolution.
     pub(super) fn unnoted<T>(&mut self, build: impl FnOnce(&mut Self) -> T) -> T {
         let notes = self.notes.take();
         let built = build(self);
@@ -185,17 +185,17 @@ impl<'a> Binder<'a> {
         built
     }
 
-    /// Converts an expression while notes are taken.
+    /// Coerces an expression, and records the cast for the canonical text.
     pub(super) fn coerce_noted(
         &mut self,
         expression: Expression,
         to: &Type,
         strength: Strength,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let mut notes = self.notes.take().unwrap_or_default();
-        let key = (*to != Type::Unknown).then(|| notes.take_operand(&expression, place));
-        let result = self.coerce(expression, to, strength, place);
+        let key = (*to != Type::Unknown).then(|| notes.take_operand(&expression, location));
+        let result = self.coerce(expression, to, strength, location);
         if let (Some(key), Ok(result)) = (key.flatten(), &result) {
             notes.converted(key, result, strength == Strength::Implicit);
         }
@@ -205,12 +205,12 @@ impl<'a> Binder<'a> {
 
     pub(super) fn note_star<'c>(
         &mut self,
-        place: Place,
+        location: Location,
         columns: impl Iterator<Item = (&'c String, &'c Expression)>,
     ) {
         if let Some(notes) = &mut self.notes {
             notes.stars.insert(
-                place,
+                location,
                 columns
                     .map(|(name, it)| (name.clone(), it.clone()))
                     .collect(),
@@ -271,7 +271,7 @@ impl<'a> Binder<'a> {
         self.notes
             .get_or_insert_default()
             .items
-            .insert(place_of(written), noted);
+            .insert(location_of(written), noted);
         Ok(())
     }
 }

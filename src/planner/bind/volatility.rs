@@ -6,7 +6,7 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::visit;
 use pyql_types::Type;
 
-/// Whether it is immutable if routines are what they were declared to be.
+/// Whether an expression is immutable, trusting the declared volatility of routines.
 pub(super) fn is_declared_immutable(expression: &Expression, schema: &Schema) -> bool {
     is_immutable_but(expression, |call| {
         let routine = call
@@ -33,7 +33,8 @@ pub fn is_same_everywhere(expression: &Expression) -> bool {
     })
 }
 
-/// Ignores the volatility of some calls, but not that of their arguments.
+/// Whether an expression is immutable, ignoring the volatility of some calls but not that of their
+/// arguments.
 fn is_immutable_but(expression: &Expression, is_exempt: impl Fn(&Expression) -> bool) -> bool {
     let mut rest = expression.clone();
     visit::each_part_mut(&mut rest, &mut |part| {

@@ -7,28 +7,28 @@ use pyql_expression::function::Volatility;
 use pyql_expression::function::names::type_name;
 use pyql_expression::{coerce, evaluate};
 use pyql_parser::keywords::FrameUnits;
-use pyql_parser::syntax::{Call, Expr, Over, Place, WindowBound, WindowFrame, WindowSpec};
+use pyql_parser::syntax::{Call, Expr, Location, Over, WindowBound, WindowFrame, WindowSpec};
 use pyql_types::Type;
 
 use super::Binder;
-use super::call::Named;
+use super::call::CallName;
 use super::scope::Clause;
 
 impl Binder<'_> {
     pub(super) fn window_call(
         &mut self,
-        callee: Named<'_>,
+        callee: CallName<'_>,
         call: &Call,
         over: &Over,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let Some(scope) = self.scopes.last() else {
-            return self.unsupported("a window function here", place);
+            return self.unsupported("a window function here", location);
         };
         if let Some(what) = scope.clause.forbids_windows() {
             return Err(self.error(
                 SqlState::WINDOWING_ERROR,
-                place,
+                location,
                 format!("window functions are not allowed in {what}"),
             ));
         }
@@ -43,24 +43,24 @@ impl Binder<'_> {
             } else {
                 SqlState::WINDOWING_ERROR
             };
-            return Err(self.error(state, place, outer));
+            return Err(self.error(state, location, outer));
         }
         if call.distinct {
             return Err(self.error(
                 SqlState::FEATURE_NOT_SUPPORTED,
-                place,
+                location,
                 "DISTINCT is not implemented for window functions",
             ));
         }
         if !call.order_by.is_empty() {
             return Err(self.error(
                 SqlState::FEATURE_NOT_SUPPORTED,
-                place,
+                location,
                 "aggregate ORDER BY is not implemented for window functions",
             ));
         }
         self.set_in_window(true);
-        let bound = self.window_parts(callee, call, over, place);
+        let bound = self.window_parts(callee, call, over, location);
         self.set_in_window(false);
         bound
     }
@@ -73,17 +73,17 @@ impl Binder<'_> {
 
     fn window_parts(
         &mut self,
-        (name, known): Named<'_>,
+        (name, known): CallName<'_>,
         call: &Call,
         over: &Over,
-        place: Place,
+        location: Location,
     ) -> Result<Expression> {
         let arguments = self.expressions(&call.arguments)?;
-        let resolved = known.map_or_else(|| self.resolve(name, call, &arguments, place), Ok)?;
+        let resolved = known.map_or_else(|| self.resolve(name, call, &arguments, location), Ok)?;
         if !resolved.function.is_window() && !resolved.function.is_aggregate() {
             return Err(self.error(
                 SqlState::WRONG_OBJECT_TYPE,
-                place,
+                location,
                 format!(
                     "OVER specified, but {name} is not a window function nor an aggregate function"
                 ),
@@ -92,23 +92,23 @@ impl Binder<'_> {
         if resolved.function.is_aggregate() && arguments.is_empty() && !call.star {
             let message =
                 format!("{name}(*) must be used to call a parameterless aggregate function");
-            return Err(self.error(SqlState::WRONG_OBJECT_TYPE, place, message));
+            return Err(self.error(SqlState::WRONG_OBJECT_TYPE, location, message));
         }
         if call.filter.is_some() && !resolved.function.is_aggregate() {
             return Err(self.error(
                 SqlState::FEATURE_NOT_SUPPORTED,
-                place,
+                location,
                 "FILTER is not implemented for non-aggregate window functions",
             ));
         }
         let arguments = self.call_arguments(
             &resolved.arguments,
             arguments,
-            &super::call::argument_places(call),
+            &super::call::argument_locations(call),
         )?;
         let arguments = arguments
             .into_iter()
-            .map(|argument| self.resolve_unknown(argument, place))
+            .map(|argument| self.resolve_unknown(argument, location))
             .collect::<Result<Vec<_>>>()?;
         let filter = match &call.filter {
             Some(filter) => Some(self.condition(filter, "FILTER")?),
@@ -116,7 +116,7 @@ impl Binder<'_> {
         };
         let spec = match over {
             Over::Inline(spec) => self.merged_window(spec)?,
-            Over::Named(name) => self.named_window(&name.text, name.place)?,
+            Over::Named(name) => self.named_window(&name.text, name.location)?,
         };
         let window = Window {
             function: resolved.function,
@@ -125,7 +125,7 @@ impl Binder<'_> {
             partition_by: self.partition(&spec)?,
             order_by: self.sort_keys(&spec.order_by)?,
             frame: match &spec.frame {
-                Some(frame) => Some(self.frame(frame, &spec, place)?),
+                Some(frame) => Some(self.frame(frame, &spec, location)?),
                 None => None,
             },
         };
@@ -140,21 +140,21 @@ impl Binder<'_> {
         let mut keys = Vec::with_capacity(spec.partition_by.len());
         for expr in &spec.partition_by {
             let key = self.expression(expr)?;
-            let key = self.resolve_unknown(key, expr.place)?;
-            self.groupable(&key.ty, expr.place)?;
+            let key = self.resolve_unknown(key, expr.location)?;
+            self.groupable(&key.ty, expr.location)?;
             keys.push(key);
         }
         Ok(keys)
     }
 
-    fn named_window(&self, name: &str, place: Place) -> Result<WindowSpec> {
+    fn named_window(&self, name: &str, location: Location) -> Result<WindowSpec> {
         let scope = self.scopes.last();
         let mut windows = scope.iter().flat_map(|scope| &scope.windows);
         match windows.find(|(known, _)| known == name) {
             Some((_, spec)) => self.merged_window(spec),
             None => Err(self.error(
                 SqlState::UNDEFINED_OBJECT,
-                place,
+                location,
                 format!("window \"{name}\" does not exist"),
             )),
         }
@@ -165,8 +165,9 @@ impl Binder<'_> {
         let Some(base) = &spec.base else {
             return Ok(spec.clone());
         };
-        let mut merged = self.named_window(&base.text, base.place)?;
-        let refused = |message: String| self.error(SqlState::WINDOWING_ERROR, base.place, message);
+        let mut merged = self.named_window(&base.text, base.location)?;
+        let refused =
+            |message: String| self.error(SqlState::WINDOWING_ERROR, base.location, message);
         if !spec.partition_by.is_empty() {
             return Err(refused(format!(
                 "cannot override PARTITION BY clause of window \"{}\"",
@@ -193,18 +194,23 @@ impl Binder<'_> {
         Ok(merged)
     }
 
-    fn frame(&mut self, frame: &WindowFrame, spec: &WindowSpec, place: Place) -> Result<Frame> {
+    fn frame(
+        &mut self,
+        frame: &WindowFrame,
+        spec: &WindowSpec,
+        location: Location,
+    ) -> Result<Frame> {
         if frame.units == FrameUnits::Groups && spec.order_by.is_empty() {
             return Err(self.error(
                 SqlState::WINDOWING_ERROR,
-                place,
+                location,
                 "GROUPS mode requires an ORDER BY clause",
             ));
         }
-        self.check_bounds(frame, place)?;
+        self.check_bounds(frame, location)?;
         let before = self.enter_clause(Clause::Window);
-        let start = self.bound(&frame.start, frame.units, spec, place);
-        let end = self.bound(&frame.end, frame.units, spec, place);
+        let start = self.bound(&frame.start, frame.units, spec, location);
+        let end = self.bound(&frame.end, frame.units, spec, location);
         self.enter_clause(before);
         Ok(Frame {
             units: frame.units,
@@ -216,7 +222,7 @@ impl Binder<'_> {
 
     /// Fails if the end of a frame is before its start, as far as the kinds of
     /// the bounds show.
-    fn check_bounds(&self, frame: &WindowFrame, place: Place) -> Result<()> {
+    fn check_bounds(&self, frame: &WindowFrame, location: Location) -> Result<()> {
         let message = match (&frame.start, &frame.end) {
             (WindowBound::CurrentRow, WindowBound::Preceding(_)) => {
                 "frame starting from current row cannot have preceding rows"
@@ -229,7 +235,7 @@ impl Binder<'_> {
             }
             _ => return Ok(()),
         };
-        Err(self.error(SqlState::WINDOWING_ERROR, place, message))
+        Err(self.error(SqlState::WINDOWING_ERROR, location, message))
     }
 
     fn bound(
@@ -237,7 +243,7 @@ impl Binder<'_> {
         bound: &WindowBound,
         units: FrameUnits,
         spec: &WindowSpec,
-        place: Place,
+        location: Location,
     ) -> Result<FrameBound> {
         let what = match units {
             FrameUnits::Rows => "ROWS",
@@ -252,7 +258,7 @@ impl Binder<'_> {
             WindowBound::Following(offset) => (offset, false),
         };
         let value = match units {
-            FrameUnits::Range => self.distance(offset, spec, place)?,
+            FrameUnits::Range => self.distance(offset, spec, location)?,
             _ => self.whole_number(offset, what)?,
         };
         let mut names_columns = false;
@@ -263,7 +269,7 @@ impl Binder<'_> {
         if names_columns {
             return Err(self.error(
                 SqlState::INVALID_COLUMN_REFERENCE,
-                offset.place,
+                offset.location,
                 format!("argument of {what} must not contain variables"),
             ));
         }
@@ -276,11 +282,16 @@ impl Binder<'_> {
 
     /// Binds the offset of a RANGE frame, with the type that belongs to the
     /// single sort key.
-    fn distance(&mut self, offset: &Expr, spec: &WindowSpec, place: Place) -> Result<Expression> {
+    fn distance(
+        &mut self,
+        offset: &Expr,
+        spec: &WindowSpec,
+        location: Location,
+    ) -> Result<Expression> {
         let [item] = spec.order_by.as_slice() else {
             return Err(self.error(
                 SqlState::WINDOWING_ERROR,
-                place,
+                location,
                 "RANGE with offset PRECEDING/FOLLOWING requires exactly one ORDER BY column",
             ));
         };
@@ -297,7 +308,7 @@ impl Binder<'_> {
                     "RANGE with offset PRECEDING/FOLLOWING is not supported for column type {}",
                     type_name(other)
                 );
-                return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, offset.place, message));
+                return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, offset.location, message));
             }
         };
         let fits =
@@ -309,10 +320,10 @@ impl Binder<'_> {
                 type_name(&key.ty),
                 type_name(&value.ty)
             );
-            let error = self.error(SqlState::FEATURE_NOT_SUPPORTED, offset.place, message);
+            let error = self.error(SqlState::FEATURE_NOT_SUPPORTED, offset.location, message);
             return Err(error.hint("Cast the offset value to an appropriate type."));
         }
-        let value = self.coerce(value, &wanted, Strength::Implicit, offset.place)?;
+        let value = self.coerce(value, &wanted, Strength::Implicit, offset.location)?;
         Ok(evaluate::fold(
             value,
             Volatility::Stable,

@@ -46,26 +46,26 @@ impl EntrySizes {
             });
             (index.name.clone(), columns.collect())
         });
-        let varies = |place: &usize| has_any_length(&table.columns[*place].ty);
+        let varies = |position: &usize| has_any_length(&table.columns[*position].ty);
         let indexes = declared.into_iter().chain(others);
         EntrySizes {
             indexes: indexes
-                .filter(|(_, places)| places.iter().any(varies))
+                .filter(|(_, positions)| positions.iter().any(varies))
                 .collect(),
             applies,
         }
     }
 
-    /// Whether the data cluster has the limit.
+    /// Whether the limit on index entries applies to the data cluster.
     pub(super) fn applies(&self) -> bool {
         self.applies.load(Ordering::Relaxed)
     }
 
     /// Whether the column at this position is in an index whose entries may be too large.
-    pub(super) fn covers(&self, place: usize) -> bool {
+    pub(super) fn covers(&self, position: usize) -> bool {
         self.indexes
             .iter()
-            .any(|(_, places)| places.contains(&place))
+            .any(|(_, positions)| positions.contains(&position))
     }
 
     /// Fails with 54000 if the row has a value that is too large for an index.
@@ -73,8 +73,8 @@ impl EntrySizes {
         if self.indexes.is_empty() || !self.applies() {
             return Ok(());
         }
-        for (name, places) in &self.indexes {
-            check(name, places.iter().map(|place| &row[*place]))?;
+        for (name, positions) in &self.indexes {
+            check(name, positions.iter().map(|position| &row[*position]))?;
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Exclusion constraints, compiled once per schema version.
 //!
 //! They are treated as unique keys that rows may share. The parts with `=` form the key that is
-//! claimed, so only one transaction at a time writes rows that could conflict with each other.
+//! locked, so only one transaction at a time writes rows that could conflict with each other.
 
 use pyql_base::error::Result;
 use pyql_expression::context::Context;
@@ -50,8 +50,8 @@ impl Exclusion {
         })
     }
 
-    /// Those of a row's values that another must have as well to conflict with it.
-    pub(super) fn claimed(&self, values: &[Value]) -> Vec<Value> {
+    /// The values of a row that are compared by `=`, which a conflicting row must share.
+    pub(super) fn equal_values(&self, values: &[Value]) -> Vec<Value> {
         self.equal.iter().map(|at| values[*at].clone()).collect()
     }
 

@@ -21,9 +21,9 @@ const OWN_ROW: RelationId = RelationId(0);
 /// The generated columns of a table.
 #[derive(Default)]
 pub struct Generated {
-    /// The position of each, and its value over the row.
+    /// The position of each generated column, and its expression over the row.
     values: Vec<(usize, Expression, RelationId)>,
-    /// Their positions and those of the columns that they are computed from.
+    /// The positions of the generated columns and of their inputs.
     involved: BTreeSet<usize>,
 }
 
@@ -35,9 +35,9 @@ impl Generated {
             .visible()
             .filter(|(_, it)| it.ty == Type::Char(None) && table.is_in_key(it.id));
         let (generated, plain): (Vec<_>, Vec<_>) = keys.partition(|(_, it)| it.generated.is_some());
-        let trim = |(place, _)| (place, trimmed(place), OWN_ROW);
+        let trim = |(position, _)| (position, trimmed(position), OWN_ROW);
         all.values.extend(plain.into_iter().map(trim));
-        for (place, column) in table.visible() {
+        for (position, column) in table.visible() {
             let Some(text) = &column.generated else {
                 continue;
             };
@@ -48,37 +48,37 @@ impl Generated {
                 Strength::Assignment,
                 binding.context.io(),
             )?;
-            all.involved.insert(place);
+            all.involved.insert(position);
             visit::columns(&value, &mut |_, input| all.involved.extend([input]));
-            all.values.push((place, value, relation));
+            all.values.push((position, value, relation));
         }
         all.values.extend(generated.into_iter().map(trim));
         Ok(all)
     }
 
-    /// Whether they must be computed again after an assignment to a column.
-    pub fn involves(&self, place: usize) -> bool {
-        self.involved.contains(&place)
+    /// Whether an assignment to this column requires recomputing the generated columns.
+    pub fn involves(&self, position: usize) -> bool {
+        self.involved.contains(&position)
     }
 
-    /// Computes them in a new or changed row.
+    /// Computes the generated columns of a new or changed row.
     pub fn fill(&self, row: &mut Row, context: &Context) -> Result<()> {
         let mut total = Total::default();
-        for (place, value, relation) in &self.values {
+        for (position, value, relation) in &self.values {
             let scope = RowScope {
                 relation: *relation,
                 row,
                 parameters: &[],
             };
-            row[*place] = total.evaluate(value, &scope, context)?;
+            row[*position] = total.evaluate(value, &scope, context)?;
         }
         Ok(())
     }
 }
 
 /// A column of plain bpchar without its trailing blanks, since engines compare keys by their bytes.
-fn trimmed(place: usize) -> Expression {
-    let operand = Box::new(Expression::column(OWN_ROW, place, Type::Char(None)));
+fn trimmed(position: usize) -> Expression {
+    let operand = Box::new(Expression::column(OWN_ROW, position, Type::Char(None)));
     Expression {
         kind: ExpressionKind::Cast {
             operand,

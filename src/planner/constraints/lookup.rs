@@ -27,18 +27,18 @@ pub(super) fn over_lookup(expression: &Expression, relation: RelationId) -> Resu
 
 /// Returns a query for the rows whose columns at these positions equal the
 /// parameters.
-pub fn lookup(table: &Arc<Table>, places: &[usize]) -> Result<Arc<Query>> {
-    let sides = places
+pub fn lookup(table: &Arc<Table>, positions: &[usize]) -> Result<Arc<Query>> {
+    let sides = positions
         .iter()
-        .map(|place| Expression::column(LOOKUP, *place, table.columns[*place].ty.clone()))
+        .map(|position| Expression::column(LOOKUP, *position, table.columns[*position].ty.clone()))
         .collect();
     lookup_by(table, sides, None, false)
 }
 
 /// Returns a query for the rows whose column is in the array that is passed as
 /// the parameter.
-pub fn lookup_any(table: &Arc<Table>, place: usize) -> Result<Arc<Query>> {
-    let column = Expression::column(LOOKUP, place, table.columns[place].ty.clone());
+pub fn lookup_any(table: &Arc<Table>, position: usize) -> Result<Arc<Query>> {
+    let column = Expression::column(LOOKUP, position, table.columns[position].ty.clone());
     let ty = column.ty.without_modifier();
     let array = Expression {
         kind: ExpressionKind::Parameter(0),

@@ -26,21 +26,21 @@ use pyql_expression::evaluate::{RowScope, evaluate};
 use pyql_expression::expression::{Expression, Guard};
 use pyql_expression::query::{Query, RelationId};
 use pyql_expression::stored;
-use pyql_types::claim::{ClaimKey, PRIMARY_KEY};
 use pyql_types::id::ObjectId;
+use pyql_types::lock::{LockKey, PRIMARY_KEY};
 use pyql_types::{Row, Type, Value, compare};
 
 use crate::bind;
 use crate::bind::Binding;
-use crate::partition::tree::{Fence, Leaf, Partitions};
-use crate::reach::Reach;
+use crate::partition::tree::{Leaf, PartitionConstraint, Partitions};
+use crate::routine_effects::RoutineEffects;
 
 use entry_size::EntrySizes;
 use exclusion::Exclusion;
 use generated::Generated;
 use lookup::{LOOKUP, lookup, lookup_by, over_lookup};
 pub use reference::Reference;
-use triggers::Armed;
+use triggers::EnabledTrigger;
 
 /// The compiled constraints of a table.
 pub struct Rules {
@@ -60,8 +60,8 @@ pub struct Rules {
     pub children: Vec<Arc<Reference>>,
     /// The constraints of domains, by the positions of their columns.
     pub guards: Vec<(usize, Guard)>,
-    pub triggers: Vec<Arc<Armed>>,
-    pub fence: Fence,
+    pub triggers: Vec<Arc<EnabledTrigger>>,
+    pub partition_constraint: PartitionConstraint,
     /// `None` unless the table is partitioned.
     pub partitions: Option<Arc<Partitions>>,
     sizes: EntrySizes,
@@ -72,7 +72,7 @@ pub struct Rules {
 
 /// A unique key: a primary key, unique constraint or unique index, or an exclusion constraint.
 pub struct Unique {
-    /// The id used in claims; [`PRIMARY_KEY`] for the primary key.
+    /// The id used in locks; [`PRIMARY_KEY`] for the primary key.
     pub id: ObjectId,
     /// The id of the constraint or index, which ON CONFLICT uses.
     pub object: ObjectId,
@@ -80,17 +80,17 @@ pub struct Unique {
     pub parts: Vec<KeyPart>,
     pub predicate: Option<(Expression, RelationId)>,
     pub nulls_not_distinct: bool,
-    /// Checked at the end of the statement or, if `initially_deferred`, of the
+    /// Whether the key is checked at the end of the statement or, if `initially_deferred`, of the
     /// transaction.
     pub deferrable: bool,
     pub initially_deferred: bool,
-    /// Returns the committed rows that conflict with the key that is given as parameters.
+    /// The query for the committed rows that conflict with the key in its parameters.
     pub lookup: Arc<Query>,
     pub exclusion: Option<Exclusion>,
 }
 
 impl Unique {
-    /// Whether two rows of a transaction may have the same claim key.
+    /// Whether two rows of a transaction may have the same lock key.
     pub fn may_be_shared(&self) -> bool {
         self.deferrable || self.exclusion.is_some()
     }
@@ -101,20 +101,20 @@ impl Unique {
 pub struct UniqueKey {
     /// The position of the unique key in [`Rules::uniques`]; 0 is the primary
     /// key.
-    pub place: usize,
-    pub claim: ClaimKey,
-    /// The hash of all values. It is `claim` unless the key is an exclusion constraint.
-    identity: ClaimKey,
+    pub position: usize,
+    pub lock: LockKey,
+    /// The hash of all values. It is `lock` unless the key is an exclusion constraint.
+    identity: LockKey,
     pub values: Vec<Value>,
 }
 
 impl UniqueKey {
     pub fn is_primary(&self) -> bool {
-        self.place == 0
+        self.position == 0
     }
 
     fn is(&self, other: &UniqueKey) -> bool {
-        self.place == other.place && self.identity == other.identity
+        self.position == other.position && self.identity == other.identity
     }
 
     /// Whether the same key is in this list.
@@ -207,15 +207,15 @@ impl Rules {
         });
         let checks = checks.collect::<Result<Vec<_>>>()?;
         Ok(Rules {
-            needs_session: Reach::of_constraints(table.id, schema).needs_session,
+            needs_session: RoutineEffects::of_constraints(table.id, schema).needs_session,
             checks_cost: checks.iter().map(|check| check.cost).sum(),
             table: table.clone(),
             key: table.key_positions(),
             uniques: uniques(table, &binding)?,
             generated: Generated::of(table, &binding)?,
             guards: binding.guards(table)?,
-            triggers: Armed::all(table, &binding)?,
-            fence: Fence::of(table, &binding)?,
+            triggers: EnabledTrigger::all(table, &binding)?,
+            partition_constraint: PartitionConstraint::of(table, &binding)?,
             partitions: Partitions::of(table, &binding)?,
             checks,
             parents: Reference::all_from(table, schema)?,
@@ -228,13 +228,16 @@ impl Rules {
 
     /// Returns the row's primary key.
     pub fn key_of(&self, row: &Row) -> Vec<Value> {
-        self.key.iter().map(|place| row[*place].clone()).collect()
+        self.key
+            .iter()
+            .map(|position| row[*position].clone())
+            .collect()
     }
 
     /// Checks NOT NULL, CHECK and the bounds of a partition, and the sizes of index entries.
     pub fn check(&self, row: &Row, context: &Context) -> Result<()> {
-        for (place, guard) in &self.guards {
-            guard.check(&row[*place], context)?;
+        for (position, guard) in &self.guards {
+            guard.check(&row[*position], context)?;
         }
         for (column, value) in self.table.columns.iter().zip(row) {
             outdated::check(value, &column.ty)?;
@@ -263,7 +266,7 @@ impl Rules {
 
     /// Fails if the table is a partition to which the row does not belong.
     pub fn check_bounds(&self, row: &Row, context: &Context) -> Result<()> {
-        if self.fence.encloses(row, context)? {
+        if self.partition_constraint.encloses(row, context)? {
             Ok(())
         } else {
             Err(violation::partition(&self.table, row, context.io()))
@@ -281,13 +284,13 @@ impl Rules {
 
     /// Whether an index entry with this part may be too large for a replica.
     pub fn limits_entries(&self, key: &IndexKey) -> bool {
-        let place = match key {
+        let position = match key {
             IndexKey::Column(id) => self.table.position(*id),
             IndexKey::Expression(..) => None,
         };
         let mut parts = self.uniques.iter().flat_map(|it| &it.parts);
         self.sizes.applies()
-            && (place.is_some_and(|it| self.sizes.covers(it))
+            && (position.is_some_and(|it| self.sizes.covers(it))
                 || parts.any(|it| matches!(it, KeyPart::Expression(..))))
     }
 
@@ -298,11 +301,11 @@ impl Rules {
     }
 
     /// Whether a unique key depends on the column at this position.
-    pub fn is_in_unique(&self, place: usize) -> bool {
+    pub fn is_in_unique(&self, position: usize) -> bool {
         self.uniques.iter().any(|unique| {
             unique.predicate.is_some()
                 || unique.parts.iter().any(|part| match part {
-                    KeyPart::Column(column) => *column == place,
+                    KeyPart::Column(column) => *column == position,
                     KeyPart::Expression(..) => true,
                 })
         })
@@ -325,7 +328,7 @@ impl Rules {
         let mut values = Vec::with_capacity(unique.parts.len());
         for part in &unique.parts {
             let value = match part {
-                KeyPart::Column(place) => row[*place].clone(),
+                KeyPart::Column(position) => row[*position].clone(),
                 KeyPart::Expression(expression, relation, _) => {
                     let scope = RowScope {
                         relation: *relation,
@@ -346,19 +349,19 @@ impl Rules {
     /// Returns the unique keys that apply to a row, with its values.
     pub fn unique_keys(&self, row: &Row) -> Result<Vec<UniqueKey>> {
         let mut keys = Vec::with_capacity(self.uniques.len());
-        for (place, unique) in self.uniques.iter().enumerate() {
+        for (position, unique) in self.uniques.iter().enumerate() {
             if let Some(values) = self.unique_values(unique, row)? {
                 // Keys of columns alone were checked with the whole row.
                 let is_computed = |part: &KeyPart| matches!(part, KeyPart::Expression(..));
                 if unique.parts.iter().any(is_computed) {
                     self.sizes.check_values(&unique.name, &values)?;
                 }
-                let hash = |values: &[Value]| ClaimKey::of(self.table.id, unique.id, values);
+                let hash = |values: &[Value]| LockKey::of(self.table.id, unique.id, values);
                 let identity = hash(&values);
                 let exclusion = unique.exclusion.as_ref();
                 keys.push(UniqueKey {
-                    place,
-                    claim: exclusion.map_or(identity, |it| hash(&it.claimed(&values))),
+                    position,
+                    lock: exclusion.map_or(identity, |it| hash(&it.equal_values(&values))),
                     identity,
                     values,
                 });
@@ -369,7 +372,7 @@ impl Rules {
 
     /// Returns the definition of a unique key.
     pub fn unique(&self, key: &UniqueKey) -> &Unique {
-        &self.uniques[key.place]
+        &self.uniques[key.position]
     }
 
     pub fn may_share_keys(&self) -> bool {
@@ -378,16 +381,18 @@ impl Rules {
 
     /// Returns the columns with unique keys if every unique key has exactly one
     /// column.
-    pub fn single_places(&self) -> Option<Vec<usize>> {
-        let place = |unique: &Unique| match &unique.parts[..] {
-            [KeyPart::Column(place)] if unique.predicate.is_none() && !unique.may_be_shared() => {
+    pub fn single_positions(&self) -> Option<Vec<usize>> {
+        let position = |unique: &Unique| match &unique.parts[..] {
+            [KeyPart::Column(position)]
+                if unique.predicate.is_none() && !unique.may_be_shared() =>
+            {
                 // There are no arrays of arrays, in which the values could be passed.
-                let is_array = matches!(self.table.columns[*place].ty, Type::Array(_));
-                (!unique.nulls_not_distinct && !is_array).then_some(*place)
+                let is_array = matches!(self.table.columns[*position].ty, Type::Array(_));
+                (!unique.nulls_not_distinct && !is_array).then_some(*position)
             }
             _ => None,
         };
-        self.uniques.iter().map(place).collect()
+        self.uniques.iter().map(position).collect()
     }
 
     /// Returns the error for a row whose unique key already exists.
@@ -415,8 +420,8 @@ impl Rules {
     /// Formats the values of a key for an error.
     pub fn key_text(&self, unique: &Unique, values: &[Value], context: &Context) -> String {
         let parts = unique.parts.iter().map(|part| match part {
-            KeyPart::Column(place) => {
-                let column = &self.table.columns[*place];
+            KeyPart::Column(position) => {
+                let column = &self.table.columns[*position];
                 (&*column.name, &column.ty)
             }
             KeyPart::Expression(expression, _, text) => (&**text, &expression.ty),
@@ -462,15 +467,15 @@ fn unique_of(index: &Index, table: &Arc<Table>, binding: &Binding<'_>) -> Result
     for column in &index.columns {
         match &column.key {
             IndexKey::Column(id) => {
-                let place = table
+                let position = table
                     .position(*id)
                     .ok_or_else(|| Error::internal("index column"))?;
                 sides.push(Expression::column(
                     LOOKUP,
-                    place,
-                    table.columns[place].ty.clone(),
+                    position,
+                    table.columns[position].ty.clone(),
                 ));
-                parts.push(KeyPart::Column(place));
+                parts.push(KeyPart::Column(position));
             }
             IndexKey::Expression(text, _) => {
                 let (expression, relation) = bind::table_expression(text, table, binding)?;

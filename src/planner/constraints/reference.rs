@@ -6,8 +6,8 @@ use pyql_base::error::{Error, Result};
 use pyql_catalog::schema::{Action, ForeignKey, IndexKey, PrimaryKey, Schema, Table};
 use pyql_expression::context::Context;
 use pyql_expression::query::Query;
-use pyql_types::claim::{ClaimKey, PRIMARY_KEY};
 use pyql_types::id::ObjectId;
+use pyql_types::lock::{LockKey, PRIMARY_KEY};
 use pyql_types::{Numeric, Row, Type, Value};
 
 use super::lookup::lookup;
@@ -18,21 +18,21 @@ use super::violation::{self, columns_text};
 pub struct Reference {
     pub key: ForeignKey,
     pub child: Arc<Table>,
-    pub child_places: Vec<usize>,
+    pub child_positions: Vec<usize>,
     pub parent: Arc<Table>,
-    pub parent_places: Vec<usize>,
-    /// The referenced unique key, as used in claims, and the order of its
-    /// columns as positions in `parent_places`.
+    pub parent_positions: Vec<usize>,
+    /// The referenced unique key, as used in locks, and the order of its
+    /// columns as positions in `parent_positions`.
     pub unique: ObjectId,
     pub unique_order: Vec<usize>,
-    /// Returns the referencing rows for values of the foreign key.
+    /// The query for the referencing rows, given the values of the foreign key.
     pub children: Arc<Query>,
-    /// Returns the referenced row for values of the foreign key.
+    /// The query for the referenced row, given the values of the foreign key.
     pub parents: Arc<Query>,
 }
 
 impl Reference {
-    /// Those from a table.
+    /// The foreign keys of a table.
     pub(super) fn all_from(table: &Arc<Table>, schema: &Schema) -> Result<Vec<Arc<Reference>>> {
         let all = table.foreign_keys.iter().map(|key| {
             let parent = schema.table(key.parent).ok_or_else(|| missing(key))?;
@@ -41,7 +41,7 @@ impl Reference {
         all.collect()
     }
 
-    /// Those to a table, and to the tables of which it is a part.
+    /// The foreign keys that reference a table, or a table of which it is a partition.
     pub(super) fn all_to(table: &Arc<Table>, schema: &Schema) -> Result<Vec<Arc<Reference>>> {
         let all = schema.references_to(table.id).map(|(child, key)| {
             let mut key = in_effect(key, child, schema);
@@ -58,14 +58,14 @@ impl Reference {
     /// Returns a row of the parent that has only the referenced values.
     pub fn parent_row(&self, values: &[Value]) -> Row {
         let mut row = vec![Value::Null; self.parent.columns.len()];
-        for (place, value) in self.parent_places.iter().zip(values) {
-            row[*place] = as_key_of(&self.parent.columns[*place].ty, value);
+        for (position, value) in self.parent_positions.iter().zip(values) {
+            row[*position] = as_key_of(&self.parent.columns[*position].ty, value);
         }
         row
     }
 
     /// The positions of the columns that the action sets if the parent row is deleted or changed.
-    pub fn set_places(&self, is_deleted: bool) -> Vec<usize> {
+    pub fn set_positions(&self, is_deleted: bool) -> Vec<usize> {
         let named = &self.key.delete_columns;
         if is_deleted && !named.is_empty() {
             named
@@ -73,7 +73,7 @@ impl Reference {
                 .filter_map(|it| self.child.position(*it))
                 .collect()
         } else {
-            self.child_places.clone()
+            self.child_positions.clone()
         }
     }
 
@@ -81,9 +81,9 @@ impl Reference {
     /// `None` if the row references nothing because of a null.
     pub fn child_values(&self, row: &Row) -> Result<Option<Vec<Value>>> {
         let values: Vec<Value> = self
-            .child_places
+            .child_positions
             .iter()
-            .map(|place| row[*place].clone())
+            .map(|position| row[*position].clone())
             .collect();
         let nulls = values.iter().filter(|value| value.is_null()).count();
         if nulls == 0 {
@@ -96,35 +96,35 @@ impl Reference {
     }
 
     pub fn parent_values(&self, row: &Row) -> Vec<Value> {
-        self.parent_places
+        self.parent_positions
             .iter()
-            .map(|place| row[*place].clone())
+            .map(|position| row[*position].clone())
             .collect()
     }
 
-    /// Returns the claim key of the referenced row with these values.
-    pub fn parent_claim(&self, values: &[Value]) -> ClaimKey {
-        ClaimKey::of(self.parent.id, self.unique, &self.ordered(values))
+    /// Returns the lock key of the referenced row with these values.
+    pub fn parent_lock_key(&self, values: &[Value]) -> LockKey {
+        LockKey::of(self.parent.id, self.unique, &self.ordered(values))
     }
 
     /// Returns the referenced values with the order and the types of the unique key's columns.
     pub fn ordered(&self, values: &[Value]) -> Vec<Value> {
-        let converted = self.unique_order.iter().map(|place| {
-            let ty = &self.parent.columns[self.parent_places[*place]].ty;
-            as_key_of(ty, &values[*place])
+        let converted = self.unique_order.iter().map(|position| {
+            let ty = &self.parent.columns[self.parent_positions[*position]].ty;
+            as_key_of(ty, &values[*position])
         });
         converted.collect()
     }
 
     /// Returns the error 23503 for a row that references a missing row.
     pub fn no_parent(&self, values: &[Value], context: &Context) -> Error {
-        let key = columns_text(&self.child, &self.child_places, values, context.io());
+        let key = columns_text(&self.child, &self.child_positions, values, context.io());
         violation::no_parent(&self.child, &self.key.name, &self.parent, &key)
     }
 
     /// Returns the error 23503 for a referenced row that is changed or deleted.
     pub fn still_referenced(&self, values: &[Value], context: &Context) -> Error {
-        let key = columns_text(&self.parent, &self.parent_places, values, context.io());
+        let key = columns_text(&self.parent, &self.parent_positions, values, context.io());
         let (child, declared) = context.schema.declared_key(&self.child, &self.key);
         violation::still_referenced(&self.parent, child, &declared.name, &key)
     }
@@ -163,30 +163,30 @@ fn missing(key: &ForeignKey) -> Error {
 }
 
 fn reference(key: &ForeignKey, child: &Arc<Table>, parent: &Arc<Table>) -> Result<Arc<Reference>> {
-    let place = |table: &Table, id| table.position(id).ok_or_else(|| missing(key));
-    let child_places: Vec<usize> = key
+    let position = |table: &Table, id| table.position(id).ok_or_else(|| missing(key));
+    let child_positions: Vec<usize> = key
         .columns
         .iter()
-        .map(|id| place(child, *id))
+        .map(|id| position(child, *id))
         .collect::<Result<_>>()?;
-    let parent_places: Vec<usize> = key
+    let parent_positions: Vec<usize> = key
         .parent_columns
         .iter()
-        .map(|id| place(parent, *id))
+        .map(|id| position(parent, *id))
         .collect::<Result<_>>()?;
-    let (unique, order) = referenced(parent, &parent_places).ok_or_else(|| missing(key))?;
+    let (unique, order) = referenced(parent, &parent_positions).ok_or_else(|| missing(key))?;
     let unique_order = order
         .iter()
-        .filter_map(|place| parent_places.iter().position(|other| other == place))
+        .filter_map(|position| parent_positions.iter().position(|other| other == position))
         .collect();
     Ok(Arc::new(Reference {
         key: key.clone(),
         child: child.clone(),
         parent: parent.clone(),
-        children: lookup(child, &child_places)?,
-        parents: lookup(parent, &parent_places)?,
-        child_places,
-        parent_places,
+        children: lookup(child, &child_positions)?,
+        parents: lookup(parent, &parent_positions)?,
+        child_positions,
+        parent_positions,
         unique,
         unique_order,
     }))
@@ -194,9 +194,9 @@ fn reference(key: &ForeignKey, child: &Arc<Table>, parent: &Arc<Table>) -> Resul
 
 /// Returns the unique key that has exactly these columns, and its columns in
 /// their own order.
-fn referenced(parent: &Table, places: &[usize]) -> Option<(ObjectId, Vec<usize>)> {
+fn referenced(parent: &Table, positions: &[usize]) -> Option<(ObjectId, Vec<usize>)> {
     let same = |columns: &[usize]| {
-        columns.len() == places.len() && columns.iter().all(|column| places.contains(column))
+        columns.len() == positions.len() && columns.iter().all(|column| positions.contains(column))
     };
     let key = parent.key_positions();
     if matches!(parent.key, PrimaryKey::Declared { .. }) && same(&key) {

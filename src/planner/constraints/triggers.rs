@@ -13,27 +13,30 @@ use pyql_types::{Row, Type, Value};
 
 use crate::bind;
 use crate::bind::Binding;
-use crate::reach::Reach;
+use crate::routine_effects::RoutineEffects;
 
 /// An enabled trigger.
-pub struct Armed {
+pub struct EnabledTrigger {
     pub trigger: Arc<Trigger>,
     pub table: Arc<Table>,
     pub row_type: Type,
-    /// `None` if the function is built in.
+    /// The trigger's function; `None` if it is built in.
     pub routine: Option<Arc<Routine>>,
     pub needs_session: bool,
-    /// That of WHEN, over [`bind::OLD`] and [`bind::NEW`].
+    /// The WHEN condition, over [`bind::OLD`] and [`bind::NEW`].
     pub condition: Option<Expression>,
     /// Whether the condition calls a routine.
     pub condition_calls: bool,
-    /// The positions of the columns whose assignment fires it. Empty if any does.
+    /// The positions of the columns whose assignment fires the trigger. Empty if any does.
     watched: Vec<usize>,
 }
 
-impl Armed {
-    /// Those of a table, in the order in which they fire.
-    pub(super) fn all(table: &Arc<Table>, binding: &Binding<'_>) -> Result<Vec<Arc<Armed>>> {
+impl EnabledTrigger {
+    /// The enabled triggers of a table, in the order in which they fire.
+    pub(super) fn all(
+        table: &Arc<Table>,
+        binding: &Binding<'_>,
+    ) -> Result<Vec<Arc<EnabledTrigger>>> {
         let schema = binding.schema;
         let armed = |trigger: &Arc<Trigger>| {
             let routine = schema.routines.get(&trigger.routine);
@@ -41,12 +44,13 @@ impl Armed {
                 .filter(|_| routine.is_some() || trigger.calls_built_in())
                 .ok_or_else(|| Error::internal("a trigger without a function"))?;
             let text = trigger.condition.as_ref();
-            Ok(Arc::new(Armed {
+            Ok(Arc::new(EnabledTrigger {
                 trigger: trigger.clone(),
                 table: table.clone(),
                 row_type,
                 routine: routine.cloned(),
-                needs_session: routine.is_some_and(|it| Reach::of(it, schema).needs_session),
+                needs_session: routine
+                    .is_some_and(|it| RoutineEffects::of(it, schema).needs_session),
                 condition: text
                     .map(|it| bind::trigger_condition(it, table, binding))
                     .transpose()?,
@@ -62,9 +66,10 @@ impl Armed {
             .collect()
     }
 
-    /// Whether it fires for an event. `set` has the positions of the columns that an UPDATE names.
+    /// Whether the trigger fires for an event. `set` has the positions of the columns that an
+    /// UPDATE names.
     pub fn fires(&self, event: Event, set: &[usize]) -> bool {
-        let is_named = |place: &usize| self.watched.contains(place);
+        let is_named = |position: &usize| self.watched.contains(position);
         let is_set = |name: &str| set.iter().any(|it| self.table.columns[*it].name == name);
         self.trigger.events.contains(&event)
             && (event != Event::Update || self.trigger.acts_on_update(is_set))
@@ -77,7 +82,7 @@ impl Armed {
             Value::Record(
                 self.table
                     .visible()
-                    .map(|(place, _)| row[place].clone())
+                    .map(|(position, _)| row[position].clone())
                     .collect(),
             )
         })
@@ -92,26 +97,30 @@ impl Armed {
         let fields = self
             .table
             .visible()
-            .map(|(place, column)| match column.generated {
+            .map(|(position, column)| match column.generated {
                 Some(_) => Value::Null,
-                None => row[place].clone(),
+                None => row[position].clone(),
             });
         Value::Record(fields.collect())
     }
 
     /// The value of NEW or OLD for a row of a partition, whose columns may have another order.
     pub fn record_of(&self, partition: &Table, row: &Row) -> Value {
-        let places = self
+        let positions = self
             .table
             .visible()
             .filter_map(|it| partition.column_named(&it.1.name));
-        Value::Record(places.map(|(place, _)| row[place].clone()).collect())
+        Value::Record(
+            positions
+                .map(|(position, _)| row[position].clone())
+                .collect(),
+        )
     }
 
     /// Writes the fields that the routine has returned to a row.
     pub fn take_record(&self, fields: &[Value], row: &mut Row) {
-        for ((place, _), value) in self.table.visible().zip(fields) {
-            row[place] = value.clone();
+        for ((position, _), value) in self.table.visible().zip(fields) {
+            row[position] = value.clone();
         }
     }
 }
@@ -122,9 +131,9 @@ fn watched(trigger: &Trigger, table: &Arc<Table>, binding: &Binding<'_>) -> Resu
         other.is_before && other.is_for_rows && other.events.contains(&Event::Update)
     };
     let mut watched = Vec::new();
-    for place in trigger.columns.iter().filter_map(|id| table.position(*id)) {
-        watched.push(place);
-        let Some(text) = &table.columns[place].generated else {
+    for position in trigger.columns.iter().filter_map(|id| table.position(*id)) {
+        watched.push(position);
+        let Some(text) = &table.columns[position].generated else {
             continue;
         };
         if binding

@@ -10,7 +10,7 @@ use pyql_types::{Type, Value, text};
 use crate::statement::CheckedRow;
 
 /// PostgreSQL truncates each value of a failing row to this number of bytes.
-const SHOWN_BYTES: usize = 64;
+const VALUE_BYTES_MAX: usize = 64;
 
 /// The error 23502 for a null in a column that is NOT NULL.
 pub fn not_null(table: &Table, column: &Column, row: &[Value], io: Io<'_>) -> Error {
@@ -50,7 +50,7 @@ pub fn partition(table: &Table, row: &[Value], io: Io<'_>) -> Error {
         .schema(table.namespace.name())
 }
 
-/// ON CONFLICT DO UPDATE through a view has met a row that the view does not show.
+/// The error when ON CONFLICT DO UPDATE through a view meets a row that the view hides.
 pub fn hidden_by_view(view: &str) -> Error {
     let message = format!("conflicting row is not visible through view \"{view}\"");
     Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
@@ -183,7 +183,7 @@ pub fn key_text<'a>(
 ) -> String {
     let parts = parts.into_iter();
     let (names, values): (Vec<&str>, Vec<String>) = parts
-        .map(|(name, ty, value)| (name, shown(value, ty, io)))
+        .map(|(name, ty, value)| (name, format_value(value, ty, io)))
         .unzip();
     format!("({})=({})", names.join(", "), values.join(", "))
 }
@@ -192,11 +192,11 @@ pub fn key_text<'a>(
 /// of the key.
 pub fn columns_text<'a>(
     table: &'a Table,
-    places: &[usize],
+    positions: &[usize],
     values: impl IntoIterator<Item = &'a Value>,
     io: Io<'_>,
 ) -> String {
-    let columns = places.iter().map(|place| &table.columns[*place]);
+    let columns = positions.iter().map(|position| &table.columns[*position]);
     let parts = columns.zip(values);
     key_text(
         parts.map(|(column, value)| (&*column.name, &column.ty, value)),
@@ -206,20 +206,21 @@ pub fn columns_text<'a>(
 
 fn failing_row(table: &Table, row: &[Value], io: Io<'_>) -> String {
     let visible = table.visible();
-    let shown = visible.map(|(place, column)| cut(shown(&row[place], &column.ty, io)));
-    let shown: Vec<String> = shown.collect();
-    format!("Failing row contains ({}).", shown.join(", "))
+    let format_value =
+        visible.map(|(position, column)| cut(format_value(&row[position], &column.ty, io)));
+    let format_value: Vec<String> = format_value.collect();
+    format!("Failing row contains ({}).", format_value.join(", "))
 }
 
 fn cut(mut text: String) -> String {
-    if text.len() > SHOWN_BYTES {
-        text.truncate(text.floor_char_boundary(SHOWN_BYTES));
+    if text.len() > VALUE_BYTES_MAX {
+        text.truncate(text.floor_char_boundary(VALUE_BYTES_MAX));
         text.push_str("...");
     }
     text
 }
 
-fn shown(value: &Value, ty: &Type, io: Io<'_>) -> String {
+fn format_value(value: &Value, ty: &Type, io: Io<'_>) -> String {
     let mut out = String::new();
     match value {
         Value::Null => out.push_str("null"),

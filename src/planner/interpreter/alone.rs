@@ -17,62 +17,63 @@ use pyql_parser::call_stack::Frame;
 use pyql_parser::command::{FetchCount, TransactionStatement};
 use pyql_parser::parse;
 use pyql_parser::parse::Parsed;
-use pyql_parser::script::Named;
+use pyql_parser::script::VisibleVariable;
 use pyql_types::id::{ObjectId, TableId};
 use pyql_types::{Type, Value};
 
 use super::call::call;
-use super::host::{Found, Host, Opening};
-use super::program::Program;
+use super::host::{CursorRequest, ScriptHost, StatementRows};
+use super::parsed::ParsedRoutine;
 use crate::bind::Binding;
 use crate::{Plan, bind};
 
 /// The maximum number of parsed routines that a session keeps.
-const PROGRAMS_MAX: usize = 256;
+const ROUTINES_MAX: usize = 256;
 
-/// The part of a thread's stack that routines may fill by calling each other.
+/// The stack space that nested routine calls may use.
 const STACK_BYTES_MAX: usize = 16 << 20;
 
-/// The work that a call or a round of a loop counts as.
+/// The work units charged for a call or a loop iteration.
 const STEP_UNITS: usize = 64;
 
 thread_local! {
-    /// The place on the stack of the outermost call.
+    /// The position on the stack of the outermost call.
     static OUTERMOST: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
-/// The routines that a session has called. That of a trigger has plans for each table.
+/// The parsed routines that a session has called. A trigger function has separate plans for each
+/// table.
 #[derive(Default)]
-pub struct Programs(Mutex<HashMap<Key, Arc<Program>>>);
+pub struct RoutineCache(Mutex<HashMap<RoutineKey, Arc<ParsedRoutine>>>);
 
-type Key = (ObjectId, Option<TableId>);
+type RoutineKey = (ObjectId, Option<TableId>);
 
 struct Alone(Arc<Context>);
 
-impl Programs {
-    pub fn get(&self, invocation: &Invocation, schema: &Arc<Schema>) -> Result<Arc<Program>> {
+impl RoutineCache {
+    pub fn get(&self, invocation: &Invocation, schema: &Arc<Schema>) -> Result<Arc<ParsedRoutine>> {
         let routine = &invocation.routine;
         let key = (routine.id, invocation.firing.as_ref().map(|it| it.table.id));
-        let mut programs = self.0.lock();
-        if let Some(known) = programs
+        let mut cache = self.0.lock();
+        if let Some(known) = cache
             .get(&key)
-            .filter(|program| program.is_for(routine, schema))
+            .filter(|parsed| parsed.is_for(routine, schema))
         {
             return Ok(known.clone());
         }
-        if programs.len() >= PROGRAMS_MAX {
-            programs.clear();
+        if cache.len() >= ROUTINES_MAX {
+            cache.clear();
         }
-        let program = Arc::new(Program::of(routine, schema)?);
-        programs.insert(key, program.clone());
-        Ok(program)
+        let parsed = Arc::new(ParsedRoutine::of(routine, schema)?);
+        cache.insert(key, parsed.clone());
+        Ok(parsed)
     }
 }
 
-impl Routines for Programs {
+impl Routines for RoutineCache {
     fn run(&self, invocation: &Invocation, outer: &Context) -> Result<Value> {
         step(outer)?;
-        let program = self.get(invocation, &outer.schema)?;
+        let parsed = self.get(invocation, &outer.schema)?;
         let mut context = outer.over(&outer.schema);
         context.calling.trigger_depth += u32::from(invocation.firing.is_some());
         let caller = context.calling.frame.take();
@@ -89,13 +90,13 @@ impl Routines for Programs {
                     .clone_from(values);
             }
         }
-        let here = std::ptr::from_ref(&program).addr();
+        let here = std::ptr::from_ref(&parsed).addr();
         let outermost = OUTERMOST.get();
         if outermost.is_some_and(|it| it.abs_diff(here) > STACK_BYTES_MAX) {
             return Err(too_deep());
         }
         OUTERMOST.set(outermost.or(Some(here)));
-        let ran = call(&program, invocation, &mut Alone(Arc::new(context))).now_or_never();
+        let ran = call(&parsed, invocation, &mut Alone(Arc::new(context))).now_or_never();
         OUTERMOST.set(outermost);
         let values =
             ran.ok_or_else(|| Error::internal("a routine without a session has waited"))??;
@@ -120,12 +121,12 @@ impl Alone {
     }
 }
 
-impl Host for Alone {
+impl ScriptHost for Alone {
     fn context(&self) -> Result<Arc<Context>> {
         Ok(self.0.clone())
     }
 
-    fn plan(&mut self, sql: &str, variables: &Arc<[Named]>) -> Result<(Arc<Plan>, bool)> {
+    fn plan(&mut self, sql: &str, variables: &Arc<[VisibleVariable]>) -> Result<(Arc<Plan>, bool)> {
         let plan = self.plan_by(sql, |parsed, binding| {
             bind::plan_in_script(parsed, binding, variables)
         })?;
@@ -141,7 +142,7 @@ impl Host for Alone {
         _: &'a Arc<Plan>,
         _: Vec<Value>,
         _: usize,
-    ) -> BoxFuture<'a, Result<Found>> {
+    ) -> BoxFuture<'a, Result<StatementRows>> {
         Box::pin(ready(Err(needs_session())))
     }
 
@@ -157,11 +158,16 @@ impl Host for Alone {
         Box::pin(ready(Err(needs_session())))
     }
 
-    fn open(&mut self, _: Opening) -> BoxFuture<'_, Result<String>> {
+    fn open(&mut self, _: CursorRequest) -> BoxFuture<'_, Result<String>> {
         Box::pin(ready(Err(needs_session())))
     }
 
-    fn fetch<'a>(&'a mut self, _: &'a str, _: FetchCount, _: bool) -> BoxFuture<'a, Result<Found>> {
+    fn fetch<'a>(
+        &'a mut self,
+        _: &'a str,
+        _: FetchCount,
+        _: bool,
+    ) -> BoxFuture<'a, Result<StatementRows>> {
         Box::pin(ready(Err(needs_session())))
     }
 

@@ -7,11 +7,11 @@ use pyql_expression::coerce::{Strength, can_coerce, coerce};
 use pyql_expression::evaluate::cast::prints_names;
 use pyql_expression::evaluate::evaluate;
 use pyql_expression::expression::{Expression, GuardPart};
-use pyql_parser::script::{Declaration, Declared, Query, Target};
+use pyql_parser::script::{Declaration, DeclaredType, Query, VariablePath};
 use pyql_types::packed::Kind;
 use pyql_types::{Type, Value, array, text};
 
-use super::variables::{Place, Typed, Variable, field_at, fields};
+use super::variables::{Typed, Variable, VariableSlot, field_at, fields};
 use super::{Script, null};
 use crate::Plan;
 use crate::bind::{Binding, has_domain, row_type};
@@ -23,8 +23,8 @@ impl Script<'_> {
         label: Option<&str>,
     ) -> Result<()> {
         let (ty, constrained) = match &declaration.ty {
-            Declared::Record => (Type::Record, None),
-            Declared::Cursor(cursor) => {
+            DeclaredType::Record => (Type::Record, None),
+            DeclaredType::Cursor(cursor) => {
                 let name = &declaration.name;
                 let ty = Type::packed(Kind::Refcursor);
                 self.variables.add(Variable {
@@ -33,14 +33,14 @@ impl Script<'_> {
                 });
                 return Ok(());
             }
-            Declared::Alias(other) => {
-                let (place, _) = self.variables.named(std::slice::from_ref(other))?;
+            DeclaredType::Alias(other) => {
+                let (slot, _) = self.variables.named(std::slice::from_ref(other))?;
                 self.variables
-                    .add(Variable::alias(&declaration.name, place).under(label));
+                    .add(Variable::alias(&declaration.name, slot).under(label));
                 return Ok(());
             }
-            Declared::Row(queries, composite) => self.declared_row(queries, composite)?,
-            Declared::Column(queries) => {
+            DeclaredType::Row(queries, composite) => self.declared_row(queries, composite)?,
+            DeclaredType::Column(queries) => {
                 let plan = self.plan_first(queries)?;
                 let column = plan
                     .columns
@@ -58,7 +58,7 @@ impl Script<'_> {
             None => (Value::Null, ty.clone()),
         };
         self.variables.add(Variable {
-            is_record: declaration.ty == Declared::Record,
+            is_record: declaration.ty == DeclaredType::Record,
             is_constant: declaration.is_constant,
             not_null: declaration.not_null,
             constrained,
@@ -102,18 +102,18 @@ impl Script<'_> {
 
     pub(super) async fn assign(
         &mut self,
-        target: &Target,
+        target: &VariablePath,
         (subscripts, field): (&[Query], Option<&str>),
         value: &str,
     ) -> Result<()> {
-        let place = self.variables.find(target)?;
+        let slot = self.variables.find(target)?;
         let mut value = self.value(value).await?;
         if !subscripts.is_empty() {
             value = self
-                .with_part(self.variables.get(place), (subscripts, field), value)
+                .with_part(self.variables.get(slot), (subscripts, field), value)
                 .await?;
         }
-        self.set(place, value)
+        self.set(slot, value)
     }
 
     /// Returns an array or a value of `jsonb` with a new value for one of its parts.
@@ -183,19 +183,18 @@ impl Script<'_> {
         Ok(Value::Record(row.into()))
     }
 
-    pub(super) fn store(&mut self, target: &Target, value: Typed) -> Result<()> {
+    pub(super) fn store(&mut self, target: &VariablePath, value: Typed) -> Result<()> {
         self.set(self.variables.find(target)?, value)
     }
 
     /// Assigns a row to a record, or its columns to as many variables. NULL stands for no row.
-    pub(super) fn store_row(&mut self, targets: &[Target], (row, ty): Typed) -> Result<()> {
+    pub(super) fn store_row(&mut self, targets: &[VariablePath], (row, ty): Typed) -> Result<()> {
         for (at, target) in targets.iter().enumerate() {
-            let place = self.variables.find(target)?;
-            let is_whole = targets.len() == 1
-                && place.1.is_none()
-                && self.variables.at(place.0).ty.is_record();
+            let slot = self.variables.find(target)?;
+            let is_whole =
+                targets.len() == 1 && slot.1.is_none() && self.variables.at(slot.0).ty.is_record();
             if at == 0 {
-                let variable = self.variables.at(place.0);
+                let variable = self.variables.at(slot.0);
                 match variable.ty.fields() {
                     _ if !is_whole => self.check_width(targets.len(), &ty)?,
                     Some(own) if !variable.is_record => self.check_width(own.len(), &ty)?,
@@ -214,7 +213,7 @@ impl Script<'_> {
                 Some((_, column)) => (field_at(&row, at), column.clone()),
                 None => (Value::Null, Type::Unknown),
             };
-            self.set(place, value)?;
+            self.set(slot, value)?;
         }
         Ok(())
     }
@@ -228,7 +227,7 @@ impl Script<'_> {
         Ok(())
     }
 
-    pub(super) fn set(&mut self, (at, field): Place, (value, from): Typed) -> Result<()> {
+    pub(super) fn set(&mut self, (at, field): VariableSlot, (value, from): Typed) -> Result<()> {
         let variable = self.variables.at(at);
         let takes_type = variable.is_record && field.is_none();
         let ty = match &from {

@@ -5,35 +5,35 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::routine::{Language, Routine, TRIGGER};
 use pyql_expression::invocation::{Firing, Invocation};
-use pyql_parser::script::{Jump, Source, TRANSITION};
+use pyql_parser::script::{Jump, StatementSource, TRANSITION};
 use pyql_types::{Array, Type, Value, row_bytes};
 
 use super::Script;
-use super::host::Host;
-use super::program::Program;
+use super::host::ScriptHost;
+use super::parsed::ParsedRoutine;
 use super::variables::{Typed, Variable, field_at, fields};
 use crate::bind::has_domain;
 
 /// Runs a routine. Returns one value, unless it returns a set.
 pub async fn call(
-    program: &Program,
+    parsed: &ParsedRoutine,
     invocation: &Invocation,
-    host: &mut dyn Host,
+    host: &mut dyn ScriptHost,
 ) -> Result<Vec<Value>> {
-    let routine = &*program.routine;
-    let mut script = Script::new(host, &program.plans, &program.body)?;
+    let routine = &*parsed.routine;
+    let mut script = Script::new(host, &parsed.plans, &parsed.body)?;
     script.output.ty.clone_from(&invocation.result);
     (script.output.is_set, script.output.is_volatile) =
         (routine.returns_set, routine.is_volatile());
     match &invocation.firing {
-        Some(firing) => script.declare_firing(firing, program.asks_trigger),
+        Some(firing) => script.declare_firing(firing, parsed.asks_trigger),
         None if routine.result == TRIGGER => {
             let message = "trigger functions can only be called as triggers";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         None => script.declare_parameters(routine, &invocation.arguments),
     }
-    let ran = script.block(&program.body.block).await;
+    let ran = script.block(&parsed.body.block).await;
     if let (Err(_), Some(frame)) = (&ran, &script.context.calling.frame) {
         frame.fail();
     }
@@ -63,7 +63,7 @@ impl Script<'_> {
                     _ => (Value::Null, result.clone()),
                 }
             });
-            let place = self.variables.count();
+            let slot = self.variables.count();
             self.variables.add(Variable {
                 is_record: ty == Type::Record,
                 constrained: self
@@ -75,11 +75,11 @@ impl Script<'_> {
             });
             if !parameter.name.is_empty() {
                 self.variables
-                    .add(Variable::alias(&parameter.name, place).under(Some(&routine.name)));
+                    .add(Variable::alias(&parameter.name, slot).under(Some(&routine.name)));
             }
             self.output
                 .variables
-                .extend((!is_sql && parameter.mode.is_output()).then_some(place));
+                .extend((!is_sql && parameter.mode.is_output()).then_some(slot));
         }
     }
 
@@ -187,7 +187,7 @@ impl Script<'_> {
         self.emit(value)
     }
 
-    pub(super) async fn return_rows(&mut self, source: &Source) -> Result<()> {
+    pub(super) async fn return_rows(&mut self, source: &StatementSource) -> Result<()> {
         let found = self
             .rows_of(source, if self.output.is_set { usize::MAX } else { 1 })
             .await?;
@@ -233,7 +233,7 @@ impl Script<'_> {
         };
         self.output.bytes += row_bytes(std::slice::from_ref(&value));
         self.output.values.push(value);
-        self.context.limits.check_gathered(self.output.bytes)
+        self.context.limits.check_collected(self.output.bytes)
     }
 }
 

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::Kept;
+use pyql_base::limits::Reservation;
 use pyql_expression::visit;
 use pyql_parser::command::FetchCount;
-use pyql_parser::script::{CASE_OPERAND, Jump, Loop, Query, Source, Step, Target};
+use pyql_parser::script::{CASE_OPERAND, Jump, Loop, Query, StatementSource, Step, VariablePath};
 use pyql_types::{Array, Type, Value, row_bytes};
 
-use super::host::Opening;
+use super::host::CursorRequest;
 use super::variables::Variable;
 use super::{Flow, Script, null};
 use crate::Plan;
@@ -17,7 +17,7 @@ use crate::statement::Statement;
 
 /// The statements of a loop.
 #[derive(Clone, Copy)]
-struct Body<'a> {
+struct LoopBody<'a> {
     label: Option<&'a str>,
     steps: &'a [Step],
 }
@@ -51,7 +51,7 @@ impl Script<'_> {
         kind: &Loop,
         steps: &[Step],
     ) -> Flow {
-        let body = Body { label, steps };
+        let body = LoopBody { label, steps };
         let jump = match kind {
             Loop::Endless => self.while_true(None, body).await?,
             Loop::While(condition) => self.while_true(Some(condition), body).await?,
@@ -69,13 +69,13 @@ impl Script<'_> {
                 cursor,
                 arguments,
             } => {
-                let (place, _) = self.variables.named(cursor)?;
-                let before = self.variables.get((place, None));
+                let (slot, _) = self.variables.named(cursor)?;
+                let before = self.variables.get((slot, None));
                 let name = Box::pin(self.open_bound(cursor, arguments, true)).await?;
                 let ran = self.over_cursor(record, &name, body).await;
                 // A name that was chosen for the loop ends with it.
                 if before.0.is_null() {
-                    self.variables.put(place, before);
+                    self.variables.put(slot, before);
                 }
                 // An error may have closed it already.
                 let closed = self.host.close(&name, true);
@@ -90,8 +90,8 @@ impl Script<'_> {
         Ok(jump.filter(|it| !matches!(it, Jump::Exit(named) if body.is_named(named.as_deref()))))
     }
 
-    /// Runs the statements once. Returns the jump that ends the loop, if any.
-    async fn round(&mut self, body: Body<'_>) -> Flow {
+    /// Runs one iteration. Returns the jump that ends the loop, if any.
+    async fn round(&mut self, body: LoopBody<'_>) -> Flow {
         self.work = 0;
         self.host.pause().await?;
         self.context = self.host.context()?;
@@ -100,7 +100,7 @@ impl Script<'_> {
             .filter(|it| !matches!(it, Jump::Continue(named) if body.is_named(named.as_deref()))))
     }
 
-    async fn while_true(&mut self, condition: Option<&str>, body: Body<'_>) -> Flow {
+    async fn while_true(&mut self, condition: Option<&str>, body: LoopBody<'_>) -> Flow {
         loop {
             if let Some(condition) = condition
                 && !self.holds(condition).await?
@@ -118,7 +118,7 @@ impl Script<'_> {
         name: &str,
         is_reverse: bool,
         [first, last, step]: &[Query; 3],
-        body: Body<'_>,
+        body: LoopBody<'_>,
     ) -> Flow {
         let mut next = self.integer(first, "lower bound of FOR loop").await?;
         let last = self.integer(last, "upper bound of FOR loop").await?;
@@ -143,16 +143,21 @@ impl Script<'_> {
         Ok(jump)
     }
 
-    async fn over_rows(&mut self, targets: &[Target], source: &Source, body: Body<'_>) -> Flow {
+    async fn over_rows(
+        &mut self,
+        targets: &[VariablePath],
+        source: &StatementSource,
+        body: LoopBody<'_>,
+    ) -> Flow {
         let found = match source {
-            Source::Written(sql) => {
+            StatementSource::Written(sql) => {
                 let planned = self.plan(sql)?;
                 if may_be_endless(&planned.0) {
                     return Box::pin(self.over_recursion(targets, planned, body)).await;
                 }
                 self.run(&planned.0, planned.1, usize::MAX).await?
             }
-            Source::Computed { text, parameters } => {
+            StatementSource::Computed { text, parameters } => {
                 let (sql, values) = self.computed(text, parameters).await?;
                 // The text may have several statements, which cannot be planned together.
                 if sql.to_ascii_lowercase().contains("recursive")
@@ -183,12 +188,12 @@ impl Script<'_> {
     /// Reads the rows through a cursor, so that EXIT or RETURN can end a recursive query.
     async fn over_recursion(
         &mut self,
-        targets: &[Target],
+        targets: &[VariablePath],
         (plan, parameters): (Arc<Plan>, Vec<Value>),
-        body: Body<'_>,
+        body: LoopBody<'_>,
     ) -> Flow {
         self.check_allowed(&plan, parameters.len())?;
-        let opening = Opening {
+        let opening = CursorRequest {
             name: None,
             plan,
             parameters,
@@ -202,8 +207,14 @@ impl Script<'_> {
         ran.and_then(|jump| closed.map(|()| jump))
     }
 
-    /// Unlike FETCH, this leaves the last row in the targets when the cursor ends.
-    async fn over_fetched(&mut self, targets: &[Target], cursor: &str, body: Body<'_>) -> Flow {
+    /// Loops over the rows of a cursor. Unlike FETCH, this leaves the last row in the targets when
+    /// the cursor ends.
+    async fn over_fetched(
+        &mut self,
+        targets: &[VariablePath],
+        cursor: &str,
+        body: LoopBody<'_>,
+    ) -> Flow {
         let mut jump = None;
         let mut has_run = false;
         while jump.is_none() {
@@ -225,15 +236,15 @@ impl Script<'_> {
 
     async fn over_values(
         &mut self,
-        targets: &[Target],
+        targets: &[VariablePath],
         (values, ty): (Vec<Value>, Type),
         are_rows: bool,
-        body: Body<'_>,
+        body: LoopBody<'_>,
     ) -> Flow {
         let mut jump = None;
         let has_run = !values.is_empty();
-        let mut kept = Kept::new(&self.context.limits);
-        kept.resize(row_bytes(&values))?;
+        let mut reservation = Reservation::new(&self.context.limits);
+        reservation.resize(row_bytes(&values))?;
         for value in values {
             if are_rows {
                 self.store_row(targets, (value, ty.clone()))?
@@ -249,7 +260,7 @@ impl Script<'_> {
         Ok(jump)
     }
 
-    async fn over_cursor(&mut self, record: &str, cursor: &str, body: Body<'_>) -> Flow {
+    async fn over_cursor(&mut self, record: &str, cursor: &str, body: LoopBody<'_>) -> Flow {
         let outer = self.variables.count();
         let targets = [vec![record.to_owned()]];
         let mut jump = None;
@@ -307,7 +318,7 @@ fn slices(array: &Array, dimensions: usize) -> Result<Vec<Value>> {
     Ok(array.values.chunks(length.max(1)).map(slice).collect())
 }
 
-impl Body<'_> {
+impl LoopBody<'_> {
     /// Whether a jump with this label is meant for this loop.
     fn is_named(self, label: Option<&str>) -> bool {
         label.is_none() || label == self.label

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_parser::command::FetchCount;
-use pyql_parser::script::{Argument, BoundCursor, CursorAction, Direction, Source, Target};
+use pyql_parser::script::{
+    Argument, BoundCursor, CursorAction, Direction, StatementSource, VariablePath,
+};
 use pyql_types::Value;
 use pyql_types::packed::Kind;
 
-use super::host::Opening;
+use super::host::CursorRequest;
 use super::variables::Typed;
 use super::{Script, null};
 use crate::Plan;
@@ -17,7 +19,7 @@ use crate::statement::Statement;
 impl Script<'_> {
     pub(super) async fn use_cursor(
         &mut self,
-        cursor: &Target,
+        cursor: &VariablePath,
         action: &CursorAction,
     ) -> Result<()> {
         match action {
@@ -26,8 +28,8 @@ impl Script<'_> {
             }
             CursorAction::Open(scroll, source) => {
                 let planned = match source {
-                    Source::Written(sql) => self.plan(sql)?,
-                    Source::Computed { text, parameters } => {
+                    StatementSource::Written(sql) => self.plan(sql)?,
+                    StatementSource::Computed { text, parameters } => {
                         let (sql, values) = self.computed(text, parameters).await?;
                         self.plan_with(&sql, &values)?
                     }
@@ -59,12 +61,12 @@ impl Script<'_> {
     /// Opens a cursor that was declared with a query, and returns its name.
     pub(super) async fn open_bound(
         &mut self,
-        cursor: &Target,
+        cursor: &VariablePath,
         arguments: &[Argument],
         is_of_loop: bool,
     ) -> Result<String> {
-        let place = self.cursor_place(cursor)?;
-        let variable = self.variables.at(place);
+        let slot = self.cursor_slot(cursor)?;
+        let variable = self.variables.at(slot);
         let bound = variable.cursor.clone().ok_or_else(|| {
             let message = format!("cursor \"{}\" is not bound to a query", variable.name);
             Error::new(SqlState::SYNTAX_ERROR, message)
@@ -74,9 +76,9 @@ impl Script<'_> {
             values.push(self.value(query).await?);
         }
         // The query sees the variables that were declared before the cursor.
-        let later = self.variables.split_off(place + 1);
+        let later = self.variables.split_off(slot + 1);
         let planned = self.plan_bound(&bound, values).await;
-        self.variables.keep(place + 1);
+        self.variables.keep(slot + 1);
         later.into_iter().for_each(|it| self.variables.add(it));
         self.open(cursor, planned?, (bound.scroll, is_of_loop))
             .await
@@ -96,7 +98,7 @@ impl Script<'_> {
 
     async fn open(
         &mut self,
-        cursor: &Target,
+        cursor: &VariablePath,
         (plan, parameters): (Arc<Plan>, Vec<Value>),
         (scroll, is_of_loop): (Option<bool>, bool),
     ) -> Result<String> {
@@ -106,13 +108,13 @@ impl Script<'_> {
             ));
         }
         self.check_allowed(&plan, parameters.len())?;
-        let place = self.cursor_place(cursor)?;
-        let (value, ty) = self.variables.get((place, None));
+        let slot = self.cursor_slot(cursor)?;
+        let (value, ty) = self.variables.get((slot, None));
         if value.is_null() {
             // The variable will be assigned the name, so it must not be a constant.
             self.variables.find(cursor)?;
         }
-        let opening = Opening {
+        let opening = CursorRequest {
             name: value.cursor_name().map(str::to_owned),
             plan,
             parameters,
@@ -120,7 +122,7 @@ impl Script<'_> {
             is_of_loop,
         };
         let name = self.host.open(opening).await?;
-        self.variables.put(place, (Value::cursor(&name), ty));
+        self.variables.put(slot, (Value::cursor(&name), ty));
         self.context = self.host.context()?;
         Ok(name)
     }
@@ -130,7 +132,7 @@ impl Script<'_> {
         &mut self,
         name: &str,
         count: FetchCount,
-        targets: &[Target],
+        targets: &[VariablePath],
     ) -> Result<u64> {
         let mut found = self.host.fetch(name, count, targets.is_empty()).await?;
         if let Some(ty) = found.ty {
@@ -143,11 +145,11 @@ impl Script<'_> {
         Ok(found.count)
     }
 
-    fn cursor_place(&self, cursor: &Target) -> Result<usize> {
-        let (place, _) = self.variables.named(cursor)?;
-        let variable = self.variables.at(place);
+    fn cursor_slot(&self, cursor: &VariablePath) -> Result<usize> {
+        let (slot, _) = self.variables.named(cursor)?;
+        let variable = self.variables.at(slot);
         if variable.ty.kind() == Some(Kind::Refcursor) {
-            return Ok(place);
+            return Ok(slot);
         }
         let message = format!(
             "variable \"{}\" must be of type cursor or refcursor",
@@ -157,8 +159,8 @@ impl Script<'_> {
     }
 
     /// The name of a cursor that should be open.
-    fn open_name(&self, cursor: &Target) -> Result<String> {
-        let variable = self.variables.at(self.cursor_place(cursor)?);
+    fn open_name(&self, cursor: &VariablePath) -> Result<String> {
+        let variable = self.variables.at(self.cursor_slot(cursor)?);
         let name = variable.value.cursor_name().map(str::to_owned);
         name.ok_or_else(|| null(&format!("cursor variable \"{}\" is null", variable.name)))
     }

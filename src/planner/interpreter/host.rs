@@ -1,4 +1,4 @@
-//! What a script needs from the place where it runs.
+//! The interface between a script and its execution environment.
 
 use std::sync::Arc;
 
@@ -6,29 +6,29 @@ use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result};
 use pyql_expression::context::Context;
 use pyql_parser::command::{FetchCount, TransactionStatement};
-use pyql_parser::script::{Named, Target};
+use pyql_parser::script::{VariablePath, VisibleVariable};
 use pyql_types::{Row, Type, Value};
 
 use crate::Plan;
 
-/// A session, or an expression that calls a routine which needs none.
-pub trait Host: Send {
+/// The environment of a script: a session, or an expression that calls a routine which needs none.
+pub trait ScriptHost: Send {
     /// The context for expressions, with the current schema and settings.
     fn context(&self) -> Result<Arc<Context>>;
 
-    /// Plans a statement of the script's text. Also returns whether the plan may be kept.
-    fn plan(&mut self, sql: &str, variables: &Arc<[Named]>) -> Result<(Arc<Plan>, bool)>;
+    /// Plans a statement of the script's text. Also returns whether the plan may be cached.
+    fn plan(&mut self, sql: &str, variables: &Arc<[VisibleVariable]>) -> Result<(Arc<Plan>, bool)>;
 
     /// Plans a statement that has parameters instead of variables.
     fn plan_with(&mut self, sql: &str, types: &[Option<Type>]) -> Result<Arc<Plan>>;
 
-    /// Runs a statement, and keeps so many of its rows.
+    /// Runs a statement, and returns at most the given number of its rows.
     fn run<'a>(
         &'a mut self,
         plan: &'a Arc<Plan>,
         parameters: Vec<Value>,
-        kept: usize,
-    ) -> BoxFuture<'a, Result<Found>>;
+        max_rows: usize,
+    ) -> BoxFuture<'a, Result<StatementRows>>;
 
     fn savepoint(&mut self, statement: TransactionStatement) -> BoxFuture<'_, Result<()>>;
 
@@ -36,18 +36,18 @@ pub trait Host: Send {
     fn end_transaction(&mut self, commits: bool, and_chain: bool) -> BoxFuture<'_, Result<()>>;
 
     /// Opens a cursor of the session, and returns its name.
-    fn open(&mut self, opening: Opening) -> BoxFuture<'_, Result<String>>;
+    fn open(&mut self, opening: CursorRequest) -> BoxFuture<'_, Result<String>>;
 
     fn fetch<'a>(
         &'a mut self,
         cursor: &'a str,
         count: FetchCount,
         only_moves: bool,
-    ) -> BoxFuture<'a, Result<Found>>;
+    ) -> BoxFuture<'a, Result<StatementRows>>;
 
     fn close(&mut self, cursor: &str, is_of_loop: bool) -> Result<()>;
 
-    /// Called in each round of a loop. Fails if the script must end.
+    /// Yields to other tasks in each iteration of a loop. Fails if the script must end.
     fn pause(&mut self) -> BoxFuture<'_, Result<()>>;
 
     /// Sends a message, unless the client wants only more severe ones.
@@ -55,13 +55,14 @@ pub trait Host: Send {
 }
 
 /// A cursor that is about to be opened.
-pub struct Opening {
-    /// `None` if the session is to choose one.
+pub struct CursorRequest {
+    /// The name of the cursor; `None` if the session is to choose one.
     pub name: Option<String>,
     pub plan: Arc<Plan>,
     pub parameters: Vec<Value>,
     pub scroll: Option<bool>,
-    /// Whether a FOR loop reads it. It then stays open until that ends, even after COMMIT.
+    /// Whether a FOR loop reads the cursor. It then stays open until the loop ends, even after
+    /// COMMIT.
     pub is_of_loop: bool,
 }
 
@@ -76,15 +77,15 @@ pub fn rows_type(plan: &Plan) -> Option<Type> {
 
 /// The result of a statement.
 #[derive(Default)]
-pub struct Found {
-    /// The type of its rows; `None` if it returns none.
+pub struct StatementRows {
+    /// The row type; `None` if the statement returns no rows.
     pub ty: Option<Type>,
-    /// As many as were asked for.
+    /// The first rows, up to the requested number.
     pub rows: Vec<Row>,
-    /// The number of rows that it has written or returned.
+    /// The number of rows that the statement has written or returned.
     pub count: u64,
-    /// Whether it is an INSERT, UPDATE or DELETE.
+    /// Whether the statement is an INSERT, UPDATE or DELETE.
     pub writes_rows: bool,
     /// For CALL, the variables that get the outputs.
-    pub targets: Option<Vec<Target>>,
+    pub targets: Option<Vec<VariablePath>>,
 }

@@ -2,7 +2,7 @@
 //! each block that handles errors. Routines in SQL run in the same way.
 //!
 //! The variables are parameters of each statement, so its plan is kept. Expressions are computed
-//! here; all other statements are run by a [`Host`].
+//! here; all other statements are run by a [`ScriptHost`].
 
 mod alone;
 mod assign;
@@ -10,7 +10,7 @@ pub mod call;
 mod control;
 mod cursor;
 mod host;
-mod program;
+mod parsed;
 mod raise;
 mod statements;
 mod variables;
@@ -19,64 +19,65 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::{Kept, scope};
+use pyql_base::limits::{Reservation, scope};
 use pyql_expression::context::Context;
-use pyql_parser::call_stack::Entry;
+use pyql_parser::call_stack::StackEntry;
 use pyql_parser::command::TransactionStatement;
 use pyql_parser::parse::validate_script;
 use pyql_parser::script::{Block, Body, Jump, Step};
 use pyql_types::{Type, Value};
 
-pub use alone::Programs;
+pub use alone::RoutineCache;
 pub use call::call;
-pub use host::{Found, Host, Opening, rows_type};
-use program::Plans;
+pub use host::{CursorRequest, ScriptHost, StatementRows, rows_type};
+use parsed::ScriptPlans;
 use variables::{Variable, Variables};
 
-/// The work after which a script without loops lets others run and looks for a cancel request.
+/// The work units after which a script without loops yields and checks for cancellation.
 const WORK_PER_PAUSE: usize = 4096;
 
 /// The memory of variables is counted in steps of this size, so that small ones cost nothing.
 const COUNTED_BYTES: usize = 4096;
 
-/// A block while it runs.
+/// The state of a running script.
 struct Script<'a> {
-    host: &'a mut dyn Host,
-    /// Renewed after each statement of the host, and in each round of a loop.
+    host: &'a mut dyn ScriptHost,
+    /// The evaluation context, renewed after each statement of the host and in each loop
+    /// iteration.
     context: Arc<Context>,
     variables: Variables,
     /// The memory of the variables.
-    kept: Kept,
+    reservation: Reservation,
     /// The number of variables that its statements have seen since the last pause.
     work: usize,
-    plans: &'a Plans,
+    plans: &'a ScriptPlans,
     /// The number of rows of the last statement.
     row_count: u64,
     /// The error whose handler runs.
     handled: Option<Error>,
     /// The call stack at that error.
-    handled_stack: Vec<Entry>,
-    output: Output,
+    handled_stack: Vec<StackEntry>,
+    output: RoutineOutput,
 }
 
 /// What a routine returns.
-struct Output {
+struct RoutineOutput {
     ty: Type,
     is_set: bool,
-    /// The places of the variables of its OUT parameters.
+    /// The slots of the variables of its OUT parameters.
     variables: Vec<usize>,
     values: Vec<Value>,
     bytes: usize,
-    /// Whether its statements may write.
+    /// Whether the routine's statements may write.
     is_volatile: bool,
 }
 
-/// How statements have ended: with the jump that is under way, if any.
+/// The result of running statements: an error, or the jump in progress, if any.
 type Flow = Result<Option<Jump>>;
 
 /// Runs the body of DO.
-pub async fn run(body: &Body, host: &mut dyn Host) -> Result<()> {
-    let plans = Plans::default();
+pub async fn run(body: &Body, host: &mut dyn ScriptHost) -> Result<()> {
+    let plans = ScriptPlans::default();
     let mut script = Script::new(host, &plans, body)?;
     let context = &script.context;
     let forbids_shadowing = context.has_extra_error("shadowed_variables");
@@ -91,10 +92,14 @@ pub async fn run(body: &Body, host: &mut dyn Host) -> Result<()> {
 }
 
 impl<'a> Script<'a> {
-    fn new(host: &'a mut dyn Host, plans: &'a Plans, body: &Body) -> Result<Script<'a>> {
+    fn new(
+        host: &'a mut dyn ScriptHost,
+        plans: &'a ScriptPlans,
+        body: &Body,
+    ) -> Result<Script<'a>> {
         let context = host.context()?;
         Ok(Script {
-            kept: Kept::new(&context.limits),
+            reservation: Reservation::new(&context.limits),
             work: 0,
             context,
             host,
@@ -103,7 +108,7 @@ impl<'a> Script<'a> {
             row_count: 0,
             handled: None,
             handled_stack: Vec::new(),
-            output: Output {
+            output: RoutineOutput {
                 ty: Type::Void,
                 is_set: false,
                 variables: Vec::new(),
@@ -114,11 +119,11 @@ impl<'a> Script<'a> {
         })
     }
 
-    /// Fails if its variables, or those of all running scripts, take too much memory.
+    /// Fails if the variables of this script, or of all running scripts, take too much memory.
     fn count_memory(&mut self) -> Result<()> {
         let bytes = self.variables.bytes();
-        self.context.limits.check_gathered(bytes)?;
-        self.kept.resize(bytes - bytes % COUNTED_BYTES)
+        self.context.limits.check_collected(bytes)?;
+        self.reservation.resize(bytes - bytes % COUNTED_BYTES)
     }
 
     async fn pause_if_due(&mut self) -> Result<()> {

@@ -3,13 +3,13 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::evaluate::Total;
 use pyql_expression::function::routine_name;
-use pyql_parser::call_stack::Entry;
-use pyql_parser::script::{Raise, Target, condition};
+use pyql_parser::call_stack::StackEntry;
+use pyql_parser::script::{Raise, VariablePath, condition};
 use pyql_types::{Type, Value};
 
 use super::{Script, null};
 
-/// The levels of messages that are no errors.
+/// The severities of messages that are not errors.
 const LEVELS: [&str; 5] = ["DEBUG", "LOG", "NOTICE", "WARNING", "INFO"];
 
 impl Script<'_> {
@@ -85,13 +85,13 @@ impl Script<'_> {
         })
     }
 
-    pub(super) fn stack(&self) -> Vec<Entry> {
+    pub(super) fn stack(&self) -> Vec<StackEntry> {
         let frame = self.context.calling.frame.as_ref();
         frame.map(|it| it.stack()).unwrap_or_default()
     }
 
     /// Prints a call stack as PostgreSQL does.
-    fn printed_stack(&self, stack: &[Entry]) -> Value {
+    fn printed_stack(&self, stack: &[StackEntry]) -> Value {
         let mut lines = Vec::new();
         for (routine, position) in stack {
             let name = routine.and_then(|it| routine_name::name(it.0.into(), true, &self.context));
@@ -111,7 +111,7 @@ impl Script<'_> {
         Value::text(lines.join("\n"))
     }
 
-    pub(super) fn diagnostics(&mut self, items: &[(Target, &'static str)]) -> Result<()> {
+    pub(super) fn diagnostics(&mut self, items: &[(VariablePath, &'static str)]) -> Result<()> {
         for (target, item) in items {
             let value = match *item {
                 "row_count" => (Value::Int(self.row_count as i64), Type::Int8),
@@ -134,7 +134,7 @@ impl Script<'_> {
     }
 }
 
-/// Fails if the option at this place repeats an earlier one, the format or the condition.
+/// Fails if the option at this index repeats an earlier one, the format or the condition.
 fn check_new_option(raise: &Raise, at: usize) -> Result<()> {
     let name = raise.options[at].0;
     let is_before_using = match name {

@@ -9,10 +9,10 @@ use pyql_expression::function::Intrinsic;
 use pyql_expression::visit;
 use pyql_parser::command::{SessionStatement, TransactionStatement};
 use pyql_parser::parse;
-use pyql_parser::script::{Conflict, Destination, Named, Source, Target};
+use pyql_parser::script::{Conflict, Destination, StatementSource, VariablePath, VisibleVariable};
 use pyql_types::{Type, Value};
 
-use super::host::{Found, rows_type};
+use super::host::{StatementRows, rows_type};
 use super::variables::{Typed, field_at, fields};
 use super::{Script, null};
 use crate::statement::{RoutineCall, Statement};
@@ -24,15 +24,15 @@ const NAMES_MAX: usize = 20_000;
 impl Script<'_> {
     pub(super) async fn statement(
         &mut self,
-        source: &Source,
+        source: &StatementSource,
         destination: Option<&Destination>,
     ) -> Result<()> {
-        let is_written = matches!(source, Source::Written(_));
+        let is_written = matches!(source, StatementSource::Written(_));
         let wants_one_row = destination.is_some_and(|it| {
             it.is_strict || is_written && self.context.has_extra_error("too_many_rows")
         });
-        let kept = usize::from(destination.is_some()) + usize::from(wants_one_row);
-        let found = self.rows_of(source, kept).await?;
+        let max_rows = usize::from(destination.is_some()) + usize::from(wants_one_row);
+        let found = self.rows_of(source, max_rows).await?;
         if let (Some(targets), Some(ty)) = (&found.targets, &found.ty) {
             let row = Value::Record(found.rows.concat().into());
             for (at, (target, (_, ty))) in targets.iter().zip(fields(ty)).enumerate() {
@@ -83,30 +83,34 @@ impl Script<'_> {
         Ok(())
     }
 
-    /// Runs a statement, and keeps so many of its rows.
-    pub(super) async fn rows_of(&mut self, source: &Source, kept: usize) -> Result<Found> {
+    /// Runs a statement, and returns at most the given number of its rows.
+    pub(super) async fn rows_of(
+        &mut self,
+        source: &StatementSource,
+        max_rows: usize,
+    ) -> Result<StatementRows> {
         let (text, parameters) = match source {
-            Source::Written(sql) => return self.run_written(sql, kept).await,
-            Source::Computed { text, parameters } => (text, parameters),
+            StatementSource::Written(sql) => return self.run_written(sql, max_rows).await,
+            StatementSource::Computed { text, parameters } => (text, parameters),
         };
         let (sql, values) = self.computed(text, parameters).await?;
-        self.run_text(&sql, &values, kept).await
+        self.run_text(&sql, &values, max_rows).await
     }
 
-    /// Runs the statements of EXECUTE, and keeps so many rows of the last.
+    /// Runs the statements of EXECUTE, and returns at most the given number of rows of the last.
     pub(super) async fn run_text(
         &mut self,
         sql: &str,
         values: &[Typed],
-        kept: usize,
-    ) -> Result<Found> {
-        let mut found = Found::default();
+        max_rows: usize,
+    ) -> Result<StatementRows> {
+        let mut found = StatementRows::default();
         for statement in self
             .context
             .limits
             .run_on(sql.len(), || parse::parse(sql))?
         {
-            found = self.run_with(&statement.text, values, kept).await?;
+            found = self.run_with(&statement.text, values, max_rows).await?;
         }
         Ok(found)
     }
@@ -134,10 +138,10 @@ impl Script<'_> {
         &mut self,
         sql: &str,
         parameters: &[Typed],
-        kept: usize,
-    ) -> Result<Found> {
+        max_rows: usize,
+    ) -> Result<StatementRows> {
         let (plan, values) = self.plan_with(sql, parameters)?;
-        self.run(&plan, values, kept).await
+        self.run(&plan, values, max_rows).await
     }
 
     pub(super) fn plan_with(
@@ -155,7 +159,7 @@ impl Script<'_> {
             .zip(types)
             .map(|(number, ty)| (format!("${number}"), ty));
         let named = numbered.chain(tables.iter().map(|it| (it.name.clone(), it.ty.clone())));
-        let named = named.map(|(name, ty)| Named {
+        let named = named.map(|(name, ty)| VisibleVariable {
             path: vec![name],
             ty,
             conflict: Conflict::Column,
@@ -166,17 +170,17 @@ impl Script<'_> {
         Ok((plan, values))
     }
 
-    async fn run_written(&mut self, sql: &str, kept: usize) -> Result<Found> {
+    async fn run_written(&mut self, sql: &str, max_rows: usize) -> Result<StatementRows> {
         let (plan, values) = self.plan(sql)?;
         let Statement::Procedure(call) = &plan.statement else {
-            return self.run(&plan, values, kept).await;
+            return self.run(&plan, values, max_rows).await;
         };
         let targets = Some(targets_of(
             call,
             plan.variables.as_deref().unwrap_or_default(),
         )?);
         let found = self.run(&plan, values, 1).await?;
-        Ok(Found { targets, ..found })
+        Ok(StatementRows { targets, ..found })
     }
 
     pub(super) fn check_allowed(&self, plan: &Plan, parameters: usize) -> Result<()> {
@@ -260,8 +264,8 @@ impl Script<'_> {
         &mut self,
         plan: &Arc<Plan>,
         parameters: Vec<Value>,
-        kept: usize,
-    ) -> Result<Found> {
+        max_rows: usize,
+    ) -> Result<StatementRows> {
         self.check_allowed(plan, parameters.len())?;
         let ty = rows_type(plan);
         if let Some(expressions) = without_tables(plan) {
@@ -270,25 +274,25 @@ impl Script<'_> {
                 parameters.as_slice(),
                 &self.context,
             )?];
-            return Ok(Found {
+            return Ok(StatementRows {
                 ty,
                 rows,
                 count: 1,
-                ..Found::default()
+                ..StatementRows::default()
             });
         }
-        let limited = limited(plan, kept);
+        let limited = limited(plan, max_rows);
         let found = self
             .host
-            .run(limited.as_ref().unwrap_or(plan), parameters, kept)
+            .run(limited.as_ref().unwrap_or(plan), parameters, max_rows)
             .await?;
         self.context = self.host.context()?;
-        Ok(Found { ty, ..found })
+        Ok(StatementRows { ty, ..found })
     }
 }
 
 /// The variables that get the outputs of a procedure.
-fn targets_of(call: &RoutineCall, variables: &[Named]) -> Result<Vec<Target>> {
+fn targets_of(call: &RoutineCall, variables: &[VisibleVariable]) -> Result<Vec<VariablePath>> {
     let numbered = call.routine.parameters.iter().zip(1..);
     let outputs = call
         .targets
@@ -310,8 +314,9 @@ fn targets_of(call: &RoutineCall, variables: &[Named]) -> Result<Vec<Target>> {
     targets.collect()
 }
 
-/// A query of which only the first rows are wanted must not write, lock or recurse for the others.
-fn limited(plan: &Plan, kept: usize) -> Option<Arc<Plan>> {
+/// Adds a LIMIT to a query of which only the first rows are needed, so that it does not write,
+/// lock or recurse for the others.
+fn limited(plan: &Plan, max_rows: usize) -> Option<Arc<Plan>> {
     let Statement::Query(query) = &plan.statement else {
         return None;
     };
@@ -319,12 +324,18 @@ fn limited(plan: &Plan, kept: usize) -> Option<Arc<Plan>> {
         || plan.locking
         || plan.has_effects()
         || pyql_expression::visit::has_recursion(query);
-    if !acts || !matches!(kept, 1 | 2) || query.limit.is_some() || query.without_clauses().is_some()
+    if !acts
+        || !matches!(max_rows, 1 | 2)
+        || query.limit.is_some()
+        || query.without_clauses().is_some()
     {
         return None;
     }
     let mut query = query.clone();
-    query.limit = Some(Expression::constant(Value::Int(kept as i64), Type::Int8));
+    query.limit = Some(Expression::constant(
+        Value::Int(max_rows as i64),
+        Type::Int8,
+    ));
     Some(Arc::new(Plan {
         statement: Statement::Query(query),
         derived: Derived::default(),

@@ -4,38 +4,41 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_parser::script::{BoundCursor, Conflict, Named, TRANSITION, no_field, not_assigned};
+use pyql_parser::script::{
+    BoundCursor, Conflict, TRANSITION, VisibleVariable, no_field, not_assigned,
+};
 use pyql_types::{Type, Value};
 
 /// A value with its type.
 pub(super) type Typed = (Value, Type);
 
-/// The variables of the blocks and loops around a statement, the innermost last. The first is FOUND.
+/// The variables of the blocks and loops around a statement, the innermost last. The first is
+/// FOUND.
 pub(super) struct Variables {
     all: Vec<Variable>,
     conflict: Conflict,
-    /// The names that statements can use, and their places. `None` after a change of these.
-    visible: Option<(Arc<[Named]>, Vec<Place>)>,
+    /// The names that statements can use, and their slots. `None` after a change of these.
+    visible: Option<(Arc<[VisibleVariable]>, Vec<VariableSlot>)>,
 }
 
-/// The place of a variable, and that of one of its fields.
-pub(super) type Place = (usize, Option<usize>);
+/// The slot of a variable, and that of one of its fields.
+pub(super) type VariableSlot = (usize, Option<usize>);
 
 pub(super) struct Variable {
     pub(super) name: String,
-    /// That of its block or loop.
+    /// The label of the variable's block or loop.
     pub(super) label: Option<String>,
     pub(super) ty: Type,
     pub(super) value: Value,
     /// The memory of an assigned value. That of an argument counts for the caller.
     pub(super) bytes: usize,
-    /// Whether it takes the type of each row that is assigned.
+    /// Whether the variable takes the type of each row that is assigned.
     pub(super) is_record: bool,
     pub(super) is_constant: bool,
     pub(super) not_null: bool,
-    /// Its domain or composite type, whose constraints its values must satisfy.
+    /// The variable's domain or composite type, whose constraints its values must satisfy.
     pub(super) constrained: Option<Type>,
-    /// The place of the variable for which it is only another name.
+    /// The slot of the variable for which it is only another name.
     pub(super) alias_of: Option<usize>,
     pub(super) cursor: Option<Arc<BoundCursor>>,
 }
@@ -57,9 +60,9 @@ impl Variable {
         }
     }
 
-    pub(super) fn alias(name: &str, place: usize) -> Variable {
+    pub(super) fn alias(name: &str, slot: usize) -> Variable {
         Variable {
-            alias_of: Some(place),
+            alias_of: Some(slot),
             ..Variable::new(name, Type::Unknown, Value::Null)
         }
     }
@@ -85,8 +88,8 @@ impl Variables {
         self.all.len()
     }
 
-    pub(super) fn at(&self, place: usize) -> &Variable {
-        &self.all[place]
+    pub(super) fn at(&self, slot: usize) -> &Variable {
+        &self.all[slot]
     }
 
     pub(super) fn add(&mut self, variable: Variable) {
@@ -94,20 +97,20 @@ impl Variables {
         self.visible = None;
     }
 
-    /// Ends all but the first ones.
+    /// Drops all variables after the given number.
     pub(super) fn keep(&mut self, count: usize) {
         self.visible.take_if(|_| count < self.all.len());
         self.all.truncate(count);
     }
 
-    /// Hides all but the first ones, until they are added again.
+    /// Removes and returns the variables after the given number, to hide them for a time.
     pub(super) fn split_off(&mut self, count: usize) -> Vec<Variable> {
         self.visible = None;
         self.all.split_off(count)
     }
 
-    pub(super) fn put(&mut self, place: usize, (value, ty): Typed) {
-        let variable = &mut self.all[place];
+    pub(super) fn put(&mut self, slot: usize, (value, ty): Typed) {
+        let variable = &mut self.all[slot];
         self.visible.take_if(|_| variable.ty != ty);
         variable.bytes = value.heap_bytes();
         (variable.value, variable.ty) = (value, ty);
@@ -129,20 +132,20 @@ impl Variables {
     }
 
     /// All names that a statement can use, and their values. Each field has a name of its own.
-    pub(super) fn visible(&mut self) -> (Arc<[Named]>, Vec<Value>) {
-        let (names, places) = self.visible.take().unwrap_or_else(|| self.names());
-        let value = |(at, field): &Place| match field {
+    pub(super) fn visible(&mut self) -> (Arc<[VisibleVariable]>, Vec<Value>) {
+        let (names, slots) = self.visible.take().unwrap_or_else(|| self.names());
+        let value = |(at, field): &VariableSlot| match field {
             None => self.all[*at].value.clone(),
             Some(field) => field_at(&self.all[*at].value, *field),
         };
-        let values = places.iter().map(value).collect();
-        self.visible = Some((names.clone(), places));
+        let values = slots.iter().map(value).collect();
+        self.visible = Some((names.clone(), slots));
         (names, values)
     }
 
-    fn names(&self) -> (Arc<[Named]>, Vec<Place>) {
-        let mut names = Vec::<Named>::new();
-        let mut places = Vec::new();
+    fn names(&self) -> (Arc<[VisibleVariable]>, Vec<VariableSlot>) {
+        let mut names = Vec::<VisibleVariable>::new();
+        let mut slots = Vec::new();
         let conflict = self.conflict;
         let mut seen = HashSet::new();
         for (at, variable) in self.all.iter().enumerate().rev() {
@@ -158,22 +161,22 @@ impl Variables {
                 for (field, (name, ty)) in fields(&self.all[at].ty).iter().enumerate() {
                     let path: Vec<_> = path.iter().chain([name]).cloned().collect();
                     seen.insert(path.clone());
-                    names.push(Named {
+                    names.push(VisibleVariable {
                         path,
                         ty: ty.clone(),
                         conflict,
                     });
-                    places.push((at, Some(field)));
+                    slots.push((at, Some(field)));
                 }
-                names.push(Named {
+                names.push(VisibleVariable {
                     path,
                     ty: self.all[at].ty.clone(),
                     conflict,
                 });
-                places.push((at, None));
+                slots.push((at, None));
             }
         }
-        (names.into(), places)
+        (names.into(), slots)
     }
 
     /// Finds the variable that a path begins with. Also returns the rest of the path.
@@ -203,7 +206,7 @@ impl Variables {
     }
 
     /// Finds what an assignment changes.
-    pub(super) fn find(&self, target: &[String]) -> Result<Place> {
+    pub(super) fn find(&self, target: &[String]) -> Result<VariableSlot> {
         let (at, rest) = self.named(target)?;
         let variable = &self.all[at];
         match rest {
@@ -215,13 +218,13 @@ impl Variables {
             [_] if variable.ty == Type::Record => Err(not_assigned(&variable.name)),
             [field] => match fields(&variable.ty).iter().position(|it| it.0 == *field) {
                 None => Err(no_field(&variable.name, field)),
-                place => Ok((at, place)),
+                slot => Ok((at, slot)),
             },
             _ => Err(Error::unsupported("an assignment to a field of a field")),
         }
     }
 
-    pub(super) fn get(&self, (at, field): Place) -> Typed {
+    pub(super) fn get(&self, (at, field): VariableSlot) -> Typed {
         let Variable { ty, value, .. } = &self.all[at];
         match field {
             None => (value.clone(), ty.clone()),

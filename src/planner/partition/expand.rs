@@ -18,27 +18,27 @@ use pyql_types::{Type, Value};
 use super::prune::Pruning;
 use super::tree::{Leaf, Partitions};
 use crate::evaluation::{from_table, of_select, plain};
-use crate::needs::{add_terms, terms_of_sides};
 use crate::point::{comparison, is_fixed, own_column};
+use crate::pushdown::{add_terms, terms_of_sides};
 
 /// The relations of partitions get ids from here on, which neither binders nor engines use.
 const FIRST_RELATION: u32 = u32::MAX / 4;
 
-/// A query that replicas can run.
+/// A query in which partitions have replaced the partitioned tables.
 pub struct Expanded {
     pub query: Query,
-    /// The partitions that it reads, each with the relation that it is a part of.
+    /// The partitions that the query reads, each with the relation that it is a part of.
     pub partitions: Vec<(RelationId, TableId)>,
 }
 
-type Lookup<'a> = &'a dyn Fn(&Arc<Table>) -> Result<Arc<Partitions>>;
+type PartitionLookup<'a> = &'a dyn Fn(&Arc<Table>) -> Result<Arc<Partitions>>;
 
-/// `lookup` returns the partitions of a table in the query.
+/// Replaces the partitioned tables of a query. `lookup` returns the partitions of a table.
 pub fn expand(
     query: &Query,
     parameters: &[Value],
     context: &Context,
-    lookup: Lookup<'_>,
+    lookup: PartitionLookup<'_>,
 ) -> Result<Expanded> {
     let mut expansion = Expansion {
         parameters,
@@ -57,7 +57,7 @@ pub fn expand(
 struct Expansion<'a> {
     parameters: &'a [Value],
     context: &'a Context,
-    lookup: Lookup<'a>,
+    lookup: PartitionLookup<'a>,
     partitions: Vec<(RelationId, TableId)>,
 }
 
@@ -84,7 +84,7 @@ impl Expansion<'_> {
             .try_for_each(|it| self.from(it, &terms))
     }
 
-    /// Only those rows of the item are needed that satisfy the terms.
+    /// Expands a FROM item, and prunes the partitions by the terms.
     fn from(&mut self, item: &mut From, terms: &[&Expression]) -> Result<()> {
         match item {
             From::Table {
@@ -128,7 +128,8 @@ impl Expansion<'_> {
         Ok(())
     }
 
-    /// Joins the partitions by halves, since SQLite limits the length of a chain of UNION.
+    /// Builds a balanced UNION ALL of the partitions, since SQLite limits the length of a compound
+    /// SELECT.
     fn union(
         &mut self,
         leaves: &[&Leaf],
@@ -152,7 +153,8 @@ impl Expansion<'_> {
         }
     }
 
-    /// The terms are repeated here, so that only these rows are fetched from other processes.
+    /// Selects the rows of a partition. It repeats the terms, so that only matching rows are
+    /// fetched from other processes.
     fn rows_of(
         &mut self,
         leaf: &Leaf,
@@ -163,8 +165,8 @@ impl Expansion<'_> {
         self.partitions.push((relation, leaf.table.id));
         let columns = whole.columns.iter().enumerate().map(|(at, column)| {
             let ty = column.ty.clone();
-            match leaf.place_of(at) {
-                Some(place) => Expression::column(own, place, ty),
+            match leaf.position_of(at) {
+                Some(position) => Expression::column(own, position, ty),
                 None if at + 1 == leaf.width => {
                     Expression::constant(Value::Int(leaf.table.id.0.into()), ty)
                 }

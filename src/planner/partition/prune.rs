@@ -1,4 +1,4 @@
-//! Finds the partitions that can have rows which satisfy a condition.
+//! Partition pruning: finds the partitions that can have rows which satisfy a condition.
 //!
 //! It understands comparisons of a part of the key with values that are known before the query
 //! runs, IN, ANY and IS NULL, joined by AND and OR.
@@ -6,7 +6,7 @@
 //! Not handled: values from other tables and subqueries, and later parts of the key of ranges
 //! unless all parts are compared for equality.
 
-use pyql_catalog::partition::{Bound, Limit, Strategy, as_key};
+use pyql_catalog::partition::{Bound, RangeDatum, Strategy, as_key};
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::evaluate;
 use pyql_expression::expression::{Expression, ExpressionKind};
@@ -21,11 +21,11 @@ use super::tree::{Leaf, Level, Member};
 use crate::bind::mean_the_same;
 use crate::point::{comparable, is_fixed, own_column};
 
-/// For each bound of a level, whether its partition may have such rows.
+/// For each bound of a level, whether its partition may have matching rows.
 type Possible = Vec<bool>;
 
 pub(super) struct Pruning<'a> {
-    /// That of the partitioned table in the query.
+    /// The relation id of the partitioned table in the query.
     pub(super) relation: RelationId,
     pub(super) parameters: &'a [Value],
     pub(super) context: &'a Context,
@@ -49,7 +49,7 @@ impl Pruning<'_> {
         }
     }
 
-    /// This and the following return `None` if the condition tells nothing.
+    /// The partitions that may satisfy all terms; `None` if the terms exclude none.
     fn all(&self, router: &Router, terms: &[&Expression]) -> Option<Possible> {
         let equal_to = |part: &Expression| {
             let mut compared = terms.iter().filter_map(|it| self.comparison(it, part));
@@ -162,7 +162,7 @@ impl Pruning<'_> {
         mean_the_same(&part, operand)
     }
 
-    /// If it cannot be computed, the query reports the error.
+    /// Evaluates a value. Returns `None` on an error, which the query will report.
     fn value(&self, expression: &Expression) -> Option<Value> {
         let is_known =
             is_fixed(expression) && !visit::any(expression, &mut Expression::is_session_call);
@@ -200,7 +200,7 @@ fn with_keys(router: &Router, keys: impl IntoIterator<Item = Vec<Value>>) -> Opt
 /// The partitions in which the first part of the key may compare so with a value.
 fn compared(router: &Router, comparison: Comparison, value: &Value) -> Option<Possible> {
     use Comparison::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual};
-    let is_in_range = |from: &[Limit], to: &[Limit]| {
+    let is_in_range = |from: &[RangeDatum], to: &[RangeDatum]| {
         let start = from[0].compare_to(value);
         let end = to[0].compare_to(value);
         // With further parts, the first part of the end is within the range.

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::partition::{Bound, Limit, Strategy, as_key};
+use pyql_catalog::partition::{Bound, RangeDatum, Strategy, as_key};
 use pyql_catalog::schema::Table;
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::{RowScope, evaluate};
@@ -29,7 +29,7 @@ pub(super) struct Router {
     pub(super) strategy: Strategy,
     pub(super) parts: Vec<Expression>,
     labels: Vec<String>,
-    /// In their order.
+    /// The bounds of the partitions, in their order.
     pub(super) bounds: Vec<Bound>,
     /// The values of all lists in their order, each with the position of its bound.
     listed: Vec<(Value, usize)>,
@@ -83,7 +83,7 @@ impl Router {
         self.parts.iter().map(value).collect()
     }
 
-    /// The position of the bound that has a key.
+    /// The index of the bound that contains a key.
     pub(super) fn find(&self, key: &[Value]) -> Result<Option<usize>> {
         let found = match self.strategy {
             Strategy::List => {
@@ -125,7 +125,7 @@ impl Router {
     }
 }
 
-fn compare_to(limits: &[Limit], key: &[Value]) -> Ordering {
+fn compare_to(limits: &[RangeDatum], key: &[Value]) -> Ordering {
     let mut orders = limits
         .iter()
         .zip(key)

@@ -22,7 +22,7 @@ pub struct Partitions {
     leaves: BTreeMap<TableId, Arc<Leaf>>,
     /// Whether any of the tables has triggers.
     pub has_triggers: bool,
-    /// Whether any has a constraint that replicas do not check at once.
+    /// Whether any of the tables has a constraint that replicas do not check immediately.
     pub has_late_keys: bool,
 }
 
@@ -31,7 +31,7 @@ type Missed<'a> = (&'a Router, Vec<Value>);
 
 pub(super) struct Level {
     pub(super) router: Router,
-    /// One for each bound.
+    /// The partition for each bound.
     pub(super) members: Vec<Member>,
 }
 
@@ -40,26 +40,27 @@ pub(super) enum Member {
     Level(Level),
 }
 
-/// A partition that has rows. Its columns may have another order than those of the whole.
+/// A leaf partition. Its columns may have another order than those of the root table.
 pub struct Leaf {
     pub table: Arc<Table>,
-    /// For each of its columns the position in the whole.
-    places: Vec<usize>,
-    /// The number of columns of the whole.
+    /// For each column of the partition, its position in the root table.
+    positions: Vec<usize>,
+    /// The number of columns of the root table.
     pub(super) width: usize,
 }
 
-/// The bounds that the rows of a partition must be within. Other tables have none.
+/// The partition constraint: the bounds that the rows of a partition must be within. It is empty
+/// for other tables.
 #[derive(Default)]
-pub struct Fence {
-    /// Each with the position of the bound that it must find.
+pub struct PartitionConstraint {
+    /// The levels above the partition, each with the index of the bound that a row must match.
     levels: Vec<(Router, usize)>,
     /// The positions of the columns in the keys.
     involved: BTreeSet<usize>,
 }
 
 impl Partitions {
-    /// `None` unless the table is partitioned.
+    /// Builds the tree below a table. Returns `None` if the table is not partitioned.
     pub fn of(table: &Arc<Table>, binding: &Binding<'_>) -> Result<Option<Arc<Partitions>>> {
         let schema = binding.schema;
         if !schema.is_partitioned(table.id) {
@@ -143,7 +144,7 @@ impl Level {
 impl Leaf {
     fn new(table: &Arc<Table>, whole: &Table) -> Result<Leaf> {
         let visible = whole.visible().count();
-        let places =
+        let positions =
             table
                 .columns
                 .iter()
@@ -153,33 +154,34 @@ impl Leaf {
                     Some(same) if same.name == column.name => Some(at),
                     _ => whole.column_named(&column.name).map(|it| it.0),
                 });
-        let places = places.collect::<Option<_>>();
+        let positions = positions.collect::<Option<_>>();
         Ok(Leaf {
             table: table.clone(),
-            places: places.ok_or_else(|| Error::internal("a partition has other columns"))?,
+            positions: positions.ok_or_else(|| Error::internal("a partition has other columns"))?,
             width: visible + 2,
         })
     }
 
-    /// The position in this partition of a column of the whole.
-    pub fn place_of(&self, in_whole: usize) -> Option<usize> {
-        match self.places.get(in_whole) {
+    /// The position in this partition of a column of the root table.
+    pub fn position_of(&self, in_whole: usize) -> Option<usize> {
+        match self.positions.get(in_whole) {
             Some(same) if *same == in_whole => Some(in_whole),
-            _ => self.places.iter().position(|it| *it == in_whole),
+            _ => self.positions.iter().position(|it| *it == in_whole),
         }
     }
 
-    /// Whether its visible columns have the positions that they have in the whole.
+    /// Whether the partition's visible columns have the same positions as in the root table.
     pub fn has_same_order(&self) -> bool {
-        self.places.is_sorted()
+        self.positions.is_sorted()
     }
 
-    /// Converts a row of the whole to one of this partition.
+    /// Converts a row of the root table to one of this partition.
     pub fn narrow(&self, row: &[Value]) -> Row {
-        self.places.iter().map(|at| row[*at].clone()).collect()
+        self.positions.iter().map(|at| row[*at].clone()).collect()
     }
 
-    /// The same for a row that is new here, and so may need a hidden key.
+    /// Converts a row of the root table to a new row of this partition, which may need a hidden
+    /// key.
     pub fn admit(&self, row: &[Value], context: &Context) -> Result<Row> {
         let mut own = self.narrow(row);
         if let (PrimaryKey::Hidden { sequence, .. }, Some(key)) = (&self.table.key, own.last_mut())
@@ -192,10 +194,10 @@ impl Leaf {
         Ok(own)
     }
 
-    /// Converts a row of this partition to one of the whole.
+    /// Converts a row of this partition to one of the root table.
     pub fn widen(&self, own: &[Value]) -> Row {
         let mut row = vec![Value::Int(0); self.width];
-        for (at, value) in self.places.iter().zip(own) {
+        for (at, value) in self.positions.iter().zip(own) {
             row[*at] = value.clone();
         }
         row[self.width - 1] = Value::Int(self.table.id.0.into());
@@ -203,10 +205,10 @@ impl Leaf {
     }
 }
 
-impl Fence {
-    pub fn of(table: &Arc<Table>, binding: &Binding<'_>) -> Result<Fence> {
+impl PartitionConstraint {
+    pub fn of(table: &Arc<Table>, binding: &Binding<'_>) -> Result<PartitionConstraint> {
         let schema = binding.schema;
-        let mut fence = Fence::default();
+        let mut partition_constraint = PartitionConstraint::default();
         for (own, parent) in schema
             .lineage(table.id)
             .zip(schema.lineage(table.id).skip(1))
@@ -215,23 +217,26 @@ impl Fence {
             let bounds = schema.deciding_bounds(own);
             let router = Router::new(parent, &bounds, table, binding)?;
             for part in &router.parts {
-                visit::columns(part, &mut |_, at| fence.involved.extend([at]));
+                visit::columns(part, &mut |_, at| {
+                    partition_constraint.involved.extend([at])
+                });
             }
-            fence.levels.push((router, bounds.len() - 1));
+            partition_constraint.levels.push((router, bounds.len() - 1));
         }
-        Ok(fence)
+        Ok(partition_constraint)
     }
 
     /// Whether an assignment to a column may move a row out of the partition.
-    pub fn involves(&self, place: usize) -> bool {
-        self.involved.contains(&place)
+    pub fn involves(&self, position: usize) -> bool {
+        self.involved.contains(&position)
     }
 
     pub fn encloses(&self, row: &[Value], context: &Context) -> Result<bool> {
         self.encloses_above(0, row, context)
     }
 
-    /// Whether a row belongs to the table that is so many levels above the partition.
+    /// Whether a row belongs to the ancestor that is the given number of levels above the
+    /// partition.
     pub fn encloses_above(&self, levels: usize, row: &[Value], context: &Context) -> Result<bool> {
         for (router, own) in self.levels.iter().skip(levels) {
             if router.find(&router.key_of(row, context)?)? != Some(*own) {

@@ -36,7 +36,7 @@ enum Test {
     },
     /// The parts of the pattern between the wildcards.
     Like {
-        pieces: Vec<String>,
+        segments: Vec<String>,
         negated: bool,
     },
 }
@@ -44,7 +44,7 @@ enum Test {
 /// Parses an object of equalities, or a list of such objects and of
 /// `[column, operator, value]`.
 pub fn conditions(json: &Json, scope: &Scope, io: Io<'_>) -> Result<Vec<Condition>> {
-    let mut reading = Reading {
+    let mut reading = WhereParser {
         scope,
         io,
         listed: 0,
@@ -67,7 +67,7 @@ pub fn conditions(json: &Json, scope: &Scope, io: Io<'_>) -> Result<Vec<Conditio
 }
 
 /// The state while a `where` is parsed.
-struct Reading<'a> {
+struct WhereParser<'a> {
     scope: &'a Scope,
     io: Io<'a>,
     /// The number of values in lists so far.
@@ -75,7 +75,7 @@ struct Reading<'a> {
     conditions: Vec<Condition>,
 }
 
-impl Reading<'_> {
+impl WhereParser<'_> {
     fn equalities(&mut self, members: &[(String, Json)]) -> Result<()> {
         for (name, value) in members {
             let (table, column) = self.scope.resolve(name)?;
@@ -121,7 +121,7 @@ impl Reading<'_> {
                 }
             }
             ("like" | "not like", Json::Text(pattern)) => Test::Like {
-                pieces: pieces(pattern),
+                segments: segments(pattern),
                 negated: operator == "not like",
             },
             ("in" | "not in" | "like" | "not like", _) => return Err(wrong_shape()),
@@ -161,7 +161,7 @@ fn comparison(operator: &str) -> Result<&'static str> {
 
 /// Splits a pattern at its wildcards `*`. A pattern without a wildcard matches
 /// any text that contains it.
-fn pieces(pattern: &str) -> Vec<String> {
+fn segments(pattern: &str) -> Vec<String> {
     if pattern.contains('*') {
         pattern.split('*').map(str::to_owned).collect()
     } else {
@@ -225,7 +225,7 @@ impl Condition {
                 }
                 translation.sql.push(')');
             }
-            Test::Like { pieces, negated } => {
+            Test::Like { segments, negated } => {
                 if scope.column(self.table, self.column).ty.is_string() {
                     translation.sql.push_str(&name);
                 } else {
@@ -234,7 +234,7 @@ impl Condition {
                 translation
                     .sql
                     .push_str(if negated { " NOT LIKE " } else { " LIKE " });
-                let escaped: Vec<String> = pieces.iter().map(|piece| escape(piece)).collect();
+                let escaped: Vec<String> = segments.iter().map(|segment| escape(segment)).collect();
                 translation.push_parameter(Value::text(escaped.join("%")), Type::Text);
             }
         }
@@ -258,8 +258,8 @@ impl Condition {
                 let unknown = !found && values.iter().any(|(item, _)| item.is_null());
                 found != *negated && !unknown
             }
-            Test::Like { pieces, negated } => match value {
-                Value::Text(text) => matches(pieces, text) != *negated,
+            Test::Like { segments, negated } => match value {
+                Value::Text(text) => matches(segments, text) != *negated,
                 _ => false,
             },
         }
@@ -278,9 +278,9 @@ fn ordered(operator: &str, ordering: Ordering) -> bool {
 }
 
 /// Escapes a part of a pattern for LIKE.
-fn escape(piece: &str) -> String {
-    let mut out = String::with_capacity(piece.len());
-    for character in piece.chars() {
+fn escape(segment: &str) -> String {
+    let mut out = String::with_capacity(segment.len());
+    for character in segment.chars() {
         if matches!(character, '%' | '_' | '\\') {
             out.push('\\');
         }
@@ -290,18 +290,18 @@ fn escape(piece: &str) -> String {
 }
 
 /// Whether a text consists of these parts in order, with any text between them.
-fn matches(pieces: &[String], text: &str) -> bool {
-    let [first, middle @ .., last] = pieces else {
-        return pieces.first().is_some_and(|piece| piece == text);
+fn matches(segments: &[String], text: &str) -> bool {
+    let [first, middle @ .., last] = segments else {
+        return segments.first().is_some_and(|segment| segment == text);
     };
     let Some(mut rest) = text.strip_prefix(first.as_str()) else {
         return false;
     };
-    for piece in middle {
-        let Some(at) = rest.find(piece.as_str()) else {
+    for segment in middle {
+        let Some(at) = rest.find(segment.as_str()) else {
             return false;
         };
-        rest = &rest[at + piece.len()..];
+        rest = &rest[at + segment.len()..];
     }
     rest.ends_with(last.as_str())
 }

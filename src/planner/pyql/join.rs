@@ -14,10 +14,10 @@ const MAX_TABLES: usize = 64;
 
 /// The table in the URL and the tables joined to it.
 pub struct Scope {
-    tables: Vec<Joined>,
+    tables: Vec<JoinedTable>,
 }
 
-struct Joined {
+struct JoinedTable {
     table: Arc<Table>,
     /// Equal pairs of (table, column); empty for the table in the URL.
     on: Vec<[(usize, usize); 2]>,
@@ -30,7 +30,7 @@ impl Scope {
     /// Returns a scope with one table.
     pub fn of(table: &Arc<Table>) -> Scope {
         Scope {
-            tables: vec![Joined {
+            tables: vec![JoinedTable {
                 table: table.clone(),
                 on: Vec::new(),
                 dropped: Vec::new(),
@@ -85,11 +85,11 @@ impl Scope {
     /// table before the one that it is joined to. Each pair is therefore a
     /// condition of the later of its two tables.
     fn join_by_columns(&mut self, schema: &Schema, joins: &[(String, Json)]) -> Result<()> {
-        let mut places = Vec::with_capacity(joins.len());
+        let mut positions = Vec::with_capacity(joins.len());
         for (name, _) in joins {
-            places.push(self.add(schema, name)?);
+            positions.push(self.add(schema, name)?);
         }
-        for (joined, (_, pairs)) in places.into_iter().zip(joins) {
+        for (joined, (_, pairs)) in positions.into_iter().zip(joins) {
             let pairs = match pairs {
                 Json::Object(pairs) if !pairs.is_empty() => pairs,
                 _ => return Err(wrong_shape()),
@@ -121,7 +121,7 @@ impl Scope {
                 format!("more than {MAX_TABLES} tables in a join"),
             ));
         }
-        self.tables.push(Joined {
+        self.tables.push(JoinedTable {
             table,
             on: Vec::new(),
             dropped: Vec::new(),

@@ -29,7 +29,7 @@ pub use define::{RESERVED_PREFIX, check_description, create_table};
 pub use describe::describe;
 pub use join::Scope;
 pub use json::Json;
-pub use request::{Change, Wanted};
+pub use request::{RowSelection, WriteKind};
 pub use value::convert;
 
 /// The members of a request to select.
@@ -78,7 +78,7 @@ impl Translation {
 pub fn table<'a>(schema: &'a Schema, name: &str) -> Result<&'a Arc<Table>> {
     let found = schema.table_named(Namespace::Public, name);
     found
-        .filter(|it| !schema.is_arriving(it.id.0))
+        .filter(|it| !schema.is_importing(it.id.0))
         .ok_or_else(|| {
             Error::new(
                 SqlState::UNDEFINED_TABLE,

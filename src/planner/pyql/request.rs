@@ -1,4 +1,4 @@
-//! What a request for the rows of a table asks for.
+//! The kinds of REST requests for the rows of a table.
 
 use std::sync::Arc;
 
@@ -13,31 +13,31 @@ use super::{
 
 /// The rows that a read requests.
 #[derive(Clone, Copy, Debug)]
-pub enum Wanted<'a> {
+pub enum RowSelection<'a> {
     All,
     Key(&'a str),
     Some(&'a Json),
 }
 
-impl Wanted<'_> {
+impl RowSelection<'_> {
     /// Whether the request lacks the list of columns.
     pub fn is_without_selection(&self) -> bool {
-        matches!(self, Wanted::Some(body) if body.get("select").is_none())
+        matches!(self, RowSelection::Some(body) if body.get("select").is_none())
     }
 
     /// Returns the statement for this read.
     pub fn statement(self, schema: &Schema, table: &Arc<Table>, io: Io<'_>) -> Result<Translation> {
         match self {
-            Wanted::All => Ok(select_all(table)),
-            Wanted::Key(key) => select_key(table, key, io),
-            Wanted::Some(body) => select(schema, table, body, io),
+            RowSelection::All => Ok(select_all(table)),
+            RowSelection::Key(key) => select_key(table, key, io),
+            RowSelection::Some(body) => select(schema, table, body, io),
         }
     }
 }
 
 /// The kind of a write.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Change<'a> {
+pub enum WriteKind<'a> {
     Insert,
     Update,
     Delete,
@@ -45,13 +45,13 @@ pub enum Change<'a> {
     DeleteKey(&'a str),
 }
 
-impl Change<'_> {
+impl WriteKind<'_> {
     /// The write that a word of a path names.
-    pub fn named(word: &str) -> Option<Change<'static>> {
+    pub fn named(word: &str) -> Option<WriteKind<'static>> {
         Some(match word {
-            "insert" => Change::Insert,
-            "update" => Change::Update,
-            "delete" => Change::Delete,
+            "insert" => WriteKind::Insert,
+            "update" => WriteKind::Update,
+            "delete" => WriteKind::Delete,
             _ => return None,
         })
     }
@@ -59,9 +59,9 @@ impl Change<'_> {
     /// Fails if the input has a member that this write does not read. Columns are checked later.
     pub fn check_members(self, input: &Json) -> Result<()> {
         match self {
-            Change::Update => input.check_members(&["set", "where"]),
-            Change::Delete => input.check_members(&["where"]),
-            Change::Insert | Change::UpdateKey(_) | Change::DeleteKey(_) => Ok(()),
+            WriteKind::Update => input.check_members(&["set", "where"]),
+            WriteKind::Delete => input.check_members(&["where"]),
+            WriteKind::Insert | WriteKind::UpdateKey(_) | WriteKind::DeleteKey(_) => Ok(()),
         }
     }
 
@@ -69,18 +69,18 @@ impl Change<'_> {
     pub fn statement(self, table: &Arc<Table>, input: &Json, io: Io<'_>) -> Result<Translation> {
         self.check_members(input)?;
         match self {
-            Change::Insert => insert(table, input, io),
-            Change::Update => update(table, input, io),
-            Change::Delete => delete(table, input, io),
-            Change::UpdateKey(key) => update_key(table, key, input, io),
-            Change::DeleteKey(key) => delete_key(table, key, io),
+            WriteKind::Insert => insert(table, input, io),
+            WriteKind::Update => update(table, input, io),
+            WriteKind::Delete => delete(table, input, io),
+            WriteKind::UpdateKey(key) => update_key(table, key, input, io),
+            WriteKind::DeleteKey(key) => delete_key(table, key, io),
         }
     }
 
-    /// The message for the client when it is done.
+    /// The message for the client after the write has succeeded.
     pub fn done(self) -> &'static str {
         match self {
-            Change::Insert => "items added",
+            WriteKind::Insert => "items added",
             _ => "OK",
         }
     }

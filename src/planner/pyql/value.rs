@@ -108,12 +108,12 @@ fn record(json: &Json, ty: &Type, io: Io<'_>) -> Result<Value> {
     };
     let mut values = vec![Value::Null; fields.len()];
     for (key, member) in members {
-        let place = fields
+        let position = fields
             .iter()
             .position(|(name, _)| name == key)
             .ok_or_else(|| mismatch(json, ty))?;
-        let ty = &fields[place].1;
-        values[place] = pyql_types::modifier::fit(of_type(member, ty, io)?, ty, false)?;
+        let ty = &fields[position].1;
+        values[position] = pyql_types::modifier::fit(of_type(member, ty, io)?, ty, false)?;
     }
     Ok(Value::Record(values.into()))
 }

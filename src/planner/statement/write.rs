@@ -14,8 +14,7 @@ use pyql_types::id::{ObjectId, TableId};
 pub struct Insert {
     pub with: Vec<CommonTable>,
     pub table: Arc<Table>,
-    /// Refers to the new row in RETURNING and to the existing row in ON
-    /// CONFLICT.
+    /// The relation of the new row in RETURNING, and of the existing row in ON CONFLICT.
     pub relation: RelationId,
     pub source: InsertSource,
     /// The columns that are computed after the others in each row of a VALUES
@@ -34,7 +33,7 @@ pub enum InsertSource {
     /// expression that is computed once per row.
     Query {
         query: Box<Query>,
-        /// Refers to a row of the result in `computed`.
+        /// The relation by which `computed` refers to a row of the result.
         results: RelationId,
         /// Values that are computed when the row is inserted, with their
         /// positions in the result.
@@ -71,12 +70,12 @@ pub struct OnConflict {
     /// `None` stands for all of them. Each has a condition over the parameters, on which it
     /// may depend whether a partial index is meant.
     pub target: Option<Vec<(ObjectId, Expression)>>,
-    /// `None` stands for DO NOTHING.
+    /// DO UPDATE; `None` stands for DO NOTHING.
     pub update: Option<ConflictUpdate>,
 }
 
 impl OnConflict {
-    /// The error if the target means no index.
+    /// The error if no index matches the conflict target.
     pub fn no_arbiter() -> Error {
         let message =
             "there is no unique or exclusion constraint matching the ON CONFLICT specification";
@@ -86,7 +85,7 @@ impl OnConflict {
 
 #[derive(Clone, Debug)]
 pub struct ConflictUpdate {
-    /// Refers to the row proposed for insertion.
+    /// The relation of the row proposed for insertion.
     pub excluded: RelationId,
     pub set: Vec<(usize, Expression)>,
     pub filter: Option<Expression>,
@@ -128,15 +127,15 @@ pub struct Delete {
 /// The rows of a write that a check applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckedRow {
-    /// Each that was written, for WITH CHECK OPTION. The others are for policies.
+    /// Each written row, for WITH CHECK OPTION. The other variants are for policies.
     OfView,
-    /// Each that is about to be inserted or updated.
+    /// Each row that is about to be inserted or updated.
     New,
     /// The existing row of ON CONFLICT DO UPDATE, which a view must show.
     ConflictingInView,
-    /// The same row for policies.
+    /// The existing row of ON CONFLICT DO UPDATE, which the policies must allow.
     Conflicting,
-    /// What that row is about to become.
+    /// The new version of the row that ON CONFLICT DO UPDATE changes.
     Upserted,
     /// The existing row that MERGE is about to update or delete.
     Merged,
@@ -146,7 +145,7 @@ pub enum CheckedRow {
 #[derive(Clone, Debug)]
 pub struct ViewCheck {
     pub row: CheckedRow,
-    /// That of the view or of a restrictive policy; empty for permissive ones.
+    /// The name of the view or of a restrictive policy; empty for permissive ones.
     pub name: String,
     pub condition: Expression,
     /// A query that returns the condition. `None` if it can be computed from the row alone.

@@ -4,13 +4,14 @@ use pyql_catalog::extension::Available;
 use pyql_existing::{Existing, Refusal, TypeDefinition};
 use pyql_sqlite::StorageError;
 
-use crate::errors::Fields;
+use crate::errors::RowFields;
 use crate::session::Session;
 
 const EXTENSIONS: &str = "
 SELECT extname::text FROM pg_extension WHERE extnamespace = to_regnamespace('public') ORDER BY 1";
 
-/// Each row has two names, the statements, and whether each of [`REFUSED`] applies.
+/// The query for the types. Each row has two names, the statements, and whether each of
+/// [`REFUSED`] applies.
 const TYPES: &str = "
 SELECT t.typname::text, t.oid::regtype::text, array_remove(ARRAY[CASE t.typtype
     WHEN 'e' THEN format('CREATE TYPE %s AS ENUM (%s)', t.oid::regtype,
@@ -33,7 +34,7 @@ WHERE t.typnamespace = to_regnamespace('public') AND (t.typtype IN ('e', 'd') OR
         AND e.objid = t.oid AND e.deptype = 'e')
 ORDER BY t.typname";
 
-/// Reasons, each with an advice.
+/// The reasons for which a type cannot be imported, each with advice.
 const REFUSED: [(&str, &str); 2] = [
     (
         "existing values were not checked",

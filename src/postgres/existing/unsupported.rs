@@ -1,14 +1,14 @@
-//! Finds what a data cluster cannot have, and what it ignores.
+//! Finds the objects that an import refuses or ignores.
 
 use pyql_existing::Existing;
 use pyql_sqlite::StorageError;
 
-use crate::errors::{Fields, storage_error};
+use crate::errors::{RowFields, storage_error};
 use crate::session::Session;
 
-/// Each row is an object, a reason and an advice.
+/// The query for objects that cannot be imported. Each row has an object, a reason and advice.
 const REFUSED: &str = "
-SELECT 'the database', 'only tables in the schema public are brought, and it has none there, but '
+SELECT 'the database', 'only tables in the schema public are imported, and it has none there, but '
         || string_agg(n.nspname || '.' || c.relname, ', ' ORDER BY n.nspname, c.relname),
     'Move them. Run: ' || string_agg(format('ALTER TABLE %s SET SCHEMA public;', c.oid::regclass), ' ')
 FROM pg_namespace n JOIN pg_class c ON c.relnamespace = n.oid AND c.relkind IN ('r', 'p')
@@ -95,7 +95,7 @@ JOIN pg_namespace n ON n.oid = t.relnamespace
 WHERE c.relnamespace = 'public'::regnamespace AND k.contype = 'f' AND n.nspname <> 'public'
 UNION ALL
 SELECT 'constraint ' || k.conname || ' of table ' || c.relname,
-    'a database cannot bring exclusion constraints',
+    'exclusion constraints cannot be imported',
     format('Drop it, and add it again in the data cluster. Run: ALTER TABLE %s DROP CONSTRAINT %I;', c.oid::regclass, k.conname)
 FROM pg_constraint k JOIN pg_class c ON c.oid = k.conrelid
 WHERE c.relnamespace = 'public'::regnamespace AND k.contype = 'x'
@@ -125,13 +125,13 @@ WHERE c.relnamespace = 'public'::regnamespace AND c.relkind IN ('r', 'p')
     AND NOT l.collisdeterministic AND NOT a.attisdropped
 ORDER BY 1, 2";
 
-/// Each row is a sentence about something that is ignored.
+/// The query for objects that an import ignores. Each row is a sentence for the user.
 const IGNORED: &str = "
 SELECT CASE c.relkind WHEN 'v' THEN 'view ' ELSE 'materialized view ' END || c.relname
-    || ' is ignored: views are not brought'
+    || ' is ignored: views are not imported'
 FROM pg_class c WHERE c.relnamespace = 'public'::regnamespace AND c.relkind IN ('v', 'm')
 UNION ALL
-SELECT 'the tables of schema ' || n.nspname || ' are ignored, since only those of public are brought: '
+SELECT 'the tables of schema ' || n.nspname || ' are ignored, since only those of public are imported: '
     || string_agg(c.relname, ', ' ORDER BY c.relname)
 FROM pg_namespace n JOIN pg_class c ON c.relnamespace = n.oid AND c.relkind IN ('r', 'p')
 WHERE n.nspname NOT IN ('public', 'pg_catalog', 'information_schema', 'pyql', 'pyql_kept')
@@ -170,7 +170,7 @@ pub(super) async fn find_unsupported(
     found: &mut Existing,
 ) -> Result<(), StorageError> {
     for row in session.fetch(REFUSED, Vec::new()).await? {
-        let part = |place| row.try_get::<_, String>(place);
+        let part = |position| row.try_get::<_, String>(position);
         found.refuse(
             part(0).map_err(storage_error)?,
             part(1).map_err(storage_error)?,

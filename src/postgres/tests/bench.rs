@@ -77,7 +77,7 @@ async fn transactions_per_second() {
             let numbers = entry * BATCH..(entry + 1) * BATCH;
             let transactions: Vec<_> = numbers.map(|n| pair.transaction(vec![write(n)])).collect();
             let contents = [pair.batch(&transactions)];
-            let next = portion(pair.writer.standing().applied, &contents);
+            let next = batch_of(pair.writer.log_position().applied, &contents);
             let outcomes = pair.writer.apply(&next, &mut |_| {}).await.unwrap();
             assert!(outcomes.iter().all(|outcome| outcome.result.is_ok()));
         }

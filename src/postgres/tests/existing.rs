@@ -79,7 +79,7 @@ const REFUSED: [(&str, &str); 15] = [
     ),
     (
         "CREATE TABLE t (a int4range, EXCLUDE USING gist (a WITH &&))",
-        "constraint t_a_excl of table t: a database cannot bring exclusion",
+        "constraint t_a_excl of table t: exclusion constraints cannot be imported",
     ),
     (
         "CREATE TABLE t (a int); ALTER TABLE t ADD CONSTRAINT c CHECK (a > 0) NOT VALID",
@@ -130,7 +130,7 @@ async fn refusals_name_their_object() {
     let notes = [
         "index i of table t is ignored: it has a collation",
         "index j of table t is ignored: its method is gin",
-        "view v is ignored: views are not brought",
+        "view v is ignored: views are not imported",
     ];
     assert_eq!(existing(&config).await.notes, notes);
 }
@@ -171,8 +171,8 @@ async fn chosen_tables_come_with_their_own_sequences() {
     assert_eq!(names(&b), ["For B", "free"]);
     assert_eq!((a.comments.len(), b.comments.len()), (1, 0));
     let refusals: Vec<String> = b.refusals().iter().map(ToString::to_string).collect();
-    let reason = "constraint b_a_fkey of table b: it refers to the table a, which is not brought. \
-                  Bring that table, too, or drop the constraint.";
+    let reason = "constraint b_a_fkey of table b: it refers to the table a, which is not imported. \
+                  Import that table, too, or drop the constraint.";
     assert_eq!(refusals, [reason]);
 }
 

@@ -17,14 +17,14 @@ async fn a_lost_connection_loses_a_whole_delivery() {
         pair.transaction(vec![insert(&table, &["3", "one"])]),
     ];
     let contents = [pair.batch(&second)];
-    let before = pair.writer.standing();
-    let portion = portion(before.applied, &contents);
+    let before = pair.writer.log_position();
+    let batch = batch_of(before.applied, &contents);
     let server = pair.server.clone();
     let config = pair.config.clone();
     let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
                WHERE application_name = 'pyql' AND datname = current_database()";
     let mut ended = 0;
-    let mut end_session = |_: &pyql_sqlite::writer::Change<'_>| {
+    let mut end_session = |_: &pyql_sqlite::writer::PendingChange<'_>| {
         ended += 1;
         // The callback is not asynchronous.
         std::thread::scope(|scope| {
@@ -35,12 +35,12 @@ async fn a_lost_connection_loses_a_whole_delivery() {
             });
         });
     };
-    let failed = pair.writer.apply(&portion, &mut end_session).await;
+    let failed = pair.writer.apply(&batch, &mut end_session).await;
     assert!(failed.is_err(), "{failed:?}");
     assert_eq!(ended, 1);
     assert!(pair.writer.is_closed());
     let mut pair = pair.reopen().await;
-    assert_eq!(pair.writer.standing(), before);
+    assert_eq!(pair.writer.log_position(), before);
     pair.compare("the failure").await;
     let outcomes = pair.apply(&second).await;
     assert!(outcomes[0].result.is_ok() && outcomes[1].result.is_err());
@@ -58,9 +58,9 @@ async fn an_abandoned_delivery_is_settled() {
         let name = format!("n{polls}");
         let transactions = [pair.transaction(vec![insert(&table, &[&key, &name])])];
         let contents = [pair.batch(&transactions)];
-        let new = portion(pair.embedded.standing().applied, &contents);
+        let new = batch_of(pair.embedded.log_position().applied, &contents);
         {
-            let mut ignored = |_: &pyql_sqlite::writer::Change<'_>| {};
+            let mut ignored = |_: &pyql_sqlite::writer::PendingChange<'_>| {};
             let mut applying = std::pin::pin!(pair.writer.apply(&new, &mut ignored));
             for _ in 0..polls {
                 if futures::poll!(applying.as_mut()).is_ready() {
@@ -85,7 +85,7 @@ async fn only_one_endpoint_writes() {
     );
 }
 
-/// The owner of the database needs no other rights.
+/// The owner of the database needs no other privileges.
 #[tokio::test]
 async fn an_ordinary_user_is_enough() {
     let pair = Pair::new("").await;

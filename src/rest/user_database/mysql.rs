@@ -8,11 +8,13 @@ use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::Fault;
-use pyql_endpoint::user_database::{Description, Opened, Seed, Sizes, UserDatabase};
+use pyql_endpoint::user_database::{
+    DatabaseContents, ImportSource, OpenReplica, Sizes, UserDatabase,
+};
 use pyql_existing::Existing;
-use pyql_mysql::existing::Examined;
+use pyql_mysql::existing::ExaminedTables;
 use pyql_mysql::session::Session;
-use pyql_mysql::{Config, room, seed};
+use pyql_mysql::{Config, import, room};
 use pyql_sqlite::StorageError;
 use pyql_types::Row;
 use pyql_types::id::ClusterId;
@@ -31,12 +33,12 @@ impl UserDatabase for MysqlServer {
         cluster: ClusterId,
         copies: PathBuf,
         runtime: &Runtime,
-    ) -> Result<Opened, Fault> {
+    ) -> Result<OpenReplica, Fault> {
         let server = Arc::new(self.0.clone());
-        Ok(Opened::in_server(server, cluster, copies, runtime))
+        Ok(OpenReplica::in_server(server, cluster, copies, runtime))
     }
 
-    async fn describe(&self, runtime: &Runtime) -> Result<Description, StorageError> {
+    async fn describe(&self, runtime: &Runtime) -> Result<DatabaseContents, StorageError> {
         room::describe(&self.0, runtime).await
     }
 
@@ -48,14 +50,16 @@ impl UserDatabase for MysqlServer {
         pyql_mysql::can_guard(&mut Session::connect(&self.0, runtime).await?).await
     }
 
-    async fn set_write_to(&self, place: &str, runtime: &Runtime) -> Result<(), StorageError> {
-        pyql_mysql::set_write_to(&mut Session::connect(&self.0, runtime).await?, place).await
+    async fn set_write_to(&self, location: &str, runtime: &Runtime) -> Result<(), StorageError> {
+        pyql_mysql::set_write_to(&mut Session::connect(&self.0, runtime).await?, location).await
     }
 
     async fn examine(&self, own: &[String], runtime: &Runtime) -> Result<Existing, StorageError> {
-        Ok(Examined::new(&self.0, runtime, |name| !own.contains(name))
-            .await?
-            .describe())
+        Ok(
+            ExaminedTables::new(&self.0, runtime, |name| !own.contains(name))
+                .await?
+                .describe(),
+        )
     }
 
     async fn replica_schema(
@@ -65,27 +69,27 @@ impl UserDatabase for MysqlServer {
         room::replica(&mut Session::connect(&self.0, runtime).await?).await
     }
 
-    async fn open_seed(
+    async fn open_import(
         &self,
         names: &[String],
         runtime: &Runtime,
-    ) -> Result<(Box<dyn Seed>, Existing), StorageError> {
-        let (seed, existing) = seed::Seed::open(&self.0, runtime, names).await?;
-        Ok((Box::new(LockedTables(seed)), existing))
+    ) -> Result<(Box<dyn ImportSource>, Existing), StorageError> {
+        let (import, existing) = import::MysqlImport::open(&self.0, runtime, names).await?;
+        Ok((Box::new(LockedTables(import)), existing))
     }
 }
 
 /// The tables of the database while they are imported.
-struct LockedTables(seed::Seed);
+struct LockedTables(import::MysqlImport);
 
 #[async_trait]
-impl Seed for LockedTables {
+impl ImportSource for LockedTables {
     fn rows(&self) -> Option<u64> {
         self.0.rows
     }
 
-    async fn begin(&mut self, place: usize) -> Result<(), StorageError> {
-        self.0.begin(place).await
+    async fn begin(&mut self, position: usize) -> Result<(), StorageError> {
+        self.0.begin(position).await
     }
 
     async fn next(&mut self) -> Result<Vec<Row>, StorageError> {

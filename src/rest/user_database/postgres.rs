@@ -8,10 +8,12 @@ use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::Fault;
-use pyql_endpoint::user_database::{Description, Opened, Seed, Sizes, UserDatabase};
+use pyql_endpoint::user_database::{
+    DatabaseContents, ImportSource, OpenReplica, Sizes, UserDatabase,
+};
 use pyql_existing::Existing;
 use pyql_postgres::session::Session;
-use pyql_postgres::{Config, existing, room, seed};
+use pyql_postgres::{Config, existing, import, room};
 use pyql_sqlite::StorageError;
 use pyql_types::Row;
 use pyql_types::id::ClusterId;
@@ -30,8 +32,8 @@ impl UserDatabase for PostgresServer {
         cluster: ClusterId,
         copies: PathBuf,
         runtime: &Runtime,
-    ) -> Result<Opened, Fault> {
-        Ok(Opened::in_server(
+    ) -> Result<OpenReplica, Fault> {
+        Ok(OpenReplica::in_server(
             Arc::new(self.0.clone()),
             cluster,
             copies,
@@ -39,7 +41,7 @@ impl UserDatabase for PostgresServer {
         ))
     }
 
-    async fn describe(&self, runtime: &Runtime) -> Result<Description, StorageError> {
+    async fn describe(&self, runtime: &Runtime) -> Result<DatabaseContents, StorageError> {
         pyql_postgres::describe(&self.0, runtime).await
     }
 
@@ -47,8 +49,8 @@ impl UserDatabase for PostgresServer {
         room::sizes(&mut Session::connect(&self.0, runtime).await?, names).await
     }
 
-    async fn set_write_to(&self, place: &str, runtime: &Runtime) -> Result<(), StorageError> {
-        pyql_postgres::set_write_to(&mut Session::connect(&self.0, runtime).await?, place).await
+    async fn set_write_to(&self, location: &str, runtime: &Runtime) -> Result<(), StorageError> {
+        pyql_postgres::set_write_to(&mut Session::connect(&self.0, runtime).await?, location).await
     }
 
     async fn examine(&self, own: &[String], runtime: &Runtime) -> Result<Existing, StorageError> {
@@ -64,27 +66,27 @@ impl UserDatabase for PostgresServer {
         room::replica(&mut Session::connect(&self.0, runtime).await?).await
     }
 
-    async fn open_seed(
+    async fn open_import(
         &self,
         names: &[String],
         runtime: &Runtime,
-    ) -> Result<(Box<dyn Seed>, Existing), StorageError> {
-        let (seed, existing) = seed::Seed::open(&self.0, runtime, names).await?;
-        Ok((Box::new(LockedTables(seed)), existing))
+    ) -> Result<(Box<dyn ImportSource>, Existing), StorageError> {
+        let (import, existing) = import::PostgresImport::open(&self.0, runtime, names).await?;
+        Ok((Box::new(LockedTables(import)), existing))
     }
 }
 
 /// The tables of the database while they are imported.
-struct LockedTables(seed::Seed);
+struct LockedTables(import::PostgresImport);
 
 #[async_trait]
-impl Seed for LockedTables {
+impl ImportSource for LockedTables {
     fn rows(&self) -> Option<u64> {
         self.0.rows
     }
 
-    async fn begin(&mut self, place: usize) -> Result<(), StorageError> {
-        self.0.begin(place).await
+    async fn begin(&mut self, position: usize) -> Result<(), StorageError> {
+        self.0.begin(position).await
     }
 
     async fn next(&mut self) -> Result<Vec<Row>, StorageError> {

@@ -1,6 +1,6 @@
 //! The audit log of SQL statements, and `log_statement`.
 
-use pyql_auth::audit::Entry;
+use pyql_auth::audit::AuditEntry;
 use pyql_auth::token;
 use pyql_base::error::Error;
 use pyql_expression::evaluate::evaluate;
@@ -23,7 +23,8 @@ use crate::settings::logged::LoggedStatements;
 /// The target of the lines of `log_statement`, for `RUST_LOG`.
 pub const LOGGED_STATEMENTS: &str = "pyql::sql";
 
-/// The maximum length of a logged statement. A longer one loses its values and comments, and is cut.
+/// The maximum length of a logged statement. A longer one is logged without its values and
+/// comments, and is truncated.
 const LOGGED_BYTES_MAX: usize = 64 << 10;
 
 /// A statement with one of these words is logged without its values. Tokens begin with `eyJ`.
@@ -31,7 +32,11 @@ const SECRET_WORDS: [&str; 6] = ["password", "passwd", "secret", "token", "crypt
 
 /// Begins the entry for a statement that is about to run, if it is audited. The entry is boxed
 /// because every statement's future has room for it.
-pub(crate) fn begin(env: &Environment, plan: &Plan, parameters: &[Value]) -> Option<Box<Entry>> {
+pub(crate) fn begin(
+    env: &Environment,
+    plan: &Plan,
+    parameters: &[Value],
+) -> Option<Box<AuditEntry>> {
     let is_audited = match plan.statement {
         Statement::Admin(_) | Statement::Call(_) => true,
         // A plan without a text was made by a join.
@@ -56,16 +61,17 @@ pub(crate) fn log_unplanned(env: &Environment, parsed: &parse::Parsed, error: &E
     }
 }
 
-fn entry(env: &Environment, sql: &str) -> Entry {
+fn entry(env: &Environment, sql: &str) -> AuditEntry {
     let action = without_constants(sql, usize::MAX);
     let user = &env.identity.user().name;
-    let mut entry = Entry::begin(action, Some(user), env.identity.client().address);
+    let mut entry = AuditEntry::begin(action, Some(user), env.identity.client().address);
     entry.role = Some(env.identity.actor().name.to_string()).filter(|role| role != user);
     entry.database = Some(env.database.name().to_string());
     entry
 }
 
-/// Prints those arguments of a procedure that are no secrets and can be computed twice.
+/// Prints the arguments of a procedure, except for secrets and those that cannot safely be
+/// evaluated twice.
 fn shown_arguments(
     env: &Environment,
     call: &ProcedureCall,
@@ -156,13 +162,15 @@ fn syntax_of(env: &Environment, sql: &str) -> Option<syntax::Statement> {
 /// a routine run with the privileges of its owner.
 fn is_audited(statement: &syntax::Statement) -> bool {
     use syntax::Statement as S;
-    let changes_rights = |alter: &AlterTable| {
+    let changes_privileges = |alter: &AlterTable| {
         let mut actions = alter.actions.iter();
-        actions.any(|action| matches!(action, AlterAction::Rights(_)))
+        actions.any(|action| matches!(action, AlterAction::Security(_)))
     };
     match statement {
-        S::Admin(_) | S::Rights(_) => true,
-        S::AlterTable(alter) | S::View(ViewStatement::Alter { alter, .. }) => changes_rights(alter),
+        S::Admin(_) | S::Privileges(_) => true,
+        S::AlterTable(alter) | S::View(ViewStatement::Alter { alter, .. }) => {
+            changes_privileges(alter)
+        }
         S::Namespace(NamespaceStatement::Create { owner, .. }) => owner.is_some(),
         S::Routine(routine) => match &**routine {
             RoutineStatement::Create(CreateRoutine { options, .. })

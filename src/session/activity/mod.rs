@@ -1,4 +1,4 @@
-//! What operators see of a session: its state, and how long its statements take.
+//! Reports the state of a session and the durations of its statements, for monitoring.
 
 pub(crate) mod audit;
 pub(crate) mod trace;
@@ -9,47 +9,48 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, SqlState};
 use pyql_base::runtime::Instant;
 use pyql_catalog::extension::STATEMENTS;
-use pyql_dispatch::presence::{Presence, Present};
+use pyql_dispatch::registry::{Registration, SessionEntry};
 use pyql_expression::monitor::Interrupt;
-use pyql_leader::statistics::Event;
+use pyql_leader::statistics::StatisticsEvent;
 use pyql_parser::command::SessionStatement;
 use pyql_planner::Plan;
 use pyql_planner::statement::Statement;
-use pyql_system::work::{Activity, Client};
+use pyql_system::work::{Activity, ClientInfo};
 use pyql_types::id::{NodeId, SchemaVersion};
 
 use crate::environment::Environment;
 use crate::failover::request::ClientRequest;
 use crate::planning::prepared::PreparedStatements;
-use trace::{Origin, Trace};
+use trace::{StatementOrigin, Trace};
 
 /// The maximum length of a shown statement, as with PostgreSQL's `track_activity_query_size`.
 const SHOWN_BYTES_MAX: usize = 1024;
 
 /// One in this many statements is timed, since clocks and shared counters would slow small reads
-/// down. It is a prime number, so that each statement of a client's loop gets its turn.
+/// down. It is a prime number, so that every statement in a client's loop is sampled.
 const TIMED_EVERY: u32 = 31;
 
-/// What a session keeps to show and count its statements and transactions.
+/// The state for reporting and counting a session's statements and transactions.
 #[derive(Default)]
 pub(crate) struct SessionActivity {
     /// Lists the session in `pg_stat_activity` until it is dropped.
-    present: Option<Present>,
+    registration: Option<Registration>,
     /// The number of statements that the session has run.
     statements: u64,
-    /// Whether a version of the schema has the extension that counts statements.
+    /// Whether `pg_stat_statements` is installed, cached for one schema version.
     has_extension: Option<(SchemaVersion, bool)>,
-    /// The running statement and its start, if that extension counts it.
+    /// The running statement and its start time, if `pg_stat_statements` counts it.
     counted: Option<(Arc<Plan>, Instant)>,
-    /// The running statement, if the log or traces may tell about it.
+    /// The running statement, if it may be logged or traced.
     trace: Option<Box<Trace>>,
     /// Whether the end of a transaction was counted during the current statement.
     has_counted_end: bool,
 }
 
 impl SessionActivity {
-    /// Notes that a statement of the client begins. Returns the time if it is one of those that are
-    /// timed. None in the database `pyql` is, so that watching the system does not show as load.
+    /// Records the start of a client's statement, and returns the time if the statement is
+    /// sampled. Statements in the database `pyql` never are, so that monitoring does not show as
+    /// load.
     pub(crate) fn begin_statement(&mut self, env: &Environment) -> Option<Instant> {
         self.has_counted_end = false;
         // The sessions of REST requests have only one statement each.
@@ -67,7 +68,7 @@ impl SessionActivity {
         error: Option<&Error>,
     ) {
         if error.is_some_and(|error| error.state() == SqlState::DEADLOCK_DETECTED) {
-            count(env, Event::Deadlock);
+            count(env, StatisticsEvent::Deadlock);
         }
         if !env.block.is_open() && !self.has_counted_end {
             self.count_end(env, error.is_none());
@@ -85,14 +86,14 @@ impl SessionActivity {
     pub(crate) fn count_end(&mut self, env: &Environment, is_committed: bool) {
         self.has_counted_end = true;
         let event = if is_committed {
-            Event::Commit
+            StatisticsEvent::Commit
         } else {
-            Event::Rollback
+            StatisticsEvent::Rollback
         };
         count(env, event);
     }
 
-    /// Whether the schema of a plan has the extension that counts statements.
+    /// Whether `pg_stat_statements` is installed in the schema of a plan.
     fn counts_statements(&mut self, env: &Environment, plan: &Plan) -> bool {
         match self.has_extension {
             Some((version, has_it)) if version == plan.schema_version => has_it,
@@ -120,15 +121,15 @@ impl ActivityReporter<'_> {
     pub fn register(
         &mut self,
         process: i32,
-        (client, reader): (Client, Option<NodeId>),
+        (client, reader): (ClientInfo, Option<NodeId>),
         interrupt: impl Fn(Interrupt) + Send + Sync + 'static,
     ) {
         let env = &mut *self.env;
-        count(env, Event::Session);
+        count(env, StatisticsEvent::Session);
         env.settings.fix("pyql.backend_pid", &process.to_string());
         env.effects.set_process(process);
         env.identity.set_client(client);
-        let presence = Presence {
+        let entry = SessionEntry {
             user: Arc::from(env.identity.user().name.as_str()),
             database: env.database.cluster().id.oid(),
             application: Mutex::new(env.settings.application_name()),
@@ -141,13 +142,13 @@ impl ActivityReporter<'_> {
             interrupt: Box::new(interrupt),
             owner: env.effects.owner().0,
         };
-        let present = env.dispatch.presences().enter(process, presence);
-        env.settings.publish_to(present.presence.clone());
-        self.activity.present = Some(present);
+        let registration = env.dispatch.registry().enter(process, entry);
+        env.settings.publish_to(registration.entry.clone());
+        self.activity.registration = Some(registration);
     }
 
-    /// Returns the client that [`ActivityReporter::register`] has named.
-    pub fn client(&self) -> Client {
+    /// Returns the client that was passed to [`ActivityReporter::register`].
+    pub fn client(&self) -> ClientInfo {
         self.env.identity.client()
     }
 
@@ -181,13 +182,14 @@ impl ActivityReporter<'_> {
             activity.is_active = true;
         });
         let own = &mut *self.activity;
-        let is_counted = own.present.is_some() && own.counts_statements(self.env, plan);
+        let is_counted = own.registration.is_some() && own.counts_statements(self.env, plan);
         own.counted = is_counted.then(|| (plan.clone(), self.env.dispatch.runtime().now()));
         self.begin_trace(plan, None);
     }
 
     /// Notes for the log and for traces that a statement begins. It lasts until
-    /// [`ActivityReporter::end_trace`], [`ActivityReporter::log_failure`] or the end of the session.
+    /// [`ActivityReporter::end_trace`], [`ActivityReporter::log_failure`] or the end of the
+    /// session.
     pub fn begin_trace(&mut self, plan: &Arc<Plan>, request_id: Option<&str>) {
         let slow = self.env.settings.parsed().slow_statement;
         if Trace::is_wanted(slow) {
@@ -196,7 +198,8 @@ impl ActivityReporter<'_> {
         }
     }
 
-    /// Notes that the statement has ended, or pauses, after it has returned or written `rows`.
+    /// Records that the statement has ended or is suspended, after it has returned or written
+    /// `rows`.
     pub fn end_trace(&mut self, rows: impl FnOnce() -> u64) {
         if let Some(mut trace) = self.activity.trace.take() {
             trace.rows = Some(rows());
@@ -236,14 +239,15 @@ impl ActivityReporter<'_> {
         });
     }
 
-    /// Notes in a session for reads that the leader gets the client's next statement.
+    /// Clears the statement of a follower's read session, because the leader runs the client's
+    /// next one.
     pub fn hide_statement(&mut self) {
         self.activity.counted = None;
         if let Some(mut trace) = self.activity.trace.take() {
             trace.slow = None;
         }
-        if let Some(present) = &self.activity.present {
-            let mut activity = present.presence.activity.lock();
+        if let Some(registration) = &self.activity.registration {
+            let mut activity = registration.entry.activity.lock();
             activity.statement_at = None;
             activity.is_active = false;
         }
@@ -251,36 +255,36 @@ impl ActivityReporter<'_> {
 
     /// Changes the session's entry in `pg_stat_activity`. `change` gets the current time.
     fn update(&self, change: impl FnOnce(&mut Activity, i64)) {
-        let Some(present) = &self.activity.present else {
+        let Some(registration) = &self.activity.registration else {
             return;
         };
         let now = self.env.now();
         let block = &self.env.block;
         let began = block.time().filter(|_| block.is_explicit());
-        let mut activity = present.presence.activity.lock();
+        let mut activity = registration.entry.activity.lock();
         activity.changed_at = now;
         activity.block = began.map(|began| (began, block.is_failed()));
         change(&mut activity, now);
     }
 
-    fn origin(&self, request_id: Option<&str>) -> Origin {
+    fn origin(&self, request_id: Option<&str>) -> StatementOrigin {
         let env = &*self.env;
         let own = || {
             trace::request_id(self.request.relayed(), || {
                 env.dispatch.runtime().random_u64()
             })
         };
-        let present = self.activity.present.as_ref();
-        Origin {
+        let registration = self.activity.registration.as_ref();
+        StatementOrigin {
             request_id: request_id.map_or_else(own, str::to_owned),
             user: env.identity.user().name.clone(),
             database: env.database.name().clone(),
-            pid: present.map(|_| env.effects.process()),
+            pid: registration.map(|_| env.effects.process()),
         }
     }
 }
 
-fn count(env: &Environment, event: Event) {
+fn count(env: &Environment, event: StatisticsEvent) {
     let statistics = &env.database.cluster().statistics;
     statistics.count(env.effects.owner(), event);
 }

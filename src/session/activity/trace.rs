@@ -1,8 +1,7 @@
-//! What the log and traces tell about the statements of clients: those that are slow, and those
-//! that fail.
+//! Logging and tracing of slow and failed statements.
 //!
-//! Neither has the values of a statement, or the message of an error that the client has caused,
-//! since that may quote values.
+//! Neither includes the values of a statement, or the message of an error that the client has
+//! caused, since that may quote values.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +12,7 @@ use pyql_parser::command::SessionStatement;
 use pyql_parser::parse::without_constants;
 use pyql_planner::Plan;
 use pyql_planner::statement::Statement;
-use pyql_types::receipt::Relayed;
+use pyql_types::idempotency::Relayed;
 use tracing::field::Empty;
 use tracing::{Level, Span};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -27,18 +26,18 @@ pub const SPANS: &str = "pyql::span";
 /// The approximate maximum length of a logged statement.
 const LOGGED_BYTES_MAX: usize = 4096;
 
-/// Who has sent a statement.
-pub(super) struct Origin {
+/// The session and client that have sent a statement.
+pub(super) struct StatementOrigin {
     pub(super) request_id: String,
     pub(super) user: String,
     pub(super) database: Arc<str>,
-    /// The process id that the client was told. REST clients have none.
+    /// The process id that was sent to the client. REST clients have none.
     pub(super) pid: Option<i32>,
 }
 
 /// A running statement. It ends when this is dropped, which also happens if the client has gone.
 pub(super) struct Trace {
-    pub(super) origin: Origin,
+    pub(super) origin: StatementOrigin,
     plan: Arc<Plan>,
     began: Instant,
     /// The duration from which the statement is logged as slow.
@@ -49,14 +48,14 @@ pub(super) struct Trace {
 }
 
 impl Trace {
-    /// Whether anything would come of a trace. If not, this costs a few comparisons.
+    /// Whether a trace would be logged or exported. This check costs only a few comparisons.
     pub(super) fn is_wanted(slow: Option<Duration>) -> bool {
         slow.is_some()
             || tracing::event_enabled!(target: STATEMENTS, Level::INFO)
             || tracing::span_enabled!(target: SPANS, Level::DEBUG)
     }
 
-    pub(super) fn begin(origin: Origin, plan: Arc<Plan>, slow: Option<Duration>) -> Trace {
+    pub(super) fn begin(origin: StatementOrigin, plan: Arc<Plan>, slow: Option<Duration>) -> Trace {
         let span = tracing::debug_span!(
             target: SPANS,
             "statement",
@@ -120,7 +119,7 @@ impl Drop for Trace {
     }
 }
 
-impl Origin {
+impl StatementOrigin {
     /// Logs that a statement has failed. `trace` is missing if it was not planned or is not traced.
     pub(super) fn log_failure(&self, error: &Error, trace: Option<&Trace>) {
         // The level of a message must be a constant.
@@ -148,8 +147,8 @@ impl Origin {
     }
 }
 
-/// Returns the id of a request of a PostgreSQL client. A request that another node has passed on has
-/// the same one at each leader, since the next leader must repeat the answers that the client has got.
+/// Returns the id of a request of a PostgreSQL client. A relayed request has the same id at each
+/// leader, since the next leader must repeat the responses that the client has received.
 pub(super) fn request_id(relayed: Option<Relayed>, random: impl FnOnce() -> u64) -> String {
     let hash = |it: Relayed| xxh3_64_with_seed(&it.session.to_le_bytes(), it.request);
     format!("{:016x}", relayed.map_or_else(random, hash))

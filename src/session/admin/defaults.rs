@@ -1,7 +1,7 @@
 //! ALTER DATABASE and ALTER ROLE with SET or RESET.
 
 use pyql_base::error::{Error, Result};
-use pyql_catalog::defaults::{DefaultChange, Sessions};
+use pyql_catalog::defaults::{DefaultChange, DefaultScope};
 use pyql_log::command::Command;
 use pyql_parser::admin::NewDefault;
 
@@ -11,7 +11,7 @@ use crate::settings::variables::{
     AUTHORIZATION, LOG_STATEMENT, ROLE, SLOW_STATEMENT, SessionVariables,
 };
 
-/// The settings that belong to one transaction, or depend on the rights of the user.
+/// The settings that belong to one transaction, or depend on the privileges of the user.
 const WITHOUT_DEFAULT: [&str; 8] = [
     ROLE,
     AUTHORIZATION,
@@ -46,13 +46,13 @@ fn refuse_without_default(name: &str) -> Result<()> {
 }
 
 impl Administration<'_> {
-    /// Returns the sessions of a database, a role, or both. Fails with 42501 unless the user may
-    /// change their defaults.
+    /// Returns the scope of a default: a database, a role, or both. Fails with 42501 unless the
+    /// user may change its defaults.
     pub(super) fn sessions_named(
         &self,
         database: Option<&str>,
         role: Option<&str>,
-    ) -> Result<Sessions> {
+    ) -> Result<DefaultScope> {
         let catalog = self.env.dispatch.catalog();
         let role = role.filter(|it| *it != "all");
         let user = role.map(|it| self.role(it)).transpose()?;
@@ -76,13 +76,13 @@ impl Administration<'_> {
                 "a setting for the system's own database",
             ));
         }
-        Ok(Sessions { cluster, user })
+        Ok(DefaultScope { cluster, user })
     }
 
     /// Changes the default of a setting for some sessions. Without a name, it resets all settings.
     pub(super) async fn change_default(
         &mut self,
-        of: Sessions,
+        of: DefaultScope,
         name: Option<&str>,
         value: &NewDefault,
     ) -> Result<()> {

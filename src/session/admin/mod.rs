@@ -9,13 +9,13 @@ pub(crate) mod ownership;
 mod procedures;
 mod users;
 
-use pyql_auth::rights::is_admin;
+use pyql_auth::account::is_admin;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::User;
 use pyql_log::command::Command;
 use pyql_parser::admin::AdminStatement;
 use pyql_types::id::UserId;
-use pyql_types::receipt::Relayed;
+use pyql_types::idempotency::Relayed;
 
 use crate::environment::Environment;
 use crate::settings::variables::AUTHORIZATION;
@@ -23,7 +23,7 @@ use crate::settings::variables::AUTHORIZATION;
 /// The context of one administrative statement.
 pub(crate) struct Administration<'a> {
     env: &'a mut Environment,
-    /// The request whose receipt goes into the log with the change.
+    /// The request whose idempotency record goes into the log with the change.
     relayed: Option<Relayed>,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! [`NameBinding`]: pyql_catalog::NameBinding
 
-use pyql_auth::rights::is_admin;
+use pyql_auth::account::is_admin;
 use pyql_base::error::{Result, SqlState};
 use pyql_catalog::{Catalog, Cluster, User};
 use pyql_log::command::Command;
@@ -11,8 +11,8 @@ use pyql_types::id::{ClusterId, UserId};
 use super::Administration;
 
 impl Administration<'_> {
-    /// Offers the name of a data cluster to roles that were given access to it. The grantor is told
-    /// of those who must use another name.
+    /// Binds the name of a data cluster for roles that were granted access to it. The grantor gets
+    /// a notice about those who must use another name.
     pub(super) async fn offer_name(&mut self, id: ClusterId, grantees: &[UserId]) -> Result<()> {
         let catalog = self.env.catalog();
         let Some(cluster) = catalog.cluster(id) else {
@@ -26,8 +26,8 @@ impl Administration<'_> {
         self.bind_name(id, offer.bound).await
     }
 
-    /// Binds the name of a new data cluster. If an admin has created it, the name means it for
-    /// that admin, and for the other admins unless it means an existing one to them.
+    /// Binds the name of a new data cluster. If an admin has created it, the name resolves to it
+    /// for that admin, and for other admins unless it already resolves to an existing one.
     pub(super) async fn reuse_name(&mut self, id: ClusterId) -> Result<()> {
         let catalog = self.env.catalog();
         let may_rebind = self.need_admin().is_ok();

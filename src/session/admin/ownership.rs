@@ -1,4 +1,4 @@
-//! Statements that change who owns and who shares databases, and their names.
+//! Statements that change the owner, the sharing and the name of databases.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use pyql_manager::admin::check_user_name;
 use pyql_parser::admin::AdminStatement;
 use pyql_parser::parse::Parsed;
 use pyql_parser::syntax;
-use pyql_parser::syntax::RightsStatement;
+use pyql_parser::syntax::PrivilegeStatement;
 use pyql_planner::bind;
 use pyql_planner::bind::Binding;
 use pyql_planner::statement::{SchemaStatement, Statement};
@@ -26,8 +26,8 @@ use crate::environment::Environment;
 const PUBLIC: &str = "public";
 
 impl Administration<'_> {
-    /// Returns the data cluster that a name means. Fails with 42501 if the
-    /// session's user may not drop and share it.
+    /// Resolves the name of a data cluster. Fails with 42501 if the session's user may not drop
+    /// and share it.
     fn administered<'a>(
         &self,
         catalog: &'a Catalog,
@@ -47,7 +47,8 @@ impl Administration<'_> {
         }
     }
 
-    /// Returns a data cluster that the session's user administers. Fails with 3D000 if there is none.
+    /// Returns a data cluster that the session's user administers. Fails with 3D000 if there is
+    /// none.
     pub(super) fn existing<'a>(
         &self,
         catalog: &'a Catalog,
@@ -80,7 +81,7 @@ impl Administration<'_> {
         self.offer_name(cluster, &grantees).await
     }
 
-    /// Changes the privileges on a data cluster. With `None`, it shares the data cluster or ends that.
+    /// Changes the privileges on a data cluster. Without `privileges`, starts or ends sharing it.
     async fn change_access(
         &mut self,
         database: &str,
@@ -147,7 +148,7 @@ impl Administration<'_> {
                 self.need_admin()?;
                 self.role(owner)?;
                 self.roles(users)?;
-                RightsStatement::Reassign(users.to_vec(), owner.clone())
+                PrivilegeStatement::Reassign(users.to_vec(), owner.clone())
             }
             AdminStatement::DropOwned { users, cascade } => {
                 self.need_admin()?;
@@ -160,14 +161,14 @@ impl Administration<'_> {
                             .hint("Drop the tables, or run it in the database pyql."),
                     );
                 }
-                RightsStatement::DropOwned(users.to_vec(), *cascade)
+                PrivilegeStatement::DropOwned(users.to_vec(), *cascade)
             }
             _ => return Ok(None),
         };
         let names_roles = self.env.schema()?.named_roles().next().is_some();
         Ok(names_roles.then(|| Parsed {
             text: String::new(),
-            statement: syntax::Statement::Rights(Box::new(statement)),
+            statement: syntax::Statement::Privileges(Box::new(statement)),
         }))
     }
 
@@ -240,7 +241,7 @@ impl Administration<'_> {
             .identity
             .current_user()?
             .check_creates_databases()?;
-        let sessions = self.env.dispatch.presences().views();
+        let sessions = self.env.dispatch.registry().views();
         if sessions.iter().any(|other| other.database == id.oid()) {
             let message = format!("database \"{name}\" is being accessed by other users");
             return Err(Error::new(SqlState::OBJECT_IN_USE, message));

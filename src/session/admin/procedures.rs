@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use pyql_auth::rights;
+use pyql_auth::account;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::budget::Limit;
 use pyql_catalog::joins::{JoinChange, Network};
@@ -17,7 +17,7 @@ use pyql_types::id::NodeId;
 
 use super::Administration;
 use super::ownership::not_owner;
-use crate::joining::{Joining, join, remove};
+use crate::joining::{JoinOptions, join, remove};
 
 impl Administration<'_> {
     /// Runs CALL of a built-in procedure.
@@ -44,7 +44,7 @@ impl Administration<'_> {
         self.env.dispatch.group.note_request(self.relayed).await?;
         match (call.procedure, values.as_slice()) {
             (Procedure::Join, [address, token, tables, replace, embedded]) => {
-                let joining = Joining {
+                let joining = JoinOptions {
                     applicant: Applicant {
                         address: text(address)?,
                         token: text(token)?,
@@ -96,7 +96,7 @@ impl Administration<'_> {
     async fn change_joins(&mut self, procedure: Procedure, values: &[Value]) -> Result<()> {
         let user = self.env.identity.current_user()?;
         let change = join_change(&self.env.dispatch.catalog(), user, procedure, values)?;
-        self.check_authors(|author| author.id == user.id || rights::is_admin(author))?;
+        self.check_authors(|author| author.id == user.id || account::is_admin(author))?;
         self.env.dispatch.group.note_request(self.relayed).await?;
         self.env
             .dispatch
@@ -140,13 +140,13 @@ impl Administration<'_> {
     }
 
     async fn remove_node(&mut self, values: &[Value]) -> Result<()> {
-        if !rights::is_admin(self.env.identity.current_user()?) {
+        if !account::is_admin(self.env.identity.current_user()?) {
             return Err(Error::new(
                 SqlState::INSUFFICIENT_PRIVILEGE,
                 "only an admin can remove a node",
             ));
         }
-        self.check_authors(rights::is_admin)?;
+        self.check_authors(account::is_admin)?;
         let [Value::Int(id)] = values else {
             return Err(null_argument());
         };
@@ -190,7 +190,8 @@ impl Administration<'_> {
     }
 }
 
-/// Returns the change that a procedure makes to the rules or tokens for joins, if the user may make it.
+/// Returns the change that a procedure makes to the rules or tokens for joins, if the user may
+/// make it.
 fn join_change(
     catalog: &Catalog,
     user: &User,
@@ -203,13 +204,13 @@ fn join_change(
         (Procedure::RevokeJoinToken, [Value::Uuid(id)]) => {
             let id = uuid::Uuid::from_bytes(*id);
             match catalog.joins.tokens.get(&id) {
-                Some(token) if token.user == user.id || rights::is_admin(user) => {
+                Some(token) if token.user == user.id || account::is_admin(user) => {
                     Ok(JoinChange::RevokeToken(id))
                 }
                 _ => Err(undefined(format!("join token {id}"))),
             }
         }
-        (Procedure::SetJoinUsers | Procedure::SetJoinNetworks, _) if !rights::is_admin(user) => {
+        (Procedure::SetJoinUsers | Procedure::SetJoinNetworks, _) if !account::is_admin(user) => {
             let message = "only an admin can change the rules for joins";
             Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message))
         }

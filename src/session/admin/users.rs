@@ -102,8 +102,8 @@ impl Administration<'_> {
         Ok(())
     }
 
-    /// Drops a user when the transaction commits. That happens before the transaction's other changes
-    /// are logged, so neither the schema before them nor the one after them may name it.
+    /// Drops a user when the transaction commits. That happens before the transaction's other
+    /// changes are logged, so neither the schema before them nor the one after them may name it.
     async fn drop_user_at_commit(&mut self, id: UserId) -> Result<()> {
         let names_it = |schema: &Schema| schema.named_roles().any(|it| it == Role::User(id));
         if names_it(&*self.env.schema()?) {
@@ -170,7 +170,7 @@ impl Administration<'_> {
         self.change_roles(Command::Roles(change)).await
     }
 
-    /// Creates the predefined roles among `names`, which only an admin can be the first to grant.
+    /// Creates the predefined roles among `names` that do not exist yet. Only an admin may do so.
     async fn ensure_predefined(&mut self, names: &[String]) -> Result<()> {
         for name in names.iter().filter(|it| it.starts_with("pg_")) {
             match PREDEFINED.into_iter().find(|it| it.0 == name) {

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_dispatch::evaluate::Evaluator;
-use pyql_dispatch::evaluate::copy::Copying;
-use pyql_leader::claim::Mode;
-use pyql_leader::deferral::Pending;
+use pyql_dispatch::evaluate::copy::CopyState;
+use pyql_leader::deferral::PendingChecks;
+use pyql_leader::lock::Mode;
 use pyql_planner::statement::{Copy, CopyDirection};
 use pyql_types::Row;
 
@@ -40,7 +40,7 @@ impl Session {
         for written in partitions.chain([table.id]) {
             authors.extend(schema.authors_of(written.0, roles).iter());
         }
-        self.copying = Some(Copying {
+        self.copying = Some(CopyState {
             authors,
             table: table.clone(),
             columns: columns.clone(),
@@ -48,7 +48,7 @@ impl Session {
             empty: Default::default(),
             filter: copy.filter.clone(),
             rows: 0,
-            pending: Pending::default(),
+            pending: PendingChecks::default(),
             fired: Default::default(),
         });
         Ok(Reply::CopyIn(Arc::new(copy.clone())))
@@ -66,10 +66,10 @@ impl Session {
                 // Waits for a transaction that changes the partitions, so that rows are routed by
                 // the new ones.
                 let id = copying.table.id;
-                let claim = async |evaluator: &mut Evaluator<'_>| {
-                    Ok(evaluator.claim_table(id, Mode::Intent).await?)
+                let lock = async |evaluator: &mut Evaluator<'_>| {
+                    Ok(evaluator.lock_table(id, Mode::Intent).await?)
                 };
-                session.with_evaluator(claim).await?;
+                session.with_evaluator(lock).await?;
             }
             let insert =
                 async |evaluator: &mut Evaluator<'_>| evaluator.copy_rows(&mut copying, rows).await;

@@ -1,4 +1,5 @@
-//! The path of every statement: access, time limit, authors, repetition, audit, and then its kind.
+//! The steps that every statement passes: access check, time limit, authors, idempotency and
+//! audit, before it is dispatched by its kind.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -225,7 +226,7 @@ async fn log_sequences(env: &mut Environment) -> Result<()> {
             transaction.used_sequence = true;
             Ok(())
         }
-        None => pyql_dispatch::keep_counters(env.database.cluster()).await,
+        None => pyql_dispatch::log_sequence_values(env.database.cluster()).await,
     }
 }
 

@@ -1,4 +1,4 @@
-//! The [`Session`]: it owns the parts, lends them out, and runs what needs all of them.
+//! The [`Session`]: it owns the parts of a session, and runs the statements that need all of them.
 //!
 //! Statements can run other statements, through routines, triggers, EXECUTE or a commit. The files
 //! of this folder are that recursion, and only they see the fields of a session.
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use pyql_base::error::Result;
 use pyql_catalog::User;
 use pyql_dispatch::Dispatch;
-use pyql_dispatch::evaluate::copy::Copying;
+use pyql_dispatch::evaluate::copy::CopyState;
 use pyql_leader::channels::Inbox;
 use pyql_planner::Plan;
 use pyql_types::Type;
@@ -36,7 +36,7 @@ use crate::failover::Failover;
 use crate::failover::request::ClientRequest;
 use crate::identity::SessionIdentity;
 use crate::planning::SessionPlanner;
-use crate::planning::plans::Plans;
+use crate::planning::plans::SessionPlanCache;
 use crate::planning::prepared::PreparedStatements;
 use crate::reply::{Notice, TransactionStatus};
 use crate::settings::variables::{LOG_STATEMENT, REPLICATION_ROLE, ROLE, SessionVariables};
@@ -48,12 +48,12 @@ use crate::transaction::control::TransactionControl;
 pub struct Session {
     env: Environment,
     request: ClientRequest,
-    plans: Plans,
+    plans: SessionPlanCache,
     prepared: PreparedStatements,
     cursors: Cursors,
     listener: ChannelListener,
     /// The COPY FROM STDIN whose rows are being received.
-    copying: Option<Copying>,
+    copying: Option<CopyState>,
     /// Dropped last, so that the session is listed as long as it has locks.
     activity: SessionActivity,
 }
@@ -108,7 +108,7 @@ impl Session {
             cursors: Cursors::new(env.control.limits()),
             env,
             request: ClientRequest::default(),
-            plans: Plans::default(),
+            plans: SessionPlanCache::default(),
             prepared: PreparedStatements::default(),
             listener: ChannelListener::default(),
             copying: None,
@@ -235,7 +235,8 @@ impl Session {
         self.env.settings.take_reports()
     }
 
-    /// Returns where notifications arrive, if the session listens and is between two transactions.
+    /// Returns the inbox for notifications, if the session listens and is between two
+    /// transactions.
     pub fn inbox(&self) -> Option<Arc<Inbox>> {
         let inbox = self.listener.inbox();
         inbox.filter(|_| !self.env.block.is_open()).cloned()

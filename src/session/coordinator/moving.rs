@@ -1,5 +1,4 @@
-//! Sessions that answer reads for clients whose session is on the node that leads, and
-//! sessions that continue one of an earlier leader.
+//! Sessions for follower reads, and sessions that are resumed after a change of the leader.
 
 use std::sync::Arc;
 
@@ -14,7 +13,7 @@ use pyql_types::signal::Turn;
 
 use super::Session;
 use crate::failover::SessionState;
-use crate::failover::request::Recalled;
+use crate::failover::request::EarlierAttempt;
 use crate::reply::TransactionStatus;
 use crate::transaction::block::TransactionBlock;
 
@@ -23,7 +22,7 @@ impl Session {
     pub async fn resume(
         dispatch: &Arc<Dispatch>,
         number: u64,
-        heard: Option<Turn>,
+        notified_upto: Option<Turn>,
         state: &SessionState,
         (status, modes): (TransactionStatus, Option<TransactionModes>),
     ) -> Result<Session> {
@@ -43,10 +42,10 @@ impl Session {
         env.effects.resume_locks(number, &state.locks)?;
         let listener = &mut session.listener;
         listener
-            .resume(&env.effects, &state.channels, heard)
+            .resume(&env.effects, &state.channels, notified_upto)
             .await?;
         env.database
-            .see(env.database.cluster().replicas.unclaimed());
+            .see(env.database.cluster().replicas.evaluation_index());
         if status != TransactionStatus::Idle {
             let is_failed = status == TransactionStatus::Failed;
             env.block = TransactionBlock::lost(is_failed, modes.unwrap_or_default());
@@ -54,8 +53,8 @@ impl Session {
         Ok(session)
     }
 
-    /// Opens a session that answers reads for one at the leader. Returns `None` if
-    /// this node has no replica of the data cluster, or the session needs the leader.
+    /// Opens a session for follower reads that mirrors one at the leader. Returns `None` if this
+    /// node has no replica of the data cluster, or the session needs the leader.
     pub fn following(dispatch: &Arc<Dispatch>, state: &SessionState) -> Option<Session> {
         if state.needs_leader() {
             return None;
@@ -65,7 +64,8 @@ impl Session {
         Some(Session::over(state.environment(dispatch, cluster, user)))
     }
 
-    /// Follows a change of the session at the leader. Returns `false` if a new session is needed.
+    /// Applies a change of the session's state at the leader. Returns `false` if a new session is
+    /// needed.
     pub fn adopt(&mut self, state: &SessionState) -> bool {
         state.apply_to(&mut self.env)
     }
@@ -80,24 +80,26 @@ impl Session {
         has_changed.then(|| self.failover().state())
     }
 
-    /// Logs the advisory locks of a relayed session. If that fails, it cannot move to another leader.
+    /// Logs the advisory locks of a relayed session. If that fails, it cannot move to another
+    /// leader.
     pub async fn log_locks(&mut self) {
         self.request.log_locks(&self.env.effects).await;
     }
 
     /// Notes the next statement of a request. Opens an implicit block if it would otherwise commit
-    /// without a receipt that answers the request.
+    /// without an idempotency record that answers the request.
     pub fn note_statement(&mut self, plan: &Plan) {
         if self.request.note_statement(plan) {
             self.env.begin_implicit();
         }
     }
 
-    /// Prepares for a relayed request that was first sent after the log entry `since`. That attempt
-    /// must no longer be able to enter the log. Fails with 08007 if the request cannot be answered.
-    pub async fn recall(&mut self, since: Index) -> Result<Recalled> {
+    /// Looks up a resent request in the log; it was first sent after the entry `since`. The
+    /// earlier attempt must already be fenced off. Fails with 08007 if the request cannot be
+    /// answered.
+    pub async fn recall(&mut self, since: Index) -> Result<EarlierAttempt> {
         let recalled = self.request.recall(&self.env, since).await?;
-        if recalled == Recalled::Committed {
+        if recalled == EarlierAttempt::Committed {
             // The transaction was not lost after all.
             self.env.block.replace_revoked(None);
         }

@@ -2,7 +2,7 @@
 
 use pyql_dispatch::read;
 use pyql_dispatch::read::PlainRead;
-use pyql_endpoint::{Level, RowStream};
+use pyql_endpoint::{ReadLevel, RowStream};
 use pyql_planner::Plan;
 use pyql_types::Value;
 
@@ -26,9 +26,9 @@ impl Session {
             return None;
         }
         let level = match env.settings.parsed().consistency {
-            Consistency::Strong => Level::Strong,
-            Consistency::Session => Level::Session(env.database.seen()),
-            Consistency::Any => Level::Any,
+            Consistency::Strong => ReadLevel::Strong,
+            Consistency::Session => ReadLevel::Session(env.database.seen()),
+            Consistency::Any => ReadLevel::Any,
             // This level has to ask a majority of the voters.
             Consistency::Quorum => return None,
         };

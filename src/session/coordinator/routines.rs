@@ -6,11 +6,11 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::routine::Language;
-use pyql_dispatch::evaluate::{Caller, CallerMark, DeferredMark};
+use pyql_dispatch::evaluate::{CallerMark, DeferredMark, RoutineCaller};
 use pyql_endpoint::RowStream;
 use pyql_expression::invocation::Invocation;
 use pyql_leader::transaction::OpenTransaction;
-use pyql_planner::interpreter::Host;
+use pyql_planner::interpreter::ScriptHost;
 use pyql_planner::statement::Statement;
 use pyql_planner::{Plan, interpreter};
 use pyql_types::Value;
@@ -24,7 +24,7 @@ use crate::settings::SavedSettings;
 use crate::settings::statements::set;
 use crate::settings::variables::SessionVariables;
 
-/// The state of each part that routines can change, from when a statement began.
+/// The state of everything that routines can change in the session, at the start of a statement.
 struct StatementMark {
     effects: usize,
     notices: usize,
@@ -34,7 +34,7 @@ struct StatementMark {
     settings: SavedSettings,
 }
 
-impl Caller for Session {
+impl RoutineCaller for Session {
     fn call<'a>(
         &'a mut self,
         transaction: &'a mut OpenTransaction,
@@ -63,7 +63,7 @@ impl Caller for Session {
             .block
             .deferred
             .add(invocation, env.identity.authors().clone());
-        env.control.limits().check_gathered(bytes)
+        env.control.limits().check_collected(bytes)
     }
 
     fn mark(&self) -> CallerMark {
@@ -97,8 +97,9 @@ impl Caller for Session {
 }
 
 impl Session {
-    /// Runs a statement that consists of others. A node that sends it again gets its tag, unless
-    /// it has changed the session, too.
+    /// Runs a statement that runs other statements, such as DO or CALL, and records only its tag.
+    /// If a node resends it, the tag is the answer, unless the statement has also changed the
+    /// session.
     pub(super) async fn run_as_one(
         &mut self,
         plan: &Arc<Plan>,
@@ -184,8 +185,8 @@ impl Session {
         })
     }
 
-    /// Keeps the statements of a routine apart from the one that calls it: they have effects of
-    /// their own, and are not in the receipt.
+    /// Runs a routine isolated from the calling statement: its statements have their own effects,
+    /// and are not in the idempotency record.
     async fn call_apart(&mut self, invocation: &Invocation) -> Result<Vec<Value>> {
         let (outer, due) = self.env.effects.suspend_statement();
         let before = self.request.mark();
@@ -220,8 +221,8 @@ impl Session {
                 outside.push((name, before, env.settings.after_commit(name)));
             }
             let schema = env.schema()?;
-            let parse = || env.calls.programs().get(invocation, &schema);
-            let program = env
+            let parse = || env.calls.routine_cache().get(invocation, &schema);
+            let parsed = env
                 .control
                 .limits()
                 .run_on(invocation.routine.body_size(), parse)?;
@@ -229,7 +230,7 @@ impl Session {
             let definer = invocation.definer().map(owner);
             let mut session = OwnerScope::enter(&mut *authored, definer);
             let caller = session.env.calls.push_frame(Some(invocation.routine.id));
-            let ran = interpreter::call(&program, invocation, &mut InSession(&mut session)).await;
+            let ran = interpreter::call(&parsed, invocation, &mut InSession(&mut session)).await;
             session.env.calls.pop_frame(caller);
             ran
         };

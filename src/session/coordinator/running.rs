@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::schema::Schema;
-use pyql_dispatch::{Call, RunResult};
+use pyql_dispatch::{PlanCall, RunResult};
 use pyql_leader::refused::Refused;
 use pyql_leader::transaction::OpenTransaction;
 use pyql_parser::command::Isolation;
@@ -114,7 +114,9 @@ impl Session {
     ) -> Result<Reply, Refused> {
         let schema = self.env.schema()?;
         if plan.schema_version != schema.planning_version()
-            && (!plan.is_system_query() || !schema.routines.is_empty() || !schema.rights.is_empty())
+            && (!plan.is_system_query()
+                || !schema.routines.is_empty()
+                || !schema.privileges.is_empty())
             || !plan.is_for(self.env.identity.actor())
         {
             return Err(Refused::Replan);
@@ -185,7 +187,7 @@ impl Session {
             .uses_cursor
             .then(|| self.cursors.positioned(plan, &parameters, &context))
             .transpose()?;
-        let call = Call {
+        let call = PlanCall {
             plan: positioned.as_ref().unwrap_or(plan),
             parameters,
             context,
@@ -229,10 +231,10 @@ impl Session {
         Ok(reply_of(plan, ran))
     }
 
-    /// Runs a statement that calls routines, to which it lends its transaction back.
+    /// Runs a statement that calls routines. These run in the statement's transaction.
     fn run_calling<'a>(
         &'a mut self,
-        call: &'a Call<'_>,
+        call: &'a PlanCall<'_>,
     ) -> BoxFuture<'a, Result<RunResult, Refused>> {
         Box::pin(async move {
             let mut transaction = borrow_transaction(&mut self.env)?;

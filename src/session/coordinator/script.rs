@@ -1,5 +1,5 @@
-//! Runs DO and CREATE SCHEMA, and is the host of scripts: their statements run like those of
-//! the client, in its transaction.
+//! Runs DO and CREATE SCHEMA, and provides the interpreter of scripts with a session: their
+//! statements run like those of the client, in its transaction.
 
 use std::sync::Arc;
 
@@ -12,18 +12,18 @@ use pyql_expression::context::Context;
 use pyql_expression::function::roles;
 use pyql_parser::command::{FetchCount, TransactionStatement};
 use pyql_parser::parse::literal;
-use pyql_parser::script::{Body, Named};
-use pyql_planner::interpreter::{Found, Host, Opening, rows_type};
+use pyql_parser::script::{Body, VisibleVariable};
+use pyql_planner::interpreter::{CursorRequest, ScriptHost, StatementRows, rows_type};
 use pyql_planner::{Plan, interpreter};
 use pyql_types::name::quote;
 use pyql_types::{Row, Type, Value, row_bytes};
 
 use super::Session;
-use crate::cursor::Declared;
+use crate::cursor::CursorOptions;
 use crate::identity::{AuthorScope, OwnerScope};
 use crate::reply::{Reply, Tag, done};
 
-/// A session as the interpreter of scripts uses it.
+/// The adapter through which the interpreter of scripts uses a session.
 pub(super) struct InSession<'a>(pub(super) &'a mut Session);
 
 impl Session {
@@ -121,7 +121,7 @@ impl InSession<'_> {
         }
         let chained = env.block.modes().filter(|_| and_chain);
         session.cursors.hold_loops(&env.control.token()).await?;
-        // The receipt of this transaction must not pass for that of the whole request.
+        // The idempotency record of this transaction must not pass for that of the whole request.
         session.request.end_part();
         let mut ended = Ok(());
         if commits {
@@ -142,12 +142,12 @@ impl InSession<'_> {
     }
 }
 
-impl Host for InSession<'_> {
+impl ScriptHost for InSession<'_> {
     fn context(&self) -> Result<Arc<Context>> {
         Ok(self.0.env.context(&self.0.env.schema()?))
     }
 
-    fn plan(&mut self, sql: &str, variables: &Arc<[Named]>) -> Result<(Arc<Plan>, bool)> {
+    fn plan(&mut self, sql: &str, variables: &Arc<[VisibleVariable]>) -> Result<(Arc<Plan>, bool)> {
         self.0.planner().plan_in_script(sql, variables)
     }
 
@@ -159,12 +159,12 @@ impl Host for InSession<'_> {
         &'a mut self,
         plan: &'a Arc<Plan>,
         parameters: Vec<Value>,
-        kept: usize,
-    ) -> BoxFuture<'a, Result<Found>> {
+        max_rows: usize,
+    ) -> BoxFuture<'a, Result<StatementRows>> {
         Box::pin(async move {
             self.pause().await?;
             let reply = Box::pin(self.0.execute_plan(plan, parameters.into())).await?;
-            found_in(reply, kept, self.0.env.control.limits()).await
+            found_in(reply, max_rows, self.0.env.control.limits()).await
         })
     }
 
@@ -176,7 +176,7 @@ impl Host for InSession<'_> {
         Box::pin(self.end_and_begin(commits, and_chain))
     }
 
-    fn open(&mut self, opening: Opening) -> BoxFuture<'_, Result<String>> {
+    fn open(&mut self, opening: CursorRequest) -> BoxFuture<'_, Result<String>> {
         Box::pin(async move {
             let name = opening.name.unwrap_or_else(|| self.0.cursors.next_name());
             if self.0.cursors.plan_of(&name).is_some() {
@@ -184,7 +184,7 @@ impl Host for InSession<'_> {
                 return Err(Error::new(SqlState::DUPLICATE_CURSOR, message));
             }
             let source = opening.plan.text.clone();
-            let declared = Declared {
+            let declared = CursorOptions {
                 name: &name,
                 source: &source,
                 scroll: opening.scroll,
@@ -205,11 +205,11 @@ impl Host for InSession<'_> {
         cursor: &'a str,
         count: FetchCount,
         only_moves: bool,
-    ) -> BoxFuture<'a, Result<Found>> {
+    ) -> BoxFuture<'a, Result<StatementRows>> {
         Box::pin(async move {
             let Session { env, cursors, .. } = &mut *self.0;
             let reply = cursors.fetch(env, cursor, count, only_moves).await?;
-            Ok(Found {
+            Ok(StatementRows {
                 ty: cursors.plan_of(cursor).and_then(|plan| rows_type(plan)),
                 ..found_in(reply, 1, env.control.limits()).await?
             })
@@ -220,8 +220,8 @@ impl Host for InSession<'_> {
         self.0.cursors.close_in_script(cursor, is_of_loop)
     }
 
-    /// Lets other tasks run. Statements that never wait would keep cancel requests and the time
-    /// limit from being noticed. A script also ends when its user loses access.
+    /// Yields to other tasks, since statements that never wait would delay cancellation and the
+    /// time limit. Fails if the user has lost access.
     fn pause(&mut self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             tokio::task::yield_now().await;
@@ -241,15 +241,15 @@ impl Host for InSession<'_> {
     }
 }
 
-/// Converts the reply to a statement of a script. Only the first `kept` rows are returned.
-async fn found_in(reply: Reply, kept: usize, limits: &Limits) -> Result<Found> {
-    let mut found = Found::default();
+/// Converts the reply to a statement of a script. Only the first `max_rows` rows are returned.
+async fn found_in(reply: Reply, max_rows: usize, limits: &Limits) -> Result<StatementRows> {
+    let mut found = StatementRows::default();
     let (rows, tag) = match reply {
         Reply::Rows { rows, tag } => (rows, tag),
         Reply::Done { tag } => (RowStream::Ready(Vec::new()), tag),
         _ => return Ok(found),
     };
-    gather(rows, kept, limits, &mut found).await?;
+    gather(rows, max_rows, limits, &mut found).await?;
     if let Tag::Complete(tag) = tag {
         found.writes_rows = ["INSERT", "UPDATE", "DELETE", "MERGE"]
             .iter()
@@ -264,14 +264,19 @@ async fn found_in(reply: Reply, kept: usize, limits: &Limits) -> Result<Found> {
 }
 
 /// Counts all rows, and keeps the first ones.
-async fn gather(rows: RowStream, kept: usize, limits: &Limits, found: &mut Found) -> Result<()> {
+async fn gather(
+    rows: RowStream,
+    max_rows: usize,
+    limits: &Limits,
+    found: &mut StatementRows,
+) -> Result<()> {
     let mut bytes = 0;
     let mut add = |mut batch: Vec<Row>| {
         found.count += batch.len() as u64;
-        batch.truncate(kept - found.rows.len());
+        batch.truncate(max_rows - found.rows.len());
         bytes += batch.iter().map(|row| row_bytes(row)).sum::<usize>();
         found.rows.extend(batch);
-        limits.check_gathered(bytes)
+        limits.check_collected(bytes)
     };
     match rows {
         RowStream::Ready(all) => add(all),

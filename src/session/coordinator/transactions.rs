@@ -1,9 +1,9 @@
 //! The statements that control transactions, and the deferred triggers that a commit calls.
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_dispatch::evaluate::{Caller, Evaluator};
+use pyql_dispatch::evaluate::{Evaluator, RoutineCaller};
 use pyql_expression::invocation::Firing;
-use pyql_leader::claim::{ClaimKey, Contended, Mode};
+use pyql_leader::lock::{Contended, LockKey, Mode};
 use pyql_leader::refused::Refused;
 use pyql_leader::transaction::ReadState;
 use pyql_parser::command::{LockMode, TransactionStatement};
@@ -58,7 +58,7 @@ impl Session {
     /// session must end, because it may have advisory locks.
     pub fn release_if_revoked(&mut self) -> Result<()> {
         let env = &mut self.env;
-        // A transaction that was lost with its leader says nothing about the user's rights.
+        // A transaction that was lost with its leader says nothing about the user's privileges.
         let lost = env.block.replace_revoked(None);
         let access = env.check_access();
         env.block.replace_revoked(lost);
@@ -70,8 +70,8 @@ impl Session {
         Ok(())
     }
 
-    /// Ends the implicit block that was opened for one statement, if `is_alone`, according to the
-    /// statement's result. A block that needs an answer ahead is left to the front end.
+    /// Commits or rolls back the implicit block that was opened for a single statement, if
+    /// `is_alone`. A block that needs a provisional answer is left to the front end.
     pub(super) async fn end_if_alone(
         &mut self,
         is_alone: bool,
@@ -208,7 +208,8 @@ impl Session {
                 self.env.enter_transaction();
                 let mut transaction = borrow_transaction(&mut self.env)?;
                 let mut session = AuthorScope::enter(&mut *self, &authors);
-                let called = Caller::call(&mut *session, &mut transaction, &invocation).await;
+                let called =
+                    RoutineCaller::call(&mut *session, &mut transaction, &invocation).await;
                 drop(session);
                 self.env.block.put_transaction(*transaction);
                 self.env.log_sequences_at_commit();
@@ -267,11 +268,11 @@ impl Session {
         };
         self.with_evaluator(async |evaluator: &mut Evaluator<'_>| {
             for table in tables {
-                let key = ClaimKey::table(*table);
+                let key = LockKey::table(*table);
                 let wait_limits = evaluator.wait_limits.clone();
                 evaluator
                     .transaction
-                    .claim(key, mode, ReadState::Fresh, contended, &wait_limits)
+                    .lock(key, mode, ReadState::Fresh, contended, &wait_limits)
                     .await?;
             }
             Ok(())
@@ -307,7 +308,7 @@ pub(super) fn unless_partly_committed(env: &Environment, error: Error) -> Error 
     );
     if invites_retry
         && env.calls.has_committed_part()
-        && env.database.cluster().log.check_tenure().is_err()
+        && env.database.cluster().log.check_leading().is_err()
     {
         let message = "the leader was lost after the statement had committed a part of its work";
         return Error::new(SqlState::OUTCOME_UNKNOWN, message);

@@ -1,4 +1,5 @@
-//! SET, SHOW, PREPARE, DECLARE and similar statements, and the way to those of administrators.
+//! Runs SET, SHOW, PREPARE, DECLARE and other utility statements, and passes on administrative
+//! ones.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use super::running::not_in_block;
 use super::transactions::needs_block;
 use crate::admin::Administration;
 use crate::admin::ownership::plan_object_changes;
-use crate::cursor::Declared;
+use crate::cursor::CursorOptions;
 use crate::environment::Environment;
 use crate::identity::AuthorScope;
 use crate::reply::{Reply, Tag, done};
@@ -206,7 +207,7 @@ impl Session {
         }
         let types: Vec<Option<Type>> = types.iter().cloned().map(Some).collect();
         let plan = self.plan(text, &types)?;
-        let declared = Declared {
+        let declared = CursorOptions {
             name,
             source,
             scroll: *scroll,
@@ -218,10 +219,10 @@ impl Session {
         Ok(done("DECLARE CURSOR"))
     }
 
-    /// Opens a cursor under a name that is free.
+    /// Opens a cursor. The name must not be in use.
     pub(super) async fn open_cursor(
         &mut self,
-        declared: Declared<'_>,
+        declared: CursorOptions<'_>,
         plan: Arc<Plan>,
         parameters: Arc<[Value]>,
     ) -> Result<()> {
@@ -247,7 +248,8 @@ impl Session {
         let changed = async {
             let administration = Administration::new(&mut self.env, relayed);
             if let Some(parsed) = administration.object_changes(statement)? {
-                // This step can be repeated, so the receipt of the request comes with a later one.
+                // This step can be repeated, so the idempotency record of the request comes with a
+                // later one.
                 self.request.replace_relayed(None);
                 let changed =
                     self.change_schema(|env, schema| plan_object_changes(env, schema, &parsed));

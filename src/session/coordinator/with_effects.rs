@@ -1,9 +1,9 @@
 //! Runs statements whose functions act on the session; see [`crate::effects`] and
 //! [`super::routines`].
 //!
-//! Such a statement is always part of a transaction block, and all its rows are computed
-//! before the first is sent. No thread of an engine waits for an advisory lock: the
-//! evaluation is given up, the session waits, and the statement is evaluated again.
+//! Such a statement is always part of a transaction block, and all its rows are computed before
+//! the first is sent. No thread of an engine waits for an advisory lock: the evaluation is
+//! abandoned, the session waits, and the statement is evaluated again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use pyql_planner::statement::Statement;
 use pyql_types::{Value, row_bytes};
 
 use super::Session;
-use crate::effects::{Action, Effect};
+use crate::effects::{ChannelAction, SessionEffect};
 use crate::environment::Environment;
 use crate::reply::Reply;
 use crate::session_functions;
@@ -109,7 +109,7 @@ async fn completed(mut reply: Reply, limits: &Limits) -> Result<Reply> {
         let mut bytes = 0;
         while let Some(batch) = batches.recv().await.transpose()? {
             bytes += batch.iter().map(|row| row_bytes(row)).sum::<usize>();
-            limits.check_gathered(bytes)?;
+            limits.check_collected(bytes)?;
             all.extend(batch);
         }
         *rows = RowStream::Ready(all);
@@ -120,29 +120,32 @@ async fn completed(mut reply: Reply, limits: &Limits) -> Result<Reply> {
 /// Waits a little for sessions to end, so that the next statement does not find them.
 async fn wait_for_end(env: &Environment, processes: &[i32]) -> Result<()> {
     let runtime = env.dispatch.runtime();
-    let presences = env.dispatch.presences();
+    let registry = env.dispatch.registry();
     let deadline = runtime.now() + TERMINATION_MAX;
-    while processes.iter().any(|id| presences.get(*id).is_some()) && runtime.now() < deadline {
+    while processes.iter().any(|id| registry.get(*id).is_some()) && runtime.now() < deadline {
         env.control.check_cancel()?;
         runtime.sleep(TERMINATION_CHECK).await;
     }
     Ok(())
 }
 
-/// Carries out what the functions of a statement have asked for.
-pub(super) async fn apply_effects(env: &mut Environment, journal: Vec<Effect>) -> Result<()> {
+/// Applies the effects that the functions of a statement have recorded.
+pub(super) async fn apply_effects(
+    env: &mut Environment,
+    journal: Vec<SessionEffect>,
+) -> Result<()> {
     for effect in journal {
         match effect {
-            Effect::Step(step) => env.calls.note_lock_step(step, env.control.limits())?,
-            Effect::NotOwned(lock) => {
+            SessionEffect::Step(step) => env.calls.note_lock_step(step, env.control.limits())?,
+            SessionEffect::NotOwned(lock) => {
                 let message = format!("you don't own a lock of type {}", lock.mode_name());
                 env.warning(SqlState::WARNING, &message);
             }
-            Effect::Notify(notification) => {
-                let action = Action::Notify(Arc::new(notification));
+            SessionEffect::Notify(notification) => {
+                let action = ChannelAction::Notify(Arc::new(notification));
                 env.effects.at_commit(action, &env.control)?;
             }
-            Effect::Interrupt(process, Some((session, how))) => {
+            SessionEffect::Interrupt(process, Some((session, how))) => {
                 env.identity.check_unrestricted("interrupt a session")?;
                 (session.interrupt)(how);
                 env.control.check_cancel()?;
@@ -150,11 +153,11 @@ pub(super) async fn apply_effects(env: &mut Environment, journal: Vec<Effect>) -
                     Box::pin(env.dispatch.interrupt_read(node, process, how)).await;
                 }
             }
-            Effect::Interrupt(process, None) => {
+            SessionEffect::Interrupt(process, None) => {
                 let message = format!("PID {process} is not a PostgreSQL backend process");
                 env.warning(SqlState::WARNING, &message);
             }
-            Effect::Set {
+            SessionEffect::Set {
                 name,
                 value,
                 is_local,
@@ -165,9 +168,9 @@ pub(super) async fn apply_effects(env: &mut Environment, journal: Vec<Effect>) -
 }
 
 /// Returns the process id of the session that an effect terminates.
-fn terminated(effect: &Effect) -> Option<i32> {
+fn terminated(effect: &SessionEffect) -> Option<i32> {
     match effect {
-        Effect::Interrupt(process, Some((_, Interrupt::Terminate))) => Some(*process),
+        SessionEffect::Interrupt(process, Some((_, Interrupt::Terminate))) => Some(*process),
         _ => None,
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::{Kept, Limits};
+use pyql_base::limits::{Limits, Reservation};
 use pyql_endpoint::RowStream;
 use pyql_types::{Row, Value};
 use tokio::sync::mpsc;
@@ -25,17 +25,16 @@ pub(super) const HELD_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// backward.
 pub(super) const RECENT_BYTES_MAX: usize = 1024 * 1024;
 
-/// The size of the rows that all cursors of a session keep, and the limits of
-/// the session.
+/// The memory accounting for the rows that all cursors of a session keep.
 #[derive(Clone, Default)]
-pub(super) struct Budget {
+pub(super) struct CursorMemory {
     bytes: Arc<AtomicUsize>,
     limits: Arc<Limits>,
 }
 
-impl Budget {
-    pub(super) fn new(limits: &Arc<Limits>) -> Budget {
-        Budget {
+impl CursorMemory {
+    pub(super) fn new(limits: &Arc<Limits>) -> CursorMemory {
+        CursorMemory {
             bytes: Arc::default(),
             limits: limits.clone(),
         }
@@ -44,7 +43,7 @@ impl Budget {
 
 /// Which of the fetched rows a cursor keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Keep {
+pub(super) enum RowRetention {
     Nothing,
     /// All rows until they exceed [`RECENT_BYTES_MAX`], and then none.
     Recent,
@@ -54,7 +53,7 @@ pub(super) enum Keep {
 /// The rows of a cursor that are in memory, and the stream of the others.
 pub(super) struct CursorRows {
     /// The rows from number `dropped + 1` on.
-    kept: VecDeque<Row>,
+    buffered: VecDeque<Row>,
     dropped: u64,
     more: Option<RowStream>,
     position: u64,
@@ -62,19 +61,24 @@ pub(super) struct CursorRows {
     width: usize,
     /// The hidden columns of the last row that was dropped when it was fetched.
     last_hidden: Row,
-    keep: Keep,
+    keep: RowRetention,
     bytes: usize,
-    kept_bytes: Kept,
-    budget: Budget,
+    reservation: Reservation,
+    budget: CursorMemory,
 }
 
 /// The number of rows that the cursor moved over, and the rows to return.
-type Passed = (u64, Vec<Row>);
+type CursorMove = (u64, Vec<Row>);
 
 impl CursorRows {
-    pub(super) fn new(rows: RowStream, width: usize, keep: Keep, budget: Budget) -> CursorRows {
+    pub(super) fn new(
+        rows: RowStream,
+        width: usize,
+        keep: RowRetention,
+        budget: CursorMemory,
+    ) -> CursorRows {
         CursorRows {
-            kept: VecDeque::new(),
+            buffered: VecDeque::new(),
             dropped: 0,
             more: Some(rows),
             position: 0,
@@ -82,7 +86,7 @@ impl CursorRows {
             last_hidden: Row::new(),
             keep,
             bytes: 0,
-            kept_bytes: Kept::new(&budget.limits),
+            reservation: Reservation::new(&budget.limits),
             budget,
         }
     }
@@ -90,7 +94,7 @@ impl CursorRows {
     /// The hidden columns of the current row, if the cursor is on a row.
     pub(super) fn hidden(&self) -> Option<&[Value]> {
         match self.position.checked_sub(self.dropped + 1) {
-            Some(place) => self.kept.get(place as usize)?.get(self.width..),
+            Some(offset) => self.buffered.get(offset as usize)?.get(self.width..),
             None => (self.position > 0).then_some(&self.last_hidden),
         }
     }
@@ -102,7 +106,7 @@ impl CursorRows {
         count: i64,
         take: bool,
         token: &CancellationToken,
-    ) -> Result<Passed> {
+    ) -> Result<CursorMove> {
         match count {
             0 => self.current(take),
             1.. => self.forward(count.unsigned_abs(), take, token).await,
@@ -114,12 +118,12 @@ impl CursorRows {
     /// and 0 is the position before the first row.
     pub(super) async fn absolute(
         &mut self,
-        place: i64,
+        row_number: i64,
         take: bool,
         token: &CancellationToken,
-    ) -> Result<Passed> {
-        let distance = place.unsigned_abs();
-        if place < 0 {
+    ) -> Result<CursorMove> {
+        let distance = row_number.unsigned_abs();
+        if row_number < 0 {
             self.forward(u64::MAX, false, token).await?;
             self.backward(distance - 1, false)?;
             return self.backward(1, take);
@@ -143,7 +147,7 @@ impl CursorRows {
         by: i64,
         take: bool,
         token: &CancellationToken,
-    ) -> Result<Passed> {
+    ) -> Result<CursorMove> {
         let distance = by.unsigned_abs();
         match by {
             0 => self.current(take),
@@ -169,11 +173,11 @@ impl CursorRows {
         while let Some(row) = self.next(token).await? {
             bytes += row_bytes(&row);
             taken.push(row);
-            if self.keep != Keep::Nothing || bytes < RECENT_BYTES_MAX {
+            if self.keep != RowRetention::Nothing || bytes < RECENT_BYTES_MAX {
                 continue;
             }
             if let Some(RowStream::Flowing(_)) = &self.more {
-                taken.extend(self.kept.drain(..));
+                taken.extend(self.buffered.drain(..));
                 self.account(0)?;
                 // The caller gets the stream, so the cursor is at the end.
                 self.dropped = self.position;
@@ -188,8 +192,8 @@ impl CursorRows {
 
     /// Reads all remaining rows into memory without changing the position.
     pub(super) async fn take_in(&mut self, token: &CancellationToken) -> Result<()> {
-        if self.keep == Keep::Recent {
-            self.keep = Keep::All;
+        if self.keep == RowRetention::Recent {
+            self.keep = RowRetention::All;
         }
         while self.more.is_some() {
             self.pull(token).await?;
@@ -202,7 +206,7 @@ impl CursorRows {
         count: u64,
         take: bool,
         token: &CancellationToken,
-    ) -> Result<Passed> {
+    ) -> Result<CursorMove> {
         let mut taken = Vec::new();
         let mut passed = 0;
         let mut bytes = 0;
@@ -220,7 +224,7 @@ impl CursorRows {
         Ok((passed, taken))
     }
 
-    fn backward(&mut self, count: u64, take: bool) -> Result<Passed> {
+    fn backward(&mut self, count: u64, take: bool) -> Result<CursorMove> {
         if count == 0 {
             return Ok((0, Vec::new()));
         }
@@ -229,7 +233,7 @@ impl CursorRows {
         let first = self.position.saturating_sub(1);
         let taken = if take {
             (0..passed)
-                .filter_map(|back| self.kept.get((first - back - 1) as usize).cloned())
+                .filter_map(|back| self.buffered.get((first - back - 1) as usize).cloned())
                 .collect()
         } else {
             Vec::new()
@@ -243,35 +247,36 @@ impl CursorRows {
     }
 
     /// Returns the current row if the cursor is on a row.
-    fn current(&mut self, take: bool) -> Result<Passed> {
+    fn current(&mut self, take: bool) -> Result<CursorMove> {
         if take && self.position > 0 {
             self.must_scroll()?;
         }
-        let on_row = self.position > 0 && self.position <= self.dropped + self.kept.len() as u64;
+        let on_row =
+            self.position > 0 && self.position <= self.dropped + self.buffered.len() as u64;
         if !on_row || !take {
             return Ok((u64::from(on_row), Vec::new()));
         }
-        let place = (self.position - self.dropped - 1) as usize;
-        Ok((1, self.kept.get(place).cloned().into_iter().collect()))
+        let offset = (self.position - self.dropped - 1) as usize;
+        Ok((1, self.buffered.get(offset).cloned().into_iter().collect()))
     }
 
     /// Moves to the next row and returns it, or moves to the end.
     async fn next(&mut self, token: &CancellationToken) -> Result<Option<Row>> {
         loop {
-            let place = (self.position - self.dropped) as usize;
-            if place < self.kept.len() {
+            let offset = (self.position - self.dropped) as usize;
+            if offset < self.buffered.len() {
                 self.position += 1;
-                if self.keep != Keep::Nothing {
-                    return Ok(self.kept.get(place).cloned());
+                if self.keep != RowRetention::Nothing {
+                    return Ok(self.buffered.get(offset).cloned());
                 }
-                let row = self.kept.pop_front();
+                let row = self.buffered.pop_front();
                 self.dropped += 1;
                 let hidden = row.iter().flatten().skip(self.width).cloned();
                 self.last_hidden.splice(.., hidden);
                 self.account(self.bytes - row.as_deref().map_or(0, row_bytes).min(self.bytes))?;
                 return Ok(row);
             }
-            if place > self.kept.len() {
+            if offset > self.buffered.len() {
                 return Ok(None);
             }
             if self.more.is_none() {
@@ -301,9 +306,9 @@ impl CursorRows {
             },
         };
         let bytes = batch.iter().map(|row| row_bytes(row)).sum::<usize>();
-        self.kept.extend(batch);
+        self.buffered.extend(batch);
         let accounted = self.account(self.bytes + bytes);
-        if self.keep == Keep::Recent && self.bytes > RECENT_BYTES_MAX {
+        if self.keep == RowRetention::Recent && self.bytes > RECENT_BYTES_MAX {
             self.forget()?;
         }
         accounted?;
@@ -312,15 +317,19 @@ impl CursorRows {
 
     /// Drops the fetched rows, so that the cursor can no longer move backward.
     fn forget(&mut self) -> Result<()> {
-        self.keep = Keep::Nothing;
-        let passed = ((self.position - self.dropped) as usize).min(self.kept.len());
-        let bytes: usize = self.kept.drain(..passed).map(|row| row_bytes(&row)).sum();
+        self.keep = RowRetention::Nothing;
+        let passed = ((self.position - self.dropped) as usize).min(self.buffered.len());
+        let bytes: usize = self
+            .buffered
+            .drain(..passed)
+            .map(|row| row_bytes(&row))
+            .sum();
         self.dropped += passed as u64;
         self.account(self.bytes - bytes.min(self.bytes))
     }
 
     fn must_scroll(&self) -> Result<()> {
-        if self.keep != Keep::Nothing || self.position == 0 {
+        if self.keep != RowRetention::Nothing || self.position == 0 {
             return Ok(());
         }
         Err(Error::new(
@@ -335,7 +344,7 @@ impl CursorRows {
         self.budget.bytes.fetch_add(bytes, Ordering::Relaxed);
         self.budget.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
         self.bytes = bytes;
-        self.kept_bytes.resize(bytes)
+        self.reservation.resize(bytes)
     }
 }
 
@@ -381,12 +390,12 @@ mod tests {
 
     use super::*;
 
-    fn cursor(count: i64, keep: Keep) -> CursorRows {
+    fn cursor(count: i64, keep: RowRetention) -> CursorRows {
         let rows = (1..=count).map(|n| vec![Value::Int(n)]).collect();
-        CursorRows::new(RowStream::Ready(rows), 1, keep, Budget::default())
+        CursorRows::new(RowStream::Ready(rows), 1, keep, CursorMemory::default())
     }
 
-    fn shown((passed, rows): Passed) -> String {
+    fn shown((passed, rows): CursorMove) -> String {
         let numbers = rows.iter().map(|row| match row.as_slice() {
             [Value::Int(number)] => number.to_string(),
             other => format!("{other:?}"),
@@ -443,12 +452,12 @@ mod tests {
             ],
         ];
         for walk in walks {
-            for keep in [Keep::All, Keep::Recent] {
+            for keep in [RowRetention::All, RowRetention::Recent] {
                 let mut rows = cursor(5, keep);
                 for (step, expected) in *walk {
                     let passed = match *step {
                         F::Rows(count) => rows.step(count, true, &token).await,
-                        F::Absolute(place) => rows.absolute(place, true, &token).await,
+                        F::Absolute(row_number) => rows.absolute(row_number, true, &token).await,
                         F::Relative(by) => rows.relative(by, true, &token).await,
                     };
                     assert_eq!(shown(passed.unwrap()), *expected, "{step:?} of {walk:?}");
@@ -460,14 +469,14 @@ mod tests {
     #[tokio::test]
     async fn forward_only() {
         let token = CancellationToken::new();
-        let mut rows = cursor(5, Keep::Nothing);
+        let mut rows = cursor(5, RowRetention::Nothing);
         assert_eq!(shown(rows.step(-1, true, &token).await.unwrap()), "0:");
         assert_eq!(shown(rows.absolute(2, true, &token).await.unwrap()), "1:2");
         assert_eq!(shown(rows.step(0, false, &token).await.unwrap()), "1:");
-        for (wrong, place) in [(-1, 1), (0, 2)] {
+        for (wrong, row_number) in [(-1, 1), (0, 2)] {
             let states = [
                 rows.step(wrong, true, &token).await.unwrap_err().state(),
-                rows.absolute(place, true, &token)
+                rows.absolute(row_number, true, &token)
                     .await
                     .unwrap_err()
                     .state(),
@@ -482,8 +491,13 @@ mod tests {
     async fn what_is_held_is_bounded() {
         let token = CancellationToken::new();
         let (sender, receiver) = mpsc::channel(1);
-        let budget = Budget::default();
-        let mut rows = CursorRows::new(RowStream::Flowing(receiver), 1, Keep::All, budget.clone());
+        let budget = CursorMemory::default();
+        let mut rows = CursorRows::new(
+            RowStream::Flowing(receiver),
+            1,
+            RowRetention::All,
+            budget.clone(),
+        );
         let text: Arc<str> = "x".repeat(RECENT_BYTES_MAX).into();
         let sending = async {
             while sender

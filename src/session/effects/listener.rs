@@ -6,7 +6,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_leader::channels::Inbox;
 use pyql_types::signal::{Notification, Turn};
 
-use super::{Action, SessionEffects, lost_with_leader};
+use super::{ChannelAction, SessionEffects, lost_with_leader};
 
 /// The maximum number of channels on which a session listens.
 const CHANNELS_MAX: usize = 10_000;
@@ -17,8 +17,8 @@ const CHANNELS_MAX: usize = 10_000;
 pub(crate) struct ChannelListener {
     /// `None` unless the session listens on a channel.
     inbox: Option<Arc<Inbox>>,
-    /// The position up to which the session has taken its notifications.
-    heard: Option<Turn>,
+    /// The position of the last notification that the session has taken.
+    notified_upto: Option<Turn>,
     /// Whether the channels have changed since [`ChannelListener::take_changed`].
     has_changed: bool,
 }
@@ -28,9 +28,9 @@ impl ChannelListener {
         self.inbox.as_ref()
     }
 
-    /// Returns the position after which another leader can go on with the notifications.
-    pub(crate) fn heard(&self, effects: &SessionEffects) -> Option<Turn> {
-        self.heard.filter(|_| effects.logs_signals())
+    /// Returns the position from which another leader can continue to deliver notifications.
+    pub(crate) fn notified_upto(&self, effects: &SessionEffects) -> Option<Turn> {
+        self.notified_upto.filter(|_| effects.logs_signals())
     }
 
     /// Whether the channels have changed since the last call.
@@ -60,7 +60,7 @@ impl ChannelListener {
         }
         if channels.is_empty() {
             self.inbox = None;
-            self.heard = None;
+            self.notified_upto = None;
         }
     }
 
@@ -70,7 +70,7 @@ impl ChannelListener {
             return Ok(Vec::new());
         };
         let (mut notifications, ticket) = effects.cluster.channels.take(inbox)?;
-        self.heard = Some(effects.turn(ticket));
+        self.notified_upto = Some(effects.turn(ticket));
         if !notifications.is_empty() {
             let channels = &effects.state.lock().channels;
             notifications.retain(|notification| channels.contains(&notification.channel));
@@ -78,31 +78,31 @@ impl ChannelListener {
         Ok(notifications)
     }
 
-    /// Listens on the channels of a resumed session, beginning after the position `heard`.
+    /// Listens on the channels of a resumed session, beginning after the position `notified_upto`.
     pub(crate) async fn resume(
         &mut self,
         effects: &SessionEffects,
         channels: &[String],
-        heard: Option<Turn>,
+        notified_upto: Option<Turn>,
     ) -> Result<()> {
         if channels.is_empty() {
             return Ok(());
         }
         let cluster = &effects.cluster;
         // A listener expects to find the rows of the transaction that notifies it.
-        let opening = effects.turn(0).0;
+        let fencing_index = effects.turn(0).0;
         let mut watch = cluster.replicas.stable_watch();
-        drop(watch.wait_for(|stable| *stable >= opening).await);
+        drop(watch.wait_for(|stable| *stable >= fencing_index).await);
         let missed = |ticket| {
             cluster.log.with_signals(cluster.id, |signals| {
-                signals.between(heard?, effects.turn(ticket))
+                signals.between(notified_upto?, effects.turn(ticket))
             })
         };
         let inbox = cluster
             .channels
             .listen_again(channels, effects.owner, missed);
         self.inbox = Some(inbox.ok_or_else(|| lost_with_leader("notifications"))?);
-        self.heard = heard;
+        self.notified_upto = notified_upto;
         effects.state.lock().channels = channels.to_vec();
         Ok(())
     }
@@ -110,8 +110,8 @@ impl ChannelListener {
 
 impl SessionEffects {
     /// Returns the number of LISTEN actions. Fails if they would be too many channels.
-    pub(crate) fn check_listens(&self, actions: &[Action]) -> Result<usize> {
-        let is_listen = |action: &&Action| matches!(action, Action::Listen(_));
+    pub(crate) fn check_listens(&self, actions: &[ChannelAction]) -> Result<usize> {
+        let is_listen = |action: &&ChannelAction| matches!(action, ChannelAction::Listen(_));
         let listens = actions.iter().filter(is_listen).count();
         if self.state.lock().channels.len() + listens > CHANNELS_MAX {
             let message = format!("a session listens on at most {CHANNELS_MAX} channels");

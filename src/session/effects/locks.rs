@@ -2,14 +2,15 @@
 
 use pyql_base::error::Result;
 use pyql_expression::effects::{AdvisoryLock, Effects};
-use pyql_leader::claim::Owner;
+use pyql_leader::lock::Owner;
 use pyql_leader::logged_locks;
 use pyql_leader::transaction::WaitLimits;
 use pyql_types::signal::HeldLock;
 
-use super::{Logged, OwnEffects, SessionEffects, lost_with_leader};
+use super::{LockLogState, OwnEffects, SessionEffects, lost_with_leader};
 
-/// A session with more advisory locks ends with its leader, since each change logs all of them.
+/// The maximum number of advisory locks that survive a failover, since each change logs all of
+/// them.
 const LOGGED_LOCKS_MAX: usize = 256;
 
 impl SessionEffects {
@@ -32,7 +33,7 @@ impl SessionEffects {
         self.cluster.advisory.unlock_all(self.owner);
     }
 
-    /// Returns the session's locks, or one more than can be logged.
+    /// Returns the session's locks, up to one more than can be logged.
     pub(crate) fn held_locks(&self) -> Vec<HeldLock> {
         if self.has_locked() {
             self.cluster.advisory.held(self.owner, LOGGED_LOCKS_MAX + 1)
@@ -53,8 +54,8 @@ impl SessionEffects {
         }
     }
 
-    /// Logs the locks of the relayed session with this number, and returns whether it has tried to.
-    /// Unless that succeeds, the session cannot move to another leader.
+    /// Logs the locks of the relayed session with this number, and returns whether that was
+    /// attempted. Unless it succeeds, the session cannot move to another leader.
     pub(crate) async fn log_locks(&self, session: u64) -> bool {
         let held = self.held_locks();
         if !self.logs_signals() || held.len() > LOGGED_LOCKS_MAX {
@@ -63,7 +64,7 @@ impl SessionEffects {
         let logged = logged_locks::log(&self.cluster, session, self.process(), held.clone()).await;
         let held = logged.ok().map(|()| held);
         let may_have_some = held.as_ref().is_none_or(|held| !held.is_empty());
-        self.state.lock().logged = may_have_some.then_some(Logged {
+        self.state.lock().logged = may_have_some.then_some(LockLogState {
             session,
             held,
             moves: false,
@@ -71,7 +72,8 @@ impl SessionEffects {
         true
     }
 
-    /// Leaves the logged locks as they are when the session is dropped, if the term is ending.
+    /// Prevents the logged locks from being released when the session is dropped at the end of the
+    /// term.
     pub(crate) fn keep_locks(&self) {
         if let Some(logged) = &mut self.state.lock().logged {
             logged.moves = self.observer.dispatch.group.leaving(false).is_cancelled();
@@ -80,11 +82,12 @@ impl SessionEffects {
 }
 
 impl OwnEffects {
-    /// Takes over the locks of a resumed session. `told` has those of which its client knows.
+    /// Takes over the locks of a resumed session. `told` has the locks that its client knows it
+    /// holds.
     pub(crate) fn resume_locks(&mut self, session: u64, told: &[HeldLock]) -> Result<()> {
         if let Some(owner) = self.cluster.advisory.take_absent(session) {
             *self = OwnEffects::new(self.observer.clone(), Some(owner));
-            self.state.lock().logged = Some(Logged {
+            self.state.lock().logged = Some(LockLogState {
                 session,
                 held: None,
                 moves: false,

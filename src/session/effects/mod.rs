@@ -1,9 +1,9 @@
-//! What the functions of a statement do to its session, and what waits for the end of the
-//! transaction: advisory locks, notifications and settings.
+//! The side effects of a statement's functions on its session, some of which wait for the end of
+//! the transaction: advisory locks, notifications and settings.
 //!
-//! A statement may be evaluated several times. Its effects are therefore written to a
-//! journal. Locks are taken at once, and a repeated evaluation finds them taken; everything
-//! else happens when the statement has ended.
+//! A statement may be evaluated several times. Its effects are therefore written to a journal.
+//! Locks are taken at once, and a repeated evaluation finds them taken; everything else happens
+//! when the statement has ended.
 
 pub(crate) mod listener;
 mod locks;
@@ -16,13 +16,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::Kept;
+use pyql_base::limits::Reservation;
 use pyql_catalog::authors::Authors;
-use pyql_dispatch::presence::Presence;
+use pyql_dispatch::registry::SessionEntry;
 use pyql_expression::effects::{AdvisoryLock, Effects};
 use pyql_expression::monitor::{Interrupt, Monitor};
-use pyql_leader::claim::Owner;
 use pyql_leader::cluster::DataCluster;
+use pyql_leader::lock::Owner;
 use pyql_leader::logged_locks;
 use pyql_log::command::Command;
 use pyql_parser::command::ChannelStatement;
@@ -31,7 +31,7 @@ use pyql_types::signal::{HeldLock, Notification, Turn};
 
 use crate::control::SessionControl;
 use crate::settings::variables::SessionVariables;
-use monitor::Observer;
+use monitor::SessionMonitor;
 
 /// The maximum length of a notification's payload, as in PostgreSQL.
 const PAYLOAD_BYTES_MAX: usize = 7999;
@@ -39,62 +39,63 @@ const PAYLOAD_BYTES_MAX: usize = 7999;
 /// The maximum number of effects of one statement.
 const JOURNAL_MAX: usize = 1 << 20;
 
-/// The effects of a session. Dropping this releases its locks and ends its listening, even
-/// if a context still refers to them.
+/// The owning handle to the effects of a session. Dropping it releases the session's advisory
+/// locks and stops its listening, even if a context still refers to the effects.
 pub(crate) struct OwnEffects(Arc<SessionEffects>);
 
 /// The advisory locks and channels of a session, shared with the expressions that change them.
 pub(crate) struct SessionEffects {
     cluster: Arc<DataCluster>,
-    observer: Observer,
-    /// The owner of its advisory locks, and its name as a listener.
+    observer: SessionMonitor,
+    /// The owner id of the session's advisory locks, which also identifies it as a listener.
     owner: Owner,
     /// Whether the session has ever asked for an advisory lock.
     has_locked: AtomicBool,
-    state: Mutex<State>,
+    state: Mutex<EffectsState>,
 }
 
 #[derive(Default)]
-struct State {
+struct EffectsState {
     process: i32,
     channels: Vec<String>,
-    pending: Vec<Pending>,
+    pending: Vec<PendingAction>,
     transaction_number: Option<i64>,
-    statement: Running,
-    logged: Option<Logged>,
+    statement: StatementEffects,
+    logged: Option<LockLogState>,
 }
 
-/// What the log may have of a session's advisory locks.
-struct Logged {
+/// The state of a session's advisory locks in the log.
+struct LockLogState {
     session: u64,
     /// The locks in the log, or `None` if they are not known.
     held: Option<Vec<HeldLock>>,
-    /// Whether the session takes its locks along to the next leader.
+    /// Whether the session keeps its locks when it moves to the next leader.
     moves: bool,
 }
 
 /// The state of a statement that has effects.
 #[derive(Default)]
-pub(crate) struct Running {
+pub(crate) struct StatementEffects {
     /// The settings at the start of the statement. `None` if no such statement runs.
     variables: Option<Arc<SessionVariables>>,
     changed: Option<SessionVariables>,
-    journal: Vec<Effect>,
-    /// How often each step of earlier evaluations has not been repeated yet.
+    journal: Vec<SessionEffect>,
+    /// For each lock operation of earlier evaluations, how often the current one has yet to repeat
+    /// it.
     earlier: BTreeMap<LockStep, usize>,
-    /// The lock for which the evaluation was given up.
+    /// The lock for which the evaluation was abandoned.
     blocked: Option<AdvisoryLock>,
     has_new_lock: bool,
 }
 
 /// An entry in the journal of a statement.
-pub(crate) enum Effect {
+pub(crate) enum SessionEffect {
     Step(LockStep),
     /// The session has tried to release a lock that it does not have.
     NotOwned(AdvisoryLock),
     Notify(Notification),
     /// A process id to interrupt, with its session if there is one.
-    Interrupt(i32, Option<(Arc<Presence>, Interrupt)>),
+    Interrupt(i32, Option<(Arc<SessionEntry>, Interrupt)>),
     Set {
         name: String,
         value: Option<String>,
@@ -109,33 +110,35 @@ pub(crate) enum LockStep {
     Unlock(AdvisoryLock),
 }
 
-/// What is to be done at the end of the transaction.
-enum Pending {
+/// An action that waits for the end of the transaction.
+enum PendingAction {
     Unlock(AdvisoryLock),
     /// A change of roles, which is logged if the transaction commits.
     Roles(Arc<Command>),
-    /// An action for a commit. Until then its memory counts as the session's.
+    /// An action to run at the commit. Until then its memory is charged to the session.
     Commit {
-        action: Action,
-        _kept: Kept,
+        action: ChannelAction,
+        _reservation: Reservation,
     },
 }
 
 /// A statement about channels, which takes effect when its transaction commits.
 #[derive(Clone)]
-pub(crate) enum Action {
+pub(crate) enum ChannelAction {
     Listen(String),
     /// Stops listening on a channel, or with `None` on all.
     Unlisten(Option<String>),
     Notify(Arc<Notification>),
 }
 
-impl Action {
+impl ChannelAction {
     /// Returns the notifications among some actions, without duplicates.
-    pub(crate) fn distinct_notifications(actions: &[Action]) -> Vec<Arc<Notification>> {
+    pub(crate) fn distinct_notifications(actions: &[ChannelAction]) -> Vec<Arc<Notification>> {
         let mut seen = HashSet::new();
         let distinct = actions.iter().filter_map(|action| match action {
-            Action::Notify(notification) if seen.insert(notification) => Some(notification.clone()),
+            ChannelAction::Notify(notification) if seen.insert(notification) => {
+                Some(notification.clone())
+            }
             _ => None,
         });
         distinct.collect()
@@ -143,11 +146,12 @@ impl Action {
 }
 
 impl OwnEffects {
-    /// Creates the effects of a session. `owner` is given for one that may have locks already.
-    pub(crate) fn new(observer: Observer, owner: Option<Owner>) -> OwnEffects {
+    /// Creates the effects of a session. `owner` is given for a resumed session, which may hold
+    /// locks already.
+    pub(crate) fn new(observer: SessionMonitor, owner: Option<Owner>) -> OwnEffects {
         let cluster = observer.cluster.clone();
         OwnEffects(Arc::new(SessionEffects {
-            owner: owner.unwrap_or_else(|| cluster.claims.new_owner()),
+            owner: owner.unwrap_or_else(|| cluster.locks.new_owner()),
             cluster,
             observer,
             has_locked: AtomicBool::new(owner.is_some()),
@@ -188,7 +192,7 @@ impl SessionEffects {
         self.owner
     }
 
-    /// Returns the process id that the client was told, or 0.
+    /// Returns the process id that was sent to the client, or 0.
     pub(crate) fn process(&self) -> i32 {
         self.state.lock().process
     }
@@ -197,16 +201,20 @@ impl SessionEffects {
         self.state.lock().process = process;
     }
 
-    /// Whether locks and notifications are logged: there can be another leader, and the data
-    /// cluster has a place in the log.
+    /// Whether advisory locks and notifications are logged. They are if there can be another
+    /// leader and the data cluster is not the system cluster.
     pub(crate) fn logs_signals(&self) -> bool {
         self.observer.dispatch.peers().is_some() && !self.cluster.is_system()
     }
 
-    /// Returns the position of a ticket of this leader among the notifications of all leaders.
+    /// Converts a notification number of this leader to a position that is ordered across leaders.
     pub(crate) fn turn(&self, ticket: u64) -> Turn {
         Turn(
-            self.observer.dispatch.group.opening().unwrap_or_default(),
+            self.observer
+                .dispatch
+                .group
+                .fencing_index()
+                .unwrap_or_default(),
             ticket,
         )
     }
@@ -226,14 +234,14 @@ impl SessionEffects {
         self.state.lock().statement.has_new_lock
     }
 
-    /// Returns the lock for which the last evaluation of the statement was given up.
+    /// Returns the lock for which the last evaluation of the statement was abandoned.
     pub(crate) fn take_blocked(&self) -> Option<AdvisoryLock> {
         self.state.lock().statement.blocked.take()
     }
 
     /// Returns the statement's journal. Locks that only an earlier evaluation has asked for
     /// are released, since the client does not know them.
-    pub(crate) fn end_statement(&self) -> Vec<Effect> {
+    pub(crate) fn end_statement(&self) -> Vec<SessionEffect> {
         let statement = std::mem::take(&mut self.state.lock().statement);
         for (step, count) in statement.earlier {
             if let LockStep::Lock(lock) = step {
@@ -261,21 +269,21 @@ impl SessionEffects {
         }
     }
 
-    /// Sets the statement aside while a routine runs. Also returns the effects that must happen
+    /// Suspends the statement while a routine runs. Also returns the effects that must be applied
     /// before the routine's own.
-    pub(crate) fn suspend_statement(&self) -> (Running, Vec<Effect>) {
+    pub(crate) fn suspend_statement(&self) -> (StatementEffects, Vec<SessionEffect>) {
         let mut statement = std::mem::take(&mut self.state.lock().statement);
         let due = statement
             .journal
-            .extract_if(.., |it| !matches!(it, Effect::Step(_)))
+            .extract_if(.., |it| !matches!(it, SessionEffect::Step(_)))
             .collect();
         (statement, due)
     }
 
-    /// Lets the statement go on with the settings that the routine has left.
+    /// Resumes the statement with the settings that the routine has left.
     pub(crate) fn resume_statement(
         &self,
-        mut statement: Running,
+        mut statement: StatementEffects,
         variables: Arc<SessionVariables>,
     ) {
         if let Some(before) = &statement.variables
@@ -300,62 +308,70 @@ impl SessionEffects {
         control: &SessionControl,
     ) -> Result<&'static str> {
         let (tag, action) = match statement {
-            ChannelStatement::Listen(channel) => ("LISTEN", Action::Listen(channel.clone())),
-            ChannelStatement::Unlisten(channel) => ("UNLISTEN", Action::Unlisten(channel.clone())),
+            ChannelStatement::Listen(channel) => ("LISTEN", ChannelAction::Listen(channel.clone())),
+            ChannelStatement::Unlisten(channel) => {
+                ("UNLISTEN", ChannelAction::Unlisten(channel.clone()))
+            }
             ChannelStatement::Notify { channel, payload } => {
                 let notification = notification(self.process(), channel, payload)?;
-                ("NOTIFY", Action::Notify(Arc::new(notification)))
+                ("NOTIFY", ChannelAction::Notify(Arc::new(notification)))
             }
         };
         self.at_commit(action, control).map(|()| tag)
     }
 
     /// Keeps an action for the commit. Fails if the session has no memory left for it.
-    pub(crate) fn at_commit(&self, action: Action, control: &SessionControl) -> Result<()> {
-        let _kept = control.keep(match &action {
-            Action::Notify(notification) => notification.bytes(),
-            _ => size_of::<Pending>() + MAX_IDENTIFIER_BYTES,
+    pub(crate) fn at_commit(&self, action: ChannelAction, control: &SessionControl) -> Result<()> {
+        let _reservation = control.reserve(match &action {
+            ChannelAction::Notify(notification) => notification.bytes(),
+            _ => size_of::<PendingAction>() + MAX_IDENTIFIER_BYTES,
         })?;
-        let pending = Pending::Commit { action, _kept };
+        let pending = PendingAction::Commit {
+            action,
+            _reservation,
+        };
         self.state.lock().pending.push(pending);
         Ok(())
     }
 
-    pub(crate) fn commit_actions(&self) -> Vec<Action> {
+    pub(crate) fn commit_actions(&self) -> Vec<ChannelAction> {
         let state = self.state.lock();
         let actions = state.pending.iter().filter_map(|pending| match pending {
-            Pending::Commit { action, .. } => Some(action.clone()),
-            Pending::Unlock(_) | Pending::Roles(_) => None,
+            PendingAction::Commit { action, .. } => Some(action.clone()),
+            PendingAction::Unlock(_) | PendingAction::Roles(_) => None,
         });
         actions.collect()
     }
 
     /// Whether any action that waits for the commit passes a test.
-    pub(crate) fn has_commit_action(&self, test: impl Fn(&Action) -> bool) -> bool {
-        let passes =
-            |pending: &Pending| matches!(pending, Pending::Commit { action, .. } if test(action));
+    pub(crate) fn has_commit_action(&self, test: impl Fn(&ChannelAction) -> bool) -> bool {
+        let passes = |pending: &PendingAction| matches!(pending, PendingAction::Commit { action, .. } if test(action));
         self.state.lock().pending.iter().any(passes)
     }
 
     pub(crate) fn add_role_change(&self, command: Arc<Command>) {
-        self.state.lock().pending.push(Pending::Roles(command));
+        self.state
+            .lock()
+            .pending
+            .push(PendingAction::Roles(command));
     }
 
     pub(crate) fn role_changes(&self) -> Vec<Arc<Command>> {
         let state = self.state.lock();
         let commands = state.pending.iter().filter_map(|pending| match pending {
-            Pending::Roles(command) => Some(command.clone()),
-            Pending::Unlock(_) | Pending::Commit { .. } => None,
+            PendingAction::Roles(command) => Some(command.clone()),
+            PendingAction::Unlock(_) | PendingAction::Commit { .. } => None,
         });
         commands.collect()
     }
 
-    /// Completes "a transaction that …" if anything waits for the end of the transaction.
+    /// Describes what waits for the end of the transaction, if anything does. The text completes
+    /// the message "a transaction that …".
     pub(crate) fn describe_pending(&self) -> Option<&'static str> {
         Some(match self.state.lock().pending.first()? {
-            Pending::Commit { .. } => "has executed LISTEN, UNLISTEN, or NOTIFY",
-            Pending::Roles(_) => "has changed roles",
-            Pending::Unlock(_) => "has advisory locks",
+            PendingAction::Commit { .. } => "has executed LISTEN, UNLISTEN, or NOTIFY",
+            PendingAction::Roles(_) => "has changed roles",
+            PendingAction::Unlock(_) => "has advisory locks",
         })
     }
 
@@ -368,8 +384,8 @@ impl SessionEffects {
         let mut state = self.state.lock();
         let kept = savepoint.min(state.pending.len());
         let locks = state.pending.drain(kept..).filter_map(|it| match it {
-            Pending::Unlock(lock) => Some(lock),
-            Pending::Commit { .. } | Pending::Roles(_) => None,
+            PendingAction::Unlock(lock) => Some(lock),
+            PendingAction::Commit { .. } | PendingAction::Roles(_) => None,
         });
         let locks: Vec<_> = locks.collect();
         if !locks.is_empty() {
@@ -382,8 +398,8 @@ impl SessionEffects {
         self.state.lock().transaction_number = None;
     }
 
-    /// Returns the state if the journal can take another effect.
-    fn running(&self) -> Result<MutexGuard<'_, State>> {
+    /// Locks and returns the state. Fails if the journal cannot take another effect.
+    fn running(&self) -> Result<MutexGuard<'_, EffectsState>> {
         let state = self.state.lock();
         if state.statement.variables.is_none() {
             return Err(Error::unsupported(
@@ -397,21 +413,22 @@ impl SessionEffects {
         Ok(state)
     }
 
-    fn presence(&self) -> Option<Arc<Presence>> {
+    fn entry(&self) -> Option<Arc<SessionEntry>> {
         let process = self.state.lock().process;
-        let found = self.observer.dispatch.presences().get(process);
+        let found = self.observer.dispatch.registry().get(process);
         found.filter(|it| (it.database, it.owner) == (self.observer.cluster.id.oid(), self.owner.0))
     }
 }
 
-impl Running {
-    /// Whether an earlier evaluation has made this step, which now counts for this one.
+impl StatementEffects {
+    /// Whether an earlier evaluation has already performed this lock operation. If so, it is
+    /// consumed.
     fn repeats(&mut self, step: LockStep) -> bool {
         let Some(count @ 1..) = self.earlier.get_mut(&step) else {
             return false;
         };
         *count -= 1;
-        self.journal.push(Effect::Step(step));
+        self.journal.push(SessionEffect::Step(step));
         true
     }
 }
@@ -423,19 +440,19 @@ impl Effects for SessionEffects {
             .interruptible(process, authors)?
             .map(|it| (it, how));
         let exists = found.is_some();
-        let effect = Effect::Interrupt(process, found);
+        let effect = SessionEffect::Interrupt(process, found);
         self.running()?.statement.journal.push(effect);
         Ok(exists)
     }
 
     fn addresses(&self) -> (Option<SocketAddr>, Option<SocketAddr>) {
-        let client = self.presence().map(|it| it.client).unwrap_or_default();
+        let client = self.entry().map(|it| it.client).unwrap_or_default();
         (client.address, client.server)
     }
 
     fn statement(&self) -> Option<Arc<str>> {
-        let presence = self.presence()?;
-        let activity = presence.activity.lock();
+        let entry = self.entry()?;
+        let activity = entry.activity.lock();
         let shown = || Arc::from(activity.statement.as_str());
         Some(activity.whole.clone().unwrap_or_else(shown))
     }
@@ -463,8 +480,10 @@ impl Effects for SessionEffects {
                     "could not obtain an advisory lock",
                 ));
             }
-            1.. if !lock.is_of_transaction => state.statement.journal.push(Effect::Step(step)),
-            1 => state.pending.push(Pending::Unlock(lock)),
+            1.. if !lock.is_of_transaction => {
+                state.statement.journal.push(SessionEffect::Step(step))
+            }
+            1 => state.pending.push(PendingAction::Unlock(lock)),
             _ => {}
         }
         state.statement.has_new_lock |= count == 1;
@@ -479,9 +498,9 @@ impl Effects for SessionEffects {
         }
         let was_held = self.cluster.advisory.unlock(self.owner, lock);
         state.statement.journal.push(if was_held {
-            Effect::Step(step)
+            SessionEffect::Step(step)
         } else {
-            Effect::NotOwned(lock)
+            SessionEffect::NotOwned(lock)
         });
         Ok(was_held)
     }
@@ -496,7 +515,10 @@ impl Effects for SessionEffects {
     fn notify(&self, channel: &str, payload: &str) -> Result<()> {
         let mut state = self.running()?;
         let notification = notification(state.process, channel, payload)?;
-        state.statement.journal.push(Effect::Notify(notification));
+        state
+            .statement
+            .journal
+            .push(SessionEffect::Notify(notification));
         Ok(())
     }
 
@@ -509,7 +531,7 @@ impl Effects for SessionEffects {
         let initial = || statement.variables.as_deref().cloned().unwrap_or_default();
         let changed = statement.changed.get_or_insert_with(initial);
         changed.set(name, value)?;
-        statement.journal.push(Effect::Set {
+        statement.journal.push(SessionEffect::Set {
             name: name.to_owned(),
             value: value.map(str::to_owned),
             is_local,
@@ -548,14 +570,14 @@ impl Effects for SessionEffects {
             .journal
             .split_off(mark.min(statement.journal.len()))
         {
-            if let Effect::Step(step) = effect {
+            if let SessionEffect::Step(step) = effect {
                 *statement.earlier.entry(step).or_default() += 1;
             }
         }
         if let (Some(changed), Some(initial)) = (&mut statement.changed, &statement.variables) {
             changed.clone_from(initial);
             for effect in &statement.journal {
-                if let Effect::Set { name, value, .. } = effect {
+                if let SessionEffect::Set { name, value, .. } = effect {
                     // It has succeeded before.
                     let _ = changed.set(name, value.as_deref());
                 }
@@ -564,7 +586,7 @@ impl Effects for SessionEffects {
     }
 }
 
-/// The error for a resumed session that cannot have what it had at the earlier leader.
+/// The error for a resumed session whose locks or notifications were lost with the earlier leader.
 fn lost_with_leader(what: &str) -> Error {
     let message = format!("the session has lost {what} with the leader");
     Error::new(SqlState::ADMIN_SHUTDOWN, message)

@@ -1,34 +1,34 @@
-//! What the functions of a session can find out about others, and do to them.
+//! The implementation of the monitoring functions, which inspect and interrupt other sessions.
 
 use std::sync::Arc;
 
-use pyql_auth::rights::is_admin;
+use pyql_auth::account::is_admin;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::User;
 use pyql_catalog::authors::Authors;
 use pyql_dispatch::Dispatch;
-use pyql_dispatch::presence::Presence;
+use pyql_dispatch::registry::SessionEntry;
 use pyql_expression::monitor::{Counters, Monitor, Stored};
-use pyql_leader::claim::Owner;
 use pyql_leader::cluster::DataCluster;
+use pyql_leader::lock::Owner;
 use pyql_types::datetime::UNIX_EPOCH;
 
-/// The node as one session sees it.
+/// Gives the functions of one session access to the node's other sessions and statistics.
 #[derive(Clone)]
-pub(crate) struct Observer {
+pub(crate) struct SessionMonitor {
     pub(crate) dispatch: Arc<Dispatch>,
     pub(crate) cluster: Arc<DataCluster>,
     pub(crate) user: Arc<User>,
 }
 
-impl Observer {
+impl SessionMonitor {
     /// Returns the session with a process id. Fails with 42501 if the user may not interrupt it.
     pub(super) fn interruptible(
         &self,
         process: i32,
         authors: &Authors,
-    ) -> Result<Option<Arc<Presence>>> {
-        let Some(other) = self.dispatch.presences().get(process) else {
+    ) -> Result<Option<Arc<SessionEntry>>> {
+        let Some(other) = self.dispatch.registry().get(process) else {
             return Ok(None);
         };
         let may = |user: &User| is_admin(user) || *other.user == user.name;
@@ -54,20 +54,20 @@ impl Observer {
     }
 }
 
-impl Monitor for Observer {
+impl Monitor for SessionMonitor {
     fn blockers(&self, process: i32) -> Vec<i32> {
-        let presences = self.dispatch.presences();
-        let waits = |waiter: Arc<Presence>| {
+        let registry = self.dispatch.registry();
+        let waits = |waiter: Arc<SessionEntry>| {
             let owner = Owner(waiter.owner);
-            let owners = self.database(waiter.database)?.claims.blockers_of(owner);
-            let process = |it: Owner| presences.process_of(waiter.database, it.0).unwrap_or(0);
+            let owners = self.database(waiter.database)?.locks.blockers_of(owner);
+            let process = |it: Owner| registry.process_of(waiter.database, it.0).unwrap_or(0);
             Some(owners.into_iter().map(process).collect())
         };
-        presences.get(process).and_then(waits).unwrap_or_default()
+        registry.get(process).and_then(waits).unwrap_or_default()
     }
 
     fn started_at(&self) -> i64 {
-        self.dispatch.presences().since
+        self.dispatch.registry().since
     }
 
     fn size(&self, stored: Stored, authors: &Authors) -> Result<Option<u64>> {

@@ -1,4 +1,4 @@
-//! What a session needs to run on another node than the leader, or to outlive its leader.
+//! The state with which a session can answer reads on a follower, or survive a failover.
 
 pub(crate) mod request;
 mod statements;
@@ -11,14 +11,14 @@ use pyql_catalog::User;
 use pyql_dispatch::Dispatch;
 use pyql_expression::effects::Effects;
 use pyql_leader::cluster::DataCluster;
-use pyql_leader::replica::Effect;
+use pyql_leader::replica::TransactionEffect;
 use pyql_planner::Plan;
 use pyql_types::id::{ClusterId, Index, UserId};
 use pyql_types::signal::{HeldLock, Turn};
 use serde::{Deserialize, Serialize};
 
 use crate::cursor::Cursors;
-use crate::effects::Action;
+use crate::effects::ChannelAction;
 use crate::effects::listener::ChannelListener;
 use crate::environment::Environment;
 use crate::planning::prepared::PreparedStatements;
@@ -26,7 +26,7 @@ use crate::settings::parsed::Consistency;
 use crate::settings::variables::SessionVariables;
 use request::ClientRequest;
 
-/// All that travels of a session: what another node must know to answer its reads, or to continue
+/// The transferable state of a session: what another node needs to answer its reads, or to resume
 /// it as the next leader.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SessionState {
@@ -36,9 +36,11 @@ pub struct SessionState {
     pub(crate) database: Arc<str>,
     settings: Vec<(String, String)>,
     initial_settings: Vec<(String, String)>,
-    /// Whether it has temporary objects, which may hide any table. Only the leader knows them.
+    /// Whether the session has temporary objects, which may hide any table. Only the leader knows
+    /// them.
     has_temporary: bool,
-    /// Whether it listens. Earlier notifications must then come before an answer.
+    /// Whether the session listens on a channel. Earlier notifications must then precede an
+    /// answer.
     listens: bool,
     pub(crate) channels: Vec<String>,
     pub(crate) locks: Vec<HeldLock>,
@@ -66,7 +68,7 @@ impl SessionState {
         self.has_temporary || self.listens
     }
 
-    /// Returns the environment in which the session goes on at this node.
+    /// Returns the environment in which the session continues on this node.
     pub(crate) fn environment(
         &self,
         dispatch: &Arc<Dispatch>,
@@ -80,8 +82,8 @@ impl SessionState {
         env
     }
 
-    /// Updates the environment of a session that follows this one. Returns `false` if it no longer
-    /// can.
+    /// Updates the environment of a follower's read session. Returns `false` if that is not
+    /// possible.
     pub(crate) fn apply_to(&self, env: &mut Environment) -> bool {
         let can_follow = !self.needs_leader()
             && self.user == env.identity.user().id
@@ -100,7 +102,7 @@ impl SessionState {
     }
 }
 
-/// Tells whether and how a session could go on at another node.
+/// Tells whether and how a session can be resumed on another node.
 pub struct Failover<'a> {
     pub(crate) env: &'a Environment,
     pub(crate) request: &'a ClientRequest,
@@ -128,13 +130,13 @@ impl Failover<'_> {
         }
     }
 
-    /// Whether the session has something, now or after its commit, that no other leader can restore.
+    /// Whether the session has state, now or after its commit, that no other leader can restore.
     pub fn is_bound(&self) -> bool {
         let env = self.env;
-        let changes_channels = |action: &Action| !matches!(action, Action::Notify(_));
+        let changes_channels = |action: &ChannelAction| !matches!(action, ChannelAction::Notify(_));
         self.request.only_answers()
             || env.database.has_temporary()
-            || self.listener.inbox().is_some() && self.heard().is_none()
+            || self.listener.inbox().is_some() && self.notified_upto().is_none()
             || self.prepared.has_any()
             || self.cursors.has_holdable()
             || env.settings.depend_on_commit()
@@ -142,9 +144,9 @@ impl Failover<'_> {
             || env.block.is_open() && env.effects.has_commit_action(changes_channels)
     }
 
-    /// Returns the position up to which the session has taken its notifications, if it listens.
-    pub fn heard(&self) -> Option<Turn> {
-        self.listener.heard(&self.env.effects)
+    /// Returns the position of the last notification that the session has taken, if it listens.
+    pub fn notified_upto(&self) -> Option<Turn> {
+        self.listener.notified_upto(&self.env.effects)
     }
 
     /// Whether the session's advisory locks differ from those in the log.
@@ -152,24 +154,25 @@ impl Failover<'_> {
         self.env.effects.has_unlogged_locks()
     }
 
-    /// Leaves the logged locks as they are when the session is dropped, if the term is ending.
+    /// Prevents the logged locks from being released when the session is dropped at the end of the
+    /// term.
     pub fn keep_locks(&self) {
         self.env.effects.keep_locks();
     }
 
-    /// Whether the answer to the request must be at the client's node before the block is
-    /// committed, because another leader could not give it from the receipt.
+    /// Whether a provisional answer must reach the client's node before the block is committed,
+    /// because another leader could not rebuild the answer from the idempotency record.
     pub fn needs_answer_ahead(&self) -> bool {
         self.request.needs_answer_ahead(self.env)
     }
 
-    /// Whether a transaction has ended in the current request, and no other has changed anything yet.
+    /// Whether a transaction has ended in the current request, and no other has changed anything
+    /// yet.
     pub fn has_answered_transaction(&self) -> bool {
         self.request.has_ended_transaction() && !self.request.has_changes(self.env)
     }
 
-    /// Whether another node than the leader can run a plan: a read that changes
-    /// nothing, outside of a transaction.
+    /// Whether a follower can run a plan: a read without side effects, outside of a transaction.
     pub fn reads_anywhere(&self, plan: &Plan) -> bool {
         let parsed = self.env.settings.parsed();
         // The leader ends sessions that seem to be idle for too long.
@@ -189,15 +192,15 @@ impl Failover<'_> {
     }
 }
 
-/// Whether a transaction of the relayed session with this number has taken effect after an entry.
-/// None of its transactions must still be able to enter the log. Fails if that is not known.
+/// Whether a transaction of the relayed session with this number was committed after an entry. All
+/// its earlier attempts must already be fenced off. Fails if the answer is unknown.
 pub async fn has_committed_after(
     dispatch: &Dispatch,
     (number, state): (u64, &SessionState),
     after: Index,
 ) -> Result<bool> {
     let cluster = dispatch.clusters.get(state.cluster)?;
-    let found = cluster.log.session_receipt(number, after)?;
+    let found = cluster.log.record_of_session(number, after)?;
     let Some(logged) = found.filter(|last| last.index > after) else {
         return Ok(false);
     };
@@ -206,8 +209,8 @@ pub async fn has_committed_after(
     }
     let effect = cluster.replicas.effect_of(logged.index, logged.transaction);
     match effect.await? {
-        Effect::Wrote(_) => Ok(true),
-        Effect::Nothing => Ok(false),
-        Effect::Forgotten => Err(Error::lost_answer()),
+        TransactionEffect::Wrote(_) => Ok(true),
+        TransactionEffect::Nothing => Ok(false),
+        TransactionEffect::Forgotten => Err(Error::lost_answer()),
     }
 }

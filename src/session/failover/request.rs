@@ -1,17 +1,17 @@
-//! Answers a request that is sent again without applying it again.
+//! Answers a resent request without applying it twice.
 //!
-//! A client sends one again under its `pyql.request_id`. A node does so when it has lost the
-//! leader. The transaction of either collects its results in a [`Receipt`] for the log; if the log
-//! has one already, the writes are answered from it in their order.
+//! A client resends a request under its `pyql.request_id`, and a node does so when it has lost the
+//! leader. The transaction collects its results in an [`IdempotencyRecord`] for the log. If the
+//! log already has that record, the writes are answered from it in order.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_dispatch::{RunResult, is_answerable_again, schema_change_result};
-use pyql_leader::claim::{ClaimKey, Contended, Mode};
+use pyql_dispatch::{RunResult, is_answerable_from_record, schema_change_result};
+use pyql_leader::lock::{Contended, LockKey, Mode};
 use pyql_leader::refused::{Refused, cancelled};
-use pyql_leader::replica::Effect;
+use pyql_leader::replica::TransactionEffect;
 use pyql_leader::transaction::ReadState;
 use pyql_parser::admin::AdminStatement;
 use pyql_parser::command::SessionStatement;
@@ -20,7 +20,7 @@ use pyql_planner::statement::Statement;
 use pyql_types::Value;
 use pyql_types::encode::encode_row;
 use pyql_types::id::{Index, ObjectId, TableId};
-use pyql_types::receipt::{Receipt, Relayed, WriteResult};
+use pyql_types::idempotency::{IdempotencyRecord, Relayed, WriteResult};
 use pyql_types::signal::Signal;
 use sha2::{Digest, Sha256};
 use xxhash_rust::xxh3::xxh3_64;
@@ -31,28 +31,30 @@ use crate::environment::Environment;
 use crate::reply::{Reply, done, reply_of};
 use crate::settings::parsed::ParsedSettings;
 
-/// Request ids are claimed as keys of this index of the table 0, beside advisory locks.
+/// Request ids are locked as keys of this constraint id of table 0, which also has the advisory
+/// locks.
 const REQUEST_IDS: ObjectId = ObjectId(2);
 
-/// The request that a session is answering, and what an earlier attempt has done of it.
+/// The request that a session is answering, and the results of an earlier attempt at it.
 #[derive(Default)]
 pub struct ClientRequest {
-    /// The name of the request, if the client is at another node.
+    /// The id of the request, if the client is connected to another node.
     relayed: Option<Relayed>,
     /// Whether an earlier leader may have received the request.
     is_resent: bool,
     /// Whether the session could not be restored, and serves only to answer a committed request.
     only_answers: bool,
-    /// Whether the front end can send an answer to the client's node before the commit.
+    /// Whether the front end can send a provisional answer to the client's node before the commit.
     answers_ahead: bool,
     /// Whether advisory locks were logged since [`ClientRequest::take_logged_locks`].
     has_logged_locks: bool,
-    recorded: Recorded,
+    recorded: RecordedResults,
 }
 
-/// What a transaction collects for its receipt, or takes from that of an earlier attempt.
+/// The results that a transaction collects for its idempotency record, or takes from the record of
+/// an earlier attempt.
 #[derive(Default)]
-struct Recorded {
+struct RecordedResults {
     /// The hash of the client's request id.
     client: Option<u128>,
     has_written: bool,
@@ -65,9 +67,9 @@ struct Recorded {
     has_other_statements: bool,
     /// If the transaction was committed before: the results that were not returned again yet.
     earlier: Option<VecDeque<WriteResult>>,
-    /// Whether the client's node has sent a committed request again, without the client's knowledge.
+    /// Whether the client's node has resent a committed request, without the client's knowledge.
     is_recalled: bool,
-    /// Whether the recalled request has changed the catalog, and no rows.
+    /// Whether the resent request has changed the catalog, and no rows.
     is_of_catalog: bool,
     /// The number of rows of the COPY that is being answered again.
     copied: Option<u64>,
@@ -83,9 +85,9 @@ pub(crate) struct ResultsMark {
     lacks_results: bool,
 }
 
-/// What the log knows of a request that is sent again.
+/// The outcome of the earlier attempt at a resent request, according to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Recalled {
+pub enum EarlierAttempt {
     Committed,
     /// The request has changed nothing.
     Nothing,
@@ -106,8 +108,8 @@ pub(crate) enum RepeatAction {
 }
 
 impl ClientRequest {
-    /// Names the next request of a client of another node. `is_resent` says that an earlier leader
-    /// may have received it.
+    /// Begins the next relayed request. `is_resent` says that an earlier leader may have received
+    /// it.
     pub fn begin_relayed(&mut self, session: u64, request: u64, is_resent: bool) {
         self.relayed = Some(Relayed {
             session,
@@ -129,12 +131,12 @@ impl ClientRequest {
         self.relayed
     }
 
-    /// Changes the name of the request. Commits without one get no receipt.
+    /// Replaces the id of the relayed request. A commit without one gets no idempotency record.
     pub(crate) fn replace_relayed(&mut self, relayed: Option<Relayed>) -> Option<Relayed> {
         std::mem::replace(&mut self.relayed, relayed)
     }
 
-    /// Lets the session run nothing but a request that the log shows to be committed.
+    /// Restricts the session to answering a request that the log shows to be committed.
     pub fn only_answer(&mut self) {
         self.only_answers = true;
     }
@@ -143,8 +145,8 @@ impl ClientRequest {
         self.only_answers
     }
 
-    /// Promises that the front end ends the implicit block after each statement outside of a block,
-    /// and asks whether the answer must be sent ahead before each commit.
+    /// Enables provisional answers. The front end must then end the implicit block after each
+    /// statement outside of a block, and check before each commit whether it has to send one.
     pub fn send_answers_ahead(&mut self) {
         self.answers_ahead = true;
     }
@@ -188,7 +190,7 @@ impl ClientRequest {
         self.relayed.is_some_and(|relayed| !relayed.is_first)
     }
 
-    /// Notes that a receipt that follows in this request may not be its only one.
+    /// Records that a later idempotency record of this request may not be its only one.
     pub(crate) fn end_part(&mut self) {
         if let Some(relayed) = &mut self.relayed {
             relayed.is_first = false;
@@ -196,10 +198,10 @@ impl ClientRequest {
     }
 
     /// Notes the next statement of the request. Returns whether it needs an implicit block, because
-    /// it would otherwise commit without a receipt that answers the request.
+    /// it would otherwise commit without an idempotency record that answers the request.
     pub(crate) fn note_statement(&mut self, plan: &Plan) -> bool {
         let is_write = writes(plan);
-        let is_in_receipt = match &plan.statement {
+        let is_recorded = match &plan.statement {
             Statement::Session(
                 SessionStatement::Execute { .. } | SessionStatement::ExecuteInto { .. },
             ) => {
@@ -207,16 +209,16 @@ impl ClientRequest {
                 return true;
             }
             Statement::Schema(_) | Statement::Copy(_) => is_write,
-            _ if is_write => is_answerable_again(plan),
+            _ if is_write => is_answerable_from_record(plan),
             statement => is_run_again(statement),
         };
-        if !is_in_receipt {
+        if !is_recorded {
             self.note_other_statement();
         }
-        is_write && (!is_in_receipt || self.has_ended_transaction())
+        is_write && (!is_recorded || self.has_ended_transaction())
     }
 
-    /// Notes a part of the request that no receipt answers.
+    /// Records that the request has a part that cannot be answered from an idempotency record.
     pub fn note_other_statement(&mut self) {
         self.recorded.has_other_statements = true;
     }
@@ -229,7 +231,7 @@ impl ClientRequest {
             || env.effects.has_commit_action(|_| true)
     }
 
-    /// Whether the answer to the request must be at the client's node before the block is committed.
+    /// Whether a provisional answer must reach the client's node before the block is committed.
     pub(crate) fn needs_answer_ahead(&self, env: &Environment) -> bool {
         let recorded = &self.recorded;
         if !self.answers_ahead || env.block.is_failed() || recorded.is_recalled {
@@ -254,7 +256,7 @@ impl ClientRequest {
         std::mem::take(&mut self.has_logged_locks)
     }
 
-    /// Notes the result of a statement for the receipt of the transaction block.
+    /// Notes the result of a statement for the idempotency record of the transaction block.
     pub(crate) fn record(
         &mut self,
         env: &Environment,
@@ -270,10 +272,10 @@ impl ClientRequest {
         let recorded = &mut self.recorded;
         let is_wanted = recorded.client.is_some() || self.relayed.is_some();
         recorded.has_written |= is_write && !plan.writes_only_temporary();
-        let (rows, returning) = ran.written();
+        let (rows, returning) = ran.write_result();
         let kept = || {
             let (mut result, bytes) = WriteResult::beside(recorded.bytes, Some(rows), returning)?;
-            if is_answerable_again(plan) {
+            if is_answerable_from_record(plan) {
                 result.statement = recorded.client.map(|_| fingerprint(plan, parameters));
             } else {
                 let changed = schema_change_result(plan, rows);
@@ -329,8 +331,8 @@ impl ClientRequest {
         self.recorded.add(result);
     }
 
-    /// Ends a transaction that commits, and returns its receipt if it needs one.
-    pub(crate) fn take_receipt(&mut self) -> Option<Arc<Receipt>> {
+    /// Ends a transaction that commits, and returns its idempotency record if it needs one.
+    pub(crate) fn take_record(&mut self) -> Option<Arc<IdempotencyRecord>> {
         let recorded = std::mem::take(&mut self.recorded);
         let relayed = self.relayed;
         self.end_part();
@@ -342,7 +344,7 @@ impl ClientRequest {
         } else {
             recorded.results
         };
-        Some(Arc::new(Receipt {
+        Some(Arc::new(IdempotencyRecord {
             relayed,
             client: recorded.client,
             results,
@@ -351,24 +353,28 @@ impl ClientRequest {
         }))
     }
 
-    /// Ends a transaction without a receipt.
+    /// Ends a transaction without an idempotency record.
     pub(crate) fn end_transaction(&mut self) {
-        self.recorded = Recorded::default();
+        self.recorded = RecordedResults::default();
         self.end_part();
     }
 
     /// Looks the request up in the log; see [`crate::Session::recall`].
-    pub(crate) async fn recall(&mut self, env: &Environment, since: Index) -> Result<Recalled> {
+    pub(crate) async fn recall(
+        &mut self,
+        env: &Environment,
+        since: Index,
+    ) -> Result<EarlierAttempt> {
         let cluster = env.database.cluster();
         let Some(own) = self.relayed else {
-            return Ok(Recalled::Nothing);
+            return Ok(EarlierAttempt::Nothing);
         };
         let is_recent = |other: Relayed| other.request >= own.request;
-        let found = cluster.log.session_receipt(own.session, since)?;
-        let Some(logged) = found.filter(|last| last.receipt.relayed.is_some_and(is_recent)) else {
-            return Ok(Recalled::Nothing);
+        let found = cluster.log.record_of_session(own.session, since)?;
+        let Some(logged) = found.filter(|last| last.record.relayed.is_some_and(is_recent)) else {
+            return Ok(EarlierAttempt::Nothing);
         };
-        if logged.receipt.relayed != Some(own) {
+        if logged.record.relayed != Some(own) {
             return Err(unknown("with it the answers to several transactions"));
         }
         if logged.is_of_catalog() {
@@ -377,15 +383,16 @@ impl ClientRequest {
         } else {
             let effect = cluster.replicas.effect_of(logged.index, logged.transaction);
             let rows = match effect.await? {
-                Effect::Wrote(rows) => rows,
-                Effect::Nothing => return Ok(Recalled::Nothing),
-                Effect::Forgotten => {
+                TransactionEffect::Wrote(rows) => rows,
+                TransactionEffect::Nothing => return Ok(EarlierAttempt::Nothing),
+                TransactionEffect::Forgotten => {
                     return Err(unknown("the outcome of the request is no longer stored"));
                 }
             };
-            // With a request id, the results of an open transaction begin with those of earlier requests.
-            let are_own = !env.block.is_open() || logged.receipt.client.is_none();
-            let results = logged.receipt.results.iter().filter(|_| are_own);
+            // With a request id, the results of an open transaction begin with those of earlier
+            // requests.
+            let are_own = !env.block.is_open() || logged.record.client.is_none();
+            let results = logged.record.results.iter().filter(|_| are_own);
             let results = results.map(|result| WriteResult {
                 rows: result.rows.or(Some(rows)),
                 ..result.clone()
@@ -393,10 +400,10 @@ impl ClientRequest {
             self.recorded.earlier = Some(results.collect());
         }
         self.recorded.is_recalled = true;
-        Ok(Recalled::Committed)
+        Ok(EarlierAttempt::Committed)
     }
 
-    /// Gives up on a recalled request after an error, and returns the error for its client.
+    /// Abandons a resent request after an error, and returns the error for its client.
     pub(crate) fn abandon_recalled(&mut self) -> Error {
         if std::mem::take(&mut self.recorded).is_of_catalog {
             unknown_change()
@@ -472,9 +479,9 @@ impl ClientRequest {
         match statement {
             _ if !recorded.is_recalled && recorded.is_cancelled => Err(cancelled()),
             _ if !recorded.is_recalled => Ok(RepeatAction::Run),
-            // Its receipt comes before its steps, each of which can be repeated.
+            // Its idempotency record comes before its steps, each of which can be repeated.
             Statement::Admin(AdminStatement::DropOwned { .. }) if recorded.is_of_catalog => {
-                *recorded = Recorded::default();
+                *recorded = RecordedResults::default();
                 Ok(RepeatAction::Run)
             }
             Statement::Admin(statement) if recorded.is_of_catalog => {
@@ -489,7 +496,7 @@ impl ClientRequest {
         self.recorded.earlier.as_mut()?.pop_front()
     }
 
-    /// Returns the answer that a statement with only a tag has got at the earlier leader.
+    /// Returns the earlier leader's answer to a statement whose result is only a command tag.
     pub(crate) fn recalled_tag(&mut self, plan: &Plan) -> Result<Reply> {
         let result = self.next_result();
         let reply = result.and_then(|result| result.tag_of(&plan.text).map(done));
@@ -528,7 +535,7 @@ impl ClientRequest {
             let mut rows = result.returning.iter();
             result.tag.is_none()
                 && (is_recalled || result.statement == Some(fingerprint(plan, parameters)))
-                && is_answerable_again(plan)
+                && is_answerable_from_record(plan)
                 && rows.all(|row| row.len() == plan.columns.len())
         };
         match self.next_result().filter(fits) {
@@ -551,7 +558,8 @@ impl ClientRequest {
         }
     }
 
-    /// Waits for other transactions with the request id of this one, and looks for its receipt.
+    /// Waits for other transactions with the request id of this one, and looks for its idempotency
+    /// record.
     async fn lock_id(&mut self, env: &mut Environment) -> Result<()> {
         let recorded = &mut self.recorded;
         let set = env.settings.parsed().request_id.as_ref().map(|id| {
@@ -575,23 +583,23 @@ impl ClientRequest {
             return Ok(());
         }
         env.enter_transaction();
-        let claim = ClaimKey::of(TableId(0), REQUEST_IDS, &[Value::Uuid(key.to_le_bytes())]);
+        let lock = LockKey::of(TableId(0), REQUEST_IDS, &[Value::Uuid(key.to_le_bytes())]);
         let limits = env.wait_limits();
         if let Some(transaction) = env.block.transaction_mut() {
             // Again for each write, since a rollback to a savepoint may have released it.
             let mode = Mode::ForUpdate;
             transaction
-                .claim(claim, mode, ReadState::Fresh, Contended::Wait, &limits)
+                .lock(lock, mode, ReadState::Fresh, Contended::Wait, &limits)
                 .await
                 .map_err(|failure| Refused::from(failure).into_error())?;
         }
         let cluster = env.database.cluster();
-        let Some(logged) = cluster.log.client_receipt(cluster.id, key) else {
+        let Some(logged) = cluster.log.record_of_client(cluster.id, key) else {
             return Ok(());
         };
         let effect = cluster.replicas.effect_of(logged.index, logged.transaction);
-        if limits.wait(cluster, effect).await? != Effect::Nothing {
-            let results = logged.receipt.results.iter();
+        if limits.wait(cluster, effect).await? != TransactionEffect::Nothing {
+            let results = logged.record.results.iter();
             let writes = results.filter(|result| result.tag.is_none());
             recorded.earlier = Some(writes.cloned().collect());
         }
@@ -599,7 +607,7 @@ impl ClientRequest {
     }
 }
 
-impl Recorded {
+impl RecordedResults {
     /// Adds the result of a statement with its size. `None` stands for one that cannot be kept.
     fn add(&mut self, result: Option<(WriteResult, usize)>) {
         match result {

@@ -1,4 +1,4 @@
-//! Which statements a receipt can answer.
+//! Classifies statements by whether an idempotency record can answer them.
 
 use pyql_parser::command::{SessionStatement, TransactionStatement};
 use pyql_planner::Plan;

@@ -10,7 +10,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::Schema;
 use pyql_expression::evaluate::cast::prints_names;
 use pyql_parser::parse::{Parameterized, Parsed};
-use pyql_parser::script::Named;
+use pyql_parser::script::VisibleVariable;
 use pyql_parser::{parse, syntax};
 use pyql_planner::bind::Binding;
 use pyql_planner::statement::Statement;
@@ -22,12 +22,12 @@ use crate::activity::audit;
 use crate::environment::Environment;
 use crate::failover::request::ClientRequest;
 use crate::hiding::protect_types;
-use plans::{Known, Plans};
-use prepared::{Prepared, PreparedStatements};
+use plans::{PlanLookup, SessionPlanCache};
+use prepared::{PreparedStatements, SqlPreparedStatement};
 
 /// Plans and prepares the statements of a session.
 pub struct SessionPlanner<'a> {
-    pub(crate) plans: &'a mut Plans,
+    pub(crate) plans: &'a mut SessionPlanCache,
     pub(crate) prepared: &'a mut PreparedStatements,
     pub(crate) env: &'a mut Environment,
     pub(crate) request: &'a ClientRequest,
@@ -47,7 +47,7 @@ impl SessionPlanner<'_> {
         }
         let schema = self.env.schema()?;
         if !self.env.block.changes_schema()
-            && let Known::Plan(plan) = self.cache().get(sql, types, schema.planning_version())
+            && let PlanLookup::Plan(plan) = self.cache().get(sql, types, schema.planning_version())
         {
             return Ok(plan);
         }
@@ -65,7 +65,7 @@ impl SessionPlanner<'_> {
     pub(crate) fn plan_in_script(
         &mut self,
         sql: &str,
-        variables: &Arc<[Named]>,
+        variables: &Arc<[VisibleVariable]>,
     ) -> Result<(Arc<Plan>, bool)> {
         self.plan_by(sql, &self.env.schema()?, |parsed, binding| {
             bind::plan_in_script(parsed, binding, variables)
@@ -88,7 +88,7 @@ impl SessionPlanner<'_> {
         })
     }
 
-    fn cache(&mut self) -> &mut Plans {
+    fn cache(&mut self) -> &mut SessionPlanCache {
         let env = &*self.env;
         self.plans
             .under(env.settings.formats(), env.identity.actor())
@@ -120,8 +120,8 @@ impl SessionPlanner<'_> {
             .collect();
         let version = self.env.database.schema_version(self.env.block.schema())?;
         let (plan, is_refused) = match self.cache().get(&read.text, &types, version) {
-            Known::Plan(plan) if !self.env.block.changes_schema() => (Some(plan), false),
-            Known::NeedsLiterals => (None, false),
+            PlanLookup::Plan(plan) if !self.env.block.changes_schema() => (Some(plan), false),
+            PlanLookup::NeedsLiterals => (None, false),
             _ => match self.plan(&read.text, &types) {
                 Ok(plan) => (Some(plan), false),
                 Err(_) => (None, true),
@@ -165,7 +165,7 @@ impl SessionPlanner<'_> {
         let types: Vec<Option<Type>> = declared.iter().map(|ty| Some(ty.base())).collect();
         let plan = self.plan(text, &types)?;
         let bytes = name.len() + text.len() + source.len();
-        let prepared = Prepared {
+        let prepared = SqlPreparedStatement {
             text: text.to_owned(),
             source: source.into(),
             types,
@@ -174,14 +174,14 @@ impl SessionPlanner<'_> {
             prepared_at: self.env.now(),
             columns: plan.columns.clone(),
             authors: self.env.identity.authors().clone(),
-            _kept: self.env.control.keep(bytes)?,
+            _reservation: self.env.control.reserve(bytes)?,
         };
         self.prepared.add(name, prepared);
         Ok(())
     }
 
     /// Plans a statement of PREPARE. Fails if a schema change has changed its columns.
-    pub(crate) fn plan_prepared(&mut self, prepared: &Prepared) -> Result<Arc<Plan>> {
+    pub(crate) fn plan_prepared(&mut self, prepared: &SqlPreparedStatement) -> Result<Arc<Plan>> {
         let plan = self.plan(&prepared.text, &prepared.types)?;
         plan.check_columns(&prepared.columns)?;
         Ok(plan)
@@ -198,7 +198,8 @@ impl SessionPlanner<'_> {
         });
     }
 
-    /// Removes a statement of a Parse message from `pg_prepared_statements`, or without a name all.
+    /// Removes a statement of a Parse message from `pg_prepared_statements`, or all of them if
+    /// `name` is `None`.
     pub fn unlist_statement(&mut self, name: Option<&str>) {
         self.prepared.unlist(name);
     }

@@ -25,11 +25,11 @@ const ONE_TEXT_BYTES_MAX: usize = TEXT_BYTES_MAX / 16;
 
 /// The cached plans of a session.
 #[derive(Default)]
-pub(crate) struct Plans {
+pub(crate) struct SessionPlanCache {
     /// The plans by the keys of [`write_key`]. `None` means that the text, in
     /// which literals were replaced by parameters, cannot be planned without
     /// the literals.
-    kept: HashMap<Vec<u8>, Option<Arc<Plan>>>,
+    by_key: HashMap<Vec<u8>, Option<Arc<Plan>>>,
     text_bytes: usize,
     /// A reused buffer for keys.
     key: Vec<u8>,
@@ -42,7 +42,7 @@ pub(crate) struct Plans {
 }
 
 /// The result of looking up a text.
-pub(super) enum Known {
+pub(super) enum PlanLookup {
     Plan(Arc<Plan>),
     NeedsLiterals,
     Nothing,
@@ -76,22 +76,22 @@ fn oid(ty: &Option<Type>) -> Option<u32> {
     ty.as_ref().map(Type::oid)
 }
 
-impl Plans {
+impl SessionPlanCache {
     /// Returns the plan for this text and this version of the schema.
     pub(super) fn get(
         &mut self,
         text: &str,
         types: &[Option<Type>],
         version: SchemaVersion,
-    ) -> Known {
+    ) -> PlanLookup {
         if text.len() > ONE_TEXT_BYTES_MAX {
-            return Known::Nothing;
+            return PlanLookup::Nothing;
         }
         write_key(&mut self.key, self.role, text, types.iter().map(oid));
-        match self.kept.get(&self.key) {
-            Some(Some(plan)) if plan.schema_version == version => Known::Plan(plan.clone()),
-            Some(None) => Known::NeedsLiterals,
-            _ => Known::Nothing,
+        match self.by_key.get(&self.key) {
+            Some(Some(plan)) if plan.schema_version == version => PlanLookup::Plan(plan.clone()),
+            Some(None) => PlanLookup::NeedsLiterals,
+            _ => PlanLookup::Nothing,
         }
     }
 
@@ -102,17 +102,21 @@ impl Plans {
         if bytes > ONE_TEXT_BYTES_MAX {
             return;
         }
-        if self.kept.len() >= PLANS_MAX || self.text_bytes + bytes > TEXT_BYTES_MAX {
+        if self.by_key.len() >= PLANS_MAX || self.text_bytes + bytes > TEXT_BYTES_MAX {
             self.clear();
         }
         self.text_bytes += bytes;
         write_key(&mut self.key, self.role, text, types.iter().map(oid));
-        self.kept.insert(self.key.clone(), plan);
+        self.by_key.insert(self.key.clone(), plan);
     }
 
     /// Chooses the plans for the session's current settings and role, and forgets those that are
     /// no longer valid. If neither has changed, this compares two pointers.
-    pub(super) fn under(&mut self, settings: &Arc<Settings>, actor: &Arc<Actor>) -> &mut Plans {
+    pub(super) fn under(
+        &mut self,
+        settings: &Arc<Settings>,
+        actor: &Arc<Actor>,
+    ) -> &mut SessionPlanCache {
         if let Some((old_settings, old_actor)) = &self.made_under {
             // Plans may have constants that were parsed under the old settings.
             let has_same_settings = Arc::ptr_eq(old_settings, settings);
@@ -132,7 +136,7 @@ impl Plans {
     }
 
     pub(crate) fn clear(&mut self) {
-        self.kept.clear();
+        self.by_key.clear();
         self.text_bytes = 0;
     }
 }
@@ -141,46 +145,49 @@ impl Plans {
 mod tests {
     use super::*;
 
-    fn kept(lengths: impl Iterator<Item = usize>) -> (usize, usize) {
-        let mut plans = Plans::default();
+    fn cached(lengths: impl Iterator<Item = usize>) -> (usize, usize) {
+        let mut plans = SessionPlanCache::default();
         for (number, length) in lengths.enumerate() {
             let number = number.to_string();
             let text = "x".repeat(length - number.len()) + &number;
             plans.keep(&text, &[], Some(Arc::new(Plan::empty())));
-            assert!(plans.kept.len() <= PLANS_MAX);
+            assert!(plans.by_key.len() <= PLANS_MAX);
             assert!(plans.text_bytes <= TEXT_BYTES_MAX);
         }
-        let held = plans.kept.keys().map(|key| key.len() - 1).sum::<usize>();
+        let held = plans.by_key.keys().map(|key| key.len() - 1).sum::<usize>();
         assert!(held <= plans.text_bytes);
-        (plans.kept.len(), held)
+        (plans.by_key.len(), held)
     }
 
     #[test]
-    fn what_is_kept_is_bounded() {
-        assert_eq!(kept([10, 20].into_iter()), (2, 30));
-        assert_eq!(kept([ONE_TEXT_BYTES_MAX + 1].into_iter()), (0, 0));
-        assert_eq!(kept(vec![8; PLANS_MAX + 1].into_iter()), (1, 8));
-        let sixteen = kept(vec![ONE_TEXT_BYTES_MAX; 16].into_iter());
+    fn the_cache_is_bounded() {
+        assert_eq!(cached([10, 20].into_iter()), (2, 30));
+        assert_eq!(cached([ONE_TEXT_BYTES_MAX + 1].into_iter()), (0, 0));
+        assert_eq!(cached(vec![8; PLANS_MAX + 1].into_iter()), (1, 8));
+        let sixteen = cached(vec![ONE_TEXT_BYTES_MAX; 16].into_iter());
         assert_eq!(sixteen, (16, TEXT_BYTES_MAX));
-        let seventeen = kept(vec![ONE_TEXT_BYTES_MAX; 17].into_iter());
+        let seventeen = cached(vec![ONE_TEXT_BYTES_MAX; 17].into_iter());
         assert_eq!(seventeen, (1, ONE_TEXT_BYTES_MAX));
     }
 
     #[test]
     fn another_schema_or_other_types_are_another_plan() {
-        let mut plans = Plans::default();
+        let mut plans = SessionPlanCache::default();
         plans.keep("q", &[None], Some(Arc::new(Plan::empty())));
         plans.keep("r", &[], None);
         let version = SchemaVersion::default();
         let later = SchemaVersion(version.0 + 1);
         let mut is_known = |text, types: &[Option<Type>], version| {
-            matches!(plans.get(text, types, version), Known::Plan(_))
+            matches!(plans.get(text, types, version), PlanLookup::Plan(_))
         };
         assert!(is_known("q", &[None], version));
         assert!(!is_known("q", &[], version));
         assert!(!is_known("q", &[Some(Type::Int4)], version));
         assert!(!is_known("q", &[None], later));
         assert!(!is_known("r", &[], version));
-        assert!(matches!(plans.get("r", &[], later), Known::NeedsLiterals));
+        assert!(matches!(
+            plans.get("r", &[], later),
+            PlanLookup::NeedsLiterals
+        ));
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::Kept;
+use pyql_base::limits::Reservation;
 use pyql_catalog::authors::Authors;
 use pyql_expression::query::OutputColumn;
 use pyql_system::PreparedView;
@@ -16,33 +16,33 @@ const PREPARED_MAX: usize = 10_000;
 /// The statements of PREPARE, and the names of those that the front end keeps.
 #[derive(Default)]
 pub(crate) struct PreparedStatements {
-    by_sql: HashMap<String, Arc<Prepared>>,
+    by_sql: HashMap<String, Arc<SqlPreparedStatement>>,
     /// The statements of Parse messages, only for `pg_prepared_statements`.
     by_protocol: BTreeMap<String, PreparedView>,
 }
 
 /// A statement that was prepared by the SQL statement PREPARE.
-pub(crate) struct Prepared {
+pub(crate) struct SqlPreparedStatement {
     pub(crate) text: String,
     /// The whole PREPARE statement.
     pub(super) source: Arc<str>,
     pub(super) types: Vec<Option<Type>>,
-    /// The declared types with their domains, against which the arguments are checked.
+    /// The declared parameter types with their domains, against which the arguments are checked.
     pub(crate) declared: Vec<Type>,
-    /// The types of its parameters when it was prepared.
+    /// The types of the parameters at the time of PREPARE.
     pub(super) parameters: Vec<Type>,
     /// When it was prepared, in microseconds since 2000-01-01 UTC.
     pub(super) prepared_at: i64,
     /// The result columns at the time of PREPARE.
     pub(super) columns: Vec<OutputColumn>,
-    /// The authors of the stored code that has prepared it, if any has.
+    /// The authors of the stored code that prepared the statement, if it came from stored code.
     pub(crate) authors: Authors,
-    pub(super) _kept: Kept,
+    pub(super) _reservation: Reservation,
 }
 
 impl PreparedStatements {
     /// Returns a statement of PREPARE. Fails with 26000 if there is none with this name.
-    pub(crate) fn get(&self, name: &str) -> Result<&Arc<Prepared>> {
+    pub(crate) fn get(&self, name: &str) -> Result<&Arc<SqlPreparedStatement>> {
         self.by_sql.get(name).ok_or_else(|| not_prepared(name))
     }
 
@@ -64,7 +64,7 @@ impl PreparedStatements {
         Ok(())
     }
 
-    pub(super) fn add(&mut self, name: &str, prepared: Prepared) {
+    pub(super) fn add(&mut self, name: &str, prepared: SqlPreparedStatement) {
         self.by_sql.insert(name.to_owned(), Arc::new(prepared));
     }
 

@@ -1,27 +1,30 @@
 //! The definition of a setting.
 
-use super::quantity::{Quantity, Unit};
+use super::quantity::{Quantity, SettingUnit};
 
 /// A setting: its name, default, type and description.
-pub(crate) struct Definition {
+pub(crate) struct SettingDefinition {
     pub(crate) name: &'static str,
     pub(super) default: &'static str,
-    pub(super) kind: Kind,
+    pub(super) kind: SettingKind,
     /// Whether clients are told when the value changes (ParameterStatus).
     pub(super) reported: bool,
     pub(super) description: &'static str,
 }
 
-impl Definition {
+impl SettingDefinition {
     /// Whether the setting can be read but not set.
     pub(super) fn is_read_only(&self) -> bool {
-        matches!(self.kind, Kind::ReadOnly | Kind::ReadOnlyNumber(_))
+        matches!(
+            self.kind,
+            SettingKind::ReadOnly | SettingKind::ReadOnlyNumber(_)
+        )
     }
 }
 
 /// The type of a setting, which determines how values are checked.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Kind {
+pub(super) enum SettingKind {
     /// A name that is shown to users: printable ASCII of limited length.
     Name,
     Text,
@@ -29,7 +32,7 @@ pub(super) enum Kind {
     Number(Quantity),
     /// One of these words, in the order in which PostgreSQL lists them.
     Words(&'static [&'static str]),
-    /// The name of an existing object, or a list of names. Only these exist.
+    /// The name of an object, or a list of names, from a fixed set of existing ones.
     Existing {
         what: &'static str,
         names: &'static [&'static str],
@@ -55,8 +58,8 @@ pub(super) enum Kind {
 
 /// The type of PostgreSQL's settings for the tablespaces of tables and
 /// temporary files.
-pub(super) const fn tablespaces(list: bool) -> Kind {
-    Kind::Existing {
+pub(super) const fn tablespaces(list: bool) -> SettingKind {
+    SettingKind::Existing {
         what: "Tablespace",
         names: &["", "pg_default"],
         list,
@@ -64,21 +67,21 @@ pub(super) const fn tablespaces(list: bool) -> Kind {
 }
 
 /// The maximum of PostgreSQL's integer settings.
-pub(super) const MOST: f64 = i32::MAX as f64;
+pub(super) const INTEGER_MAX: f64 = i32::MAX as f64;
 
 /// The type of time limits and delays.
-pub(super) const TIME: Kind = number(Unit::Milliseconds, 0.0, MOST);
+pub(super) const TIME: SettingKind = number(SettingUnit::Milliseconds, 0.0, INTEGER_MAX);
 
 /// The type of time limits in milliseconds that can be read but not set.
-pub(super) const READ_ONLY_TIME: Kind = Kind::ReadOnlyNumber(Quantity {
-    unit: Unit::Milliseconds,
+pub(super) const READ_ONLY_TIME: SettingKind = SettingKind::ReadOnlyNumber(Quantity {
+    unit: SettingUnit::Milliseconds,
     least: 0.0,
-    most: MOST,
+    most: INTEGER_MAX,
     real: false,
 });
 
-pub(super) const fn number(unit: Unit, least: f64, most: f64) -> Kind {
-    Kind::Number(Quantity {
+pub(super) const fn number(unit: SettingUnit, least: f64, most: f64) -> SettingKind {
+    SettingKind::Number(Quantity {
         unit,
         least,
         most,
@@ -86,8 +89,8 @@ pub(super) const fn number(unit: Unit, least: f64, most: f64) -> Kind {
     })
 }
 
-pub(super) const fn real(unit: Unit, least: f64, most: f64) -> Kind {
-    Kind::Number(Quantity {
+pub(super) const fn real(unit: SettingUnit, least: f64, most: f64) -> SettingKind {
+    SettingKind::Number(Quantity {
         unit,
         least,
         most,
@@ -98,10 +101,10 @@ pub(super) const fn real(unit: Unit, least: f64, most: f64) -> Kind {
 pub(super) const fn definition(
     name: &'static str,
     default: &'static str,
-    kind: Kind,
+    kind: SettingKind,
     description: &'static str,
-) -> Definition {
-    Definition {
+) -> SettingDefinition {
+    SettingDefinition {
         name,
         default,
         kind,
@@ -114,9 +117,9 @@ pub(super) const fn definition(
 pub(super) const fn reported(
     name: &'static str,
     default: &'static str,
-    kind: Kind,
+    kind: SettingKind,
     description: &'static str,
-) -> Definition {
+) -> SettingDefinition {
     let mut reported = definition(name, default, kind, description);
     reported.reported = true;
     reported

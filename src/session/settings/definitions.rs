@@ -3,9 +3,10 @@
 use pyql_expression::function::SERVER_VERSION;
 
 use super::definition::{
-    Definition, Kind, MOST, READ_ONLY_TIME, TIME, definition, number, real, reported, tablespaces,
+    INTEGER_MAX, READ_ONLY_TIME, SettingDefinition, SettingKind, TIME, definition, number, real,
+    reported, tablespaces,
 };
-use super::quantity::Unit;
+use super::quantity::SettingUnit;
 use super::tuning::TUNING;
 
 const ISOLATION: &[&str] = &[
@@ -18,11 +19,11 @@ const MESSAGES: &[&str] = &[
     "debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error",
 ];
 
-static DEFINITIONS: &[Definition] = &[
+static DEFINITIONS: &[SettingDefinition] = &[
     reported(
         "application_name",
         "",
-        Kind::Name,
+        SettingKind::Name,
         "Name of the application, for monitoring.",
     ),
     definition(
@@ -34,37 +35,37 @@ static DEFINITIONS: &[Definition] = &[
     definition(
         "bytea_output",
         "hex",
-        Kind::Words(&["escape", "hex"]),
+        SettingKind::Words(&["escape", "hex"]),
         "Output format of bytea.",
     ),
     definition(
         "check_function_bodies",
         "on",
-        Kind::Bool,
+        SettingKind::Bool,
         "Accepted; there are no functions to check.",
     ),
     reported(
         "client_encoding",
         "UTF8",
-        Kind::Fixed,
+        SettingKind::Fixed,
         "The client's character set.",
     ),
     definition(
         "client_min_messages",
         "notice",
-        Kind::Words(MESSAGES),
+        SettingKind::Words(MESSAGES),
         "Least level of messages sent.",
     ),
     reported(
         "DateStyle",
         "ISO, MDY",
-        Kind::DateStyle,
+        SettingKind::DateStyle,
         "How dates are printed and read.",
     ),
     definition(
         "default_table_access_method",
         "heap",
-        Kind::Existing {
+        SettingKind::Existing {
             what: "Table access method",
             names: &["heap"],
             list: false,
@@ -80,31 +81,31 @@ static DEFINITIONS: &[Definition] = &[
     definition(
         "default_text_search_config",
         "pg_catalog.english",
-        Kind::TextSearch,
+        SettingKind::TextSearch,
         "How text search finds lexemes.",
     ),
     definition(
         "default_transaction_isolation",
         "read committed",
-        Kind::Words(ISOLATION),
+        SettingKind::Words(ISOLATION),
         "Isolation of new transactions.",
     ),
     reported(
         "default_transaction_read_only",
         "off",
-        Kind::Bool,
+        SettingKind::Bool,
         "Whether new transactions only read.",
     ),
     definition(
         "default_transaction_deferrable",
         "off",
-        Kind::Bool,
+        SettingKind::Bool,
         "Accepted, without effect.",
     ),
     definition(
         "extra_float_digits",
         "1",
-        number(Unit::Nothing, -15.0, 3.0),
+        number(SettingUnit::Nothing, -15.0, 3.0),
         "Digits of printed floats.",
     ),
     definition(
@@ -119,152 +120,162 @@ static DEFINITIONS: &[Definition] = &[
         TIME,
         "Longest idle time outside a transaction; 0: none.",
     ),
-    reported("in_hot_standby", "off", Kind::ReadOnly, "Never a standby."),
+    reported(
+        "in_hot_standby",
+        "off",
+        SettingKind::ReadOnly,
+        "Never a standby.",
+    ),
     reported(
         "integer_datetimes",
         "on",
-        Kind::ReadOnly,
+        SettingKind::ReadOnly,
         "Times are integers.",
     ),
     reported(
         "IntervalStyle",
         "postgres",
-        Kind::Words(&["postgres", "postgres_verbose", "sql_standard", "iso_8601"]),
+        SettingKind::Words(&["postgres", "postgres_verbose", "sql_standard", "iso_8601"]),
         "How intervals are printed.",
     ),
     reported(
         "is_superuser",
         "off",
-        Kind::ReadOnly,
+        SettingKind::ReadOnly,
         "Whether the user administers.",
     ),
-    definition("jit", "off", Kind::Bool, "Accepted, without effect."),
+    definition("jit", "off", SettingKind::Bool, "Accepted, without effect."),
     definition(
         "lc_collate",
         "C",
-        Kind::ReadOnly,
+        SettingKind::ReadOnly,
         "Order of texts: by bytes.",
     ),
-    definition("lc_ctype", "C", Kind::ReadOnly, "Character classes."),
+    definition("lc_ctype", "C", SettingKind::ReadOnly, "Character classes."),
     definition(
         "lc_messages",
         "C",
-        Kind::Locale,
+        SettingKind::Locale,
         "Language of messages: English.",
     ),
     definition(
         "lc_monetary",
         "C",
-        Kind::Locale,
+        SettingKind::Locale,
         "How to_char prints amounts of money.",
     ),
     definition(
         "lc_numeric",
         "C",
-        Kind::Locale,
+        SettingKind::Locale,
         "How to_char prints numbers.",
     ),
-    definition("lc_time", "C", Kind::Locale, "Names of days and months."),
+    definition(
+        "lc_time",
+        "C",
+        SettingKind::Locale,
+        "Names of days and months.",
+    ),
     definition(
         "lock_timeout",
         "0",
         TIME,
-        "Longest wait for another transaction's claim; 0: none.",
+        "Longest wait for another transaction's lock; 0: none.",
     ),
     definition(
         "max_connections",
         "2048",
-        Kind::ReadOnly,
+        SettingKind::ReadOnly,
         "Most sessions at the same time.",
     ),
     definition(
         "max_identifier_length",
         "63",
-        Kind::ReadOnly,
+        SettingKind::ReadOnly,
         "Longest name, in bytes.",
     ),
     definition(
         "max_index_keys",
         "32",
-        Kind::ReadOnly,
+        SettingKind::ReadOnly,
         "Most columns of an index.",
     ),
     definition(
         "max_prepared_transactions",
         "100",
-        Kind::ReadOnly,
+        SettingKind::ReadOnly,
         "Most prepared transactions of a database at the same time.",
     ),
     definition(
         "password_encryption",
         "scram-sha-256",
-        Kind::Fixed,
+        SettingKind::Fixed,
         "How passwords are kept.",
     ),
     definition(
         "pyql.consistency",
         "strong",
-        Kind::Words(&["strong", "quorum", "session", "any"]),
+        SettingKind::Words(&["strong", "quorum", "session", "any"]),
         "How fresh reads are.",
     ),
     definition(
         "pyql.replica",
         "",
-        Kind::Replica,
+        SettingKind::Replica,
         "The replica that answers reads, by its id or endpoint; empty: any.",
     ),
     definition(
         "pyql.request_id",
         "",
-        Kind::Text,
+        SettingKind::Text,
         "Names the next transaction that writes, so that a repetition is applied once.",
     ),
     definition(
         "role",
         "none",
-        Kind::Text,
-        "The role whose rights the session has; none for those of its user.",
+        SettingKind::Text,
+        "The role whose privileges the session has; none for those of its user.",
     ),
     definition(
         "row_security",
         "on",
-        Kind::Bool,
+        SettingKind::Bool,
         "If off, a statement fails instead of being limited by policies.",
     ),
     definition(
         "search_path",
         "\"$user\", public",
-        Kind::SearchPath,
+        SettingKind::SearchPath,
         "Schemas in which names are looked for that say none.",
     ),
     reported(
         "server_encoding",
         "UTF8",
-        Kind::ReadOnly,
+        SettingKind::ReadOnly,
         "The server's character set.",
     ),
     reported(
         "server_version",
         SERVER_VERSION,
-        Kind::ReadOnly,
+        SettingKind::ReadOnly,
         "The PostgreSQL version we answer as.",
     ),
     definition(
         "server_version_num",
         "150008",
-        Kind::ReadOnly,
+        SettingKind::ReadOnly,
         "The same as a number.",
     ),
     reported(
         "session_authorization",
         "",
-        Kind::ReadOnly,
+        SettingKind::ReadOnly,
         "The session's user.",
     ),
     reported(
         "standard_conforming_strings",
         "on",
-        Kind::Fixed,
+        SettingKind::Fixed,
         "Backslashes are plain in strings.",
     ),
     definition(
@@ -276,174 +287,174 @@ static DEFINITIONS: &[Definition] = &[
     definition(
         "superuser_reserved_connections",
         "3",
-        Kind::ReadOnly,
+        SettingKind::ReadOnly,
         "Sessions that only admins may have.",
     ),
     definition(
         "synchronize_seqscans",
         "on",
-        Kind::Bool,
+        SettingKind::Bool,
         "Accepted, without effect.",
     ),
     definition(
         "session_replication_role",
         "origin",
-        Kind::Words(&["origin", "replica", "local"]),
+        SettingKind::Words(&["origin", "replica", "local"]),
         "With replica, ordinary triggers do not fire and foreign keys are checked at COMMIT.",
     ),
     definition(
         "synchronous_commit",
         "on",
-        Kind::Words(&["local", "remote_write", "remote_apply", "on", "off"]),
+        SettingKind::Words(&["local", "remote_write", "remote_apply", "on", "off"]),
         "Accepted: every commit is durable in the log.",
     ),
     reported(
         "TimeZone",
         "UTC",
-        Kind::TimeZone,
+        SettingKind::TimeZone,
         "The session's time zone.",
     ),
     definition(
         "transaction_deferrable",
         "off",
-        Kind::Bool,
+        SettingKind::Bool,
         "Accepted, without effect.",
     ),
     definition(
         "transaction_isolation",
         "read committed",
-        Kind::Words(ISOLATION),
+        SettingKind::Words(ISOLATION),
         "This transaction's isolation.",
     ),
     definition(
         "transaction_read_only",
         "off",
-        Kind::Bool,
+        SettingKind::Bool,
         "Whether this transaction only reads.",
     ),
     definition(
         "temp_file_limit",
         "-1",
-        number(Unit::Kilobytes, -1.0, MOST),
+        number(SettingUnit::Kilobytes, -1.0, INTEGER_MAX),
         "Maximum size of the temporary files of a session; -1 means no limit.",
     ),
     definition(
         "work_mem",
         "4096",
-        number(Unit::Kilobytes, 64.0, MOST),
+        number(SettingUnit::Kilobytes, 64.0, INTEGER_MAX),
         "Maximum memory of a statement.",
     ),
     definition(
         "maintenance_work_mem",
         "65536",
-        number(Unit::Kilobytes, 1024.0, MOST),
+        number(SettingUnit::Kilobytes, 1024.0, INTEGER_MAX),
         "Accepted, without effect.",
     ),
     definition(
         "xmloption",
         "content",
-        Kind::Words(&["content", "document"]),
+        SettingKind::Words(&["content", "document"]),
         "Accepted, without effect.",
     ),
 ];
 
 /// Settings that dumps of other versions of PostgreSQL begin with.
-static OF_DUMPS: &[Definition] = &[
+static OF_DUMPS: &[SettingDefinition] = &[
     definition(
         "array_nulls",
         "on",
-        Kind::Fixed,
+        SettingKind::Fixed,
         "NULL in an array literal is a null value.",
     ),
     definition(
         "default_with_oids",
         "off",
-        Kind::Fixed,
+        SettingKind::Fixed,
         "Rows have no oids.",
     ),
     definition(
         "default_toast_compression",
         "pglz",
-        Kind::Words(&["pglz", "lz4"]),
+        SettingKind::Words(&["pglz", "lz4"]),
         "Accepted, without effect.",
     ),
     definition(
         "transform_null_equals",
         "off",
-        Kind::Fixed,
+        SettingKind::Fixed,
         "A comparison with NULL is null.",
     ),
 ];
 
 /// Settings that monitoring reads, and that clients set to keep secrets out of the log.
-static OF_MONITORING: &[Definition] = &[
+static OF_MONITORING: &[SettingDefinition] = &[
     definition(
         "autovacuum",
         "off",
-        Kind::ReadOnly,
+        SettingKind::ReadOnly,
         "Nothing needs a vacuum.",
     ),
     definition(
         "block_size",
         "8192",
-        Kind::ReadOnly,
+        SettingKind::ReadOnly,
         "The size of a block, as a unit.",
     ),
     definition(
         "log_min_duration_statement",
         "-1",
-        number(Unit::Milliseconds, -1.0, MOST),
+        number(SettingUnit::Milliseconds, -1.0, INTEGER_MAX),
         "Statements that take at least so long are logged; -1 logs none.",
     ),
     definition(
         "log_statement",
         "none",
-        Kind::Words(&super::logged::LoggedStatements::NAMES),
+        SettingKind::Words(&super::logged::LoggedStatements::NAMES),
         "The kinds of statements that are logged.",
     ),
     definition(
         "track_io_timing",
         "off",
-        Kind::Fixed,
+        SettingKind::Fixed,
         "Reads of blocks are not timed.",
     ),
 ];
 
-static OF_EXTENSIONS: &[Definition] = &[
+static OF_EXTENSIONS: &[SettingDefinition] = &[
     definition(
         "plpgsql.check_asserts",
         "on",
-        Kind::Bool,
+        SettingKind::Bool,
         "Whether ASSERT is checked.",
     ),
     definition(
         "plpgsql.variable_conflict",
         "error",
-        Kind::Fixed,
+        SettingKind::Fixed,
         "A name of both a variable and a column is an error.",
     ),
     definition(
         "pg_trgm.similarity_threshold",
         "0.3",
-        real(Unit::Nothing, 0.0, 1.0),
+        real(SettingUnit::Nothing, 0.0, 1.0),
         "Least similarity for the operator %.",
     ),
     definition(
         "pg_trgm.strict_word_similarity_threshold",
         "0.5",
-        real(Unit::Nothing, 0.0, 1.0),
+        real(SettingUnit::Nothing, 0.0, 1.0),
         "Least similarity for the operator <<%.",
     ),
     definition(
         "pg_trgm.word_similarity_threshold",
         "0.6",
-        real(Unit::Nothing, 0.0, 1.0),
+        real(SettingUnit::Nothing, 0.0, 1.0),
         "Least similarity for the operator <%.",
     ),
 ];
 
 /// Returns all settings.
-pub(super) fn all() -> impl Iterator<Item = &'static Definition> {
+pub(super) fn all() -> impl Iterator<Item = &'static SettingDefinition> {
     DEFINITIONS
         .iter()
         .chain(TUNING)
@@ -452,7 +463,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Definition> {
         .chain(OF_EXTENSIONS)
 }
 
-pub(crate) fn find(name: &str) -> Option<&'static Definition> {
+pub(crate) fn find(name: &str) -> Option<&'static SettingDefinition> {
     all().find(|definition| definition.name.eq_ignore_ascii_case(name))
 }
 

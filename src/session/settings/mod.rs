@@ -1,4 +1,4 @@
-//! The settings of a session, and how they follow its transactions.
+//! The settings of a session, and how its transactions commit and roll them back.
 
 mod definition;
 pub(crate) mod definitions;
@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 
 use pyql_base::error::Result;
 use pyql_base::limits::Limits;
-use pyql_dispatch::presence::Presence;
+use pyql_dispatch::registry::SessionEntry;
 use pyql_types::settings::Settings;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -29,7 +29,7 @@ use variables::SessionVariables;
 pub(crate) struct SessionSettings {
     variables: SessionVariables,
     /// `None` unless the open transaction has run SET.
-    outcomes: Option<Outcomes>,
+    outcomes: Option<SettingsAfterTransaction>,
     /// A copy of the variables for expression contexts, created when it is first needed.
     shared: OnceLock<Arc<SessionVariables>>,
     formats: Arc<Settings>,
@@ -37,17 +37,17 @@ pub(crate) struct SessionSettings {
     /// The limits that `work_mem` and `temp_file_limit` set.
     limits: Arc<Limits>,
     /// The entry of `pg_stat_activity` that shows `application_name`.
-    presence: Option<Arc<Presence>>,
-    /// Hashes of the reported settings, with their names, as the client knows them.
+    entry: Option<Arc<SessionEntry>>,
+    /// Hashes of the names and values of the reported settings, as last sent to the client.
     reported: Vec<u64>,
     are_reports_due: bool,
     /// Whether anything has changed since [`SessionSettings::take_changed`].
     has_changed: bool,
 }
 
-/// The settings that a session has after its open transaction.
+/// The settings that a session has after its open transaction commits or rolls back.
 #[derive(Clone)]
-struct Outcomes {
+struct SettingsAfterTransaction {
     rolled_back: SessionVariables,
     /// Includes SET, but not SET LOCAL.
     committed: SessionVariables,
@@ -56,7 +56,7 @@ struct Outcomes {
 /// The settings at a savepoint, or before a routine.
 pub(crate) struct SavedSettings {
     variables: Arc<SessionVariables>,
-    outcomes: Option<Outcomes>,
+    outcomes: Option<SettingsAfterTransaction>,
 }
 
 /// How long the value of a SET lasts.
@@ -82,7 +82,7 @@ impl SessionSettings {
             outcomes: None,
             shared: OnceLock::new(),
             limits,
-            presence: None,
+            entry: None,
             reported: Vec::new(),
             are_reports_due: true,
             has_changed: true,
@@ -112,8 +112,8 @@ impl SessionSettings {
     }
 
     /// Keeps `application_name` up to date in an entry of `pg_stat_activity`.
-    pub(crate) fn publish_to(&mut self, presence: Arc<Presence>) {
-        self.presence = Some(presence);
+    pub(crate) fn publish_to(&mut self, entry: Arc<SessionEntry>) {
+        self.entry = Some(entry);
     }
 
     /// Sets a value that only SHOW reads, without checking it.
@@ -136,10 +136,12 @@ impl SessionSettings {
             SetScope::Session => {}
             SetScope::Statement => self.variables = before,
             SetScope::SessionIfCommitted | SetScope::Transaction => {
-                let outcomes = self.outcomes.get_or_insert_with(|| Outcomes {
-                    rolled_back: before.clone(),
-                    committed: before,
-                });
+                let outcomes = self
+                    .outcomes
+                    .get_or_insert_with(|| SettingsAfterTransaction {
+                        rolled_back: before.clone(),
+                        committed: before,
+                    });
                 if scope == SetScope::SessionIfCommitted {
                     outcomes.committed.set(name, value)?;
                 }
@@ -205,7 +207,7 @@ impl SessionSettings {
         self.outcomes.as_ref()?.committed.get(name).ok()
     }
 
-    /// Whether a commit leaves other settings than a rollback.
+    /// Whether the settings after a commit differ from those after a rollback.
     pub(crate) fn depend_on_commit(&self) -> bool {
         let outcomes = self.outcomes.as_ref();
         outcomes.is_some_and(|outcomes| outcomes.rolled_back != outcomes.committed)
@@ -238,8 +240,8 @@ impl SessionSettings {
         }
         identity.follow_settings(&self.variables);
         self.variables.apply_limits(&self.limits);
-        if let Some(presence) = &self.presence {
-            *presence.application.lock() = self.application_name();
+        if let Some(entry) = &self.entry {
+            *entry.application.lock() = self.application_name();
         }
         self.shared = OnceLock::new();
         self.are_reports_due = true;

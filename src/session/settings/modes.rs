@@ -9,7 +9,7 @@ use pyql_parser::command::Isolation;
 use super::value::on_or_off;
 use super::variables::SessionVariables;
 
-/// The settings of a session whose transaction has other modes than the usual ones.
+/// The settings of a session together with the modes of its transaction.
 pub(crate) struct WithModes {
     pub(crate) variables: Arc<SessionVariables>,
     pub(crate) isolation: Isolation,
@@ -18,7 +18,8 @@ pub(crate) struct WithModes {
 }
 
 impl WithModes {
-    /// Returns the settings for a context. That needs no allocation with the usual modes.
+    /// Returns the settings for an expression context. With the default modes this does not
+    /// allocate.
     pub(crate) fn shared(self) -> Arc<dyn Variables> {
         match (self.isolation, self.is_read_only, self.is_deferrable) {
             (Isolation::ReadCommitted, false, false) => self.variables,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pyql_leader::chosen::Chosen;
+use pyql_leader::chosen::ChosenReplica;
 use pyql_parser::command::Isolation;
 
 use super::logged::LoggedStatements;
@@ -21,7 +21,7 @@ pub(crate) struct ParsedSettings {
     pub(crate) consistency: Consistency,
     pub(crate) request_id: Option<String>,
     /// The replica that answers reads; `None` if any may.
-    pub(crate) replica: Option<Chosen>,
+    pub(crate) replica: Option<ChosenReplica>,
     /// The isolation level of new transactions.
     pub(crate) isolation: Isolation,
     /// Whether new transactions are read-only.
@@ -58,7 +58,7 @@ impl ParsedSettings {
                 .get("pyql.request_id")
                 .ok()
                 .filter(|it| !it.is_empty()),
-            replica: Chosen::named(variables.replica()),
+            replica: ChosenReplica::named(variables.replica()),
             isolation: variables.isolation("default_transaction_isolation"),
             read_only: variables.flag("default_transaction_read_only"),
             is_replica: variables

@@ -4,7 +4,7 @@
 
 /// The unit of a setting.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Unit {
+pub(super) enum SettingUnit {
     Nothing,
     Milliseconds,
     /// Printed without a unit, like PostgreSQL's socket settings.
@@ -17,7 +17,7 @@ pub(super) enum Unit {
 /// The type and range of a numeric setting.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Quantity {
-    pub(super) unit: Unit,
+    pub(super) unit: SettingUnit,
     pub(super) least: f64,
     pub(super) most: f64,
     /// Whether fractions are allowed.
@@ -70,35 +70,35 @@ const BLOCK_UNITS: &[(&str, f64)] = &[
     ("B", 1.0 / 8192.0),
 ];
 
-impl Unit {
+impl SettingUnit {
     /// Returns the accepted units, the largest first, each as a multiple of
     /// this unit.
     fn accepted(self) -> &'static [(&'static str, f64)] {
         match self {
-            Unit::Nothing => &[],
-            Unit::Milliseconds => MILLISECOND_UNITS,
-            Unit::Seconds => SECOND_UNITS,
-            Unit::Kilobytes => KILOBYTE_UNITS,
-            Unit::Blocks => BLOCK_UNITS,
+            SettingUnit::Nothing => &[],
+            SettingUnit::Milliseconds => MILLISECOND_UNITS,
+            SettingUnit::Seconds => SECOND_UNITS,
+            SettingUnit::Kilobytes => KILOBYTE_UNITS,
+            SettingUnit::Blocks => BLOCK_UNITS,
         }
     }
 
     fn hint(self) -> Option<&'static str> {
         match self {
-            Unit::Nothing => None,
-            Unit::Milliseconds | Unit::Seconds => Some(TIME_HINT),
-            Unit::Kilobytes | Unit::Blocks => Some(MEMORY_HINT),
+            SettingUnit::Nothing => None,
+            SettingUnit::Milliseconds | SettingUnit::Seconds => Some(TIME_HINT),
+            SettingUnit::Kilobytes | SettingUnit::Blocks => Some(MEMORY_HINT),
         }
     }
 
     /// Returns the name of the unit as in `pg_settings.unit`.
     pub(super) fn name(self) -> Option<&'static str> {
         match self {
-            Unit::Nothing => None,
-            Unit::Milliseconds => Some("ms"),
-            Unit::Seconds => Some("s"),
-            Unit::Kilobytes => Some("kB"),
-            Unit::Blocks => Some("8kB"),
+            SettingUnit::Nothing => None,
+            SettingUnit::Milliseconds => Some("ms"),
+            SettingUnit::Seconds => Some("s"),
+            SettingUnit::Kilobytes => Some("kB"),
+            SettingUnit::Blocks => Some("8kB"),
         }
     }
 }
@@ -149,12 +149,12 @@ impl Quantity {
 
     /// Formats a value as SHOW does: in the largest unit that needs no
     /// fraction.
-    pub(super) fn shown(&self, kept: &str) -> String {
-        let Some(number) = kept.parse::<f64>().ok().filter(|number| *number > 0.0) else {
-            return kept.to_owned();
+    pub(super) fn shown(&self, canonical: &str) -> String {
+        let Some(number) = canonical.parse::<f64>().ok().filter(|number| *number > 0.0) else {
+            return canonical.to_owned();
         };
-        if self.unit == Unit::Seconds {
-            return kept.to_owned();
+        if self.unit == SettingUnit::Seconds {
+            return canonical.to_owned();
         }
         let mut units = self.unit.accepted().iter();
         // A fraction of a millisecond has no exact binary form.
@@ -164,7 +164,7 @@ impl Quantity {
         };
         match units.find(|(_, factor)| whole(factor)) {
             Some((unit, factor)) => format!("{}{unit}", (number / factor).round()),
-            None => kept.to_owned(),
+            None => canonical.to_owned(),
         }
     }
 }
@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     const TIME: Quantity = Quantity {
-        unit: Unit::Milliseconds,
+        unit: SettingUnit::Milliseconds,
         least: 0.0,
         most: 2_147_483_647.0,
         real: false,
@@ -261,8 +261,8 @@ mod tests {
             ("120s", "2min"),
             ("1e3", "1s"),
         ] {
-            let kept = TIME.read(given).unwrap();
-            assert_eq!(TIME.shown(&kept), shown, "{given}");
+            let canonical = TIME.read(given).unwrap();
+            assert_eq!(TIME.shown(&canonical), shown, "{given}");
         }
         for given in ["abc", "", "-", "s", "0x"] {
             assert_eq!(
@@ -286,20 +286,20 @@ mod tests {
     #[test]
     fn sizes_and_reals() {
         let blocks = Quantity {
-            unit: Unit::Blocks,
+            unit: SettingUnit::Blocks,
             least: 1.0,
             ..TIME
         };
-        for (given, kept, shown) in [
+        for (given, canonical, shown) in [
             ("1GB", "131072", "1GB"),
             ("100", "100", "800kB"),
             ("3", "3", "24kB"),
         ] {
-            assert_eq!(blocks.read(given).as_deref(), Ok(kept));
-            assert_eq!(blocks.shown(kept), shown);
+            assert_eq!(blocks.read(given).as_deref(), Ok(canonical));
+            assert_eq!(blocks.shown(canonical), shown);
         }
         let real = Quantity {
-            unit: Unit::Nothing,
+            unit: SettingUnit::Nothing,
             least: 0.0,
             most: f64::MAX,
             real: true,
@@ -313,8 +313,8 @@ mod tests {
             ("1234567", "1.23457e+06"),
             ("0.00001", "1e-05"),
         ] {
-            let kept = real.read(given).unwrap();
-            assert_eq!(real.shown(&kept), shown, "{given}");
+            let canonical = real.read(given).unwrap();
+            assert_eq!(real.shown(&canonical), shown, "{given}");
         }
         let outside = InvalidValue::Outside("-1".to_owned(), "0 .. 1.79769e+308".to_owned());
         assert_eq!(real.read("-1"), Err(outside));

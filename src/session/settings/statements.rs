@@ -1,6 +1,6 @@
 //! SET, SET TRANSACTION and SHOW.
 
-use pyql_auth::rights::is_admin;
+use pyql_auth::account::is_admin;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::context::Variables;
 use pyql_expression::evaluate::{NoScope, evaluate};

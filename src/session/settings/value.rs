@@ -2,14 +2,14 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::function::string::quote_identifier;
-use pyql_leader::chosen::Chosen;
+use pyql_leader::chosen::ChosenReplica;
 use pyql_types::datetime::zone;
 use pyql_types::encoding::Encoding;
 use pyql_types::interval::Interval;
 use pyql_types::packed::configuration::Configuration;
 use pyql_types::settings::{DateFormat, DateOrder, DateStyle, IntervalStyle, Settings};
 
-use super::definition::{Definition, Kind};
+use super::definition::{SettingDefinition, SettingKind};
 use super::quantity::InvalidValue;
 
 /// The maximum length of a value.
@@ -24,16 +24,16 @@ const ZONE_HOURS_MAX: f64 = 168.0;
 /// Joins the values of a SET statement into one text. Names in a list are
 /// quoted if necessary.
 pub(super) fn joined(
-    definition: Option<&Definition>,
+    definition: Option<&SettingDefinition>,
     name: &str,
     values: &[String],
 ) -> Result<String> {
     match definition.map(|definition| definition.kind) {
-        Some(Kind::SearchPath | Kind::Existing { list: true, .. }) => {
+        Some(SettingKind::SearchPath | SettingKind::Existing { list: true, .. }) => {
             let names = values.iter().map(|name| quote_identifier(name));
             Ok(names.collect::<Vec<_>>().join(", "))
         }
-        Some(Kind::DateStyle) => Ok(values.join(", ")),
+        Some(SettingKind::DateStyle) => Ok(values.join(", ")),
         _ => match values {
             [one] => Ok(one.clone()),
             _ => Err(Error::new(
@@ -46,7 +46,7 @@ pub(super) fn joined(
 
 /// Checks a value and returns its stored form. `settings` are the current ones.
 pub(super) fn normalise(
-    definition: &Definition,
+    definition: &SettingDefinition,
     value: &str,
     settings: &Settings,
 ) -> Result<String> {
@@ -60,20 +60,20 @@ pub(super) fn normalise(
         }
     };
     Ok(match definition.kind {
-        Kind::Name => plain_name(&value),
-        Kind::Text => value,
-        Kind::Bool => on_or_off(boolean(definition.name, &lower)?).to_owned(),
-        Kind::Number(quantity) => quantity
+        SettingKind::Name => plain_name(&value),
+        SettingKind::Text => value,
+        SettingKind::Bool => on_or_off(boolean(definition.name, &lower)?).to_owned(),
+        SettingKind::Number(quantity) => quantity
             .read(&value)
             .map_err(|wrong| no_number(definition, &value, wrong))?,
-        Kind::Words(words) => match word(words, &lower) {
+        SettingKind::Words(words) => match word(words, &lower) {
             Some(word) => word.to_owned(),
             None => {
                 let hint = format!("Available values: {}.", words.join(", "));
                 return Err(invalid(definition, &value).hint(hint));
             }
         },
-        Kind::Existing { what, names, list } => {
+        SettingKind::Existing { what, names, list } => {
             let given = if list {
                 identifiers(&value)
             } else {
@@ -85,37 +85,39 @@ pub(super) fn normalise(
             }
             value
         }
-        Kind::TextSearch => match Configuration::parse(&value) {
+        SettingKind::TextSearch => match Configuration::parse(&value) {
             Ok(found) => format!("pg_catalog.{}", found.name()),
             Err(error) if error.state() == SqlState::FEATURE_NOT_SUPPORTED => return Err(error),
             Err(_) => return Err(invalid(definition, &value)),
         },
-        Kind::Locale => locale(definition, value)?,
-        Kind::TimeZone => time_zone(&value).map_err(detailed)?,
-        Kind::DateStyle => {
+        SettingKind::Locale => locale(definition, value)?,
+        SettingKind::TimeZone => time_zone(&value).map_err(detailed)?,
+        SettingKind::DateStyle => {
             let style = date_style(&value, settings.date_style);
             style_text(style.map_err(detailed)?)
         }
-        Kind::SearchPath => match identifiers(&value) {
+        SettingKind::SearchPath => match identifiers(&value) {
             Some(_) => value,
             None => return Err(detailed("List syntax is invalid.".to_owned())),
         },
-        Kind::Replica if value.is_empty() || Chosen::named(&value).is_some() => value,
-        Kind::Replica => {
+        SettingKind::Replica if value.is_empty() || ChosenReplica::named(&value).is_some() => value,
+        SettingKind::Replica => {
             let hint = "SELECT id, endpoint FROM pyql.replicas shows the names of the replicas.";
             return Err(invalid(definition, &value).hint(hint));
         }
-        Kind::Fixed => fixed(definition, &value)?,
-        Kind::ReadOnly | Kind::ReadOnlyNumber(_) => return Err(unchangeable(definition)),
+        SettingKind::Fixed => fixed(definition, &value)?,
+        SettingKind::ReadOnly | SettingKind::ReadOnlyNumber(_) => {
+            return Err(unchangeable(definition));
+        }
     })
 }
 
-pub(super) fn unchangeable(definition: &Definition) -> Error {
+pub(super) fn unchangeable(definition: &SettingDefinition) -> Error {
     let message = format!("parameter \"{}\" cannot be changed", definition.name);
     Error::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, message)
 }
 
-fn invalid(definition: &Definition, value: &str) -> Error {
+fn invalid(definition: &SettingDefinition, value: &str) -> Error {
     let name = definition.name;
     let message = format!("invalid value for parameter \"{name}\": \"{value}\"");
     Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
@@ -132,7 +134,7 @@ pub(super) fn checked_length(value: &str) -> Result<String> {
     }
 }
 
-fn no_number(definition: &Definition, value: &str, wrong: InvalidValue) -> Error {
+fn no_number(definition: &SettingDefinition, value: &str, wrong: InvalidValue) -> Error {
     match wrong {
         InvalidValue::Invalid(None) => invalid(definition, value),
         InvalidValue::Invalid(Some(hint)) => invalid(definition, value).hint(hint),
@@ -171,7 +173,7 @@ fn word(words: &'static [&'static str], lower: &str) -> Option<&'static str> {
 
 /// Checks a locale. Messages are only available in English, and numbers and
 /// dates only in the format of locale C.
-fn locale(definition: &Definition, value: String) -> Result<String> {
+fn locale(definition: &SettingDefinition, value: String) -> Result<String> {
     let english = definition.name == "lc_messages" && value.starts_with("en");
     if english || ["C", "POSIX", "C.UTF-8", "C.utf8"].contains(&value.as_str()) {
         Ok(value)
@@ -185,7 +187,7 @@ fn locale(definition: &Definition, value: String) -> Result<String> {
 
 /// Checks the value of a setting that only supports its default, in any
 /// spelling.
-fn fixed(definition: &Definition, value: &str) -> Result<String> {
+fn fixed(definition: &SettingDefinition, value: &str) -> Result<String> {
     if definition.name == "role" {
         if value.eq_ignore_ascii_case("none") {
             return Ok(definition.default.to_owned());

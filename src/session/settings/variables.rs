@@ -10,13 +10,13 @@ use pyql_base::limits::{KIB, Limits, NodeLimits};
 use pyql_catalog::{User, UserKind};
 use pyql_expression::context::Variables;
 use pyql_parser::command::Isolation;
-use pyql_system::Setting;
+use pyql_system::SettingView;
 use pyql_types::datetime::zone;
 use pyql_types::encoding::Encoding;
 use pyql_types::packed::configuration::Configuration;
 use pyql_types::settings::Settings;
 
-use super::definition::{Definition, Kind};
+use super::definition::{SettingDefinition, SettingKind};
 use super::definitions::{self, find, is_unsupported};
 use super::value::{
     checked_length, date_style, identifiers, interval_style, joined, normalise, on_or_off,
@@ -38,7 +38,8 @@ pub(crate) const LOG_STATEMENT: &str = "log_statement";
 /// The settings that only admins may change.
 pub(crate) const OF_ADMINS: [&str; 3] = ["temp_file_limit", SLOW_STATEMENT, LOG_STATEMENT];
 
-/// Values by name. They are shared until they change, since most sessions would have four equal copies.
+/// Setting values by name. The map is copied on write, since most sessions would have four equal
+/// copies.
 type Values = Arc<BTreeMap<String, String>>;
 
 /// All settings of a session.
@@ -184,7 +185,7 @@ impl SessionVariables {
                 let own = self.values.get(definition.name).cloned();
                 Some(own.unwrap_or_else(|| definition.default.to_owned())).map(|value| {
                     match definition.kind {
-                        Kind::Number(quantity) | Kind::ReadOnlyNumber(quantity) => {
+                        SettingKind::Number(quantity) | SettingKind::ReadOnlyNumber(quantity) => {
                             quantity.shown(&value)
                         }
                         _ => value,
@@ -198,7 +199,7 @@ impl SessionVariables {
 
     /// Returns the name, value and description of all settings.
     pub(crate) fn all(&self) -> Vec<(&'static str, String, &'static str)> {
-        let shown = |definition: &Definition| self.get(definition.name).unwrap_or_default();
+        let shown = |definition: &SettingDefinition| self.get(definition.name).unwrap_or_default();
         let mut all: Vec<_> = definitions::all()
             .map(|d| (d.name, shown(d), d.description))
             .collect();
@@ -207,8 +208,8 @@ impl SessionVariables {
     }
 
     /// Returns all settings for `pg_settings`.
-    pub(crate) fn described(&self) -> Vec<Setting> {
-        let describe = |definition: &Definition| {
+    pub(crate) fn described(&self) -> Vec<SettingView> {
+        let describe = |definition: &SettingDefinition| {
             let default = definition.default;
             let of = |values: &BTreeMap<String, String>| {
                 let own = values.get(definition.name);
@@ -216,7 +217,7 @@ impl SessionVariables {
             };
             let value = of(&self.values);
             let reset = of(&self.initial);
-            let mut setting = Setting {
+            let mut setting = SettingView {
                 name: definition.name,
                 description: definition.description,
                 is_fixed: definition.is_read_only(),
@@ -224,21 +225,21 @@ impl SessionVariables {
                 default,
                 value,
                 reset,
-                ..Setting::default()
+                ..SettingView::default()
             };
             match definition.kind {
-                Kind::Bool => setting.ty = "bool",
-                Kind::Words(words) => (setting.ty, setting.words) = ("enum", words),
-                Kind::Number(quantity) => {
+                SettingKind::Bool => setting.ty = "bool",
+                SettingKind::Words(words) => (setting.ty, setting.words) = ("enum", words),
+                SettingKind::Number(quantity) => {
                     setting.ty = if quantity.real { "real" } else { "integer" };
                     setting.unit = quantity.unit.name();
                     let bounds = [quantity.least, quantity.most];
                     setting.range = Some(bounds.map(|bound| quantity.shown_bound(bound)));
                 }
-                Kind::Fixed | Kind::ReadOnly if matches!(default, "on" | "off") => {
+                SettingKind::Fixed | SettingKind::ReadOnly if matches!(default, "on" | "off") => {
                     setting.ty = "bool"
                 }
-                Kind::ReadOnly if default.parse::<u32>().is_ok() => setting.ty = "integer",
+                SettingKind::ReadOnly if default.parse::<u32>().is_ok() => setting.ty = "integer",
                 _ => setting.ty = "string",
             }
             setting
@@ -247,7 +248,7 @@ impl SessionVariables {
     }
 
     /// Returns where a value comes from, in the words of `pg_settings.source`.
-    fn source(&self, definition: &Definition) -> &'static str {
+    fn source(&self, definition: &SettingDefinition) -> &'static str {
         const OF_USER: [&str; 2] = ["is_superuser", "session_authorization"];
         let name = definition.name;
         let initial = self.initial.get(name);
@@ -292,7 +293,7 @@ impl SessionVariables {
         BTreeMap::clone(&self.initial).into_iter().collect()
     }
 
-    /// Returns the settings of a session on another node.
+    /// Rebuilds the settings of a session from the values that another node has sent.
     pub(crate) fn of(
         values: &[(String, String)],
         initial: &[(String, String)],

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pyql_auth::audit::{Entry, Outcome};
+use pyql_auth::audit::{AuditEntry, AuditOutcome};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::Schema;
 use pyql_dispatch::evaluate::DeferredMark;
@@ -18,7 +18,8 @@ use crate::reply::TransactionStatus;
 use crate::settings::SavedSettings;
 use crate::settings::parsed::ParsedSettings;
 
-/// The maximum number of audited statements of a transaction that get a second line at its end.
+/// The maximum number of audited statements whose outcome is logged at the end of their
+/// transaction.
 const AUDITED_MAX: usize = 1000;
 
 /// The state of a session's transaction block. Dropping it rolls the transaction back.
@@ -26,7 +27,8 @@ const AUDITED_MAX: usize = 1000;
 pub struct TransactionBlock {
     kind: BlockKind,
     is_failed: bool,
-    /// Whether it is implicit because of a pipeline, which does not keep scripts from committing.
+    /// Whether the block is implicit because of a pipeline. Scripts may still commit in such a
+    /// block.
     is_pipeline: bool,
     modes: TransactionModes,
     /// The value of `now()` in the transaction.
@@ -37,12 +39,12 @@ pub struct TransactionBlock {
     /// Whether a query was run, after which the snapshot and the isolation
     /// level cannot change any more.
     has_queried: bool,
-    savepoints: Vec<Savepoint>,
+    savepoints: Vec<BlockSavepoint>,
     /// Why the transaction was rolled back while the client was idle. It can no
     /// longer commit, even if the user gets access again.
     revoked: Option<Error>,
     /// The audited statements. They are logged as rolled back when they are dropped.
-    audited: Vec<Entry>,
+    audited: Vec<AuditEntry>,
     pub(crate) deferred: DeferredCalls,
     pub(crate) roles: RoleDraft,
 }
@@ -57,19 +59,19 @@ enum BlockKind {
 }
 
 /// The state to which ROLLBACK TO SAVEPOINT returns. The open transaction, if
-/// there is one, has its own list of the same savepoints for rows and claims.
-struct Savepoint {
+/// there is one, has its own list of the same savepoints for rows and locks.
+struct BlockSavepoint {
     name: String,
     outside: SessionMark,
     /// The number of audited statements.
     audited: usize,
     deferral: Deferral,
     deferred: DeferredMark,
-    /// The access mode of the transaction, which also returns when the savepoint is released.
+    /// The access mode of the transaction, which is also restored when the savepoint is released.
     read_only: Option<bool>,
 }
 
-/// What a savepoint keeps for the other parts of the session.
+/// The state of the session's other parts at a savepoint.
 pub(super) struct SessionMark {
     /// The number of locks and notifications that the transaction had.
     pub(super) effects: usize,
@@ -158,7 +160,7 @@ impl TransactionBlock {
     }
 
     /// Marks the block as failed. Immediately rolls back to the innermost savepoint and releases
-    /// the claims taken since, so that other transactions do not have to wait for a failed one.
+    /// the locks taken since, so that other transactions do not have to wait for a failed one.
     /// Returns the number of locks and notifications that the transaction had there.
     pub(crate) fn fail(&mut self) -> usize {
         if self.is_open() {
@@ -256,7 +258,8 @@ impl TransactionBlock {
         self.modes.read_only = Some(self.is_read_only(defaults));
     }
 
-    /// Takes a new transaction, and gives it the savepoints and constraint modes so far.
+    /// Attaches a new transaction to the block, and gives it the savepoints and constraint modes
+    /// so far.
     pub(crate) fn start(&mut self, mut transaction: OpenTransaction) {
         transaction.deferral = self.deferral.clone();
         for savepoint in &self.savepoints {
@@ -296,7 +299,7 @@ impl TransactionBlock {
 
     pub(crate) fn has_written_rows(&self) -> bool {
         self.transaction()
-            .is_some_and(|open| !open.written.is_empty())
+            .is_some_and(|open| !open.write_set.is_empty())
     }
 
     /// Returns the sequences that the open transaction has created or restarted.
@@ -328,16 +331,16 @@ impl TransactionBlock {
     }
 
     /// Logs an audited statement as pending, and again when the transaction ends.
-    pub(crate) fn audit(&mut self, mut entry: Entry) {
+    pub(crate) fn audit(&mut self, mut entry: AuditEntry) {
         if self.audited.len() < AUDITED_MAX {
-            entry.pend(Outcome::RolledBack);
+            entry.log_pending(AuditOutcome::RolledBack);
             self.audited.push(entry);
         } else {
-            entry.end(Outcome::Pending, None);
+            entry.end(AuditOutcome::Pending, None);
         }
     }
 
-    pub(super) fn take_audited(&mut self) -> Vec<Entry> {
+    pub(super) fn take_audited(&mut self) -> Vec<AuditEntry> {
         std::mem::take(&mut self.audited)
     }
 
@@ -350,7 +353,7 @@ impl TransactionBlock {
         if let Some(transaction) = &mut self.transaction {
             transaction.savepoint(name.to_owned());
         }
-        self.savepoints.push(Savepoint {
+        self.savepoints.push(BlockSavepoint {
             name: name.to_owned(),
             outside,
             audited: self.audited.len(),

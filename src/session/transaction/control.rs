@@ -1,4 +1,4 @@
-//! BEGIN, COMMIT, ROLLBACK and savepoints, across all parts of a session that follow them.
+//! BEGIN, COMMIT, ROLLBACK and savepoints, applied to all transactional state of a session.
 //!
 //! Not handled: deferred triggers, which run statements. The session calls them before a commit.
 
@@ -14,7 +14,7 @@ use super::block::{SessionMark, TransactionBlock};
 use super::role_changes;
 use crate::activity::SessionActivity;
 use crate::cursor::Cursors;
-use crate::effects::Action;
+use crate::effects::ChannelAction;
 use crate::effects::listener::ChannelListener;
 use crate::environment::Environment;
 use crate::failover::request::ClientRequest;
@@ -75,7 +75,8 @@ impl TransactionControl<'_> {
         self.end_block(false);
     }
 
-    /// Ends the block and undoes what it still has. The settings stay if `is_success`.
+    /// Ends the block and rolls back whatever is uncommitted. SET keeps its effect if
+    /// `is_success`.
     pub(super) fn end_block(&mut self, is_success: bool) {
         let env = &mut *self.env;
         self.request.end_transaction();
@@ -104,7 +105,7 @@ impl TransactionControl<'_> {
     }
 
     /// Commits a block that has run LISTEN, UNLISTEN or NOTIFY.
-    async fn commit_with(&mut self, actions: Vec<Action>) -> Result<()> {
+    async fn commit_with(&mut self, actions: Vec<ChannelAction>) -> Result<()> {
         let cluster = self.env.database.cluster().clone();
         let checked = self.check_actions(&actions).await;
         let ticket = checked.and_then(|all| {
@@ -124,9 +125,11 @@ impl TransactionControl<'_> {
         for action in actions.into_iter().filter(|_| committed.is_ok()) {
             let effects = &self.env.effects;
             match action {
-                Action::Listen(channel) => self.listener.listen(effects, channel),
-                Action::Unlisten(channel) => self.listener.unlisten(effects, channel.as_deref()),
-                Action::Notify(_) => {}
+                ChannelAction::Listen(channel) => self.listener.listen(effects, channel),
+                ChannelAction::Unlisten(channel) => {
+                    self.listener.unlisten(effects, channel.as_deref())
+                }
+                ChannelAction::Notify(_) => {}
             }
         }
         ticket.finish(&committed);
@@ -134,14 +137,14 @@ impl TransactionControl<'_> {
     }
 
     /// Fails if the actions cannot take effect. Returns their notifications without duplicates.
-    async fn check_actions(&self, actions: &[Action]) -> Result<Vec<Arc<Notification>>> {
+    async fn check_actions(&self, actions: &[ChannelAction]) -> Result<Vec<Arc<Notification>>> {
         let effects = &self.env.effects;
         let listens = effects.check_listens(actions)?;
         // The first attempt of a repeated transaction has sent the notifications.
         let notifications = if self.request.was_committed() {
             Vec::new()
         } else {
-            Action::distinct_notifications(actions)
+            ChannelAction::distinct_notifications(actions)
         };
         // Without a log entry, nothing else would show that the listeners have another leader.
         if !self.env.block.has_written_rows()
@@ -199,7 +202,8 @@ impl TransactionControl<'_> {
         committed
     }
 
-    /// Does whatever can fail the commit, before any change of roles is logged. Returns the changes.
+    /// Runs every check that can fail the commit, before any role change is logged. Returns the
+    /// role changes.
     async fn complete_with_roles(&mut self) -> Result<Vec<Arc<Command>>> {
         self.complete().await?;
         let env = &mut *self.env;
@@ -221,7 +225,7 @@ impl TransactionControl<'_> {
         Ok(())
     }
 
-    /// Takes back the `logged` changes of roles after the commit has failed, as far as possible.
+    /// Reverts the `logged` role changes after the commit has failed, as far as possible.
     async fn undo_roles(&mut self, logged: &[Arc<Command>], error: &Error) {
         if error.state() != SqlState::OUTCOME_UNKNOWN
             && !role_changes::undo(&self.env.dispatch, logged).await
@@ -236,12 +240,12 @@ impl TransactionControl<'_> {
         let transaction = std::mem::take(&mut env.block).take_transaction();
         self.cursors.end_transaction();
         env.settings.end_transaction(&mut env.identity, true);
-        let receipt = self.request.take_receipt();
+        let idempotency_record = self.request.take_record();
         let Some(mut transaction) = transaction else {
             self.activity.count_end(env, true);
             return Ok(());
         };
-        transaction.receipt = receipt;
+        transaction.idempotency_record = idempotency_record;
         let schema = env.database.schema(transaction.schema.clone())?;
         let context = env.context(&schema);
         let wait_limits = env.wait_limits();

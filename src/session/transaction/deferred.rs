@@ -13,12 +13,12 @@ use pyql_types::row_bytes;
 /// The trigger calls that a transaction has deferred, in the order of their rows.
 #[derive(Default)]
 pub(crate) struct DeferredCalls {
-    calls: Vec<Call>,
+    calls: Vec<DeferredCall>,
     /// The positions of the calls that were made, in the order in which they were made.
     made: Vec<usize>,
 }
 
-struct Call {
+struct DeferredCall {
     invocation: Arc<Invocation>,
     /// The authors of the stored code whose statement has fired the trigger.
     authors: Authors,
@@ -34,7 +34,7 @@ impl DeferredCalls {
         let bytes: usize = rows.map(|it| row_bytes(std::slice::from_ref(it))).sum();
         let before = self.calls.last().map_or(0, |it| it.total_bytes);
         let total_bytes = before + size_of::<Invocation>() + bytes;
-        self.calls.push(Call {
+        self.calls.push(DeferredCall {
             invocation: Arc::new(invocation),
             authors,
             is_made: false,
@@ -47,7 +47,8 @@ impl DeferredCalls {
         self.made.len() < self.calls.len()
     }
 
-    /// Fails if a statement would change the columns of a table with pending calls, or remove its rows.
+    /// Fails if a statement would change the columns of a table with pending calls, or remove its
+    /// rows.
     pub(crate) fn expect_none_for(&self, statement: &Statement) -> Result<()> {
         let (verb, tables) = match statement {
             Statement::Truncate { tables, .. } => ("TRUNCATE", tables.clone()),
@@ -80,7 +81,7 @@ impl DeferredCalls {
         from: usize,
         deferral: Option<&Deferral>,
     ) -> Option<(usize, Arc<Invocation>, Authors)> {
-        let is_due = |call: &Call| {
+        let is_due = |call: &DeferredCall| {
             let firing = call.invocation.firing.as_ref().zip(deferral);
             !call.is_made
                 && firing.is_none_or(|(it, deferral)| !deferral.is_trigger_deferred(&it.trigger))

@@ -23,15 +23,15 @@ use crate::effects::SessionEffects;
 /// The maximum number of changes of roles in a transaction.
 const CHANGES_MAX: usize = 1000;
 
-/// The catalog as a transaction sees it that has changed roles. The commands themselves are among
-/// the session's effects, where savepoints apply to them.
+/// The catalog with the uncommitted role changes of a transaction. The commands themselves are
+/// stored with the session's effects, where savepoints apply to them.
 #[derive(Default)]
 pub(crate) struct RoleDraft(Option<CatalogPreview>);
 
 struct CatalogPreview {
     /// The logged catalog to which the commands were applied.
     base: Arc<Catalog>,
-    /// The last of these commands.
+    /// The last command that was applied.
     last: Arc<Command>,
     catalog: Arc<Catalog>,
 }
@@ -69,7 +69,7 @@ impl RoleDraft {
         Ok(())
     }
 
-    /// Follows the changes of other sessions, and rollbacks to savepoints.
+    /// Updates the draft after changes by other sessions and after rollbacks to savepoints.
     pub(crate) fn refresh(
         &mut self,
         dispatch: &Dispatch,
@@ -89,7 +89,7 @@ impl RoleDraft {
             return Ok(());
         }
         // Otherwise users could give themselves back what was taken from them meanwhile.
-        if !keeps_rights(user, &draft.base, &base) {
+        if !keeps_privileges(user, &draft.base, &base) {
             let message =
                 "could not serialize access due to a concurrent change of the session's role";
             return Err(Error::new(SqlState::SERIALIZATION_FAILURE, message));
@@ -131,7 +131,7 @@ pub(super) async fn undo(dispatch: &Dispatch, logged: &[Arc<Command>]) -> bool {
 }
 
 /// Whether a user has the same roles in a later catalog, and administers the same data clusters.
-fn keeps_rights(user: &User, before: &Catalog, now: &Catalog) -> bool {
+fn keeps_privileges(user: &User, before: &Catalog, now: &Catalog) -> bool {
     let is_same = |id: UserId| before.users.get(&id) == now.users.get(&id);
     let mut owned = before.clusters.values().filter(|it| it.owner == user.id);
     memberships(&before.users, user.id, false)

@@ -78,11 +78,13 @@ impl TransactionControl<'_> {
     }
 
     fn participant(&mut self) -> Participant {
-        let receipt = self.request.take_receipt();
+        let idempotency_record = self.request.take_record();
         Participant {
             cluster: self.env.database.cluster().clone(),
             user: self.env.identity.user().clone(),
-            receipt: receipt.map(Arc::unwrap_or_clone).unwrap_or_default(),
+            idempotency_record: idempotency_record
+                .map(Arc::unwrap_or_clone)
+                .unwrap_or_default(),
         }
     }
 }

@@ -8,24 +8,24 @@ use rusqlite::{CachedStatement, Connection, Params, Row, Statement, ffi};
 
 /// The connection on which log entries are applied. Tests can make its
 /// statements fail.
-pub(crate) struct Database {
+pub(crate) struct ApplyConnection {
     connection: Connection,
     is_users: bool,
     #[cfg(test)]
     pub(crate) injection: std::cell::RefCell<Option<Injection>>,
 }
 
-/// A failure for tests: the statement after `after` others ends with this code.
+/// An injected failure for tests: after `after` statements, the next one fails with `code`.
 #[cfg(test)]
 pub(crate) struct Injection {
     pub(crate) after: usize,
     pub(crate) code: std::ffi::c_int,
-    pub(crate) manner: Manner,
+    pub(crate) manner: InjectionMode,
 }
 
 #[cfg(test)]
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Manner {
+pub(crate) enum InjectionMode {
     /// The statement is not executed.
     Statement,
     /// The whole transaction is rolled back, as SQLite does for some errors.
@@ -34,13 +34,13 @@ pub(crate) enum Manner {
     Afterwards,
 }
 
-impl Database {
-    pub(crate) fn new(connection: Connection) -> Database {
-        Database::of_file(connection, false)
+impl ApplyConnection {
+    pub(crate) fn new(connection: Connection) -> ApplyConnection {
+        ApplyConnection::of_file(connection, false)
     }
 
-    pub(crate) fn of_file(connection: Connection, is_users: bool) -> Database {
-        Database {
+    pub(crate) fn of_file(connection: Connection, is_users: bool) -> ApplyConnection {
+        ApplyConnection {
             connection,
             is_users,
             #[cfg(test)]
@@ -140,8 +140,7 @@ impl Database {
         Ok(None)
     }
 
-    /// The injected error that is to be returned instead of running the
-    /// statement, or after it.
+    /// Fails with an injected error that replaces the statement, or returns one that follows it.
     #[cfg(test)]
     fn before(&self, sql: &str) -> rusqlite::Result<Option<rusqlite::Error>> {
         let mut injection = self.injection.borrow_mut();
@@ -157,8 +156,8 @@ impl Database {
         let error = rusqlite::Error::SqliteFailure(code, Some("injected".to_owned()));
         *injection = None;
         match manner {
-            Manner::Afterwards => return Ok(Some(error)),
-            Manner::RollsBack if self.in_transaction() => {
+            InjectionMode::Afterwards => return Ok(Some(error)),
+            InjectionMode::RollsBack if self.in_transaction() => {
                 self.connection.execute_batch("ROLLBACK")?;
             }
             _ => {}

@@ -12,9 +12,9 @@ use pyql_types::name::quote;
 use pyql_types::{Row, Value};
 use rusqlite::params_from_iter;
 
-use super::database::Database;
-use super::stop::{Done, Stop};
-use super::table::{StoredTable, Unique, UniquePart};
+use super::database::ApplyConnection;
+use super::stop::{StepResult, WriteError};
+use super::table::{StoredTable, StoredUniqueKey, UniquePart};
 use super::violation::duplicate_of;
 
 /// The number of keys that are stored individually. After that, whole tables
@@ -30,7 +30,7 @@ pub(super) struct DeferredUniques {
 }
 
 impl DeferredUniques {
-    pub(super) fn note(&mut self, table: &Arc<StoredTable>, row: &[Value]) -> Done<()> {
+    pub(super) fn note(&mut self, table: &Arc<StoredTable>, row: &[Value]) -> StepResult<()> {
         let is_whole = |id: TableId| self.whole.iter().any(|table| table.table.id == id);
         if is_whole(table.table.id) {
             return Ok(());
@@ -46,20 +46,20 @@ impl DeferredUniques {
             }
             return Ok(());
         }
-        for (place, unique) in table.uniques.iter().enumerate() {
+        for (position, unique) in table.uniques.iter().enumerate() {
             if unique.deferrable
                 && let Some(values) = unique.values(row)?
             {
-                self.keys.push((table.clone(), place, values));
+                self.keys.push((table.clone(), position, values));
             }
         }
         Ok(())
     }
 
     /// Fails if two rows have one of the stored keys.
-    pub(super) fn check(&self, database: &Database) -> Done<()> {
-        for (table, place, values) in &self.keys {
-            let unique = &table.uniques[*place];
+    pub(super) fn check(&self, database: &ApplyConnection) -> StepResult<()> {
+        for (table, position, values) in &self.keys {
+            let unique = &table.uniques[*position];
             let same: Vec<String> = columns(table, unique)
                 .iter()
                 .enumerate()
@@ -85,7 +85,11 @@ impl DeferredUniques {
 }
 
 /// Fails if any two rows of a table have the same key.
-fn check_all(database: &Database, table: &StoredTable, unique: &Unique) -> Done<()> {
+fn check_all(
+    database: &ApplyConnection,
+    table: &StoredTable,
+    unique: &StoredUniqueKey,
+) -> StepResult<()> {
     let columns = columns(table, unique);
     let nulls = if unique.nulls_not_distinct {
         String::new()
@@ -109,21 +113,21 @@ fn check_all(database: &Database, table: &StoredTable, unique: &Unique) -> Done<
     let found = database.first(&sql, [], read)?;
     let found: Option<Row> = found
         .transpose()
-        .map_err(|error| Stop::Storage(error.to_string()))?;
+        .map_err(|error| WriteError::Storage(error.to_string()))?;
     match found.map(|row| unique.values(&row)).transpose()?.flatten() {
         Some(values) => Err(refused(table, unique, &values)),
         None => Ok(()),
     }
 }
 
-fn columns(table: &StoredTable, unique: &Unique) -> Vec<String> {
-    let places = unique.parts.iter().filter_map(|part| match part {
-        UniquePart::Column(place) => Some(quote(&table.table.columns[*place].storage_name())),
+fn columns(table: &StoredTable, unique: &StoredUniqueKey) -> Vec<String> {
+    let positions = unique.parts.iter().filter_map(|part| match part {
+        UniquePart::Column(position) => Some(quote(&table.table.columns[*position].storage_name())),
         UniquePart::Expression(..) => None,
     });
-    places.collect()
+    positions.collect()
 }
 
-fn refused(table: &StoredTable, unique: &Unique, values: &[Value]) -> Stop {
-    Stop::Refused(Box::new(duplicate_of(table, unique, values)))
+fn refused(table: &StoredTable, unique: &StoredUniqueKey, values: &[Value]) -> WriteError {
+    WriteError::Refused(Box::new(duplicate_of(table, unique, values)))
 }

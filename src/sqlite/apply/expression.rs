@@ -99,19 +99,19 @@ impl Scope for RowScope<'_> {
 
 /// An expression that computes a column's new value from the old row, for a
 /// change of the column's type.
-pub struct Conversion {
+pub struct TypeConversion {
     expression: TableExpression,
     ty: Type,
 }
 
-impl Conversion {
+impl TypeConversion {
     pub fn parse(
         text: &str,
         table: &Arc<Table>,
         schema: &Arc<Schema>,
         ty: &Type,
-    ) -> Result<Conversion> {
-        Ok(Conversion {
+    ) -> Result<TypeConversion> {
+        Ok(TypeConversion {
             expression: TableExpression::parse(text, table, schema)?,
             ty: ty.clone(),
         })

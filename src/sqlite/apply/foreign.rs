@@ -12,14 +12,14 @@ use pyql_types::write::Failure;
 use pyql_types::{Row, Value};
 use rusqlite::params_from_iter;
 
-use super::database::Database;
-use super::stop::{Done, Stop};
+use super::database::ApplyConnection;
+use super::stop::{StepResult, WriteError};
 use super::table::{StoredTable, conditions};
-use super::violation::{places, with_io};
+use super::violation::{positions, with_io};
 
 /// A row that the transaction has written, in a table with foreign keys or
 /// references to it.
-pub(super) struct Touched {
+pub(super) struct WrittenRow {
     pub(super) table: Arc<StoredTable>,
     pub(super) before: Option<Row>,
     pub(super) after: Option<Row>,
@@ -33,11 +33,11 @@ pub(super) enum CheckTime {
 
 /// Fails if a foreign key is violated that must hold at this time.
 pub(super) fn check(
-    database: &Database,
+    database: &ApplyConnection,
     schema: &pyql_catalog::schema::Schema,
-    touched: &[Touched],
+    touched: &[WrittenRow],
     time: CheckTime,
-) -> Done<()> {
+) -> StepResult<()> {
     if !database.has_unresolved_keys() {
         return Ok(());
     }
@@ -46,15 +46,15 @@ pub(super) fn check(
     let due = |key: &ForeignKey| time == CheckTime::EndOfTransaction || !key.deferrable;
     for touch in touched {
         if let Some(failure) = orphaned_children(database, touch, &due)? {
-            return Err(Stop::Refused(Box::new(failure)));
+            return Err(WriteError::Refused(Box::new(failure)));
         }
         if let Some(failure) = absent_parents(database, schema, touch, &due)? {
-            return Err(Stop::Refused(Box::new(failure)));
+            return Err(WriteError::Refused(Box::new(failure)));
         }
     }
     match time {
         CheckTime::EndOfStatement => Ok(()),
-        CheckTime::EndOfTransaction => Err(Stop::Storage(
+        CheckTime::EndOfTransaction => Err(WriteError::Storage(
             "a foreign key is unresolved that no written row explains".to_owned(),
         )),
     }
@@ -63,24 +63,27 @@ pub(super) fn check(
 /// Finds a key that was removed from a parent table while a child row still
 /// refers to it.
 fn orphaned_children(
-    database: &Database,
-    touch: &Touched,
+    database: &ApplyConnection,
+    touch: &WrittenRow,
     due: &impl Fn(&ForeignKey) -> bool,
-) -> Done<Option<Failure>> {
+) -> StepResult<Option<Failure>> {
     let Some(before) = &touch.before else {
         return Ok(None);
     };
     let parent = &touch.table.table;
     for (child, key) in touch.table.children.iter().filter(|(_, key)| due(key)) {
-        let parent_places = parent_places(parent, key);
-        let gone: Vec<&Value> = parent_places.iter().map(|place| &before[*place]).collect();
+        let parent_positions = parent_positions(parent, key);
+        let gone: Vec<&Value> = parent_positions
+            .iter()
+            .map(|position| &before[*position])
+            .collect();
         if gone.iter().any(|value| value.is_null())
-            || exists(database, parent, &parent_places, &gone)?
-            || !exists(database, child, &places(child, key), &gone)?
+            || exists(database, parent, &parent_positions, &gone)?
+            || !exists(database, child, &positions(child, key), &gone)?
         {
             continue;
         }
-        let key_text = with_io(|io| columns_text(parent, &parent_places, gone, io));
+        let key_text = with_io(|io| columns_text(parent, &parent_positions, gone, io));
         let error = violation::still_referenced(parent, child, &key.name, &key_text);
         return Ok(Some(error.into()));
     }
@@ -89,11 +92,11 @@ fn orphaned_children(
 
 /// Finds a foreign key of a written row that refers to no parent row.
 fn absent_parents(
-    database: &Database,
+    database: &ApplyConnection,
     schema: &pyql_catalog::schema::Schema,
-    touch: &Touched,
+    touch: &WrittenRow,
     due: &impl Fn(&ForeignKey) -> bool,
-) -> Done<Option<Failure>> {
+) -> StepResult<Option<Failure>> {
     let Some(after) = &touch.after else {
         return Ok(None);
     };
@@ -102,35 +105,43 @@ fn absent_parents(
         let Some(parent) = schema.table(key.parent) else {
             continue;
         };
-        let child_places = places(table, key);
-        let wanted: Vec<&Value> = child_places.iter().map(|place| &after[*place]).collect();
+        let child_positions = positions(table, key);
+        let wanted: Vec<&Value> = child_positions
+            .iter()
+            .map(|position| &after[*position])
+            .collect();
         // A later write of the transaction may have changed or deleted the row.
         let mut present = touch.table.key.clone();
-        present.extend(&child_places);
-        let row: Vec<&Value> = present.iter().map(|place| &after[*place]).collect();
+        present.extend(&child_positions);
+        let row: Vec<&Value> = present.iter().map(|position| &after[*position]).collect();
         if wanted.iter().any(|value| value.is_null())
-            || exists(database, parent, &parent_places(parent, key), &wanted)?
+            || exists(database, parent, &parent_positions(parent, key), &wanted)?
             || !exists(database, table, &present, &row)?
         {
             continue;
         }
-        let key_text = with_io(|io| columns_text(table, &child_places, wanted, io));
+        let key_text = with_io(|io| columns_text(table, &child_positions, wanted, io));
         let error = violation::no_parent(table, &key.name, parent, &key_text);
         return Ok(Some(error.into()));
     }
     Ok(None)
 }
 
-pub(super) fn parent_places(parent: &Table, key: &ForeignKey) -> Vec<usize> {
-    let places = key.parent_columns.iter();
-    places.filter_map(|id| parent.position(*id)).collect()
+pub(super) fn parent_positions(parent: &Table, key: &ForeignKey) -> Vec<usize> {
+    let positions = key.parent_columns.iter();
+    positions.filter_map(|id| parent.position(*id)).collect()
 }
 
-fn exists(database: &Database, table: &Table, places: &[usize], wanted: &[&Value]) -> Done<bool> {
+fn exists(
+    database: &ApplyConnection,
+    table: &Table,
+    positions: &[usize],
+    wanted: &[&Value],
+) -> StepResult<bool> {
     let sql = format!(
         "SELECT 1 FROM {} WHERE {}",
         quote(&table.storage_name()),
-        conditions(table, places, 1)
+        conditions(table, positions, 1)
     );
     let parameters = wanted.iter().map(|value| values::encode(value));
     let row = database.first(&sql, params_from_iter(parameters), |_| Ok(()))?;

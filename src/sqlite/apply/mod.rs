@@ -8,15 +8,15 @@
 //! that have changed since they were read. Any other error is a failure of this
 //! replica, and the whole delivery is rolled back.
 //!
-//! The chain hash depends only on the entries, not on how they are grouped into
+//! The running checksum depends only on the entries, not on how they are grouped into
 //! deliveries.
 
 mod database;
 mod deferred;
 mod expression;
 mod foreign;
-mod needs;
 mod partial;
+mod read_set;
 mod rows;
 mod searches;
 mod side;
@@ -34,27 +34,27 @@ use std::sync::Arc;
 use pyql_base::error::SqlState;
 use pyql_catalog::change::{SchemaChange, SchemaStep};
 use pyql_catalog::schema::Schema;
+use pyql_types::chunk::ChunkReader;
 use pyql_types::encode::encode_row;
 use pyql_types::id::{Index, SchemaVersion, TableId, TransactionId};
-use pyql_types::piece::Pieces;
 use pyql_types::write::{Applied, Failure, Outcome, RowHash, Transaction, Write};
 use pyql_types::{Row, Value};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{StorageError, schema};
 
-pub(super) use database::Database;
+pub(super) use database::ApplyConnection;
 #[cfg(test)]
-pub(super) use database::{Injection, Manner};
-pub use expression::Conversion;
-use foreign::{CheckTime, Touched};
-pub use partial::{EntryChanges, Partial, TableChanges};
+pub(super) use database::{Injection, InjectionMode};
+pub use expression::TypeConversion;
+use foreign::{CheckTime, WrittenRow};
+pub use partial::{EntryChanges, PartialReplica, TableChanges};
 pub use searches::Search;
 pub use side::SideEntries;
 pub(super) use side::{SideLookup, fill as fill_side_table};
-use stop::{Done, Stop};
+use stop::{StepResult, WriteError};
 use table::StoredTable;
-pub(super) use table::Tables;
+pub(super) use table::StoredTables;
 
 /// The number of written rows that are stored to report which of them violates
 /// a foreign key. If a large transaction writes more, the stored rows are
@@ -63,16 +63,16 @@ const TOUCHED_MAX: usize = 100_000;
 
 /// One log entry in the form that the engine uses.
 #[derive(Clone, Copy)]
-pub struct Entry<'a> {
+pub struct ApplyEntry<'a> {
     pub index: Index,
-    pub content: Content<'a>,
-    /// Transactions to skip: repeated and voided ones.
+    pub content: ApplyContent<'a>,
+    /// Transactions to skip: duplicates, and those that no replica can apply.
     pub skip: &'a [TransactionId],
 }
 
-impl Entry<'_> {
+impl ApplyEntry<'_> {
     /// Checks the stored outcomes of an entry that is repeated. A replica that has applied a
-    /// transaction before it was voided must not go on.
+    /// transaction before it was skipped has diverged and must stop applying.
     pub fn check_stored(&self, stored: Option<Vec<Outcome>>) -> Result<Vec<Outcome>, StorageError> {
         stored
             .filter(|outcomes| outcomes.iter().all(|it| !self.skip.contains(&it.id)))
@@ -81,13 +81,13 @@ impl Entry<'_> {
 }
 
 #[derive(Clone, Copy)]
-pub enum Content<'a> {
+pub enum ApplyContent<'a> {
     Transactions {
         schema: SchemaVersion,
         transactions: &'a [Transaction],
-        /// The pieces that come before the writes of the first transaction,
+        /// The chunks that come before the writes of the first transaction,
         /// which is then the only one.
-        pieces: Option<&'a dyn Pieces>,
+        chunks: Option<&'a dyn ChunkReader>,
     },
     Schema {
         id: TransactionId,
@@ -98,24 +98,24 @@ pub enum Content<'a> {
         /// Whether the change was reverted because no replica could apply it.
         /// Then only the schema version changes.
         reverted: bool,
-        pieces: Option<&'a dyn Pieces>,
+        chunks: Option<&'a dyn ChunkReader>,
     },
 }
 
-impl Entry<'_> {
+impl ApplyEntry<'_> {
     pub fn is_schema(&self) -> bool {
-        matches!(self.content, Content::Schema { .. })
+        matches!(self.content, ApplyContent::Schema { .. })
     }
 
     /// Records which tables the entry's own writes may change. The tables of
-    /// pieces are recorded when these are applied.
+    /// chunks are recorded when these are applied.
     pub fn note_tables(&self, changed: &mut BTreeMap<TableId, Index>) {
         let mut note = |write: &Write| note_table(write, self.index, changed);
         match self.content {
-            Content::Transactions { transactions, .. } => {
+            ApplyContent::Transactions { transactions, .. } => {
                 transactions.iter().flat_map(|t| &t.writes).for_each(note);
             }
-            Content::Schema { writes, then, .. } => {
+            ApplyContent::Schema { writes, then, .. } => {
                 writes.iter().for_each(&mut note);
                 then.iter().flat_map(|step| &step.writes).for_each(note);
             }
@@ -140,53 +140,53 @@ fn note_table(write: &Write, index: Index, changed: &mut BTreeMap<TableId, Index
 }
 
 /// The reason why a delivery was not completed.
-pub(super) enum Broken {
-    /// It must be repeated with a savepoint around each client transaction.
+pub(super) enum ApplyError {
+    /// The delivery must be repeated with a savepoint around each client transaction.
     NeedsSavepoints,
     Failed(StorageError),
 }
 
-impl From<rusqlite::Error> for Broken {
-    fn from(error: rusqlite::Error) -> Broken {
-        Broken::Failed(error.into())
+impl From<rusqlite::Error> for ApplyError {
+    fn from(error: rusqlite::Error) -> ApplyError {
+        ApplyError::Failed(error.into())
     }
 }
 
 /// Applies the transactions of one entry, in the open database transaction.
 pub(super) fn transactions(
-    database: &Database,
-    tables: &mut Tables,
-    entry: &Entry<'_>,
+    database: &ApplyConnection,
+    tables: &mut StoredTables,
+    entry: &ApplyEntry<'_>,
     changed: &mut BTreeMap<TableId, Index>,
     savepoints: bool,
-) -> Result<Vec<Outcome>, Broken> {
-    let Content::Transactions {
+) -> Result<Vec<Outcome>, ApplyError> {
+    let ApplyContent::Transactions {
         transactions,
-        pieces,
+        chunks,
         ..
     } = entry.content
     else {
         return Ok(Vec::new());
     };
     let index = entry.index;
-    let mut pieces = pieces;
+    let mut chunks = chunks;
     let mut outcomes = Vec::with_capacity(transactions.len());
     for transaction in transactions {
         if entry.skip.contains(&transaction.id) {
             continue;
         }
         let mut note = |write: &Write| note_table(write, index, changed);
-        let pieces = pieces.take();
+        let chunks = chunks.take();
         let whole = TransactionWrites {
-            pieces,
-            places: 0..pieces.map_or(0, |pieces| pieces.count()),
+            chunks,
+            positions: 0..chunks.map_or(0, |chunks| chunks.count()),
             writes: &transaction.writes,
             note: &mut note,
         };
         let result = one(database, tables, whole, savepoints);
         let result = result.map_err(|broken| match broken {
-            Broken::Failed(StorageError::Failed(message)) => {
-                Broken::Failed(StorageError::Transaction {
+            ApplyError::Failed(StorageError::Failed(message)) => {
+                ApplyError::Failed(StorageError::Transaction {
                     index,
                     transaction: transaction.id,
                     message,
@@ -204,26 +204,26 @@ pub(super) fn transactions(
 
 /// All writes of a client transaction, or of one step of a schema change.
 struct TransactionWrites<'a> {
-    pieces: Option<&'a dyn Pieces>,
-    /// The range of pieces that belong to it.
-    places: Range<usize>,
+    chunks: Option<&'a dyn ChunkReader>,
+    /// The range of chunks that belong to the transaction.
+    positions: Range<usize>,
     writes: &'a [Write],
-    /// Called for each write of a piece.
+    /// Called for each write of a chunk.
     note: &'a mut dyn FnMut(&Write),
 }
 
 /// Applies one client transaction completely, or undoes it.
 fn one(
-    database: &Database,
-    tables: &mut Tables,
+    database: &ApplyConnection,
+    tables: &mut StoredTables,
     whole: TransactionWrites<'_>,
     savepoints: bool,
-) -> Result<Result<Applied, Failure>, Broken> {
+) -> Result<Result<Applied, Failure>, ApplyError> {
     if savepoints {
         database.execute("SAVEPOINT client", [])?;
     }
     let changed_before = database.rows_changed();
-    let done = Running::new(database, tables).whole(whole);
+    let done = TransactionApplier::new(database, tables).whole(whole);
     let failure = match done {
         Ok(applied) => {
             if savepoints {
@@ -231,13 +231,13 @@ fn one(
             }
             return Ok(Ok(applied));
         }
-        Err(Stop::Storage(message)) => {
-            return Err(Broken::Failed(StorageError::Failed(message)));
+        Err(WriteError::Storage(message)) => {
+            return Err(ApplyError::Failed(StorageError::Failed(message)));
         }
-        Err(Stop::Refused(failure)) => *failure,
+        Err(WriteError::Refused(failure)) => *failure,
     };
     if !database.in_transaction() {
-        return Err(Broken::Failed(StorageError::failed(
+        return Err(ApplyError::Failed(StorageError::failed(
             "the database ended the transaction",
         )));
     }
@@ -245,7 +245,7 @@ fn one(
         database.execute("ROLLBACK TO client", [])?;
         database.execute("RELEASE client", [])?;
     } else if database.rows_changed() != changed_before {
-        return Err(Broken::NeedsSavepoints);
+        return Err(ApplyError::NeedsSavepoints);
     }
     Ok(Err(failure))
 }
@@ -255,17 +255,17 @@ pub struct SchemaWork<'a> {
     pub changes: &'a [SchemaChange],
     pub writes: &'a [Write],
     pub then: &'a [SchemaStep],
-    pub pieces: Option<&'a dyn Pieces>,
+    pub chunks: Option<&'a dyn ChunkReader>,
 }
 
-/// Changes of a schema entry, and the rows that were written after them and
-/// before the next ones.
-pub struct Step<'a> {
+/// One step of a schema entry: consecutive schema changes, and the rows that were written between
+/// them and the next step.
+pub struct DdlBatch<'a> {
     pub changes: &'a [SchemaChange],
     pub writes: &'a [Write],
-    pub pieces: Option<&'a dyn Pieces>,
-    /// The range of pieces that come before `writes`.
-    pub places: Range<usize>,
+    pub chunks: Option<&'a dyn ChunkReader>,
+    /// The range of chunks that come before `writes`.
+    pub positions: Range<usize>,
 }
 
 /// The result of the steps of a schema entry so far.
@@ -276,20 +276,20 @@ pub struct StepRows {
 }
 
 impl<'a> SchemaWork<'a> {
-    pub fn steps(&self) -> Vec<Step<'a>> {
-        let all = self.pieces.map_or(0, |pieces| pieces.count());
-        let later: usize = self.then.iter().map(|step| step.pieces).sum();
+    pub fn steps(&self) -> Vec<DdlBatch<'a>> {
+        let all = self.chunks.map_or(0, |chunks| chunks.count());
+        let later: usize = self.then.iter().map(|step| step.chunks).sum();
         let first = (self.changes, self.writes, all.saturating_sub(later));
         let then = self.then.iter();
-        let then = then.map(|step| (&step.changes[..], &step.writes[..], step.pieces));
-        let mut place = 0;
-        let step = |(changes, writes, pieces)| {
-            place += pieces;
-            Step {
+        let then = then.map(|step| (&step.changes[..], &step.writes[..], step.chunks));
+        let mut position = 0;
+        let step = |(changes, writes, chunks)| {
+            position += chunks;
+            DdlBatch {
                 changes,
                 writes,
-                pieces: self.pieces,
-                places: place - pieces..place,
+                chunks: self.chunks,
+                positions: position - chunks..position,
             }
         };
         std::iter::once(first).chain(then).map(step).collect()
@@ -298,14 +298,14 @@ impl<'a> SchemaWork<'a> {
     /// Applies the changes and rows step by step, and returns the new schema.
     pub(super) fn apply(
         &self,
-        database: &Database,
+        database: &ApplyConnection,
         before: &Arc<Schema>,
     ) -> Result<(Arc<Schema>, Applied), StorageError> {
         let mut schema = Arc::clone(before);
         let mut written = StepRows::default();
         for step in self.steps() {
             schema = schema::apply(database, &schema, step.changes)?;
-            let mut tables = Tables::new(Arc::clone(&schema));
+            let mut tables = StoredTables::new(Arc::clone(&schema));
             written.add(database, &mut tables, &step)?;
         }
         // All steps together increase the schema version by one.
@@ -320,15 +320,15 @@ impl StepRows {
     /// so a refusal means that this replica differs from the others.
     fn add(
         &mut self,
-        database: &Database,
-        tables: &mut Tables,
-        step: &Step<'_>,
+        database: &ApplyConnection,
+        tables: &mut StoredTables,
+        step: &DdlBatch<'_>,
     ) -> Result<(), StorageError> {
-        let mut running = Running::new(database, tables);
+        let mut running = TransactionApplier::new(database, tables);
         running.hash = self.hash.take();
         let whole = TransactionWrites {
-            pieces: step.pieces,
-            places: step.places.clone(),
+            chunks: step.chunks,
+            positions: step.positions.clone(),
             writes: step.writes,
             // The schema change is recorded for all tables.
             note: &mut |_| {},
@@ -336,8 +336,8 @@ impl StepRows {
         let done = running.writes(whole, &mut self.rows);
         let done = done.and_then(|()| running.check_keys(CheckTime::EndOfTransaction));
         done.map_err(|stop| match stop {
-            Stop::Storage(message) => StorageError::Failed(message),
-            Stop::Refused(failure) => StorageError::Failed(failure.message),
+            WriteError::Storage(message) => StorageError::Failed(message),
+            WriteError::Refused(failure) => StorageError::Failed(failure.message),
         })?;
         self.hash = running.hash.take();
         Ok(())
@@ -351,13 +351,13 @@ impl StepRows {
     }
 }
 
-/// The chain hash after these outcomes. It does not change if there are none.
-pub fn chain_after(chain: u128, outcomes: &[Outcome]) -> u128 {
+/// The running checksum after these outcomes. It does not change if there are none.
+pub fn checksum_after(checksum: u128, outcomes: &[Outcome]) -> u128 {
     if outcomes.is_empty() {
-        return chain;
+        return checksum;
     }
     let mut hash = Xxh3::new();
-    hash.update(&chain.to_be_bytes());
+    hash.update(&checksum.to_be_bytes());
     for Outcome { id, result } in outcomes {
         hash.update(&id.node.0.to_be_bytes());
         hash.update(&id.boot.0.to_be_bytes());
@@ -378,20 +378,20 @@ pub fn chain_after(chain: u128, outcomes: &[Outcome]) -> u128 {
 }
 
 /// The state of a client transaction that is being applied.
-struct Running<'a> {
-    database: &'a Database,
-    tables: &'a mut Tables,
+struct TransactionApplier<'a> {
+    database: &'a ApplyConnection,
+    tables: &'a mut StoredTables,
     /// Written rows of tables with foreign keys, in the order of the writes.
-    touched: Vec<Touched>,
+    touched: Vec<WrittenRow>,
     late: deferred::DeferredUniques,
     /// The hash of all new rows.
     hash: Option<Box<Xxh3>>,
     scratch: Vec<u8>,
 }
 
-impl<'a> Running<'a> {
-    fn new(database: &'a Database, tables: &'a mut Tables) -> Running<'a> {
-        Running {
+impl<'a> TransactionApplier<'a> {
+    fn new(database: &'a ApplyConnection, tables: &'a mut StoredTables) -> TransactionApplier<'a> {
+        TransactionApplier {
             database,
             tables,
             touched: Vec::new(),
@@ -401,19 +401,19 @@ impl<'a> Running<'a> {
         }
     }
 
-    fn whole(mut self, whole: TransactionWrites<'_>) -> Done<Applied> {
+    fn whole(mut self, whole: TransactionWrites<'_>) -> StepResult<Applied> {
         let mut rows = Vec::new();
         self.writes(whole, &mut rows)?;
         self.end(rows)
     }
 
-    /// Reads one piece at a time, so that only one is in memory.
-    fn writes(&mut self, whole: TransactionWrites<'_>, rows: &mut Vec<u64>) -> Done<()> {
-        if let Some(pieces) = whole.pieces {
-            for place in whole.places {
-                let writes = pieces.read(place).map_err(Stop::Storage)?;
+    /// Reads one chunk at a time, so that only one is in memory.
+    fn writes(&mut self, whole: TransactionWrites<'_>, rows: &mut Vec<u64>) -> StepResult<()> {
+        if let Some(chunks) = whole.chunks {
+            for position in whole.positions {
+                let writes = chunks.read(position).map_err(WriteError::Storage)?;
                 writes.iter().for_each(&mut *whole.note);
-                // Store one number for each piece, since there may be very many
+                // Store one number for each chunk, since there may be very many
                 // writes.
                 let mut changed = Vec::new();
                 self.some(&writes, &mut changed)?;
@@ -424,7 +424,7 @@ impl<'a> Running<'a> {
         self.some(whole.writes, rows)
     }
 
-    fn some(&mut self, writes: &[Write], rows: &mut Vec<u64>) -> Done<()> {
+    fn some(&mut self, writes: &[Write], rows: &mut Vec<u64>) -> StepResult<()> {
         for write in writes {
             rows.push(match write {
                 Write::Insert { table, rows } => self.insert(*table, rows)?,
@@ -441,7 +441,7 @@ impl<'a> Running<'a> {
         Ok(())
     }
 
-    fn end(mut self, rows: Vec<u64>) -> Done<Applied> {
+    fn end(mut self, rows: Vec<u64>) -> StepResult<Applied> {
         self.check_keys(CheckTime::EndOfTransaction)?;
         self.late.check(self.database)?;
         let hash = self.hash.map_or(0, |hash| hash.digest128());
@@ -459,14 +459,14 @@ impl<'a> Running<'a> {
         }
     }
 
-    fn check_keys(&mut self, time: CheckTime) -> Done<()> {
+    fn check_keys(&mut self, time: CheckTime) -> StepResult<()> {
         self.need_parents();
         foreign::check(self.database, self.tables.schema(), &self.touched, time)
     }
 
-    fn table(&mut self, id: TableId) -> Done<Arc<StoredTable>> {
+    fn table(&mut self, id: TableId) -> StepResult<Arc<StoredTable>> {
         let table = self.tables.get(id)?;
-        table.ok_or_else(|| Stop::Storage(format!("no table {id}")))
+        table.ok_or_else(|| WriteError::Storage(format!("no table {id}")))
     }
 
     fn after_image(&mut self, row: &Row) {

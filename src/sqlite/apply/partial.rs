@@ -3,8 +3,8 @@
 //!
 //! Outcomes, messages and hashes thus come from the same code on all engines.
 //! The caller loads the rows that this code looks up, in as many rounds as it
-//! takes: [`Partial::decide`] returns `None` until no row is missing. The
-//! changes are then read with [`Partial::changes`] and written to the other
+//! takes: [`PartialReplica::decide`] returns `None` until no row is missing. The
+//! changes are then read with [`PartialReplica::changes`] and written to the other
 //! database.
 //!
 //! A row that is neither written nor searched for cannot affect an outcome:
@@ -33,7 +33,10 @@ use rusqlite::{Connection, params, params_from_iter};
 
 use super::searches::{Search, Searches};
 use super::side::owner;
-use super::{Broken, Database, Entry, Step, StepRows, StoredTable, Tables, needs, transactions};
+use super::{
+    ApplyConnection, ApplyEntry, ApplyError, DdlBatch, StepRows, StoredTable, StoredTables,
+    read_set, transactions,
+};
 use crate::{StorageError, stored_row};
 
 /// The page cache, in KiB. Rows beyond it are moved to a temporary file.
@@ -42,10 +45,10 @@ const CACHE_KIB: i64 = 65_536;
 /// The number of prepared statements that are cached.
 const STATEMENT_CACHE: usize = 512;
 
-/// A database with the tables of a replica and some of its rows.
-pub struct Partial {
-    database: Database,
-    tables: Tables,
+/// An in-memory database with the tables of a replica and a subset of its rows.
+pub struct PartialReplica {
+    database: ApplyConnection,
+    tables: StoredTables,
     /// The loaded rows: their encoded keys and hashes.
     loaded: HashMap<TableId, HashMap<Vec<u8>, RowHash>>,
     /// The loaded entries of side tables, with their owners.
@@ -79,9 +82,9 @@ pub struct EntryChanges {
     pub added: Vec<Row>,
 }
 
-impl Partial {
+impl PartialReplica {
     /// Creates a database with the tables of a schema and no rows.
-    pub fn new(schema: Arc<Schema>) -> Result<Partial, StorageError> {
+    pub fn new(schema: Arc<Schema>) -> Result<PartialReplica, StorageError> {
         // An empty path creates a temporary file as soon as the cache is full.
         let connection = Connection::open("")?;
         connection.execute_batch(&format!(
@@ -109,9 +112,9 @@ impl Partial {
             }
         }
         connection.execute_batch("COMMIT")?;
-        Ok(Partial {
-            database: Database::new(connection),
-            tables: Tables::partial(schema),
+        Ok(PartialReplica {
+            database: ApplyConnection::new(connection),
+            tables: StoredTables::partial(schema),
             loaded: HashMap::new(),
             entries: HashMap::new(),
             counts: BTreeMap::new(),
@@ -126,7 +129,7 @@ impl Partial {
             for id in write.tables() {
                 let table = self.tables.get(*id).map_err(broken)?;
                 if let (Some(table), Some((searches, schema))) = (table, self.tables.searches()) {
-                    needs::of_write(searches, &table, schema, write);
+                    read_set::of_write(searches, &table, schema, write);
                 }
             }
         }
@@ -139,13 +142,13 @@ impl Partial {
         searches.map_or_else(BTreeMap::new, |(searches, _)| searches.take_open())
     }
 
-    /// The number of rows that are needed of those that a search finds, when all
-    /// writes are expected. One more than the rows of the table that are written
-    /// is enough, because then one of them remains.
+    /// The maximum number of rows that a search must return, once all writes are expected. One
+    /// more than the number of written rows of the table is enough, because then one of them
+    /// remains.
     pub fn search_limit(&mut self, table: TableId) -> Result<u64, StorageError> {
         let table = self.tables.get(table).map_err(broken)?;
         let written = match (table, self.tables.searches()) {
-            (Some(table), Some((searches, _))) => searches.count(&needs::by_key(&table)),
+            (Some(table), Some((searches, _))) => searches.count(&read_set::by_key(&table)),
             _ => 0,
         };
         Ok(written as u64 + 1)
@@ -216,7 +219,7 @@ impl Partial {
     /// not loaded yet; then nothing was changed.
     pub fn decide(
         &mut self,
-        entries: &[Entry<'_>],
+        entries: &[ApplyEntry<'_>],
         changed: &mut BTreeMap<TableId, Index>,
     ) -> Result<Option<Vec<Vec<Outcome>>>, StorageError> {
         loop {
@@ -227,15 +230,15 @@ impl Partial {
             let outcomes = entries
                 .iter()
                 .map(|entry| transactions(database, tables, entry, changed, savepoints));
-            match outcomes.collect::<Result<Vec<_>, Broken>>() {
-                Err(Broken::NeedsSavepoints) if !savepoints => {
+            match outcomes.collect::<Result<Vec<_>, ApplyError>>() {
+                Err(ApplyError::NeedsSavepoints) if !savepoints => {
                     self.savepoints = true;
                     self.undo_attempt()?;
                 }
                 _ if self.is_incomplete() => return self.undo_attempt().map(|()| None),
                 Ok(outcomes) => return Ok(Some(outcomes)),
-                Err(Broken::Failed(error)) => return Err(error),
-                Err(Broken::NeedsSavepoints) => {
+                Err(ApplyError::Failed(error)) => return Err(error),
+                Err(ApplyError::NeedsSavepoints) => {
                     let what = "a savepoint did not undo a transaction";
                     return Err(StorageError::failed(what));
                 }
@@ -244,10 +247,10 @@ impl Partial {
     }
 
     /// Writes the rows of a step of a schema entry, after those of earlier
-    /// steps. `None` if rows are missing, as in [`Partial::decide`].
+    /// steps. `None` if rows are missing, as in [`PartialReplica::decide`].
     pub fn decide_step(
         &mut self,
-        step: &Step<'_>,
+        step: &DdlBatch<'_>,
         written: &StepRows,
     ) -> Result<Option<StepRows>, StorageError> {
         self.begin_attempt(false)?;
@@ -397,7 +400,11 @@ impl Partial {
 }
 
 fn encoded_key(table: &StoredTable, row: &Row) -> Vec<u8> {
-    let key: Vec<Value> = table.key.iter().map(|place| row[*place].clone()).collect();
+    let key: Vec<Value> = table
+        .key
+        .iter()
+        .map(|position| row[*position].clone())
+        .collect();
     let mut encoded = Vec::new();
     encode_row(&key, &mut encoded);
     encoded

@@ -14,21 +14,21 @@ use rusqlite::types::ToSqlOutput;
 use rusqlite::{CachedStatement, params_from_iter};
 
 use super::database::is_constraint;
-use super::foreign::Touched;
-use super::side::{self, Entered};
-use super::stop::{Done, Stop};
+use super::foreign::WrittenRow;
+use super::side::{self, EntryInsertion};
+use super::stop::{StepResult, WriteError};
 use super::table::StoredTable;
 use super::violation::{check_conditions, check_match, check_not_null, failure, find_duplicate};
-use super::{Running, needs};
+use super::{TransactionApplier, read_set};
 use crate::stored_row;
 
 /// A point write cannot make a row larger than this. Other writes log the whole row, so the size
 /// of a log entry bounds them in the same way.
 const UPDATED_ROW_BYTES_MAX: usize = 8 << 20;
 
-impl Running<'_> {
+impl TransactionApplier<'_> {
     /// Inserts complete rows.
-    pub(super) fn insert(&mut self, id: TableId, rows: &[Row]) -> Done<u64> {
+    pub(super) fn insert(&mut self, id: TableId, rows: &[Row]) -> StepResult<u64> {
         let table = self.table(id)?;
         let mut insert = self.database.prepare(&table.insert)?;
         for row in rows {
@@ -41,7 +41,12 @@ impl Running<'_> {
     }
 
     /// Updates the row with this key, if there is one.
-    pub(super) fn update(&mut self, id: TableId, key: &[Value], set: &[Assignment]) -> Done<u64> {
+    pub(super) fn update(
+        &mut self,
+        id: TableId,
+        key: &[Value],
+        set: &[Assignment],
+    ) -> StepResult<u64> {
         let table = self.table(id)?;
         let Some(before) = self.find_row(&table, key)? else {
             return Ok(0);
@@ -50,9 +55,11 @@ impl Running<'_> {
         let mut bytes = estimated_bytes(&before);
         let bytes_max = bytes.max(UPDATED_ROW_BYTES_MAX);
         for assignment in set {
-            let place = usize::from(assignment.column);
-            let Some(column) = table.table.columns.get(place) else {
-                return Err(Stop::Storage(format!("no column {place} to assign")));
+            let position = usize::from(assignment.column);
+            let Some(column) = table.table.columns.get(position) else {
+                return Err(WriteError::Storage(format!(
+                    "no column {position} to assign"
+                )));
             };
             let value = match &assignment.value {
                 Assigned::Constant(value) => value.clone(),
@@ -61,7 +68,7 @@ impl Running<'_> {
                     .assign(&before, parameters, &column.ty)?,
             };
             bytes += estimated_bytes(slice::from_ref(&value));
-            bytes -= estimated_bytes(&[mem::replace(&mut after[place], value)]);
+            bytes -= estimated_bytes(&[mem::replace(&mut after[position], value)]);
             // A later assignment may make the row smaller again, but not by more than it was.
             if bytes > 2 * bytes_max {
                 break;
@@ -70,7 +77,7 @@ impl Running<'_> {
         if bytes > bytes_max {
             let message = format!("row is too big: maximum size {UPDATED_ROW_BYTES_MAX}");
             let failure = failure(SqlState::PROGRAM_LIMIT_EXCEEDED, message);
-            return Err(Stop::Refused(Box::new(failure)));
+            return Err(WriteError::Refused(Box::new(failure)));
         }
         check_not_null(&table, &after)?;
         check_conditions(&table, &after)?;
@@ -80,7 +87,7 @@ impl Running<'_> {
     }
 
     /// Deletes the row with this key, if there is one.
-    pub(super) fn delete(&mut self, id: TableId, key: &[Value]) -> Done<u64> {
+    pub(super) fn delete(&mut self, id: TableId, key: &[Value]) -> StepResult<u64> {
         let table = self.table(id)?;
         let has_all_rows = self.tables.searches().is_none();
         if has_all_rows && !table.has_side_tables() && table.children.is_empty() {
@@ -97,7 +104,7 @@ impl Running<'_> {
     /// Applies changes that were computed before the entry was logged. First
     /// checks that the old rows are still those that were read. Rows whose keys
     /// change are deleted and inserted again; the others are updated in place.
-    pub(super) fn change_rows(&mut self, id: TableId, changes: &[RowChange]) -> Done<u64> {
+    pub(super) fn change_rows(&mut self, id: TableId, changes: &[RowChange]) -> StepResult<u64> {
         let table = self.table(id)?;
         let mut befores = Vec::with_capacity(changes.len());
         for change in changes {
@@ -109,9 +116,9 @@ impl Running<'_> {
         let moves = moving(&table, changes, &befores);
         let mut added = Vec::new();
         let mut in_place = Vec::new();
-        for (place, (change, before)) in changes.iter().zip(befores).enumerate() {
+        for (position, (change, before)) in changes.iter().zip(befores).enumerate() {
             match (before, &change.after) {
-                (Some(before), Some(after)) if !moves[place] => in_place.push((before, after)),
+                (Some(before), Some(after)) if !moves[position] => in_place.push((before, after)),
                 (Some(before), after) => {
                     self.remove_row(&table, before)?;
                     added.extend(after);
@@ -131,7 +138,7 @@ impl Running<'_> {
         Ok(changes.len() as u64)
     }
 
-    pub(super) fn truncate(&mut self, tables: &[TableId]) -> Done<u64> {
+    pub(super) fn truncate(&mut self, tables: &[TableId]) -> StepResult<u64> {
         let mut rows = 0_u64;
         for id in tables {
             let table = self.table(*id)?;
@@ -148,12 +155,12 @@ impl Running<'_> {
         Ok(rows)
     }
 
-    /// Records which other rows a change depends on, if the database has only a
-    /// part of them.
+    /// Records which other rows a change depends on, if the database has only a subset of the
+    /// rows.
     fn need(&mut self, table: &StoredTable, before: Option<&Row>, after: Option<&Row>) {
         if let Some((searches, schema)) = self.tables.searches() {
             let unresolved = self.database.has_unresolved_keys();
-            needs::of_change(searches, table, schema, (before, after), unresolved);
+            read_set::of_change(searches, table, schema, (before, after), unresolved);
         }
     }
 
@@ -163,28 +170,28 @@ impl Running<'_> {
         if let Some((searches, schema)) = self.tables.searches()
             && self.database.has_unresolved_keys()
         {
-            needs::of_violation(searches, schema, &self.touched);
+            read_set::of_violation(searches, schema, &self.touched);
         }
     }
 
     /// The row before a change. Fails with 40001 if it is no longer the row
     /// that was read.
-    fn check_before(&self, table: &StoredTable, change: &RowChange) -> Done<Option<Row>> {
+    fn check_before(&self, table: &StoredTable, change: &RowChange) -> StepResult<Option<Row>> {
         let Some(expected) = change.before else {
             return Ok(None);
         };
         match self.find_row(table, &change.key)? {
             Some(row) if row_hash(&row) == expected => Ok(Some(row)),
-            _ => Err(Stop::Refused(Box::new(failure(
+            _ => Err(WriteError::Refused(Box::new(failure(
                 SqlState::SERIALIZATION_FAILURE,
                 "could not serialize access due to concurrent update".to_owned(),
             )))),
         }
     }
 
-    fn find_row(&self, table: &StoredTable, key: &[Value]) -> Done<Option<Row>> {
+    fn find_row(&self, table: &StoredTable, key: &[Value]) -> StepResult<Option<Row>> {
         if key.len() != table.key.len() {
-            return Err(Stop::Storage(format!(
+            return Err(WriteError::Storage(format!(
                 "a key of {} has {} values",
                 table.table.name,
                 key.len()
@@ -197,10 +204,10 @@ impl Running<'_> {
         // the SQLSTATE.
         found
             .transpose()
-            .map_err(|error| Stop::Storage(error.to_string()))
+            .map_err(|error| WriteError::Storage(error.to_string()))
     }
 
-    fn add_row(&mut self, table: &Arc<StoredTable>, row: &Row) -> Done<()> {
+    fn add_row(&mut self, table: &Arc<StoredTable>, row: &Row) -> StepResult<()> {
         let mut insert = self.database.prepare(&table.insert)?;
         self.add_row_by(&mut insert, table, row)
     }
@@ -210,7 +217,7 @@ impl Running<'_> {
         insert: &mut CachedStatement<'_>,
         table: &Arc<StoredTable>,
         row: &Row,
-    ) -> Done<()> {
+    ) -> StepResult<()> {
         check_match(table, row)?;
         self.need(table, None, Some(row));
         let parameters = params_from_iter(row.iter().map(values::encode));
@@ -227,10 +234,10 @@ impl Running<'_> {
         Ok(())
     }
 
-    fn change_row(&mut self, table: &Arc<StoredTable>, before: Row, after: &Row) -> Done<()> {
+    fn change_row(&mut self, table: &Arc<StoredTable>, before: Row, after: &Row) -> StepResult<()> {
         check_match(table, after)?;
         let changed: Vec<usize> = (0..after.len())
-            .filter(|place| before[*place] != after[*place])
+            .filter(|position| before[*position] != after[*position])
             .collect();
         if changed.is_empty() {
             return Ok(());
@@ -242,14 +249,16 @@ impl Running<'_> {
         let own: Vec<Value> = table
             .key
             .iter()
-            .map(|place| before[*place].clone())
+            .map(|position| before[*position].clone())
             .collect();
-        let set = changed.iter().map(|place| values::encode(&after[*place]));
+        let set = changed
+            .iter()
+            .map(|position| values::encode(&after[*position]));
         let parameters: Vec<ToSqlOutput<'_>> = set.chain(own.iter().map(values::encode)).collect();
         let sql = table.update(&changed);
         match self.database.execute(&sql, params_from_iter(parameters)) {
             Ok(1) => {}
-            Ok(rows) => return Err(Stop::Storage(format!("an update met {rows} rows"))),
+            Ok(rows) => return Err(WriteError::Storage(format!("an update met {rows} rows"))),
             Err(error) if is_constraint(&error) => {
                 return Err(self.duplicate(table, after, Some(&own), &error.to_string()));
             }
@@ -261,7 +270,7 @@ impl Running<'_> {
         Ok(())
     }
 
-    fn remove_row(&mut self, table: &Arc<StoredTable>, before: Row) -> Done<()> {
+    fn remove_row(&mut self, table: &Arc<StoredTable>, before: Row) -> StepResult<()> {
         self.need(table, Some(&before), None);
         if table.has_side_tables() {
             side::leave(self.database, table, &before)?;
@@ -269,19 +278,19 @@ impl Running<'_> {
         let key = table
             .key
             .iter()
-            .map(|place| values::encode(&before[*place]));
+            .map(|position| values::encode(&before[*position]));
         match self
             .database
             .execute(&table.delete, params_from_iter(key))?
         {
             1 => {}
-            rows => return Err(Stop::Storage(format!("a delete met {rows} rows"))),
+            rows => return Err(WriteError::Storage(format!("a delete met {rows} rows"))),
         }
         self.touch(table, Some(before), None);
         Ok(())
     }
 
-    fn note_late(&mut self, table: &Arc<StoredTable>, row: &Row) -> Done<()> {
+    fn note_late(&mut self, table: &Arc<StoredTable>, row: &Row) -> StepResult<()> {
         if table.has_deferrable() {
             self.late.note(table, row)
         } else {
@@ -290,13 +299,13 @@ impl Running<'_> {
     }
 
     /// Adds the side table entries of a row that is already in its table.
-    fn enter(&self, table: &StoredTable, row: &Row) -> Done<()> {
+    fn enter(&self, table: &StoredTable, row: &Row) -> StepResult<()> {
         if !table.has_side_tables() {
             return Ok(());
         }
         match side::enter(self.database, table, row)? {
-            Entered::Yes => Ok(()),
-            Entered::Taken => {
+            EntryInsertion::Yes => Ok(()),
+            EntryInsertion::Taken => {
                 let own: Vec<Value> = table.key.iter().map(|p| row[*p].clone()).collect();
                 Err(self.duplicate(table, row, Some(&own), "a side table refused"))
             }
@@ -310,20 +319,20 @@ impl Running<'_> {
         row: &Row,
         own: Option<&[Value]>,
         message: &str,
-    ) -> Stop {
+    ) -> WriteError {
         if !self.database.in_transaction() {
-            return Stop::Storage(format!("{message}; the transaction ended"));
+            return WriteError::Storage(format!("{message}; the transaction ended"));
         }
         match find_duplicate(self.database, table, row, own) {
-            Ok(Some(failure)) => Stop::Refused(failure),
-            Ok(None) => Stop::Storage(format!("no duplicate explains: {message}")),
+            Ok(Some(failure)) => WriteError::Refused(failure),
+            Ok(None) => WriteError::Storage(format!("no duplicate explains: {message}")),
             Err(stop) => stop,
         }
     }
 
     fn touch(&mut self, table: &Arc<StoredTable>, before: Option<Row>, after: Option<&Row>) {
         if table.has_references() {
-            self.touched.push(Touched {
+            self.touched.push(WrittenRow {
                 table: Arc::clone(table),
                 before,
                 after: after.cloned(),
@@ -342,13 +351,13 @@ fn moving(table: &StoredTable, changes: &[RowChange], befores: &[Option<Row>]) -
         both.map(|(change, before)| before.as_ref().zip(change.after.as_ref()))
     };
     let key_moves = |(before, after): (&Row, &Row)| {
-        let mut places = table.key.iter();
-        places.any(|place| before[*place] != after[*place])
+        let mut positions = table.key.iter();
+        positions.any(|position| before[*position] != after[*position])
     };
     let unique_moves = |(before, after): (&Row, &Row)| {
-        let places = 0..before.len();
-        let mut changed = places.filter(|place| before[*place] != after[*place]);
-        changed.any(|place| table.is_in_unique(place))
+        let positions = 0..before.len();
+        let mut changed = positions.filter(|position| before[*position] != after[*position]);
+        changed.any(|position| table.is_in_unique(position))
     };
     let several = changes.len() > 1;
     pairs()

@@ -10,11 +10,11 @@ use pyql_types::id::{ObjectId, TableId};
 /// A kind of search, which is run for many lists of values.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Search {
-    /// The rows that have the values in the columns at `places`, and NULL in
+    /// The rows that have the values in the columns at `positions`, and NULL in
     /// those at `nulls`.
     Rows {
         table: TableId,
-        places: Vec<usize>,
+        positions: Vec<usize>,
         nulls: Vec<usize>,
     },
     /// The entries of an index's side table. The value is the encoded entry.
@@ -33,7 +33,7 @@ pub(super) struct Searches {
 }
 
 impl Searches {
-    /// Adds a search, unless there was the same one before.
+    /// Adds a search, unless it was added before.
     pub(super) fn add(&mut self, search: Search, values: Vec<Value>) {
         let encoded = encode_key(&values);
         if let Some(known) = self.known.get_mut(&search) {

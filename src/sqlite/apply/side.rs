@@ -16,12 +16,12 @@ use pyql_types::encode::encode_key;
 use pyql_types::name::quote;
 use rusqlite::params;
 
-use super::database::{Database, is_constraint};
-use super::stop::{Done, Stop};
-use super::table::{self, StoredTable, Unique, UniquePart};
+use super::database::{ApplyConnection, is_constraint};
+use super::stop::{StepResult, WriteError};
+use super::table::{self, StoredTable, StoredUniqueKey, UniquePart};
 use crate::{StorageError, damage, stored_row};
 
-impl Unique {
+impl StoredUniqueKey {
     /// The values that must be unique. `None` for a row that is not in the
     /// index.
     pub(super) fn values(&self, row: &[Value]) -> Result<Option<Vec<Value>>> {
@@ -33,7 +33,7 @@ impl Unique {
         let mut values = Vec::with_capacity(self.parts.len());
         for part in &self.parts {
             values.push(match part {
-                UniquePart::Column(place) => row[*place].clone(),
+                UniquePart::Column(position) => row[*position].clone(),
                 UniquePart::Expression(expression, _) => expression.evaluate(row, &[])?,
             });
         }
@@ -43,13 +43,17 @@ impl Unique {
 }
 
 /// Whether all entries of a row were added, or one of them already exists.
-pub(super) enum Entered {
+pub(super) enum EntryInsertion {
     Yes,
     Taken,
 }
 
 /// Adds the entries of a new row.
-pub(super) fn enter(database: &Database, table: &StoredTable, row: &[Value]) -> Done<Entered> {
+pub(super) fn enter(
+    database: &ApplyConnection,
+    table: &StoredTable,
+    row: &[Value],
+) -> StepResult<EntryInsertion> {
     for unique in &table.uniques {
         let Some(side) = &unique.side_table else {
             continue;
@@ -60,16 +64,16 @@ pub(super) fn enter(database: &Database, table: &StoredTable, row: &[Value]) -> 
         let sql = format!("INSERT INTO {} VALUES (?1, ?2)", quote(side));
         match database.execute(&sql, params![encode_key(&values), owner(table, row)]) {
             Ok(_) => {}
-            Err(error) if is_constraint(&error) => return Ok(Entered::Taken),
+            Err(error) if is_constraint(&error) => return Ok(EntryInsertion::Taken),
             Err(error) => return Err(error.into()),
         }
     }
-    Ok(Entered::Yes)
+    Ok(EntryInsertion::Yes)
 }
 
 /// Computes the entries of a side table.
 pub struct SideEntries {
-    unique: Unique,
+    unique: StoredUniqueKey,
     key: Vec<usize>,
 }
 
@@ -85,7 +89,7 @@ impl SideEntries {
     /// not in the index.
     pub fn of(&self, row: &[Value]) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
         let values = self.unique.values(row)?;
-        let owner = || self.key.iter().map(|place| row[*place].clone());
+        let owner = || self.key.iter().map(|position| row[*position].clone());
         Ok(values.map(|values| {
             let owner: Vec<Value> = owner().collect();
             (encode_key(&values), encode_key(&owner))
@@ -105,7 +109,7 @@ impl SideEntries {
 /// Fills a side table with the entries of all existing rows. Rows that no node has seen before
 /// need `limits`, which then bound the work for each.
 pub(crate) fn fill(
-    database: &Database,
+    database: &ApplyConnection,
     table: &Arc<Table>,
     schema: &Arc<Schema>,
     index: &Index,
@@ -179,7 +183,11 @@ impl<'c> SideLookup<'c> {
 }
 
 /// Removes the entries of a row.
-pub(super) fn leave(database: &Database, table: &StoredTable, row: &[Value]) -> Done<()> {
+pub(super) fn leave(
+    database: &ApplyConnection,
+    table: &StoredTable,
+    row: &[Value],
+) -> StepResult<()> {
     for unique in &table.uniques {
         let Some(side) = &unique.side_table else {
             continue;
@@ -189,7 +197,10 @@ pub(super) fn leave(database: &Database, table: &StoredTable, row: &[Value]) -> 
         };
         let sql = format!("DELETE FROM {} WHERE entry = ?1", quote(side));
         if database.execute(&sql, [encode_key(&values)])? != 1 {
-            return Err(Stop::Storage(format!("{} lacks an entry", unique.name)));
+            return Err(WriteError::Storage(format!(
+                "{} lacks an entry",
+                unique.name
+            )));
         }
     }
     Ok(())
@@ -197,11 +208,11 @@ pub(super) fn leave(database: &Database, table: &StoredTable, row: &[Value]) -> 
 
 /// Whether a row other than `own` has these values.
 pub(super) fn is_taken(
-    database: &Database,
+    database: &ApplyConnection,
     side: &str,
     values: &[Value],
     own: Option<&[u8]>,
-) -> Done<bool> {
+) -> StepResult<bool> {
     let sql = format!("SELECT owner FROM {} WHERE entry = ?1", quote(side));
     let owner: Option<Vec<u8>> = database.first(&sql, [encode_key(values)], |row| row.get(0))?;
     Ok(owner.is_some_and(|owner| Some(owner.as_slice()) != own))
@@ -209,6 +220,10 @@ pub(super) fn is_taken(
 
 /// The encoding of a row's primary key.
 pub(super) fn owner(table: &StoredTable, row: &[Value]) -> Vec<u8> {
-    let key: Vec<Value> = table.key.iter().map(|place| row[*place].clone()).collect();
+    let key: Vec<Value> = table
+        .key
+        .iter()
+        .map(|position| row[*position].clone())
+        .collect();
     encode_key(&key)
 }

@@ -7,36 +7,36 @@ use crate::{StorageError, describe};
 
 /// The reason why a write failed.
 #[derive(Debug)]
-pub(crate) enum Stop {
+pub(crate) enum WriteError {
     /// An error of the client's transaction.
     Refused(Box<Failure>),
     /// A failure of this replica.
     Storage(String),
 }
 
-pub(crate) type Done<T> = Result<T, Stop>;
+pub(crate) type StepResult<T> = Result<T, WriteError>;
 
-impl From<rusqlite::Error> for Stop {
-    fn from(error: rusqlite::Error) -> Stop {
-        Stop::Storage(describe(&error))
+impl From<rusqlite::Error> for WriteError {
+    fn from(error: rusqlite::Error) -> WriteError {
+        WriteError::Storage(describe(&error))
     }
 }
 
-impl From<StorageError> for Stop {
-    fn from(error: StorageError) -> Stop {
-        Stop::Storage(error.to_string())
+impl From<StorageError> for WriteError {
+    fn from(error: StorageError) -> WriteError {
+        WriteError::Storage(error.to_string())
     }
 }
 
 /// Classifies an error of an evaluation: errors of class 22 and 23 are the
 /// client's, all others are failures of the replica.
-impl From<Error> for Stop {
-    fn from(error: Error) -> Stop {
+impl From<Error> for WriteError {
+    fn from(error: Error) -> WriteError {
         let report = error.report();
         if !matches!(&report.state.class(), b"22" | b"23") {
-            return Stop::Storage(error.to_string());
+            return WriteError::Storage(error.to_string());
         }
-        Stop::Refused(Box::new(Failure {
+        WriteError::Refused(Box::new(Failure {
             schema: None,
             state: report.state.0,
             message: report.message.clone(),

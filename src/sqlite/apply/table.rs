@@ -20,7 +20,7 @@ use super::searches::Searches;
 const EXPRESSION_LIMIT: usize = 256;
 
 /// The tables of one schema version that have been used so far.
-pub(crate) struct Tables {
+pub(crate) struct StoredTables {
     schema: Arc<Schema>,
     tables: HashMap<TableId, Arc<StoredTable>>,
     /// The searches for rows on which the outcomes depend, if the database has
@@ -38,7 +38,7 @@ pub(super) struct StoredTable {
     pub(super) delete: String,
     /// The primary key and the unique indexes, in the order in which PostgreSQL
     /// checks them.
-    pub(super) uniques: Vec<Unique>,
+    pub(super) uniques: Vec<StoredUniqueKey>,
     pub(super) checks: Vec<(Check, TableExpression)>,
     /// The tables whose valid foreign keys refer to this table, with these keys. The
     /// table itself may be among them.
@@ -48,17 +48,16 @@ pub(super) struct StoredTable {
 }
 
 /// A primary key or a unique index.
-pub(super) struct Unique {
+pub(super) struct StoredUniqueKey {
     pub(super) id: ObjectId,
     pub(super) name: String,
     pub(super) parts: Vec<UniquePart>,
     pub(super) nulls_not_distinct: bool,
     /// The condition of a partial index.
     pub(super) predicate: Option<TableExpression>,
-    /// Whether it is checked at the end of the transaction.
+    /// Whether the constraint is checked at the end of the transaction.
     pub(super) deferrable: bool,
-    /// The side table that enforces it, if it is not enforced by an index of
-    /// SQLite.
+    /// The side table that enforces the constraint, unless an index of SQLite does.
     pub(super) side_table: Option<String>,
 }
 
@@ -69,20 +68,20 @@ pub(super) enum UniquePart {
     Expression(Box<TableExpression>, String),
 }
 
-impl Tables {
-    pub(crate) fn new(schema: Arc<Schema>) -> Tables {
-        Tables {
+impl StoredTables {
+    pub(crate) fn new(schema: Arc<Schema>) -> StoredTables {
+        StoredTables {
             schema,
             tables: HashMap::new(),
             searches: None,
         }
     }
 
-    /// The tables of a database that has only a part of the rows.
-    pub(super) fn partial(schema: Arc<Schema>) -> Tables {
-        Tables {
+    /// Creates the tables for a database that has only a subset of the rows.
+    pub(super) fn partial(schema: Arc<Schema>) -> StoredTables {
+        StoredTables {
             searches: Some(Searches::default()),
-            ..Tables::new(schema)
+            ..StoredTables::new(schema)
         }
     }
 
@@ -95,12 +94,12 @@ impl Tables {
         self.searches = Some(Searches::default());
     }
 
-    /// `None` if the database has all rows.
+    /// Returns the recorded searches; `None` if the database has all rows.
     pub(super) fn searches(&mut self) -> Option<(&mut Searches, &Schema)> {
         self.searches.as_mut().map(|it| (it, &*self.schema))
     }
 
-    /// Returns `None` if the schema has no such table.
+    /// Returns the prepared table with this id; `None` if the schema has no such table.
     pub(super) fn get(&mut self, id: TableId) -> Result<Option<Arc<StoredTable>>> {
         if let Some(table) = self.tables.get(&id) {
             return Ok(Some(Arc::clone(table)));
@@ -120,7 +119,8 @@ impl StoredTable {
         let by_key = conditions(table, &key, 1);
         let name = quote(&table.storage_name());
         let columns = all_names(table);
-        let places: Vec<String> = (1..=table.columns.len()).map(|n| format!("?{n}")).collect();
+        let placeholders: Vec<String> =
+            (1..=table.columns.len()).map(|n| format!("?{n}")).collect();
         let mut checks = Vec::new();
         // Only the leader has routines, a clock and settings, and it has evaluated such checks.
         for check in table
@@ -143,7 +143,7 @@ impl StoredTable {
             select: format!("SELECT {columns} FROM {name} WHERE {by_key}"),
             insert: format!(
                 "INSERT INTO {name} ({columns}) VALUES ({})",
-                places.join(", ")
+                placeholders.join(", ")
             ),
             delete: format!("DELETE FROM {name} WHERE {by_key}"),
             uniques: uniques(table, schema)?,
@@ -173,11 +173,11 @@ impl StoredTable {
     }
 
     /// Whether a unique constraint depends on the column at this position.
-    pub(super) fn is_in_unique(&self, place: usize) -> bool {
+    pub(super) fn is_in_unique(&self, position: usize) -> bool {
         self.uniques.iter().any(|unique| {
             unique.predicate.is_some()
                 || unique.parts.iter().any(|part| match part {
-                    UniquePart::Column(column) => *column == place,
+                    UniquePart::Column(column) => *column == position,
                     UniquePart::Expression(..) => true,
                 })
         })
@@ -185,17 +185,17 @@ impl StoredTable {
 
     /// The text of an UPDATE of these columns. The parameters of the key follow
     /// those of the new values.
-    pub(super) fn update(&self, places: &[usize]) -> Arc<str> {
-        if let Some(text) = self.updates.lock().get(places) {
+    pub(super) fn update(&self, positions: &[usize]) -> Arc<str> {
+        if let Some(text) = self.updates.lock().get(positions) {
             return Arc::clone(text);
         }
-        let set: Vec<String> = places
+        let set: Vec<String> = positions
             .iter()
             .enumerate()
-            .map(|(n, place)| {
+            .map(|(n, position)| {
                 format!(
                     "{} = ?{}",
-                    quote(&self.table.columns[*place].storage_name()),
+                    quote(&self.table.columns[*position].storage_name()),
                     n + 1
                 )
             })
@@ -204,13 +204,13 @@ impl StoredTable {
             "UPDATE {} SET {} WHERE {}",
             quote(&self.table.storage_name()),
             set.join(", "),
-            conditions(&self.table, &self.key, places.len() + 1),
+            conditions(&self.table, &self.key, positions.len() + 1),
         ));
         let mut updates = self.updates.lock();
         if updates.len() >= EXPRESSION_LIMIT {
             updates.clear();
         }
-        updates.insert(places.to_vec(), Arc::clone(&text));
+        updates.insert(positions.to_vec(), Arc::clone(&text));
         text
     }
 
@@ -233,14 +233,14 @@ impl StoredTable {
 }
 
 /// `"a" = ?n AND …` for the columns at these positions.
-pub(super) fn conditions(table: &Table, places: &[usize], first: usize) -> String {
-    let conditions: Vec<String> = places
+pub(super) fn conditions(table: &Table, positions: &[usize], first: usize) -> String {
+    let conditions: Vec<String> = positions
         .iter()
         .enumerate()
-        .map(|(n, place)| {
+        .map(|(n, position)| {
             format!(
                 "{} = ?{}",
-                quote(&table.columns[*place].storage_name()),
+                quote(&table.columns[*position].storage_name()),
                 first + n
             )
         })
@@ -248,17 +248,17 @@ pub(super) fn conditions(table: &Table, places: &[usize], first: usize) -> Strin
     conditions.join(" AND ")
 }
 
-fn uniques(table: &Arc<Table>, schema: &Arc<Schema>) -> Result<Vec<Unique>> {
+fn uniques(table: &Arc<Table>, schema: &Arc<Schema>) -> Result<Vec<StoredUniqueKey>> {
     let mut uniques = Vec::new();
     if let PrimaryKey::Declared {
         id, name, columns, ..
     } = &table.key
     {
-        let places = columns.iter().filter_map(|id| table.position(*id));
-        uniques.push(Unique {
+        let positions = columns.iter().filter_map(|id| table.position(*id));
+        uniques.push(StoredUniqueKey {
             id: *id,
             name: name.clone(),
-            parts: places.map(UniquePart::Column).collect(),
+            parts: positions.map(UniquePart::Column).collect(),
             nulls_not_distinct: false,
             predicate: None,
             deferrable: false,
@@ -272,13 +272,17 @@ fn uniques(table: &Arc<Table>, schema: &Arc<Schema>) -> Result<Vec<Unique>> {
     Ok(uniques)
 }
 
-pub(super) fn unique(index: &Index, table: &Arc<Table>, schema: &Arc<Schema>) -> Result<Unique> {
+pub(super) fn unique(
+    index: &Index,
+    table: &Arc<Table>,
+    schema: &Arc<Schema>,
+) -> Result<StoredUniqueKey> {
     let mut parts = Vec::new();
     for part in &index.columns {
         parts.push(match &part.key {
             IndexKey::Column(id) => {
-                let place = table.position(*id);
-                UniquePart::Column(place.ok_or_else(|| {
+                let position = table.position(*id);
+                UniquePart::Column(position.ok_or_else(|| {
                     pyql_base::error::Error::internal(format!("index {} has no column", index.name))
                 })?)
             }
@@ -293,7 +297,7 @@ pub(super) fn unique(index: &Index, table: &Arc<Table>, schema: &Arc<Schema>) ->
         .predicate
         .as_ref()
         .map(|sql| stored::text(sql, Some(table), schema));
-    Ok(Unique {
+    Ok(StoredUniqueKey {
         id: index.id,
         name: index.name.clone(),
         parts,

@@ -1,7 +1,7 @@
 //! Tests that apply entries to real files.
 
 mod bench;
-mod pieces;
+mod chunks;
 mod random;
 
 use std::sync::Arc;
@@ -17,9 +17,9 @@ use pyql_types::id::{ColumnId, Index, ObjectId, SchemaVersion, TableId, Term};
 use pyql_types::write::{Assigned, Assignment, Outcome, RowChange, Transaction, Write};
 use pyql_types::{Type, Value};
 
-use crate::apply::{Content, Entry, Injection, Manner};
+use crate::apply::{ApplyContent, ApplyEntry, Injection, InjectionMode};
 use crate::testing::numbered;
-use crate::writer::{Portion, Writer};
+use crate::writer::{ApplyBatch, Writer};
 use crate::{StorageError, testing};
 
 const PARENT: TableId = TableId(1);
@@ -161,7 +161,7 @@ impl Replica {
             _directory: directory,
         };
         let changes = tables();
-        let entry = Entry {
+        let entry = ApplyEntry {
             index: Index(1),
             content: testing::first_schema(&changes),
             skip: &[],
@@ -184,20 +184,20 @@ impl Replica {
         &mut self,
         after: u64,
         upto: u64,
-        entries: Vec<Entry<'_>>,
+        entries: Vec<ApplyEntry<'_>>,
     ) -> Result<Vec<Outcome>, StorageError> {
-        let portion = Portion {
+        let batch = ApplyBatch {
             term: Term(1),
             after: Index(after),
             upto: Index(upto),
             entries,
         };
-        self.writer.apply(&portion, &mut |_| {})
+        self.writer.apply(&batch, &mut |_| {})
     }
 
     /// Applies one entry with these transactions after the current position.
     fn apply(&mut self, transactions: &[Transaction]) -> Result<Vec<Outcome>, StorageError> {
-        let applied = self.writer.standing().applied.0;
+        let applied = self.writer.log_position().applied.0;
         let entry = batch(applied + 1, transactions);
         self.deliver(applied, applied + 1, vec![entry])
     }
@@ -218,8 +218,8 @@ impl Replica {
     }
 }
 
-fn batch(index: u64, transactions: &[Transaction]) -> Entry<'_> {
-    Entry {
+fn batch(index: u64, transactions: &[Transaction]) -> ApplyEntry<'_> {
+    ApplyEntry {
         index: Index(index),
         content: testing::batch(transactions),
         skip: &[],
@@ -363,7 +363,7 @@ fn a_repeat_gives_the_same_outcomes_and_changes_nothing() {
     let mut replica = Replica::new();
     let transactions = mixed_batch();
     let first = replica.apply(&transactions).unwrap();
-    let standing = replica.writer.standing();
+    let log_position = replica.writer.log_position();
     let rows = replica.rows("p");
     let again = replica
         .deliver(1, 2, vec![batch(2, &transactions)])
@@ -376,7 +376,10 @@ fn a_repeat_gives_the_same_outcomes_and_changes_nothing() {
     let both = replica.deliver(1, 3, entries).unwrap();
     assert_eq!(both[..first.len()], first);
     assert_eq!(both.len(), first.len() + 1);
-    assert_ne!(replica.writer.standing().chain, standing.chain);
+    assert_ne!(
+        replica.writer.log_position().checksum,
+        log_position.checksum
+    );
     assert_eq!(replica.rows("p").len(), rows.len() - 1);
     let gap = replica.deliver(9, 10, Vec::new());
     assert_eq!(gap, Err(StorageError::WrongPosition));
@@ -388,7 +391,7 @@ fn skipped_transactions_leave_no_trace() {
     let mut without = Replica::new();
     let transactions = mixed_batch();
     let skip = [numbered(12), numbered(15), numbered(16)];
-    let entry = Entry {
+    let entry = ApplyEntry {
         skip: &skip,
         ..batch(2, &transactions)
     };
@@ -396,12 +399,12 @@ fn skipped_transactions_leave_no_trace() {
     let kept = transactions.iter().filter(|t| !skip.contains(&t.id));
     let kept: Vec<Transaction> = kept.cloned().collect();
     without.deliver(1, 2, vec![batch(2, &kept)]).unwrap();
-    assert_eq!(with.writer.standing(), without.writer.standing());
+    assert_eq!(with.writer.log_position(), without.writer.log_position());
     assert_eq!(with.rows("c"), without.rows("c"));
 }
 
 #[test]
-fn chains_do_not_depend_on_how_entries_were_delivered() {
+fn checksums_do_not_depend_on_how_entries_were_delivered() {
     let first = mixed_batch();
     let second = [
         transaction(40, vec![rename(1, "eins"), Write::EndOfStatement]),
@@ -416,7 +419,7 @@ fn chains_do_not_depend_on_how_entries_were_delivered() {
     let mut apart = apart.reopen();
     apart.deliver(2, 3, Vec::new()).unwrap();
     apart.deliver(3, 5, vec![batch(4, &second)]).unwrap();
-    assert_eq!(together.writer.standing(), apart.writer.standing());
+    assert_eq!(together.writer.log_position(), apart.writer.log_position());
     assert_eq!(together.rows("p"), apart.rows("p"));
 }
 
@@ -424,7 +427,7 @@ fn chains_do_not_depend_on_how_entries_were_delivered() {
 /// fail without any effect, and the next try must succeed as if there had been
 /// no failure.
 #[test]
-fn any_fault_at_any_statement_leaves_the_same_chain() {
+fn any_fault_at_any_statement_leaves_the_same_checksum() {
     const CODES: [std::ffi::c_int; 14] = [
         rusqlite::ffi::SQLITE_ERROR,
         rusqlite::ffi::SQLITE_INTERNAL,
@@ -444,7 +447,11 @@ fn any_fault_at_any_statement_leaves_the_same_chain() {
     let transactions = mixed_batch();
     let mut undisturbed = Replica::new();
     let expected = undisturbed.apply(&transactions).unwrap();
-    let manners = [Manner::Statement, Manner::RollsBack, Manner::Afterwards];
+    let manners = [
+        InjectionMode::Statement,
+        InjectionMode::RollsBack,
+        InjectionMode::Afterwards,
+    ];
     for statement in 0.. {
         let mut replica = Replica::new();
         for (code, manner) in CODES.iter().flat_map(|c| manners.map(|m| (*c, m))) {
@@ -463,20 +470,23 @@ fn any_fault_at_any_statement_leaves_the_same_chain() {
             }
             // If a statement fails by itself, the injected error after it does
             // not occur.
-            let hidden = manner == Manner::Afterwards && first.as_ref() == Ok(&expected);
+            let hidden = manner == InjectionMode::Afterwards && first.as_ref() == Ok(&expected);
             assert!(first.is_err() || hidden, "{what}: {first:?}");
-            if replica.writer.standing().applied == Index(1) {
+            if replica.writer.log_position().applied == Index(1) {
                 assert_eq!(replica.rows("p"), [], "{what}");
             } else {
                 // The commit has succeeded, so the next delivery is a
                 // repetition.
-                assert_eq!(manner, Manner::Afterwards, "{what}");
+                assert_eq!(manner, InjectionMode::Afterwards, "{what}");
                 break;
             }
         }
         let again = replica.deliver(1, 2, vec![batch(2, &transactions)]);
         assert_eq!(again.as_ref(), Ok(&expected), "statement {statement}");
-        assert_eq!(replica.writer.standing(), undisturbed.writer.standing());
+        assert_eq!(
+            replica.writer.log_position(),
+            undisturbed.writer.log_position()
+        );
     }
 }
 
@@ -509,7 +519,10 @@ fn a_full_or_locked_database_is_the_replica_s_fault_and_passes() {
     assert!(busy.to_string().contains("(SQLite code 5)"), "{busy}");
     other.execute_batch("ROLLBACK").unwrap();
     assert_eq!(replica.apply(&second), undisturbed.apply(&second));
-    assert_eq!(replica.writer.standing(), undisturbed.writer.standing());
+    assert_eq!(
+        replica.writer.log_position(),
+        undisturbed.writer.log_position()
+    );
 }
 
 #[test]
@@ -596,16 +609,16 @@ fn tables_of_every_type_hold_what_was_written() {
     let mut replica = Replica::new();
     let changes = [SchemaChange::CreateTable(wide)];
     let writes = [insert(TableId(5), row.clone())];
-    let entry = Entry {
+    let entry = ApplyEntry {
         index: Index(2),
-        content: Content::Schema {
+        content: ApplyContent::Schema {
             id: numbered(2),
             before: SchemaVersion(1),
             changes: &changes,
             writes: &writes,
             then: &[],
             reverted: false,
-            pieces: None,
+            chunks: None,
         },
         skip: &[],
     };
@@ -622,12 +635,12 @@ fn tables_of_every_type_hold_what_was_written() {
             }],
         }],
     )];
-    let entry = Entry {
+    let entry = ApplyEntry {
         index: Index(3),
-        content: Content::Transactions {
+        content: ApplyContent::Transactions {
             schema: SchemaVersion(2),
             transactions: &gone,
-            pieces: None,
+            chunks: None,
         },
         skip: &[],
     };

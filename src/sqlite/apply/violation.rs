@@ -13,17 +13,17 @@ use pyql_types::settings::{Io, Settings};
 use pyql_types::write::Failure;
 use rusqlite::params_from_iter;
 
-use super::database::Database;
+use super::database::ApplyConnection;
 use super::side;
-use super::stop::{Done, Stop};
-use super::table::{StoredTable, Unique, UniquePart, conditions};
+use super::stop::{StepResult, WriteError};
+use super::table::{StoredTable, StoredUniqueKey, UniquePart, conditions};
 
 pub(super) fn failure(state: SqlState, message: String) -> Failure {
     Error::new(state, message).into()
 }
 
-fn refused(error: Error) -> Stop {
-    Stop::Refused(Box::new(error.into()))
+fn refused(error: Error) -> WriteError {
+    WriteError::Refused(Box::new(error.into()))
 }
 
 /// Calls `report` with default settings, since all replicas must report the same
@@ -38,16 +38,16 @@ pub(super) fn with_io<T>(report: impl FnOnce(Io<'_>) -> T) -> T {
 
 /// Checks that no column with NOT NULL is NULL. [`check_match`] checks foreign
 /// keys with MATCH FULL.
-pub(super) fn check_not_null(table: &StoredTable, row: &[Value]) -> Done<()> {
+pub(super) fn check_not_null(table: &StoredTable, row: &[Value]) -> StepResult<()> {
     if row.len() != table.table.columns.len() {
-        return Err(Stop::Storage(format!(
+        return Err(WriteError::Storage(format!(
             "a row of {} has {} values",
             table.table.name,
             row.len()
         )));
     }
-    for (place, (column, value)) in table.table.columns.iter().zip(row).enumerate() {
-        if value.is_null() && (column.not_null || table.key.contains(&place)) {
+    for (position, (column, value)) in table.table.columns.iter().zip(row).enumerate() {
+        if value.is_null() && (column.not_null || table.key.contains(&position)) {
             let error = with_io(|io| violation::not_null(&table.table, column, row, io));
             return Err(refused(error));
         }
@@ -57,7 +57,7 @@ pub(super) fn check_not_null(table: &StoredTable, row: &[Value]) -> Done<()> {
 
 /// Checks the CHECK constraints of a row that was not evaluated before the
 /// entry was logged.
-pub(super) fn check_conditions(table: &StoredTable, row: &[Value]) -> Done<()> {
+pub(super) fn check_conditions(table: &StoredTable, row: &[Value]) -> StepResult<()> {
     for (check, condition) in &table.checks {
         if condition.evaluate(row, &[])? == Value::Bool(false) {
             let error = with_io(|io| violation::check(&table.table, &check.name, row, io));
@@ -68,14 +68,17 @@ pub(super) fn check_conditions(table: &StoredTable, row: &[Value]) -> Done<()> {
 }
 
 /// Checks foreign keys with MATCH FULL, which SQLite treats as MATCH SIMPLE.
-pub(super) fn check_match(table: &StoredTable, row: &[Value]) -> Done<()> {
+pub(super) fn check_match(table: &StoredTable, row: &[Value]) -> StepResult<()> {
     for key in table
         .table
         .valid_foreign_keys()
         .filter(|key| key.match_full)
     {
-        let values = places(&table.table, key);
-        let nulls = values.iter().filter(|place| row[**place].is_null()).count();
+        let values = positions(&table.table, key);
+        let nulls = values
+            .iter()
+            .filter(|position| row[**position].is_null())
+            .count();
         if nulls > 0 && nulls < values.len() {
             return Err(refused(violation::mixed_nulls(&table.table, &key.name)));
         }
@@ -86,11 +89,11 @@ pub(super) fn check_match(table: &StoredTable, row: &[Value]) -> Done<()> {
 /// Finds the first unique constraint that `row` violates. `own` is the key of
 /// the changed row, if the row is already in the table.
 pub(super) fn find_duplicate(
-    database: &Database,
+    database: &ApplyConnection,
     table: &StoredTable,
     row: &[Value],
     own: Option<&[Value]>,
-) -> Done<Option<Box<Failure>>> {
+) -> StepResult<Option<Box<Failure>>> {
     for unique in table.uniques.iter().filter(|unique| !unique.deferrable) {
         let Some(found) = unique.values(row)? else {
             continue;
@@ -110,10 +113,14 @@ pub(super) fn find_duplicate(
 }
 
 /// The error for a unique key that two rows have.
-pub(super) fn duplicate_of(table: &StoredTable, unique: &Unique, found: &[Value]) -> Failure {
+pub(super) fn duplicate_of(
+    table: &StoredTable,
+    unique: &StoredUniqueKey,
+    found: &[Value],
+) -> Failure {
     let parts = unique.parts.iter().map(|part| match part {
-        UniquePart::Column(place) => {
-            let column = &table.table.columns[*place];
+        UniquePart::Column(position) => {
+            let column = &table.table.columns[*position];
             (&*column.name, &column.ty)
         }
         UniquePart::Expression(expression, text) => (&**text, expression.ty()),
@@ -126,28 +133,28 @@ pub(super) fn duplicate_of(table: &StoredTable, unique: &Unique, found: &[Value]
 }
 
 fn is_taken(
-    database: &Database,
+    database: &ApplyConnection,
     table: &StoredTable,
-    unique: &Unique,
+    unique: &StoredUniqueKey,
     found: &[Value],
     own: Option<&[Value]>,
-) -> Done<bool> {
-    let places: Vec<usize> = unique
+) -> StepResult<bool> {
+    let positions: Vec<usize> = unique
         .parts
         .iter()
         .filter_map(|part| match part {
-            UniquePart::Column(place) => Some(*place),
+            UniquePart::Column(position) => Some(*position),
             UniquePart::Expression(..) => None,
         })
         .collect();
     let mut sql = format!(
         "SELECT 1 FROM {} WHERE {}",
         quote(&table.table.storage_name()),
-        conditions(&table.table, &places, 1)
+        conditions(&table.table, &positions, 1)
     );
     let mut parameters: Vec<_> = found.iter().map(values::encode).collect();
     if let Some(own) = own {
-        let other = conditions(&table.table, &table.key, places.len() + 1);
+        let other = conditions(&table.table, &table.key, positions.len() + 1);
         sql.push_str(&format!(" AND NOT ({other})"));
         parameters.extend(own.iter().map(values::encode));
     }
@@ -156,7 +163,7 @@ fn is_taken(
 }
 
 /// The positions of a foreign key's columns in the rows of its own table.
-pub(super) fn places(table: &Table, key: &ForeignKey) -> Vec<usize> {
-    let places = key.columns.iter().filter_map(|id| table.position(*id));
-    places.collect()
+pub(super) fn positions(table: &Table, key: &ForeignKey) -> Vec<usize> {
+    let positions = key.columns.iter().filter_map(|id| table.position(*id));
+    positions.collect()
 }

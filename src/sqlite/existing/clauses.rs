@@ -1,7 +1,7 @@
 //! Finds the expressions in the text of a CREATE TABLE, and has them translated.
 
 use pyql_existing::expression::Dialect;
-use pyql_existing::{Column, Constraint, Existing, Table, expression, mending};
+use pyql_existing::{Column, Constraint, Existing, Table, advice_with_statement, expression};
 use pyql_types::Type;
 use pyql_types::name::quote;
 
@@ -38,7 +38,7 @@ pub(super) fn add_expressions(definition: &[Token], table: &mut Table, found: &m
             found.refuse(
                 format!("column {} of table {}", column.name, table.name),
                 format!("its expression {sql} may differ in PostgreSQL"),
-                mending("Drop it, and compute it in a view later.", &drop),
+                advice_with_statement("Drop it, and compute it in a view later.", &drop),
             );
         }
     }
@@ -63,12 +63,12 @@ fn is_boolean_range(condition: &str, columns: &[Column]) -> bool {
 
 /// The texts in the parentheses that follow a keyword.
 fn after(keyword: &str, tokens: &[Token]) -> impl Iterator<Item = String> {
-    let places =
+    let positions =
         (1..tokens.len()).filter(move |at| tokens[at - 1].is(keyword) && tokens[*at].is("("));
-    places.map(|at| written(enclosed(&tokens[at..])))
+    positions.map(|at| written(enclosed(&tokens[at..])))
 }
 
-/// What is in the parentheses with which the tokens begin.
+/// Returns the contents of the parentheses with which the tokens begin.
 fn enclosed(tokens: &[Token]) -> &[Token] {
     let mut depth = 0;
     let end = tokens.iter().position(|it| enter(&mut depth, it) == 0);
@@ -83,10 +83,10 @@ fn enter(depth: &mut i32, token: &Token) -> i32 {
 
 fn written(tokens: &[Token]) -> String {
     let mut sql = String::new();
-    for (place, token) in tokens.iter().enumerate() {
-        let follows = |word| place > 0 && tokens[place - 1].is(word);
+    for (position, token) in tokens.iter().enumerate() {
+        let follows = |word| position > 0 && tokens[position - 1].is(word);
         let is_bytes = follows("X") && matches!(token, Token::Text(_));
-        if place > 0
+        if position > 0
             && !(is_bytes || follows(".") || follows("(") || token.is(")") || token.is(","))
         {
             sql.push(' ');

@@ -85,7 +85,7 @@ fn refusals_name_their_object() {
         ),
         (
             "CREATE TABLE t (a INT REFERENCES missing (b))",
-            "constraint FOREIGN KEY (\"a\") REFERENCES public.\"missing\" (\"b\") ON DELETE NO ACTION ON UPDATE NO ACTION of table t: it refers to the table missing, which is not brought",
+            "constraint FOREIGN KEY (\"a\") REFERENCES public.\"missing\" (\"b\") ON DELETE NO ACTION ON UPDATE NO ACTION of table t: it refers to the table missing, which is not imported",
         ),
     ];
     for (sql, expected) in cases {

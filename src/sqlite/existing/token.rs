@@ -1,7 +1,6 @@
-//! Splits SQLite's SQL into words, so that what its pragmas do not tell can be
-//! found in the text of CREATE TABLE.
+//! Tokenizes SQLite's SQL, to find in the text of CREATE TABLE what its pragmas do not report.
 
-/// A part of a statement. Comments and blanks are left out.
+/// A token of a statement. Comments and blanks are left out.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Token {
     /// An unquoted name or keyword, as it is written.
@@ -28,7 +27,7 @@ impl Token {
     }
 }
 
-/// Returns the parts of a statement that SQLite has accepted before.
+/// Returns the tokens of a statement that SQLite has accepted before.
 pub(super) fn tokens(sql: &str) -> Vec<Token> {
     let mut tokens = Vec::new();
     let mut rest = sql.trim_start();

@@ -1,7 +1,7 @@
 //! Hashes the outcomes that are stored for entries that may be delivered again.
 //!
 //! Every replica must return the same outcome to a client that asks again. The
-//! texts of messages are not hashed, as in the chain hash.
+//! texts of messages are not hashed, as in the running checksum.
 
 use pyql_base::msgpack;
 use pyql_types::Value;
@@ -10,7 +10,7 @@ use pyql_types::id::Index;
 use pyql_types::write::Outcome;
 use rusqlite::params;
 
-use super::{Pinned, Sum};
+use super::{HashSnapshot, HashSum};
 use crate::StorageError;
 use crate::damage;
 use crate::position::OUTCOME_WINDOW;
@@ -23,11 +23,11 @@ const ENTRIES_MAX: u64 = 256;
 /// with the oldest entry that every replica still stores when it has applied
 /// the log up to `at`.
 pub fn sum(
-    pinned: &Pinned,
+    pinned: &HashSnapshot,
     at: Index,
     after: Option<&[Value]>,
     limit: u64,
-) -> Result<Sum, StorageError> {
+) -> Result<HashSum, StorageError> {
     if after.is_none() {
         // Damage to it would otherwise go unnoticed until the file is opened again.
         pinned.stored_schema()?;
@@ -57,8 +57,8 @@ pub fn add_up(
     index: Index,
     limit: u64,
     stored: impl Iterator<Item = Result<(i64, Vec<u8>), StorageError>>,
-) -> Result<Sum, StorageError> {
-    let mut sum = Sum {
+) -> Result<HashSum, StorageError> {
+    let mut sum = HashSum {
         index,
         rows: 0,
         hash: 0,

@@ -8,10 +8,10 @@ use pyql_types::id::{ColumnId, Index, ObjectId, TableId, Term};
 use pyql_types::write::{Transaction, Write};
 use pyql_types::{Type, Value};
 
-use super::{Piece, Sum, Waiting, outcomes};
-use crate::apply::Entry;
+use super::{HashConnection, HashSum, TableChunk, outcomes};
+use crate::apply::ApplyEntry;
 use crate::testing::numbered;
-use crate::writer::{Portion, Writer};
+use crate::writer::{ApplyBatch, Writer};
 use crate::{StorageError, testing};
 
 const TABLE: TableId = TableId(16384);
@@ -72,18 +72,18 @@ fn make(path: &std::path::Path) {
     }];
     let schema = testing::first_schema(&changes);
     let rows = testing::batch(&transactions);
-    let entry = |index, content| Entry {
+    let entry = |index, content| ApplyEntry {
         index: Index(index),
         content,
         skip: &[],
     };
-    let portion = Portion {
+    let batch = ApplyBatch {
         term: Term(1),
         after: Index(0),
         upto: Index(2),
         entries: vec![entry(1, schema), entry(2, rows)],
     };
-    let outcomes = writer.apply(&portion, &mut |_| {}).unwrap();
+    let outcomes = writer.apply(&batch, &mut |_| {}).unwrap();
     assert!(outcomes.iter().all(|outcome| outcome.result.is_ok()));
     drop(writer);
     let file = rusqlite::Connection::open(path).unwrap();
@@ -96,25 +96,25 @@ fn a_byte_changed_in_a_row_or_in_an_index_is_seen() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("r.db");
     make(&path);
-    let piece = Piece {
+    let chunk = TableChunk {
         table: TABLE,
         after: None,
         limit: 10_000,
     };
     let sum = || {
-        let pinned = Waiting::open(&path).and_then(|waiting| waiting.pin())?;
-        pinned.sum(&piece)
+        let pinned = HashConnection::open(&path).and_then(|waiting| waiting.pin())?;
+        pinned.sum(&chunk)
     };
     let right = sum().unwrap().unwrap();
     assert_eq!((right.rows, &right.last), (ROWS as u64, &None));
     let bytes = std::fs::read(&path).unwrap();
     let wanted = b"word-0123-";
-    let places: Vec<usize> = (0..bytes.len() - wanted.len())
+    let offsets: Vec<usize> = (0..bytes.len() - wanted.len())
         .filter(|at| bytes[*at..].starts_with(wanted))
         .collect();
-    assert_eq!(places.len(), 4, "in the table, its indexes and side table");
+    assert_eq!(offsets.len(), 4, "in the table, its indexes and side table");
     let mut seen = Vec::new();
-    for at in places {
+    for at in offsets {
         let mut damaged = bytes.clone();
         damaged[at + 2] = b'X';
         std::fs::write(&path, damaged).unwrap();
@@ -138,19 +138,19 @@ fn what_stands_beside_the_rows_is_seen() {
     make(&path);
     let bytes = std::fs::read(&path).unwrap();
     let rows = || {
-        let piece = Piece {
+        let chunk = TableChunk {
             table: TABLE,
             after: None,
             limit: 10_000,
         };
-        let pinned = Waiting::open(&path).and_then(Waiting::pin)?;
-        pinned.sum(&piece).map(|sum| sum.unwrap())
+        let pinned = HashConnection::open(&path).and_then(HashConnection::pin)?;
+        pinned.sum(&chunk).map(|sum| sum.unwrap())
     };
     let told = || {
-        let pinned = Waiting::open(&path).and_then(Waiting::pin)?;
+        let pinned = HashConnection::open(&path).and_then(HashConnection::pin)?;
         outcomes::sum(&pinned, Index(2), None, 100)
     };
-    let right: [Sum; 2] = [rows().unwrap(), told().unwrap()];
+    let right: [HashSum; 2] = [rows().unwrap(), told().unwrap()];
     assert_eq!((right[1].rows, &right[1].last), (2, &None));
     let index = "sqlite_schema WHERE name = '_pyql_index_20000'";
     let cases = [

@@ -24,7 +24,7 @@ use rusqlite::params_from_iter;
 use rusqlite::types::{ToSqlOutput, Value as SqlValue, ValueRef};
 
 use super::small_table::Replacement;
-use crate::apply::{Conversion, Database, fill_side_table};
+use crate::apply::{ApplyConnection, TypeConversion, fill_side_table};
 use crate::{StorageError, stored_row};
 
 /// The temporary name of a table that is being created again.
@@ -32,7 +32,7 @@ const REBUILT: &str = "_pyql_rebuilt";
 
 /// Applies a list of changes in order, and returns the new schema.
 pub(crate) fn apply(
-    database: &Database,
+    database: &ApplyConnection,
     before: &Arc<Schema>,
     changes: &[SchemaChange],
 ) -> Result<Arc<Schema>, StorageError> {
@@ -40,7 +40,7 @@ pub(crate) fn apply(
     for change in changes {
         let step = std::slice::from_ref(change);
         let after = Arc::new(schema.apply(step).map_err(broken)?);
-        Step {
+        FileSchemaChange {
             database,
             entry: before,
             before: &schema,
@@ -61,15 +61,15 @@ fn broken(error: pyql_base::error::Error) -> StorageError {
 }
 
 /// One change between two schemas.
-struct Step<'a> {
-    database: &'a Database,
+struct FileSchemaChange<'a> {
+    database: &'a ApplyConnection,
     /// The schema before all of the entry's changes.
     entry: &'a Schema,
     before: &'a Arc<Schema>,
     after: &'a Arc<Schema>,
 }
 
-impl Step<'_> {
+impl FileSchemaChange<'_> {
     fn run(&self, change: &SchemaChange) -> Result<(), StorageError> {
         match change {
             SchemaChange::CreateTable(table) => self.create(table.id),
@@ -115,7 +115,7 @@ impl Step<'_> {
             | SchemaChange::PutTriggers { .. }
             | SchemaChange::PutPartitioning { .. }
             | SchemaChange::PutRoutine(_)
-            | SchemaChange::Rights(_)
+            | SchemaChange::Privileges(_)
             | SchemaChange::DropRoutine(_)
             | SchemaChange::AddCheck { .. }
             | SchemaChange::RenameConstraint { .. }
@@ -126,7 +126,7 @@ impl Step<'_> {
             | SchemaChange::DropSequence(_)
             | SchemaChange::CreateNamespace(_)
             | SchemaChange::DropNamespace(_)
-            | SchemaChange::Arrival { .. }
+            | SchemaChange::Import { .. }
             | SchemaChange::Extension { .. }
             | SchemaChange::Comment { .. } => Ok(()),
         }
@@ -289,17 +289,17 @@ impl Step<'_> {
     fn set_type(&self, id: TableId, column: ColumnId, using: &str) -> Result<(), StorageError> {
         let old = self.table_before(id)?;
         let new = self.table_after(id)?;
-        let place = new.position(column);
-        let place = place.ok_or_else(|| StorageError::failed("no such column"))?;
+        let position = new.position(column);
+        let position = position.ok_or_else(|| StorageError::failed("no such column"))?;
         self.create_rebuilt(new)?;
         let failed = |error: pyql_base::error::Error| StorageError::failed(error.to_string());
-        let ty = &new.columns[place].ty;
-        let conversion = Conversion::parse(using, old, self.before, ty).map_err(failed)?;
-        let places: Vec<String> = (1..=new.columns.len()).map(|n| format!("?{n}")).collect();
+        let ty = &new.columns[position].ty;
+        let conversion = TypeConversion::parse(using, old, self.before, ty).map_err(failed)?;
+        let placeholders: Vec<String> = (1..=new.columns.len()).map(|n| format!("?{n}")).collect();
         let insert = format!(
             "INSERT INTO {REBUILT} ({}) VALUES ({})",
             all_names(new),
-            places.join(", ")
+            placeholders.join(", ")
         );
         let select = format!(
             "SELECT {} FROM {}",
@@ -310,13 +310,13 @@ impl Step<'_> {
         let mut rows = statement.query([])?;
         while let Some(row) = rows.next()? {
             let mut row = stored_row(row, old).map_err(broken)?;
-            row[place] = conversion.of(&row).map_err(failed)?;
+            row[position] = conversion.of(&row).map_err(failed)?;
             let parameters = params_from_iter(row.iter().map(values::encode));
             self.database.execute(&insert, parameters)?;
         }
         drop(rows);
         drop(statement);
-        self.take_place(old, new)
+        self.swap_tables(old, new)
     }
 
     /// Creates the table again with its new definition, and copies its rows.
@@ -333,7 +333,7 @@ impl Step<'_> {
             all_names(new),
             quote(&old.storage_name())
         ))?;
-        self.take_place(old, new)
+        self.swap_tables(old, new)
     }
 
     /// The values of a table's columns after the change, as expressions over those before it.
@@ -357,7 +357,7 @@ impl Step<'_> {
         create_table(new, self.after, name, rows)
     }
 
-    fn take_place(&self, old: &Arc<Table>, new: &Arc<Table>) -> Result<(), StorageError> {
+    fn swap_tables(&self, old: &Arc<Table>, new: &Arc<Table>) -> Result<(), StorageError> {
         self.drop_side_tables(old)?;
         self.sql(&format!("DROP TABLE {}", quote(&old.storage_name())))?;
         if self.replace_if_small(REBUILT, &all_names(new), new.id)? {

@@ -10,7 +10,7 @@ use rusqlite::params_from_iter;
 use rusqlite::types::{Value, ValueRef};
 
 use crate::StorageError;
-use crate::apply::Database;
+use crate::apply::ApplyConnection;
 
 /// The size of the rows that are copied in the time that SQLite takes to parse one definition.
 const BYTES_PER_TABLE: usize = 128;
@@ -34,7 +34,7 @@ impl Replacement<'_> {
     /// `false` if ALTER TABLE would be faster among so many `tables`.
     pub(super) fn run_if_small(
         &self,
-        database: &Database,
+        database: &ApplyConnection,
         tables: usize,
     ) -> Result<bool, StorageError> {
         // A user's own indexes and triggers would be dropped with the table.
@@ -48,8 +48,8 @@ impl Replacement<'_> {
         let name = quote(&self.new.storage_name());
         let width = self.new.columns.len();
         let names = all_names(self.new);
-        let places = vec!["?"; width].join(", ");
-        let insert = format!("INSERT INTO {name} ({names}) VALUES ({places})");
+        let placeholders = vec!["?"; width].join(", ");
+        let insert = format!("INSERT INTO {name} ({names}) VALUES ({placeholders})");
         for row in values.chunks(width) {
             database.execute(&insert, params_from_iter(row))?;
         }
@@ -61,14 +61,18 @@ impl Replacement<'_> {
     }
 
     /// The new values, row after row; `None` if they take more than `bytes`.
-    fn read(&self, database: &Database, mut bytes: usize) -> rusqlite::Result<Option<Vec<Value>>> {
+    fn read(
+        &self,
+        database: &ApplyConnection,
+        mut bytes: usize,
+    ) -> rusqlite::Result<Option<Vec<Value>>> {
         let select = format!("SELECT {} FROM {}", self.sources, quote(self.from));
         let mut statement = database.connection().prepare(&select)?;
         let mut rows = statement.query([])?;
         let mut values = Vec::new();
         while let Some(row) = rows.next()? {
-            for place in 0..self.new.columns.len() {
-                let value = row.get_ref(place)?;
+            for position in 0..self.new.columns.len() {
+                let value = row.get_ref(position)?;
                 let length = match value {
                     ValueRef::Text(it) | ValueRef::Blob(it) => it.len(),
                     _ => 0,

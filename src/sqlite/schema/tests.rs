@@ -13,8 +13,8 @@ use pyql_types::id::{
 use pyql_types::write::{Assigned, Assignment, Outcome, RowChange, Transaction, Write};
 use pyql_types::{Type, Value};
 
-use crate::apply::{Content, Entry};
-use crate::writer::{Portion, Writer};
+use crate::apply::{ApplyContent, ApplyEntry};
+use crate::writer::{ApplyBatch, Writer};
 use crate::{StorageError, hash};
 
 const TABLE: TableId = TableId(100);
@@ -117,20 +117,20 @@ impl File {
         [File::new(), file]
     }
 
-    fn deliver(&mut self, content: Content<'_>) -> Result<Vec<Outcome>, StorageError> {
-        let applied = self.writer.standing().applied.0;
-        let entry = Entry {
+    fn deliver(&mut self, content: ApplyContent<'_>) -> Result<Vec<Outcome>, StorageError> {
+        let applied = self.writer.log_position().applied.0;
+        let entry = ApplyEntry {
             index: Index(applied + 1),
             content,
             skip: &[],
         };
-        let portion = Portion {
+        let batch = ApplyBatch {
             term: Term(1),
             after: Index(applied),
             upto: Index(applied + 1),
             entries: vec![entry],
         };
-        self.writer.apply(&portion, &mut |_| {})
+        self.writer.apply(&batch, &mut |_| {})
     }
 
     fn id(&mut self) -> TransactionId {
@@ -144,15 +144,15 @@ impl File {
 
     fn try_change(&mut self, changes: &[SchemaChange]) -> Result<Vec<Outcome>, StorageError> {
         let id = self.id();
-        let before = self.writer.standing().schema;
-        self.deliver(Content::Schema {
+        let before = self.writer.log_position().schema;
+        self.deliver(ApplyContent::Schema {
             id,
             before,
             changes,
             writes: &[],
             then: &[],
             reverted: false,
-            pieces: None,
+            chunks: None,
         })
     }
 
@@ -166,11 +166,11 @@ impl File {
             id: self.id(),
             writes: vec![write],
         }];
-        let schema = self.writer.standing().schema;
-        let outcomes = self.deliver(Content::Transactions {
+        let schema = self.writer.log_position().schema;
+        let outcomes = self.deliver(ApplyContent::Transactions {
             schema,
             transactions: &transactions,
-            pieces: None,
+            chunks: None,
         });
         match &outcomes.unwrap()[0].result {
             Ok(_) => "ok".to_owned(),
@@ -213,9 +213,9 @@ impl File {
         let count = statement.column_count();
         let rows = statement.query_map([], |row| {
             let mut parts = Vec::new();
-            for place in 0..count {
+            for position in 0..count {
                 use rusqlite::types::ValueRef;
-                parts.push(match row.get_ref(place)? {
+                parts.push(match row.get_ref(position)? {
                     ValueRef::Null => "null".to_owned(),
                     ValueRef::Integer(i) => i.to_string(),
                     ValueRef::Real(f) => f.to_string(),
@@ -380,15 +380,15 @@ fn a_new_column_is_filled_after_the_table_was_built_anew() {
             }],
         }];
         let id = file.id();
-        let before = file.writer.standing().schema;
-        let filled = file.deliver(Content::Schema {
+        let before = file.writer.log_position().schema;
+        let filled = file.deliver(ApplyContent::Schema {
             id,
             before,
             changes: &changes,
             writes: &writes,
             then: &[],
             reverted: false,
-            pieces: None,
+            chunks: None,
         });
         assert!(filled.unwrap()[0].result.is_ok());
         assert_eq!(file.query("SELECT id, number FROM t"), ["1|7"]);
@@ -599,7 +599,7 @@ fn a_change_that_fails_leaves_everything_as_it_was() {
     for id in [1, 2] {
         assert_eq!(file.insert(row(id, "same", "1")), "ok");
     }
-    let standing = file.writer.standing();
+    let log_position = file.writer.log_position();
     let schema = file.writer.schema().clone();
     let failed = file.try_change(&[
         SchemaChange::SetNotNull {
@@ -613,18 +613,18 @@ fn a_change_that_fails_leaves_everything_as_it_was() {
         },
     ]);
     assert!(matches!(failed, Err(StorageError::Transaction { .. })));
-    assert_eq!(file.writer.standing(), standing);
+    assert_eq!(file.writer.log_position(), log_position);
     assert_eq!(file.writer.schema(), &schema);
     assert_eq!(file.insert(row(3, "more", "1")), "ok");
     let wrong_id = file.id();
-    let wrong = file.deliver(Content::Schema {
+    let wrong = file.deliver(ApplyContent::Schema {
         id: wrong_id,
         before: SchemaVersion(77),
         changes: &[],
         writes: &[],
         then: &[],
         reverted: false,
-        pieces: None,
+        chunks: None,
     });
     assert!(wrong.is_err());
     let sum = hash::whole(file.writer.path(), TABLE);

@@ -14,11 +14,11 @@ use pyql_types::{Row, Value};
 use rusqlite::types::{ToSql, ToSqlOutput, Value as SqlValue};
 use rusqlite::{Connection, Statement, params_from_iter};
 
-use super::{VIEW_BYTES, Version, broken};
+use super::{ScratchVersion, VIEW_BYTES, broken};
 use crate::stored_row;
 
 /// The tables and statements for one table of the schema.
-pub struct Layout {
+pub struct ScratchLayout {
     pub(super) number: i64,
     pub(super) table: Arc<Table>,
     pub(super) key: Vec<usize>,
@@ -29,9 +29,9 @@ pub struct Layout {
     pub(super) holds: String,
 }
 
-impl Layout {
-    pub(super) fn new(table: &Arc<Table>, number: i64) -> Layout {
-        let mut layout = Layout {
+impl ScratchLayout {
+    pub(super) fn new(table: &Arc<Table>, number: i64) -> ScratchLayout {
+        let mut layout = ScratchLayout {
             number,
             table: table.clone(),
             key: table.key_positions(),
@@ -45,11 +45,13 @@ impl Layout {
         let latest = layout.latest();
         let older = layout.older();
         let width = table.columns.len();
-        let places: Vec<String> = (1..=width + 2).map(|place| format!("?{place}")).collect();
-        let places = places.join(", ");
+        let placeholders: Vec<String> = (1..=width + 2)
+            .map(|position| format!("?{position}"))
+            .collect();
+        let placeholders = placeholders.join(", ");
         let all = format!("{columns}, _pyql_live, _pyql_number");
-        layout.insert = format!("INSERT OR IGNORE INTO {latest} ({all}) VALUES ({places})");
-        layout.replace = format!("INSERT OR REPLACE INTO {latest} ({all}) VALUES ({places})");
+        layout.insert = format!("INSERT OR IGNORE INTO {latest} ({all}) VALUES ({placeholders})");
+        layout.replace = format!("INSERT OR REPLACE INTO {latest} ({all}) VALUES ({placeholders})");
         let has_key = layout.has_key();
         let next = layout.key.len() + 1;
         layout.supersede = format!(
@@ -75,26 +77,26 @@ impl Layout {
         self.names(0..self.table.columns.len())
     }
 
-    pub(super) fn names(&self, places: impl IntoIterator<Item = usize>) -> String {
-        let names = places.into_iter().map(|place| self.name(place));
+    pub(super) fn names(&self, positions: impl IntoIterator<Item = usize>) -> String {
+        let names = positions.into_iter().map(|position| self.name(position));
         names.collect::<Vec<_>>().join(", ")
     }
 
-    pub(super) fn name(&self, place: usize) -> String {
-        quote(&self.table.columns[place].storage_name())
+    pub(super) fn name(&self, position: usize) -> String {
+        quote(&self.table.columns[position].storage_name())
     }
 
     pub(super) fn has_key(&self) -> String {
         let parts = self.key.iter().zip(1..);
-        let parts = parts.map(|(place, number)| format!("{} = ?{number}", self.name(*place)));
+        let parts = parts.map(|(position, number)| format!("{} = ?{number}", self.name(*position)));
         parts.collect::<Vec<_>>().join(" AND ")
     }
 
     pub(super) fn create(&self, searched: &[Vec<usize>]) -> String {
         let columns: Vec<String> = (0..self.table.columns.len())
-            .map(|place| {
-                let ty = storage_type(&self.table.columns[place].ty);
-                format!("{} {ty}", self.name(place))
+            .map(|position| {
+                let ty = storage_type(&self.table.columns[position].ty);
+                format!("{} {ty}", self.name(position))
             })
             .collect();
         let columns = columns.join(", ");
@@ -107,8 +109,8 @@ impl Layout {
              CREATE TABLE {older} ({both}, _pyql_over INTEGER,
                  PRIMARY KEY ({key}, _pyql_over)) WITHOUT ROWID;"
         );
-        for (number, places) in searched.iter().enumerate() {
-            let names = self.names(places.iter().copied());
+        for (number, positions) in searched.iter().enumerate() {
+            let names = self.names(positions.iter().copied());
             sql.push_str(&format!(
                 "CREATE INDEX {latest}_{number} ON {latest} ({names});"
             ));
@@ -128,26 +130,26 @@ impl Layout {
         number: u64,
     ) -> Result<()> {
         let mut row = vec![Value::Null; self.table.columns.len()];
-        for (place, value) in self.key.iter().zip(key) {
-            row[*place] = value.clone();
+        for (position, value) in self.key.iter().zip(key) {
+            row[*position] = value.clone();
         }
         let bound = row.iter().map(values::encode).chain(marks(false, number));
         bind(statement, bound)
     }
 
     pub(super) fn key_of(&self, stored: &rusqlite::Row<'_>) -> Result<Vec<Value>> {
-        let part = |place: &usize| {
-            let value = stored.get_ref(*place).map_err(broken)?;
-            values::decode(value, &self.table.columns[*place].ty)
+        let part = |position: &usize| {
+            let value = stored.get_ref(*position).map_err(broken)?;
+            values::decode(value, &self.table.columns[*position].ty)
         };
         self.key.iter().map(part).collect()
     }
 
-    pub(super) fn version(&self, stored: &rusqlite::Row<'_>) -> Result<Version> {
+    pub(super) fn version(&self, stored: &rusqlite::Row<'_>) -> Result<ScratchVersion> {
         let width = self.table.columns.len();
         let live: bool = stored.get(width).map_err(broken)?;
         let number: i64 = stored.get(width + 1).map_err(broken)?;
-        Ok(Version {
+        Ok(ScratchVersion {
             row: if live {
                 Some(stored_row(stored, &self.table)?)
             } else {
@@ -171,15 +173,20 @@ impl Layout {
         let key = self.names(self.key.iter().copied());
         let mut bound: Vec<ToSqlOutput<'_>> = Vec::new();
         let mut conditions = String::from("_pyql_live");
-        for (place, value) in equal {
+        for (position, value) in equal {
             bound.push(values::encode(value));
-            conditions.push_str(&format!(" AND {} = ?{}", self.name(*place), bound.len()));
+            conditions.push_str(&format!(" AND {} = ?{}", self.name(*position), bound.len()));
         }
         if let Some(after) = after {
             let first = bound.len() + 1;
-            bound.extend(self.key.iter().map(|place| values::encode(&after[*place])));
-            let places: Vec<String> = (first..=bound.len()).map(|n| format!("?{n}")).collect();
-            conditions.push_str(&format!(" AND ({key}) > ({})", places.join(", ")));
+            bound.extend(
+                self.key
+                    .iter()
+                    .map(|position| values::encode(&after[*position])),
+            );
+            let placeholders: Vec<String> =
+                (first..=bound.len()).map(|n| format!("?{n}")).collect();
+            conditions.push_str(&format!(" AND ({key}) > ({})", placeholders.join(", ")));
         }
         let latest = self.latest();
         let older = self.older();
@@ -196,7 +203,7 @@ impl Layout {
             let order: Vec<String> = self
                 .key
                 .iter()
-                .map(|place| (place + 1).to_string())
+                .map(|position| (position + 1).to_string())
                 .collect();
             sql.push_str(&format!(" ORDER BY {} LIMIT {limit}", order.join(", ")));
         }
@@ -224,9 +231,9 @@ pub(super) fn bind<'a>(
     statement: &mut Statement<'_>,
     bound: impl Iterator<Item = ToSqlOutput<'a>>,
 ) -> Result<()> {
-    for (value, place) in bound.zip(1..) {
+    for (value, position) in bound.zip(1..) {
         statement
-            .raw_bind_parameter(place, &value as &dyn ToSql)
+            .raw_bind_parameter(position, &value as &dyn ToSql)
             .map_err(broken)?;
     }
     Ok(())

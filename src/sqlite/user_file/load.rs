@@ -17,15 +17,15 @@ use crate::{StorageError, copy, position, stored_schema};
 const COPY: &str = "_pyql_copy";
 
 /// Replaces the replica's tables and position by those of a copy, in one
-/// transaction. The file of the copy is removed. After each table, `tell` is called with
+/// transaction. The file of the copy is removed. After each table, `on_progress` is called with
 /// the number of rows so far.
 pub fn load(
     path: &Path,
     copy: &Path,
     cluster: ClusterId,
-    tell: &dyn Fn(u64),
+    on_progress: &dyn Fn(u64),
 ) -> Result<(), StorageError> {
-    let loaded = replace_tables(path, copy, cluster, tell);
+    let loaded = replace_tables(path, copy, cluster, on_progress);
     copy::discard(copy);
     loaded
 }
@@ -34,7 +34,7 @@ fn replace_tables(
     path: &Path,
     copy: &Path,
     cluster: ClusterId,
-    tell: &dyn Fn(u64),
+    on_progress: &dyn Fn(u64),
 ) -> Result<(), StorageError> {
     if path.exists() && is_damaged(path) {
         set_aside(path)?;
@@ -47,15 +47,15 @@ fn replace_tables(
         connection.execute_batch("BEGIN IMMEDIATE")?;
         guard::remove(connection)?;
         drop_tables(connection)?;
-        copy_tables(connection, tell)?;
+        copy_tables(connection, on_progress)?;
         guard::install(connection, &*stored_schema::load(connection)?)?;
         store_cluster(connection, cluster)?;
         Ok(connection.execute_batch("COMMIT")?)
     })
 }
 
-/// Whether the pages of the file are damaged. If only the replica's state cannot
-/// be read, it is dropped, so that the tables count as those of others.
+/// Whether the pages of the file are damaged. If only the replica's state cannot be read, it is
+/// dropped, so that its tables count as the user's.
 fn is_damaged(path: &Path) -> bool {
     let check = || {
         let connection = open(path)?;
@@ -138,7 +138,7 @@ fn referred_to(
 }
 
 /// Creates the tables of the copy with their rows and indexes.
-fn copy_tables(connection: &Connection, tell: &dyn Fn(u64)) -> Result<(), StorageError> {
+fn copy_tables(connection: &Connection, on_progress: &dyn Fn(u64)) -> Result<(), StorageError> {
     let mut rows = 0;
     for kind in ["table", "index"] {
         let sql = format!(
@@ -161,7 +161,7 @@ fn copy_tables(connection: &Connection, tell: &dyn Fn(u64)) -> Result<(), Storag
                 let inserted = connection.execute(&insert, [])?;
                 if !is_own {
                     rows += inserted as u64;
-                    tell(rows);
+                    on_progress(rows);
                 }
             }
         }

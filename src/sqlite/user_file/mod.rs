@@ -11,10 +11,10 @@
 //! of another program leads to a repair, also one to its own tables.
 
 pub(super) mod guard;
+mod import;
 pub mod load;
 mod release;
 mod room;
-mod seed;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -24,13 +24,13 @@ use pyql_catalog::schema::Schema;
 use pyql_types::id::ClusterId;
 use rusqlite::{Connection, OpenFlags, OptionalExtension};
 
-use super::existing::KEPT;
+use super::existing::KEPT_PREFIX;
 use super::file::{BUSY_TIMEOUT, beside};
 use super::{StorageError, stored_schema};
 
+pub use import::{FileImport, examine};
 pub use load::load;
 pub(super) use room::make_room_for;
-pub use seed::{Seed, examine};
 
 /// The tables that are not the replica's. They stay when it ends or is replaced.
 const IDENTITY: &str = "_pyql_identity";
@@ -42,7 +42,7 @@ const OWN: &str = "_pyql_";
 const CREATE_CLUSTER: &str = "CREATE TABLE IF NOT EXISTS _pyql_cluster \
                               (id INTEGER PRIMARY KEY CHECK (id = 0), cluster TEXT NOT NULL)";
 
-/// The file whose lock the program holds that serves the replica.
+/// The path of the file that the agent locks while it serves the replica.
 pub fn lock_path(path: &Path) -> PathBuf {
     beside(path, ".pyql-lock")
 }
@@ -138,9 +138,11 @@ fn store_cluster(connection: &Connection, cluster: ClusterId) -> Result<(), Stor
     Ok(())
 }
 
-/// Notes that the file has the rows of this data cluster. Fails if it has those
-/// of another one.
-pub(super) fn claim(connection: &Connection, cluster: ClusterId) -> Result<(), StorageError> {
+/// Records that the file has the rows of this data cluster. Fails if it has those of another one.
+pub(super) fn assign_cluster(
+    connection: &Connection,
+    cluster: ClusterId,
+) -> Result<(), StorageError> {
     match load_cluster(connection)? {
         None => store_cluster(connection, cluster),
         Some(known) if known == cluster => Ok(()),
@@ -163,9 +165,9 @@ fn names(connection: &Connection, types: &[&str]) -> Result<Vec<String>, Storage
     Ok(names.collect::<rusqlite::Result<_>>()?)
 }
 
-/// Whether a table belongs to pyql and not to the replica.
+/// Whether a table is one of pyql's that outlast the replica.
 fn stays(name: &str) -> bool {
-    name == IDENTITY || name == guard::GUARD || name.starts_with(KEPT)
+    name == IDENTITY || name == guard::GUARD || name.starts_with(KEPT_PREFIX)
 }
 
 /// Renames a file that cannot be read, with its write-ahead log. An earlier one is

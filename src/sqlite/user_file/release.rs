@@ -48,7 +48,7 @@ impl Writer {
             // The owner may copy the file without its write-ahead log.
             let moved = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()));
             if let Err(error) = moved {
-                tracing::warn!(%error, "checkpoint");
+                tracing::warn!(%error, "the checkpoint after a replica's release failed");
             }
             Ok(())
         })
@@ -69,9 +69,9 @@ fn convert(connection: &Connection, old: &Table, schema: &Schema) -> Result<(), 
     let mut rows = select.query([])?;
     while let Some(row) = rows.next()? {
         let row = stored_row(row, old).map_err(failed)?;
-        let values = table.visible().map(|(place, column)| {
-            let stored_as = &old.columns[place].ty;
-            ordinary(&row[place], stored_as, column.ty == Type::Text)
+        let values = table.visible().map(|(position, column)| {
+            let stored_as = &old.columns[position].ty;
+            ordinary(&row[position], stored_as, column.ty == Type::Text)
         });
         let values: Vec<_> = values.collect::<Result<_, _>>().map_err(failed)?;
         insert.execute(params_from_iter(values))?;

@@ -1,10 +1,10 @@
-//! Makes room for the tables of a replica whose names other programs use.
+//! Renames a user's tables whose names the replica needs.
 
 use pyql_catalog::schema::Schema;
 use pyql_types::name::quote;
 use rusqlite::{Connection, OptionalExtension};
 
-use super::KEPT;
+use super::KEPT_PREFIX;
 use crate::StorageError;
 use crate::apply::SchemaWork;
 use crate::existing::after_name;
@@ -33,8 +33,8 @@ pub(crate) fn make_room_for(
     Ok(())
 }
 
-/// Renames the object with this name, if there is one. It must not be one of the
-/// replica's. What refers to a table follows it.
+/// Renames the object with this name, if there is one. It must not be one of the replica's.
+/// References to a renamed table follow it.
 pub(super) fn make_room(connection: &Connection, name: &str) -> Result<(), StorageError> {
     let sql = "SELECT name, type, sql FROM sqlite_schema \
                WHERE name = ?1 COLLATE NOCASE AND type <> 'trigger'";
@@ -45,7 +45,7 @@ pub(super) fn make_room(connection: &Connection, name: &str) -> Result<(), Stora
     let Some((name, kind, definition)) = found.optional()? else {
         return Ok(());
     };
-    let kept = free_name(connection, &format!("{KEPT}{name}"))?;
+    let kept = free_name(connection, &format!("{KEPT_PREFIX}{name}"))?;
     tracing::info!(name, kept, "renamed to make room for a replica's table");
     let old = quote(&name);
     let new = quote(&kept);

@@ -12,10 +12,10 @@ use pyql_types::{Row, Type, Value, text};
 use rusqlite::Connection;
 
 use super::*;
-use crate::apply::Entry;
+use crate::apply::ApplyEntry;
 use crate::position::LogPosition;
-use crate::transfer::Builder;
-use crate::writer::{Portion, Writer};
+use crate::transfer::CopyBuilder;
+use crate::writer::{ApplyBatch, Writer};
 use crate::{testing, transfer};
 
 const CLUSTER: ClusterId = ClusterId(uuid::Uuid::from_u128(9));
@@ -113,8 +113,8 @@ impl File {
         let mut statement = connection.prepare(sql).unwrap();
         let columns = statement.column_count();
         let rows = statement.query_map([], |row| {
-            let values = (0..columns).map(|place| {
-                Ok(match row.get_ref(place)? {
+            let values = (0..columns).map(|position| {
+                Ok(match row.get_ref(position)? {
                     rusqlite::types::ValueRef::Null => "NULL".to_owned(),
                     rusqlite::types::ValueRef::Integer(number) => number.to_string(),
                     rusqlite::types::ValueRef::Real(number) => number.to_string(),
@@ -132,13 +132,13 @@ impl File {
     fn copy(&self) -> PathBuf {
         let path = self.directory.path().join("copy.db");
         let schema = applied(&Arc::default(), TABLES).unwrap();
-        let standing = LogPosition {
+        let log_position = LogPosition {
             applied: Index(5),
             term: Term(1),
-            chain: 7,
+            checksum: 7,
             schema: schema.version,
         };
-        let mut builder = Builder::create(&path, &standing, &schema).unwrap();
+        let mut builder = CopyBuilder::create(&path, &log_position, &schema).unwrap();
         for (name, rows) in ROWS {
             let mut tables = schema.tables.values();
             let table = tables.find(|table| table.name == name).unwrap();
@@ -178,7 +178,7 @@ fn a_replica_leaves_ordinary_tables() {
     load(&file.path, &file.copy(), CLUSTER, &|_| {}).unwrap();
     assert_eq!(file.read("SELECT count(*) FROM _pyql_kept_orders_2"), "2");
     let writer = Writer::open_user_file(&file.path, Index(0)).unwrap();
-    assert_eq!(writer.standing().applied, Index(5));
+    assert_eq!(writer.log_position().applied, Index(5));
     writer.release().unwrap();
     for (sql, expected) in ORDINARY {
         assert_eq!(file.read(sql), expected, "{sql}");
@@ -199,8 +199,8 @@ fn own_tables_are_not_copied() {
     let file = File::new(OWN);
     load(&file.path, &file.copy(), CLUSTER, &|_| {}).unwrap();
     let target = file.directory.path().join("target.db");
-    let (standing, _) = transfer::copy_out(&file.path, &target, &|_, _| {}).unwrap();
-    assert_eq!((standing.applied, standing.chain), (Index(5), 7));
+    let (log_position, _) = transfer::copy_out(&file.path, &target, &|_, _| {}).unwrap();
+    assert_eq!((log_position.applied, log_position.checksum), (Index(5), 7));
     let copy = Connection::open(&target).unwrap();
     let tables = names(&copy, &["table"]).unwrap();
     let tables: Vec<&String> = tables
@@ -217,17 +217,17 @@ fn tables_make_room_for_those_of_entries() {
     let mut writer = Writer::open_user_file(&file.path, Index(0)).unwrap();
     let table = testing::table_of(16384, "t", &[("id", Type::Int8)]);
     let changes = [SchemaChange::CreateTable(Table::clone(&table))];
-    let portion = Portion {
+    let batch = ApplyBatch {
         term: Term(1),
         after: Index(0),
         upto: Index(1),
-        entries: vec![Entry {
+        entries: vec![ApplyEntry {
             index: Index(1),
             content: testing::first_schema(&changes),
             skip: &[],
         }],
     };
-    writer.apply(&portion, &mut |_| {}).unwrap();
+    writer.apply(&batch, &mut |_| {}).unwrap();
     assert_eq!(file.read("SELECT * FROM _pyql_kept_T"), "5");
     assert_eq!(file.read("SELECT count(*) FROM t"), "0");
 }
@@ -255,42 +255,48 @@ fn other_files_are_refused() {
     assert!(refused.contains("UTF-16"), "{refused}");
     let file = File::new("");
     let writer = Writer::open_user_file(&file.path, Index(0)).unwrap();
-    writer.claim(CLUSTER).unwrap();
-    writer.claim(CLUSTER).unwrap();
-    assert!(writer.claim(ClusterId(uuid::Uuid::from_u128(8))).is_err());
+    writer.assign_cluster(CLUSTER).unwrap();
+    writer.assign_cluster(CLUSTER).unwrap();
+    assert!(
+        writer
+            .assign_cluster(ClusterId(uuid::Uuid::from_u128(8)))
+            .is_err()
+    );
 }
 
 #[tokio::test]
-async fn tables_are_brought() {
+async fn tables_are_imported() {
     let file = File::new(&format!(
         "{OWN} CREATE TABLE odd (id INTEGER PRIMARY KEY, n INT); INSERT INTO odd VALUES (1, 'x')"
     ));
     let runtime = Runtime::real();
     let names = ["Customers", "notes"].map(str::to_owned);
-    let (mut seed, found) = Seed::open(&file.path, &names, &runtime).await.unwrap();
+    let (mut import, found) = FileImport::open(&file.path, &names, &runtime)
+        .await
+        .unwrap();
     assert_eq!(found.tables.len(), 2);
     let other = Connection::open(&file.path).unwrap();
     other.busy_timeout(std::time::Duration::ZERO).unwrap();
     let insert = "INSERT INTO notes VALUES (2, 1)";
     assert!(other.execute(insert, []).is_err(), "the file is locked");
     for _ in 0..2 {
-        seed.begin(0).await.unwrap();
+        import.begin(0).await.unwrap();
         assert_eq!(
-            seed.next().await.unwrap(),
+            import.next().await.unwrap(),
             [[Value::Int(1), Value::text("own")]]
         );
     }
-    assert!(seed.next().await.unwrap().is_empty());
-    seed.begin(1).await.unwrap();
-    seed.finish().await.unwrap();
+    assert!(import.next().await.unwrap().is_empty());
+    import.begin(1).await.unwrap();
+    import.finish().await.unwrap();
     assert_eq!(file.read("SELECT name FROM _pyql_kept_Customers"), "own");
-    let (mut seed, _) = Seed::open(&file.path, &["odd".to_owned()], &runtime)
+    let (mut import, _) = FileImport::open(&file.path, &["odd".to_owned()], &runtime)
         .await
         .unwrap();
-    seed.begin(0).await.unwrap();
-    let refused = seed.next().await.unwrap_err().to_string();
+    import.begin(0).await.unwrap();
+    let refused = import.next().await.unwrap_err().to_string();
     assert!(refused.contains("column n of table odd"), "{refused}");
-    drop(seed);
-    let missing = Seed::open(&file.path, &["nope".to_owned()], &runtime).await;
+    drop(import);
+    let missing = FileImport::open(&file.path, &["nope".to_owned()], &runtime).await;
     assert!(missing.is_err());
 }

@@ -6,7 +6,7 @@ use pyql_expression::function::names;
 use pyql_types::ty::Shape;
 use pyql_types::{Row, Type, Value};
 
-use crate::relation::Rows;
+use crate::relation::SparseRows;
 use crate::value::yes_or_no;
 use crate::{CatalogView, object};
 
@@ -48,11 +48,11 @@ const COLUMNS: &[&str] = &[
     "collation_name",
 ];
 
-pub(super) fn columns(view: &CatalogView) -> Rows {
+pub(super) fn columns(view: &CatalogView) -> SparseRows {
     let mut rows = Vec::new();
-    for shown in object::relations(view).filter(|shown| shown.kind != 'm') {
-        let columns = shown.columns();
-        for column in columns.filter(|it| view.is_accessible(shown.table, Some(it.id))) {
+    for relation in object::relations(view).filter(|relation| relation.kind != 'm') {
+        let columns = relation.columns();
+        for column in columns.filter(|it| view.is_accessible(relation.table, Some(it.id))) {
             let domain = column
                 .domain
                 .as_ref()
@@ -63,12 +63,12 @@ pub(super) fn columns(view: &CatalogView) -> Rows {
             };
             let mut row = vec![
                 view.catalog_name(),
-                Value::text(shown.table.namespace.name()),
-                Value::text(shown.table.name.as_str()),
+                Value::text(relation.table.namespace.name()),
+                Value::text(relation.table.name.as_str()),
                 Value::text(column.name.as_str()),
                 Value::Int(column.id.0.into()),
                 match &column.default {
-                    Some(default) => Value::text(view.shown(default, shown.table)),
+                    Some(default) => Value::text(view.deparse(default, relation.table)),
                     None => Value::Null,
                 },
                 yes_or_no(!column.not_null && !domain.is_some_and(|it| it.not_null)),
@@ -87,16 +87,16 @@ pub(super) fn columns(view: &CatalogView) -> Rows {
             );
             row.insert(
                 22,
-                yes_or_no(view.schema.is_writable(shown.table.id, Some(column.id))),
+                yes_or_no(view.schema.is_writable(relation.table.id, Some(column.id))),
             );
             let generated = column
                 .generated
                 .as_ref()
-                .map(|it| view.shown(it, shown.table));
+                .map(|it| view.deparse(it, relation.table));
             row.insert(23, generated.map_or(Value::Null, Value::text));
 
             row.extend(domain.into_iter().flat_map(|it| type_path(view, &it.ty())));
-            let collation = view.schema.column_collation(shown.table, column.id);
+            let collation = view.schema.column_collation(relation.table, column.id);
             if let Some(collation) = collation.filter(|it| *it != Collation::Default) {
                 row.resize(COLUMNS.len() - 3, Value::Null);
                 row.extend([
@@ -108,7 +108,7 @@ pub(super) fn columns(view: &CatalogView) -> Rows {
             rows.push(row);
         }
     }
-    Rows::new(COLUMNS, rows)
+    SparseRows::new(COLUMNS, rows)
 }
 
 /// The cycle option, generation, start, increment, maximum and minimum of an

@@ -4,8 +4,8 @@ use pyql_catalog::schema::{Action, Column, IndexKey, Table};
 use pyql_types::id::ColumnId;
 use pyql_types::{Row, Value};
 
-use crate::object::Shown;
-use crate::relation::Rows;
+use crate::object::CatalogRelation;
+use crate::relation::SparseRows;
 use crate::used_columns;
 use crate::value::yes_or_no;
 use crate::{CatalogView, object};
@@ -19,7 +19,7 @@ fn named(view: &CatalogView, table: &Table, name: &str) -> Row {
     ]
 }
 
-pub(crate) fn table_constraints(view: &CatalogView) -> Rows {
+pub(crate) fn table_constraints(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "constraint_catalog",
         "constraint_schema",
@@ -34,10 +34,10 @@ pub(crate) fn table_constraints(view: &CatalogView) -> Rows {
         "nulls_distinct",
     ];
     let mut rows = Vec::new();
-    for shown in object::tables(view) {
+    for relation in object::tables(view) {
         let mut add = |name: &str, kind: &str, deferrable, deferred, nulls: Option<bool>| {
-            let mut row = named(view, shown.table, name);
-            row.extend(named(view, shown.table, &shown.table.name));
+            let mut row = named(view, relation.table, name);
+            row.extend(named(view, relation.table, &relation.table.name));
             row.extend([
                 Value::text(kind),
                 yes_or_no(deferrable),
@@ -47,7 +47,7 @@ pub(crate) fn table_constraints(view: &CatalogView) -> Rows {
             ]);
             rows.push(row);
         };
-        for index in object::indexes(shown.table)
+        for index in object::indexes(relation.table)
             .iter()
             .filter(|index| index.constraint && index.unique)
         {
@@ -60,7 +60,7 @@ pub(crate) fn table_constraints(view: &CatalogView) -> Rows {
             let deferred = index.initially_deferred;
             add(index.name, kind, deferrable, deferred, nulls);
         }
-        for key in &shown.table.foreign_keys {
+        for key in &relation.table.foreign_keys {
             add(
                 &key.name,
                 "FOREIGN KEY",
@@ -69,23 +69,29 @@ pub(crate) fn table_constraints(view: &CatalogView) -> Rows {
                 None,
             );
         }
-        for check in &shown.table.checks {
+        for check in &relation.table.checks {
             add(&check.name, "CHECK", false, false, None);
         }
-        for column in shown.columns().filter(|column| column.not_null) {
-            add(&not_null_name(shown, column), "CHECK", false, false, None);
+        for column in relation.columns().filter(|column| column.not_null) {
+            add(
+                &not_null_name(relation, column),
+                "CHECK",
+                false,
+                false,
+                None,
+            );
         }
     }
-    Rows::new(COLUMNS, rows)
+    SparseRows::new(COLUMNS, rows)
 }
 
 /// The standard treats NOT NULL as a check constraint; PostgreSQL derives its
 /// name from oids.
-fn not_null_name(shown: Shown<'_>, column: &Column) -> String {
-    format!("2200_{}_{}_not_null", shown.oid(), column.id.0)
+fn not_null_name(relation: CatalogRelation<'_>, column: &Column) -> String {
+    format!("2200_{}_{}_not_null", relation.oid(), column.id.0)
 }
 
-pub(crate) fn checks(view: &CatalogView) -> Rows {
+pub(crate) fn checks(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "constraint_catalog",
         "constraint_schema",
@@ -99,46 +105,46 @@ pub(crate) fn checks(view: &CatalogView) -> Rows {
             let mut row = named(view, &table, &check.name);
             row.push(Value::text(format!(
                 "({})",
-                view.shown(&check.expression, &table)
+                view.deparse(&check.expression, &table)
             )));
             rows.push(row);
         }
     }
-    for shown in object::tables(view) {
-        for check in &shown.table.checks {
-            let mut row = named(view, shown.table, &check.name);
+    for relation in object::tables(view) {
+        for check in &relation.table.checks {
+            let mut row = named(view, relation.table, &check.name);
             row.push(Value::text(format!(
                 "({})",
-                view.shown(&check.expression, shown.table)
+                view.deparse(&check.expression, relation.table)
             )));
             rows.push(row);
         }
-        for column in shown.columns().filter(|column| column.not_null) {
-            let mut row = named(view, shown.table, &not_null_name(shown, column));
+        for column in relation.columns().filter(|column| column.not_null) {
+            let mut row = named(view, relation.table, &not_null_name(relation, column));
             row.push(Value::text(format!("{} IS NOT NULL", column.name)));
             rows.push(row);
         }
     }
-    Rows::new(COLUMNS, rows)
+    SparseRows::new(COLUMNS, rows)
 }
 
 /// The columns of a key and, for a foreign key, those that it refers to.
-struct Key<'a> {
+struct KeyColumns<'a> {
     name: &'a str,
     columns: Vec<ColumnId>,
-    parent: Option<Parent<'a>>,
+    parent: Option<ReferencedKey<'a>>,
 }
 
 /// The columns that a foreign key refers to.
-struct Parent<'a> {
+struct ReferencedKey<'a> {
     table: &'a Table,
     /// In the order of the foreign key.
     columns: Vec<ColumnId>,
     /// The position of each column in the parent's unique key.
-    places: Vec<Option<usize>>,
+    positions: Vec<Option<usize>>,
 }
 
-fn keys<'a>(view: &'a CatalogView, table: &'a Table) -> Vec<Key<'a>> {
+fn keys<'a>(view: &'a CatalogView, table: &'a Table) -> Vec<KeyColumns<'a>> {
     let mut keys = Vec::new();
     for index in object::indexes(table)
         .into_iter()
@@ -148,7 +154,7 @@ fn keys<'a>(view: &'a CatalogView, table: &'a Table) -> Vec<Key<'a>> {
             IndexKey::Column(id) => Some(*id),
             IndexKey::Expression(..) => None,
         });
-        keys.push(Key {
+        keys.push(KeyColumns {
             name: index.name,
             columns: columns.collect(),
             parent: None,
@@ -158,16 +164,16 @@ fn keys<'a>(view: &'a CatalogView, table: &'a Table) -> Vec<Key<'a>> {
         let unique: Vec<i64> = object::referenced_index(&view.schema, key)
             .map(|index| index.numbers().collect())
             .unwrap_or_default();
-        let place = |id: &ColumnId| unique.iter().position(|number| *number == i64::from(id.0));
-        let places = key.parent_columns.iter().map(place).collect();
+        let position = |id: &ColumnId| unique.iter().position(|number| *number == i64::from(id.0));
+        let positions = key.parent_columns.iter().map(position).collect();
         let parent = view.schema.table(key.parent);
-        keys.push(Key {
+        keys.push(KeyColumns {
             name: &key.name,
             columns: key.columns.clone(),
-            parent: parent.map(|table| Parent {
+            parent: parent.map(|table| ReferencedKey {
                 table,
                 columns: key.parent_columns.clone(),
-                places,
+                positions,
             }),
         });
     }
@@ -180,7 +186,7 @@ fn name_of(table: &Table, id: ColumnId) -> Value {
         .map_or(Value::Null, |column| Value::text(column.name.as_str()))
 }
 
-pub(crate) fn key_columns(view: &CatalogView) -> Rows {
+pub(crate) fn key_columns(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "constraint_catalog",
         "constraint_schema",
@@ -192,29 +198,32 @@ pub(crate) fn key_columns(view: &CatalogView) -> Rows {
         "ordinal_position",
         "position_in_unique_constraint",
     ];
-    let number = |place: usize| Value::Int(place as i64 + 1);
+    let number = |position: usize| Value::Int(position as i64 + 1);
     let mut rows = Vec::new();
-    for shown in object::tables(view) {
-        for key in keys(view, shown.table) {
-            for (place, id) in key.columns.iter().enumerate() {
-                let of_parent = key.parent.as_ref().and_then(|parent| parent.places[place]);
-                let mut row = named(view, shown.table, key.name);
-                row.extend(named(view, shown.table, &shown.table.name));
+    for relation in object::tables(view) {
+        for key in keys(view, relation.table) {
+            for (position, id) in key.columns.iter().enumerate() {
+                let of_parent = key
+                    .parent
+                    .as_ref()
+                    .and_then(|parent| parent.positions[position]);
+                let mut row = named(view, relation.table, key.name);
+                row.extend(named(view, relation.table, &relation.table.name));
                 row.extend([
-                    name_of(shown.table, *id),
-                    number(place),
+                    name_of(relation.table, *id),
+                    number(position),
                     of_parent.map_or(Value::Null, number),
                 ]);
                 rows.push(row);
             }
         }
     }
-    Rows::new(COLUMNS, rows)
+    SparseRows::new(COLUMNS, rows)
 }
 
 /// The columns used by each constraint; for a foreign key, those of the parent
 /// table.
-pub(crate) fn column_usage(view: &CatalogView) -> Rows {
+pub(crate) fn column_usage(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "table_catalog",
         "table_schema",
@@ -225,30 +234,30 @@ pub(crate) fn column_usage(view: &CatalogView) -> Rows {
         "constraint_name",
     ];
     let mut rows = Vec::new();
-    for shown in object::tables(view) {
+    for relation in object::tables(view) {
         let mut add = |table: &Table, id: ColumnId, name: &str| {
             let mut row = named(view, table, &table.name);
             row.push(name_of(table, id));
-            row.extend(named(view, shown.table, name));
+            row.extend(named(view, relation.table, name));
             rows.push(row);
         };
-        for key in keys(view, shown.table) {
+        for key in keys(view, relation.table) {
             let (table, columns) = match &key.parent {
                 Some(parent) => (parent.table, &parent.columns),
-                None => (shown.table, &key.columns),
+                None => (relation.table, &key.columns),
             };
             columns.iter().for_each(|id| add(table, *id, key.name));
         }
-        for check in &shown.table.checks {
-            for id in used_columns(shown.table, &check.expression) {
-                add(shown.table, id, &check.name);
+        for check in &relation.table.checks {
+            for id in used_columns(relation.table, &check.expression) {
+                add(relation.table, id, &check.name);
             }
         }
     }
-    Rows::new(COLUMNS, rows)
+    SparseRows::new(COLUMNS, rows)
 }
 
-pub(crate) fn table_usage(view: &CatalogView) -> Rows {
+pub(crate) fn table_usage(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "table_catalog",
         "table_schema",
@@ -258,21 +267,21 @@ pub(crate) fn table_usage(view: &CatalogView) -> Rows {
         "constraint_name",
     ];
     let mut rows = Vec::new();
-    for shown in object::tables(view) {
-        for key in keys(view, shown.table) {
+    for relation in object::tables(view) {
+        for key in keys(view, relation.table) {
             let table = key
                 .parent
                 .as_ref()
-                .map_or(shown.table, |parent| parent.table);
+                .map_or(relation.table, |parent| parent.table);
             let mut row = named(view, table, &table.name);
-            row.extend(named(view, shown.table, key.name));
+            row.extend(named(view, relation.table, key.name));
             rows.push(row);
         }
     }
-    Rows::new(COLUMNS, rows)
+    SparseRows::new(COLUMNS, rows)
 }
 
-pub(crate) fn referential(view: &CatalogView) -> Rows {
+pub(crate) fn referential(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "constraint_catalog",
         "constraint_schema",
@@ -285,10 +294,10 @@ pub(crate) fn referential(view: &CatalogView) -> Rows {
         "delete_rule",
     ];
     let mut rows = Vec::new();
-    for shown in object::tables(view) {
-        for key in &shown.table.foreign_keys {
+    for relation in object::tables(view) {
+        for key in &relation.table.foreign_keys {
             let index = object::referenced_index(&view.schema, key);
-            let mut row = named(view, shown.table, &key.name);
+            let mut row = named(view, relation.table, &key.name);
             // A unique index that belongs to no constraint is not named here.
             match index
                 .filter(|index| index.constraint)
@@ -305,7 +314,7 @@ pub(crate) fn referential(view: &CatalogView) -> Rows {
             rows.push(row);
         }
     }
-    Rows::new(COLUMNS, rows)
+    SparseRows::new(COLUMNS, rows)
 }
 
 fn rule(action: Action) -> &'static str {

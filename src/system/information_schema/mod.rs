@@ -14,13 +14,13 @@ mod view;
 use pyql_catalog::schema::Namespace;
 
 use super::description::described;
-use super::relation::{Relation, Source};
+use super::relation::{Relation, RowsFn};
 
 /// The source of each relation's rows. Relations that are in
 /// `columns/information_schema.txt` but not in this list are empty, because
 /// they describe objects that do not exist here:
 /// foreign tables.
-const SOURCES: &[(&str, Source)] = &[
+const SOURCES: &[(&str, RowsFn)] = &[
     (
         "administrable_role_authorizations",
         privilege::administrable_roles,

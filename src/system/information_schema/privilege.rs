@@ -1,4 +1,4 @@
-//! The roles of the current user, and the grants that these have made or got.
+//! The roles of the current user, and the privileges granted by or to them.
 
 use pyql_catalog::actor::{Actor, memberships};
 use pyql_catalog::privilege::{Grant, Grants, Kind, Privileges, Role};
@@ -6,8 +6,8 @@ use pyql_expression::function::names::SYSTEM_ROLE_NAME;
 use pyql_expression::function::roles;
 use pyql_types::{Row, Value};
 
-use crate::object::Shown;
-use crate::relation::Rows;
+use crate::object::CatalogRelation;
+use crate::relation::SparseRows;
 use crate::value::yes_or_no;
 use crate::{CatalogView, object};
 
@@ -19,27 +19,27 @@ fn name(view: &CatalogView, role: Role) -> Value {
     }
 }
 
-pub(crate) fn enabled_roles(view: &CatalogView) -> Rows {
+pub(crate) fn enabled_roles(view: &CatalogView) -> SparseRows {
     let users = view.catalog.users.values().filter(|it| it.parent.is_none());
     let all = users
         .map(|it| Role::User(it.id))
         .chain([Role::DatabaseOwner]);
     let enabled = all.filter(|it| view.context.actor.acts_as(*it));
-    Rows::new(
+    SparseRows::new(
         &["role_name"],
         enabled.map(|it| vec![name(view, it)]).collect(),
     )
 }
 
-pub(crate) fn applicable_roles(view: &CatalogView) -> Rows {
+pub(crate) fn applicable_roles(view: &CatalogView) -> SparseRows {
     granted_roles(view, false)
 }
 
-pub(crate) fn administrable_roles(view: &CatalogView) -> Rows {
+pub(crate) fn administrable_roles(view: &CatalogView) -> SparseRows {
     granted_roles(view, true)
 }
 
-fn granted_roles(view: &CatalogView, needs_option: bool) -> Rows {
+fn granted_roles(view: &CatalogView, needs_option: bool) -> SparseRows {
     let users = &view.catalog.users;
     let actor = &view.context.actor;
     let own = actor
@@ -56,12 +56,12 @@ fn granted_roles(view: &CatalogView, needs_option: bool) -> Rows {
                 vec![member, name(view, Role::User(*role)), yes_or_no(*option)]
             })
     });
-    Rows::new(&["grantee", "role_name", "is_grantable"], rows.collect())
+    SparseRows::new(&["grantee", "role_name", "is_grantable"], rows.collect())
 }
 
-/// The grants on an object. Those of the system have [`Role::Owner`] as their grantor.
+/// The grants on an object. On system objects, the grantor is [`Role::Owner`].
 fn grants_on(view: &CatalogView, oid: u32, kind: Kind) -> Grants {
-    let own = view.schema.rights_of(oid).grants.as_ref();
+    let own = view.schema.privileges_of(oid).grants.as_ref();
     let usual = kind.usual_grants();
     if view.schema.has_object(oid) {
         view.resolved(oid, own.unwrap_or(&usual))
@@ -101,7 +101,7 @@ fn rows(
     rows
 }
 
-fn relations(view: &CatalogView) -> impl Iterator<Item = (Shown<'_>, Row)> {
+fn relations(view: &CatalogView) -> impl Iterator<Item = (CatalogRelation<'_>, Row)> {
     let all = object::relations(view).filter(|it| it.kind != 'm');
     all.map(|it| {
         let names = [it.table.namespace.name(), &it.table.name].map(Value::text);
@@ -110,29 +110,29 @@ fn relations(view: &CatalogView) -> impl Iterator<Item = (Shown<'_>, Row)> {
 }
 
 /// `table_privileges` and `role_table_grants`.
-pub(crate) fn on_tables<const WITH_PUBLIC: bool>(view: &CatalogView) -> Rows {
+pub(crate) fn on_tables<const WITH_PUBLIC: bool>(view: &CatalogView) -> SparseRows {
     let mut all = Vec::new();
-    for (shown, object) in relations(view) {
-        let grants = grants_on(view, shown.oid(), Kind::Table);
-        for mut row in rows(view, (shown.oid(), &object), &grants, WITH_PUBLIC) {
+    for (relation, object) in relations(view) {
+        let grants = grants_on(view, relation.oid(), Kind::Table);
+        for mut row in rows(view, (relation.oid(), &object), &grants, WITH_PUBLIC) {
             row.push(yes_or_no(row[5] == Value::text("SELECT")));
             all.push(row);
         }
     }
-    Rows::new(&[], all)
+    SparseRows::new(&[], all)
 }
 
 /// `column_privileges` and `role_column_grants`.
-pub(crate) fn on_columns<const WITH_PUBLIC: bool>(view: &CatalogView) -> Rows {
+pub(crate) fn on_columns<const WITH_PUBLIC: bool>(view: &CatalogView) -> SparseRows {
     let mut all = Vec::new();
-    for (shown, object) in relations(view) {
-        let oid = shown.oid();
-        let mut whole = grants_on(view, shown.oid(), Kind::Table);
+    for (relation, object) in relations(view) {
+        let oid = relation.oid();
+        let mut whole = grants_on(view, relation.oid(), Kind::Table);
         for grant in &mut whole.0 {
             grant.privileges = grant.privileges & Privileges::OF_COLUMN;
         }
-        for column in shown.columns() {
-            let own = view.schema.rights_of(oid).columns.get(&column.id);
+        for column in relation.columns() {
+            let own = view.schema.privileges_of(oid).columns.get(&column.id);
             let mut grants = whole.clone();
             let own = own.into_iter().flat_map(|it| view.resolved(oid, it).0);
             own.for_each(|it| grants.add(it));
@@ -140,11 +140,11 @@ pub(crate) fn on_columns<const WITH_PUBLIC: bool>(view: &CatalogView) -> Rows {
             all.extend(rows(view, (oid, &object), &grants, WITH_PUBLIC));
         }
     }
-    Rows::new(&[], all)
+    SparseRows::new(&[], all)
 }
 
 /// `routine_privileges` and `role_routine_grants`.
-pub(crate) fn on_routines<const WITH_PUBLIC: bool>(view: &CatalogView) -> Rows {
+pub(crate) fn on_routines<const WITH_PUBLIC: bool>(view: &CatalogView) -> SparseRows {
     let all = view.schema.routines.values().flat_map(|routine| {
         let oid = routine.id.0;
         let schema = Value::text(routine.namespace.name());
@@ -153,18 +153,18 @@ pub(crate) fn on_routines<const WITH_PUBLIC: bool>(view: &CatalogView) -> Rows {
         let grants = grants_on(view, oid, Kind::Routine);
         rows(view, (oid, &object.concat()), &grants, WITH_PUBLIC)
     });
-    Rows::new(&[], all.collect())
+    SparseRows::new(&[], all.collect())
 }
 
 /// `usage_privileges` and `role_usage_grants`, for sequences.
-pub(crate) fn on_sequences<const WITH_PUBLIC: bool>(view: &CatalogView) -> Rows {
+pub(crate) fn on_sequences<const WITH_PUBLIC: bool>(view: &CatalogView) -> SparseRows {
     let all = object::sequences(&view.schema).flat_map(|sequence| {
         let names = [sequence.namespace.name(), &sequence.name, "SEQUENCE"].map(Value::text);
         let object = [&[view.catalog_name()], &names[..]].concat();
         let grants = grants_on(view, sequence.id.0, Kind::Sequence);
         rows(view, (sequence.id.0, &object), &grants, WITH_PUBLIC)
     });
-    Rows::new(
+    SparseRows::new(
         &[],
         all.filter(|it| it[6] == Value::text("USAGE")).collect(),
     )

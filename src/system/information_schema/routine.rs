@@ -8,10 +8,10 @@ use pyql_types::{Row, Value};
 
 use super::column::{type_facts, type_path};
 use crate::CatalogView;
-use crate::relation::Rows;
+use crate::relation::SparseRows;
 use crate::value::{int, optional, yes_or_no};
 
-pub(super) fn routines(view: &CatalogView) -> Rows {
+pub(super) fn routines(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "specific_catalog",
         "specific_schema",
@@ -76,10 +76,10 @@ pub(super) fn routines(view: &CatalogView) -> Rows {
         );
         row
     });
-    Rows::new(COLUMNS, rows.collect())
+    SparseRows::new(COLUMNS, rows.collect())
 }
 
-pub(super) fn parameters(view: &CatalogView) -> Rows {
+pub(super) fn parameters(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "specific_catalog",
         "specific_schema",
@@ -114,7 +114,7 @@ pub(super) fn parameters(view: &CatalogView) -> Rows {
             rows.push(row);
         }
     }
-    Rows::new(COLUMNS, rows)
+    SparseRows::new(COLUMNS, rows)
 }
 
 /// The unique path of a routine, followed by the description and the path of a type.
@@ -142,7 +142,7 @@ fn typed(view: &CatalogView, routine: &Routine, oid: u32) -> Row {
     row
 }
 
-pub(super) fn triggers(view: &CatalogView) -> Rows {
+pub(super) fn triggers(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "trigger_catalog",
         "trigger_schema",
@@ -172,7 +172,7 @@ pub(super) fn triggers(view: &CatalogView) -> Rows {
                 .iter()
                 .filter(|it| is_alike(it) && it.name <= trigger.name)
                 .count();
-            let mut row = placed(view, table, trigger);
+            let mut row = trigger_path(view, table, trigger);
             let action = routine_text::action(trigger, &view.context);
             row.extend([event.name(), &action, trigger.level(), trigger.timing()].map(Value::text));
             row.extend([
@@ -183,25 +183,25 @@ pub(super) fn triggers(view: &CatalogView) -> Rows {
             rows.push(row);
         }
     }
-    Rows::new(COLUMNS, rows)
+    SparseRows::new(COLUMNS, rows)
 }
 
-pub(super) fn update_columns(view: &CatalogView) -> Rows {
+pub(super) fn update_columns(view: &CatalogView) -> SparseRows {
     let rows = view.schema.all_triggers().flat_map(|(table, trigger)| {
         let columns = trigger.columns.iter().filter_map(|id| table.column(*id));
         columns.map(|it| {
             [
-                placed(view, table, trigger),
+                trigger_path(view, table, trigger),
                 vec![Value::text(it.name.as_str())],
             ]
             .concat()
         })
     });
-    Rows::new(&[], rows.collect())
+    SparseRows::new(&[], rows.collect())
 }
 
 /// The path of a trigger, and that of its table.
-fn placed(view: &CatalogView, table: &Table, trigger: &Trigger) -> Row {
+fn trigger_path(view: &CatalogView, table: &Table, trigger: &Trigger) -> Row {
     let path = |name: &str| {
         [
             view.catalog_name(),

@@ -3,15 +3,15 @@
 use pyql_catalog::schema::Namespace;
 use pyql_types::{Type, Value};
 
-use crate::relation::Rows;
+use crate::relation::SparseRows;
 use crate::value::yes_or_no;
 use crate::{CatalogView, object};
 
-pub(crate) fn catalog_name(view: &CatalogView) -> Rows {
-    Rows::new(&["catalog_name"], vec![vec![view.catalog_name()]])
+pub(crate) fn catalog_name(view: &CatalogView) -> SparseRows {
+    SparseRows::new(&["catalog_name"], vec![vec![view.catalog_name()]])
 }
 
-pub(crate) fn schemata(view: &CatalogView) -> Rows {
+pub(crate) fn schemata(view: &CatalogView) -> SparseRows {
     let row = |(namespace, owner): (Namespace, u32)| {
         vec![
             view.catalog_name(),
@@ -19,13 +19,13 @@ pub(crate) fn schemata(view: &CatalogView) -> Rows {
             Value::text(view.role_name(owner)),
         ]
     };
-    Rows::new(
+    SparseRows::new(
         &["catalog_name", "schema_name", "schema_owner"],
         object::namespaces(view).map(row).collect(),
     )
 }
 
-pub(super) fn tables(view: &CatalogView) -> Rows {
+pub(super) fn tables(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "table_catalog",
         "table_schema",
@@ -34,32 +34,32 @@ pub(super) fn tables(view: &CatalogView) -> Rows {
         "is_insertable_into",
         "is_typed",
     ];
-    let row = |shown: object::Shown<'_>| {
+    let row = |relation: object::CatalogRelation<'_>| {
         vec![
             view.catalog_name(),
-            Value::text(shown.table.namespace.name()),
-            Value::text(shown.table.name.as_str()),
-            Value::text(if shown.table.id.is_temporary() {
+            Value::text(relation.table.namespace.name()),
+            Value::text(relation.table.name.as_str()),
+            Value::text(if relation.table.id.is_temporary() {
                 "LOCAL TEMPORARY"
-            } else if shown.kind == 'v' {
+            } else if relation.kind == 'v' {
                 "VIEW"
             } else {
                 "BASE TABLE"
             }),
-            yes_or_no(view.schema.is_insertable(shown.table.id)),
+            yes_or_no(view.schema.is_insertable(relation.table.id)),
             yes_or_no(false),
         ]
     };
-    Rows::new(
+    SparseRows::new(
         COLUMNS,
         object::relations(view)
-            .filter(|shown| shown.kind != 'm' && view.is_accessible(shown.table, None))
+            .filter(|relation| relation.kind != 'm' && view.is_accessible(relation.table, None))
             .map(row)
             .collect(),
     )
 }
 
-pub(super) fn sequences(view: &CatalogView) -> Rows {
+pub(super) fn sequences(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "sequence_catalog",
         "sequence_schema",
@@ -76,7 +76,7 @@ pub(super) fn sequences(view: &CatalogView) -> Rows {
     ];
     // The standard excludes the sequences of identity columns.
     let is_identity = |id| {
-        let mut columns = object::tables(view).flat_map(|shown| &shown.table.columns);
+        let mut columns = object::tables(view).flat_map(|relation| &relation.table.columns);
         columns.any(|column| column.identity.as_ref().is_some_and(|it| it.sequence == id))
     };
     let row = |sequence: &pyql_catalog::schema::Sequence| {
@@ -101,11 +101,11 @@ pub(super) fn sequences(view: &CatalogView) -> Rows {
             yes_or_no(sequence.cycle),
         ]
     };
-    let shown = object::sequences(&view.schema).filter(|sequence| !is_identity(sequence.id));
-    Rows::new(COLUMNS, shown.map(row).collect())
+    let visible = object::sequences(&view.schema).filter(|sequence| !is_identity(sequence.id));
+    SparseRows::new(COLUMNS, visible.map(row).collect())
 }
 
-pub(crate) fn character_sets(view: &CatalogView) -> Rows {
+pub(crate) fn character_sets(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "character_set_name",
         "character_repertoire",
@@ -122,10 +122,10 @@ pub(crate) fn character_sets(view: &CatalogView) -> Rows {
         Value::text("pg_catalog"),
         Value::text("C"),
     ];
-    Rows::new(COLUMNS, vec![row])
+    SparseRows::new(COLUMNS, vec![row])
 }
 
-pub(crate) fn collations(view: &CatalogView) -> Rows {
+pub(crate) fn collations(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "collation_catalog",
         "collation_schema",
@@ -140,7 +140,7 @@ pub(crate) fn collations(view: &CatalogView) -> Rows {
             Value::text("NO PAD"),
         ]
     };
-    Rows::new(
+    SparseRows::new(
         COLUMNS,
         ["default", "C", "POSIX", "ucs_basic"].map(row).to_vec(),
     )

@@ -5,7 +5,7 @@ use pyql_types::ty::Shape;
 use pyql_types::{Type, Value};
 
 use super::column::{type_facts, type_path};
-use crate::relation::Rows;
+use crate::relation::SparseRows;
 use crate::value::{optional, yes_or_no};
 use crate::{CatalogView, object};
 
@@ -20,7 +20,7 @@ fn all_domains(view: &CatalogView) -> impl Iterator<Item = (&UserType, &Type)> {
         })
 }
 
-pub(crate) fn domains(view: &CatalogView) -> Rows {
+pub(crate) fn domains(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "domain_catalog",
         "domain_schema",
@@ -42,7 +42,7 @@ pub(crate) fn domains(view: &CatalogView) -> Rows {
         let default = domain
             .default
             .as_ref()
-            .map(|it| view.shown(it, &domain.value_table()));
+            .map(|it| view.deparse(it, &domain.value_table()));
         let mut facts = type_facts(over);
         if matches!(over, Type::Array(_)) {
             facts[0] = Value::text(over.without_modifier().to_string());
@@ -55,16 +55,16 @@ pub(crate) fn domains(view: &CatalogView) -> Rows {
         ]
         .concat()
     });
-    Rows::new(COLUMNS, rows.collect())
+    SparseRows::new(COLUMNS, rows.collect())
 }
 
-pub(crate) fn bases(view: &CatalogView) -> Rows {
+pub(crate) fn bases(view: &CatalogView) -> SparseRows {
     let rows = all_domains(view)
         .map(|(domain, over)| [type_path(view, over), type_path(view, &domain.ty())].concat());
-    Rows::new(&[], rows.collect())
+    SparseRows::new(&[], rows.collect())
 }
 
-pub(super) fn constraints(view: &CatalogView) -> Rows {
+pub(super) fn constraints(view: &CatalogView) -> SparseRows {
     let mut rows = Vec::new();
     for (domain, _) in all_domains(view) {
         let path = type_path(view, &domain.ty());
@@ -80,10 +80,10 @@ pub(super) fn constraints(view: &CatalogView) -> Rows {
             );
         }
     }
-    Rows::new(&[], rows)
+    SparseRows::new(&[], rows)
 }
 
-pub(crate) fn column_usage(view: &CatalogView) -> Rows {
+pub(crate) fn column_usage(view: &CatalogView) -> SparseRows {
     let mut rows = Vec::new();
     for table in view.schema.visible_tables() {
         for column in table.columns.iter().filter(|it| it.declared().is_domain()) {
@@ -100,10 +100,10 @@ pub(crate) fn column_usage(view: &CatalogView) -> Rows {
             rows.push(row);
         }
     }
-    Rows::new(&[], rows)
+    SparseRows::new(&[], rows)
 }
 
-pub(crate) fn composites(view: &CatalogView) -> Rows {
+pub(crate) fn composites(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "user_defined_type_catalog",
         "user_defined_type_schema",
@@ -124,10 +124,10 @@ pub(crate) fn composites(view: &CatalogView) -> Rows {
         ]
         .concat()
     });
-    Rows::new(COLUMNS, rows.collect())
+    SparseRows::new(COLUMNS, rows.collect())
 }
 
-pub(crate) fn attributes(view: &CatalogView) -> Rows {
+pub(crate) fn attributes(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "udt_catalog",
         "udt_schema",
@@ -166,11 +166,11 @@ pub(crate) fn attributes(view: &CatalogView) -> Rows {
             );
         }
     }
-    Rows::new(COLUMNS, rows)
+    SparseRows::new(COLUMNS, rows)
 }
 
 /// The types of the elements of columns, attributes and domains that are arrays.
-pub(crate) fn elements(view: &CatalogView) -> Rows {
+pub(crate) fn elements(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "object_catalog",
         "object_schema",
@@ -198,14 +198,14 @@ pub(crate) fn elements(view: &CatalogView) -> Rows {
             );
         }
     };
-    for shown in object::relations(view).filter(|shown| shown.kind != 'm') {
+    for relation in object::relations(view).filter(|relation| relation.kind != 'm') {
         let path = [
             &*view.context.database,
-            shown.table.namespace.name(),
-            &shown.table.name,
+            relation.table.namespace.name(),
+            &relation.table.name,
         ]
         .map(Value::text);
-        for column in shown.columns() {
+        for column in relation.columns() {
             add(&path, "TABLE", column.id.0, column.declared());
         }
     }
@@ -222,5 +222,5 @@ pub(crate) fn elements(view: &CatalogView) -> Rows {
             );
         }
     }
-    Rows::new(COLUMNS, rows)
+    SparseRows::new(COLUMNS, rows)
 }

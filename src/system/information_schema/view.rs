@@ -7,13 +7,13 @@ use pyql_catalog::trigger::Event;
 use pyql_types::id::{ColumnId, TableId};
 use pyql_types::{Row, Value};
 
-use crate::relation::Rows;
+use crate::relation::SparseRows;
 use crate::value::yes_or_no;
 use crate::{CatalogView, object};
 
-pub(super) fn views(view: &CatalogView) -> Rows {
-    let views = object::relations(view).filter(|shown| shown.kind == 'v');
-    let rows = views.map(|object::Shown { table, .. }| {
+pub(super) fn views(view: &CatalogView) -> SparseRows {
+    let views = object::relations(view).filter(|relation| relation.kind == 'v');
+    let rows = views.map(|object::CatalogRelation { table, .. }| {
         let option = view
             .schema
             .views
@@ -30,22 +30,22 @@ pub(super) fn views(view: &CatalogView) -> Rows {
         row.extend(by_triggers.map(|it| yes_or_no(view.schema.has_instead_trigger(table.id, it))));
         row
     });
-    Rows::new(&[], rows.collect())
+    SparseRows::new(&[], rows.collect())
 }
 
-pub(crate) fn table_usage(view: &CatalogView) -> Rows {
-    Rows::new(&[], usage(view).map(|(row, ..)| row).collect())
+pub(crate) fn table_usage(view: &CatalogView) -> SparseRows {
+    SparseRows::new(&[], usage(view).map(|(row, ..)| row).collect())
 }
 
-pub(crate) fn column_usage(view: &CatalogView) -> Rows {
+pub(crate) fn column_usage(view: &CatalogView) -> SparseRows {
     let rows = usage(view).flat_map(|(row, table, columns)| {
         let columns = columns.iter().filter_map(|id| table.column(*id));
         columns.map(move |it| [row.clone(), vec![Value::text(it.name.as_str())]].concat())
     });
-    Rows::new(&[], rows.collect())
+    SparseRows::new(&[], rows.collect())
 }
 
-/// The names of each view and of a relation that it uses, with this and its used columns.
+/// For each relation that a view uses: the names of both, the relation, and the columns used.
 fn usage(view: &CatalogView) -> impl Iterator<Item = (Row, &Table, &BTreeSet<ColumnId>)> {
     view.schema.views.values().flat_map(move |defined| {
         defined.uses.iter().filter_map(move |(oid, columns)| {

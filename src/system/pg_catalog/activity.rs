@@ -8,11 +8,11 @@ use pyql_types::id::TableId;
 use pyql_types::{Row, Value};
 
 use crate::CatalogView;
-use crate::relation::Rows;
+use crate::relation::SparseRows;
 use crate::value::{int, oid, optional};
-use crate::work::{Awaited, SessionView, TransactionView};
+use crate::work::{SessionView, TransactionView, WaitTarget};
 
-/// Stands for a statement that the user may not see.
+/// The text shown instead of a statement that the user may not see.
 pub(super) const HIDDEN: &str = "<insufficient privilege>";
 
 /// The user's own sessions; for an admin all.
@@ -29,7 +29,7 @@ fn is_own(view: &CatalogView, session: &SessionView) -> bool {
     session.user == view.user.name && process == Some(session.id.to_string())
 }
 
-pub(super) fn sessions(view: &CatalogView) -> Rows {
+pub(super) fn sessions(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "datid",
         "datname",
@@ -50,7 +50,7 @@ pub(super) fn sessions(view: &CatalogView) -> Rows {
         "backend_type",
     ];
     let transactions = view.live.transactions().into_iter();
-    let waits: HashMap<u64, Awaited> = transactions
+    let waits: HashMap<u64, WaitTarget> = transactions
         .filter_map(|it| Some((it.client?.id, it.awaited?)))
         .collect();
     let row = |session: SessionView| {
@@ -61,10 +61,10 @@ pub(super) fn sessions(view: &CatalogView) -> Rows {
         let time = |at: Option<i64>| at.map_or(Value::Null, Value::Timestamptz);
         let running = activity.statement_at.filter(|_| activity.is_active);
         let (kind, event) = match waits.get(&session.id) {
-            Some(Awaited::Table(..)) => Some(("Lock", "relation")),
-            Some(Awaited::Advisory) => Some(("Lock", "advisory")),
-            Some(Awaited::Schema) => Some(("Lock", "object")),
-            Some(Awaited::Row) => Some(("Lock", "transactionid")),
+            Some(WaitTarget::Table(..)) => Some(("Lock", "relation")),
+            Some(WaitTarget::Advisory) => Some(("Lock", "advisory")),
+            Some(WaitTarget::Schema) => Some(("Lock", "object")),
+            Some(WaitTarget::Row) => Some(("Lock", "transactionid")),
             None => (!activity.is_active).then_some(("Client", "ClientRead")),
         }
         .unzip();
@@ -97,21 +97,21 @@ pub(super) fn sessions(view: &CatalogView) -> Rows {
             Value::text("client backend"),
         ]
     };
-    Rows::new(COLUMNS, visible(view).map(row).collect())
+    SparseRows::new(COLUMNS, visible(view).map(row).collect())
 }
 
-pub(crate) fn ssl(view: &CatalogView) -> Rows {
+pub(crate) fn ssl(view: &CatalogView) -> SparseRows {
     let row = |it: SessionView| vec![int(it.id), Value::Bool(it.client.is_encrypted)];
-    Rows::new(&["pid", "ssl"], visible(view).map(row).collect())
+    SparseRows::new(&["pid", "ssl"], visible(view).map(row).collect())
 }
 
-pub(crate) fn gssapi(view: &CatalogView) -> Rows {
+pub(crate) fn gssapi(view: &CatalogView) -> SparseRows {
     let row = |it: SessionView| vec![int(it.id), Value::Bool(false), Value::Bool(false)];
     let columns = &["pid", "gss_authenticated", "encrypted"];
-    Rows::new(columns, visible(view).map(row).collect())
+    SparseRows::new(columns, visible(view).map(row).collect())
 }
 
-pub(crate) fn prepared_transactions(view: &CatalogView) -> Rows {
+pub(crate) fn prepared_transactions(view: &CatalogView) -> SparseRows {
     let rows = view.live.prepared().into_iter().map(|it| {
         vec![
             Value::Int(it.number),
@@ -121,24 +121,25 @@ pub(crate) fn prepared_transactions(view: &CatalogView) -> Rows {
             Value::text(view.database_name(&view.cluster)),
         ]
     });
-    Rows::new(
+    SparseRows::new(
         &["transaction", "gid", "prepared", "owner", "database"],
         rows.collect(),
     )
 }
 
-/// What a lock is on.
-enum Target {
+/// The object that a row of `pg_locks` refers to.
+enum LockTag {
     Table(TableId),
     /// The transaction of the session with this number.
     Transaction(u64),
     Schema,
-    /// The halves of the key, and whether it was given as these.
+    /// The two halves of an advisory key, and whether it was given as two integers.
     Advisory(u32, u32, bool),
 }
 
-/// As in PostgreSQL, rows are not listed: who waits for one waits for the transaction that has it.
-pub(crate) fn locks(view: &CatalogView) -> Rows {
+/// The rows of `pg_locks`. As in PostgreSQL, a wait for a row lock is shown as a wait for the
+/// transaction that holds it.
+pub(crate) fn locks(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "locktype",
         "database",
@@ -171,45 +172,47 @@ pub(crate) fn locks(view: &CatalogView) -> Rows {
     }
     rows.extend(view.live.locks().into_iter().map(|it| {
         let key = it.lock.key;
-        let target = Target::Advisory((key >> 32) as u32, key as u32, it.lock.is_pair);
+        let target = LockTag::Advisory((key >> 32) as u32, key as u32, it.lock.is_pair);
         let process = Value::Int(it.process.into());
         lock(view, &target, process, it.lock.mode_name(), it.is_granted)
     }));
-    Rows::new(COLUMNS, rows)
+    SparseRows::new(COLUMNS, rows)
 }
 
 /// The locks of a transaction with their modes, and whether they are granted.
-fn locks_of(transaction: &TransactionView) -> Vec<(Target, &'static str, bool)> {
+fn locks_of(transaction: &TransactionView) -> Vec<(LockTag, &'static str, bool)> {
     let tables = transaction.table_locks.iter();
     let mut all: Vec<_> = tables
-        .map(|(id, mode)| (Target::Table(*id), *mode, true))
+        .map(|(id, mode)| (LockTag::Table(*id), *mode, true))
         .collect();
     if !all.is_empty() {
         all.push((
-            Target::Transaction(transaction.session),
+            LockTag::Transaction(transaction.session),
             "ExclusiveLock",
             true,
         ));
     }
     all.extend(
         match (transaction.awaited, transaction.blocked_by.first()) {
-            (Some(Awaited::Table(id, mode)), _) => Some((Target::Table(id), mode, false)),
-            (Some(Awaited::Schema), _) => Some((Target::Schema, "AccessExclusiveLock", false)),
-            (Some(Awaited::Row), Some(it)) => Some((Target::Transaction(*it), "ShareLock", false)),
+            (Some(WaitTarget::Table(id, mode)), _) => Some((LockTag::Table(id), mode, false)),
+            (Some(WaitTarget::Schema), _) => Some((LockTag::Schema, "AccessExclusiveLock", false)),
+            (Some(WaitTarget::Row), Some(it)) => {
+                Some((LockTag::Transaction(*it), "ShareLock", false))
+            }
             _ => None,
         },
     );
     all
 }
 
-fn lock(view: &CatalogView, target: &Target, process: Value, mode: &str, is_granted: bool) -> Row {
+fn lock(view: &CatalogView, target: &LockTag, process: Value, mode: &str, is_granted: bool) -> Row {
     const NULL: Value = Value::Null;
     let database = oid(view.cluster.id.oid());
-    let (kind, place) = match *target {
-        Target::Table(id) => ("relation", [database, oid(id.0), NULL, NULL, NULL, NULL]),
-        Target::Transaction(it) => ("transactionid", [NULL, NULL, int(it), NULL, NULL, NULL]),
-        Target::Schema => ("object", [database, NULL, NULL, NULL, NULL, NULL]),
-        Target::Advisory(high, low, is_pair) => {
+    let (kind, object) = match *target {
+        LockTag::Table(id) => ("relation", [database, oid(id.0), NULL, NULL, NULL, NULL]),
+        LockTag::Transaction(it) => ("transactionid", [NULL, NULL, int(it), NULL, NULL, NULL]),
+        LockTag::Schema => ("object", [database, NULL, NULL, NULL, NULL, NULL]),
+        LockTag::Advisory(high, low, is_pair) => {
             let form = int(1 + u64::from(is_pair));
             (
                 "advisory",
@@ -225,7 +228,7 @@ fn lock(view: &CatalogView, target: &Target, process: Value, mode: &str, is_gran
     ];
     [Value::text(kind)]
         .into_iter()
-        .chain(place)
+        .chain(object)
         .chain(state)
         .collect()
 }

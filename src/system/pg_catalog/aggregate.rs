@@ -5,7 +5,7 @@ use pyql_expression::function::{oids, registry};
 use pyql_types::Value;
 
 use crate::CatalogView;
-use crate::relation::Rows;
+use crate::relation::SparseRows;
 use crate::value::{letter, oid, optional};
 
 const COLUMNS: &[&str] = &[
@@ -21,7 +21,7 @@ const COLUMNS: &[&str] = &[
     "agginitval",
 ];
 
-pub(crate) fn aggregates(view: &CatalogView) -> Rows {
+pub(crate) fn aggregates(view: &CatalogView) -> SparseRows {
     let start = |id, kind| vec![oid(id), letter(kind), letter('r'), letter('r')];
     let built_in = registry::all().filter(|it| {
         (it.is_aggregate() || it.is_ordered_set())
@@ -40,7 +40,7 @@ pub(crate) fn aggregates(view: &CatalogView) -> Rows {
         ]);
         Some(row)
     });
-    Rows::new(COLUMNS, built_in.chain(own).collect())
+    SparseRows::new(COLUMNS, built_in.chain(own).collect())
 }
 
 fn function(callee: Option<&Callee>) -> Value {

@@ -6,15 +6,15 @@ use pyql_catalog::schema::{
     Column, CommentTarget, FIRST_USER_OID, IndexKey, Namespace, Sequence, Table,
 };
 use pyql_catalog::user_type::UserType;
+use pyql_expression::function::deparse_stored::CONVERTED;
 use pyql_expression::function::oids;
-use pyql_expression::function::shown::CONVERTED;
 use pyql_expression::stored;
 use pyql_planner::bind;
 use pyql_types::id::TEMPORARY_IDS;
 use pyql_types::{Row, Type, Value};
 
-use crate::object::{Shown, ShownIndex};
-use crate::relation::Rows;
+use crate::object::{CatalogIndex, CatalogRelation};
+use crate::relation::SparseRows;
 use crate::value::{int2_vector, letter, list, oid, oid_vector};
 use crate::{CatalogView, access, object, pg_type};
 
@@ -23,29 +23,34 @@ const HEAP: u32 = 2;
 /// `pg_class.reltuples` of a relation that was never analysed.
 const NEVER_ANALYZED: f64 = -1.0;
 
-pub(crate) fn classes(view: &CatalogView) -> Rows {
+pub(crate) fn classes(view: &CatalogView) -> SparseRows {
     let mut rows = Vec::new();
-    for shown in object::relations(view) {
-        let mut row = with_properties(view, table_row(view, shown), shown.oid(), shown.oid());
-        let rights = view.schema.rights_of(shown.oid());
-        row.push(oid(shown.table.row_type_oid().unwrap_or(0)));
-        row.extend([rights.has_row_security, rights.is_forced].map(Value::Bool));
+    for relation in object::relations(view) {
+        let mut row = with_properties(
+            view,
+            table_row(view, relation),
+            relation.oid(),
+            relation.oid(),
+        );
+        let privileges = view.schema.privileges_of(relation.oid());
+        row.push(oid(relation.table.row_type_oid().unwrap_or(0)));
+        row.extend([privileges.has_row_security, privileges.is_forced].map(Value::Bool));
         rows.push(row);
-        for index in object::indexes(shown.table) {
+        for index in object::indexes(relation.table) {
             let natts = index.all_numbers().count() as i64;
-            let what = Class {
+            let what = ClassRow {
                 oid: index.id.0,
                 name: index.name,
                 kind: 'i',
                 method: index.method(),
                 natts,
             };
-            let row = what.row(shown.namespace(), shown.owner, 0.0, Value::Null);
-            rows.push(with_properties(view, row, index.id.0, shown.oid()));
+            let row = what.row(relation.namespace(), relation.owner, 0.0, Value::Null);
+            rows.push(with_properties(view, row, index.id.0, relation.oid()));
         }
     }
     for sequence in object::sequences(&view.schema) {
-        let what = Class {
+        let what = ClassRow {
             oid: sequence.id.0,
             name: &sequence.name,
             kind: 'S',
@@ -66,10 +71,11 @@ pub(crate) fn classes(view: &CatalogView) -> Rows {
             .values()
             .filter_map(|it| composite_row(view, it)),
     );
-    Rows::new(CLASS_COLUMNS, rows)
+    SparseRows::new(CLASS_COLUMNS, rows)
 }
 
-/// Completes the row of a relation up to `reloptions`. It is logged if `logged_with` is.
+/// Completes a row of `pg_class` up to `reloptions`. The relation is shown as unlogged if the
+/// relation `logged_with` is.
 fn with_properties(view: &CatalogView, mut row: Row, relation: u32, logged_with: u32) -> Row {
     let properties = view.schema.relation_properties(relation);
     let no = Value::Bool(false);
@@ -104,7 +110,7 @@ pub(super) fn options(parameters: &[(String, String)]) -> Value {
 
 fn composite_row(view: &CatalogView, user: &UserType) -> Option<Row> {
     let natts = user.defined.attributes().last().map_or(0, |it| it.0.into());
-    let what = Class {
+    let what = ClassRow {
         oid: user.relation()?,
         name: &user.defined.name,
         kind: 'c',
@@ -146,7 +152,7 @@ const CLASS_COLUMNS: &[&str] = &[
     "relforcerowsecurity",
 ];
 
-struct Class<'a> {
+struct ClassRow<'a> {
     oid: u32,
     name: &'a str,
     kind: char,
@@ -154,7 +160,7 @@ struct Class<'a> {
     natts: i64,
 }
 
-impl Class<'_> {
+impl ClassRow<'_> {
     fn row(&self, namespace: u32, owner: u32, tuples: f64, access: Value) -> Row {
         let persistence = if TEMPORARY_IDS.contains(&self.oid) {
             't'
@@ -185,34 +191,38 @@ impl Class<'_> {
     }
 }
 
-fn table_row(view: &CatalogView, shown: Shown<'_>) -> Row {
-    let table = shown.table;
-    let natts = shown.columns().map(|column| column.id.0).max().unwrap_or(0);
-    let method = if shown.kind == 'v' { 0 } else { HEAP };
-    let what = Class {
-        oid: shown.oid(),
+fn table_row(view: &CatalogView, relation: CatalogRelation<'_>) -> Row {
+    let table = relation.table;
+    let natts = relation
+        .columns()
+        .map(|column| column.id.0)
+        .max()
+        .unwrap_or(0);
+    let method = if relation.kind == 'v' { 0 } else { HEAP };
+    let what = ClassRow {
+        oid: relation.oid(),
         name: &table.name,
-        kind: shown.kind,
+        kind: relation.kind,
         method,
         natts: natts.into(),
     };
-    let tuples = if shown.kind == 'r' || !shown.is_system() {
+    let tuples = if relation.kind == 'r' || !relation.is_system() {
         NEVER_ANALYZED
     } else {
         0.0
     };
-    let access = access::object(view, shown.oid());
-    let mut row = what.row(shown.namespace(), shown.owner, tuples, access);
+    let access = access::object(view, relation.oid());
+    let mut row = what.row(relation.namespace(), relation.owner, tuples, access);
     // PostgreSQL implements foreign keys by triggers on both tables; psql looks
     // for foreign keys only if there are triggers.
     let keyed = !table.foreign_keys.is_empty()
         || view.schema.triggers.contains_key(&table.id)
-        || (!shown.is_system() && view.schema.references_to(table.id).next().is_some());
+        || (!relation.is_system() && view.schema.references_to(table.id).next().is_some());
     row.extend([
         Value::Bool(!object::indexes(table).is_empty()),
         Value::Bool(keyed),
         Value::Int(table.checks.len() as i64),
-        Value::Bool(shown.kind != 'r'),
+        Value::Bool(relation.kind != 'r'),
     ]);
     if let Some(defined) = view.schema.views.get(&table.id) {
         row[10] = Value::Bool(defined.is_populated());
@@ -246,19 +256,19 @@ const ATTRIBUTE_COLUMNS: &[&str] = &[
     "attacl",
 ];
 
-pub(crate) fn attributes(view: &CatalogView) -> Rows {
+pub(crate) fn attributes(view: &CatalogView) -> SparseRows {
     let mut rows = Vec::new();
-    for shown in object::relations(view) {
+    for entry in object::relations(view) {
         let mut next = 1;
-        for column in shown.columns() {
-            rows.extend((next..column.id.0).map(|number| dropped(shown.oid(), number)));
+        for column in entry.columns() {
+            rows.extend((next..column.id.0).map(|number| dropped(entry.oid(), number)));
             next = column.id.0 + 1;
             let identity = column.identity.as_ref().map(|identity| identity.always);
-            let mut row = attribute(shown.oid(), &column.name, column.declared(), column.id.0);
+            let mut row = attribute(entry.oid(), &column.name, column.declared(), column.id.0);
             row[9] = Value::Bool(column.not_null);
             row[10] = Value::Bool(column.default.is_some() || column.generated.is_some());
             row.push(Value::text(column.generated.as_ref().map_or("", |_| "s")));
-            add_column_properties(view, shown.table, column, &mut row);
+            add_column_properties(view, entry.table, column, &mut row);
             row[11] = Value::text(match identity {
                 None => "",
                 Some(true) => "a",
@@ -266,15 +276,15 @@ pub(crate) fn attributes(view: &CatalogView) -> Rows {
             });
             rows.push(row);
         }
-        for index in object::indexes(shown.table) {
-            for (place, (name, ty)) in index
-                .attributes(shown.table, &view.schema)
+        for index in object::indexes(entry.table) {
+            for (position, (name, ty)) in index
+                .attributes(entry.table, &view.schema)
                 .iter()
                 .enumerate()
             {
-                let stored = key_type(index.class(shown.table, place), ty);
-                let mut row = attribute(index.id.0, name, &stored, place as u16 + 1);
-                row[13] = oid(key_collation(view, shown.table, &index, place, ty));
+                let stored = key_type(index.class(entry.table, position), ty);
+                let mut row = attribute(index.id.0, name, &stored, position as u16 + 1);
+                row[13] = oid(key_collation(view, entry.table, &index, position, ty));
                 rows.push(row);
             }
         }
@@ -285,8 +295,8 @@ pub(crate) fn attributes(view: &CatalogView) -> Rows {
             ("log_cnt", Type::Int8),
             ("is_called", Type::Bool),
         ];
-        for (place, (name, ty)) in columns.iter().enumerate() {
-            let mut row = attribute(sequence.id.0, name, ty, place as u16 + 1);
+        for (position, (name, ty)) in columns.iter().enumerate() {
+            let mut row = attribute(sequence.id.0, name, ty, position as u16 + 1);
             row[9] = Value::Bool(true);
             rows.push(row);
         }
@@ -299,7 +309,7 @@ pub(crate) fn attributes(view: &CatalogView) -> Rows {
                 .map(|(number, name, ty)| attribute(relation, name, ty, number)),
         );
     }
-    Rows::new(ATTRIBUTE_COLUMNS, rows)
+    SparseRows::new(ATTRIBUTE_COLUMNS, rows)
 }
 
 /// The type that PostgreSQL stores in an index for a column, as far as that type exists here.
@@ -369,28 +379,28 @@ fn dropped(relation: u32, number: u16) -> Row {
     row
 }
 
-pub(super) fn defaults(view: &CatalogView) -> Rows {
+pub(super) fn defaults(view: &CatalogView) -> SparseRows {
     let mut rows = Vec::new();
-    for shown in object::tables(view) {
-        for column in shown.columns() {
+    for relation in object::tables(view) {
+        for column in relation.columns() {
             if let Some(sql) = column.default.as_ref().or(column.generated.as_ref()) {
-                let text = &stored::text(sql, Some(shown.table), &view.schema);
+                let text = &stored::text(sql, Some(relation.table), &view.schema);
                 rows.push(vec![
-                    oid(oids::of_default(shown.table.id, column.id)),
-                    oid(shown.oid()),
+                    oid(oids::of_default(relation.table.id, column.id)),
+                    oid(relation.oid()),
                     Value::Int(column.id.0.into()),
                     Value::text(
-                        CONVERTED.repeat(conversions(view, shown.table, column, text)) + text,
+                        CONVERTED.repeat(conversions(view, relation.table, column, text)) + text,
                     ),
                 ]);
             }
         }
     }
-    Rows::new(&["oid", "adrelid", "adnum", "adbin"], rows)
+    SparseRows::new(&["oid", "adrelid", "adnum", "adbin"], rows)
 }
 
-/// The number of casts to a column's type for which PostgreSQL encloses its expression, if
-/// that is an operation. A string gets one for its type and one for its length.
+/// The number of implicit casts from a column's expression to its type, for each of which
+/// PostgreSQL prints parentheses. A string type needs one for the type and one for the length.
 fn conversions(view: &CatalogView, table: &Table, column: &Column, text: &str) -> usize {
     let binding = view.binding();
     let table = view
@@ -410,7 +420,7 @@ fn conversions(view: &CatalogView, table: &Table, column: &Column, text: &str) -
 fn key_collation(
     view: &CatalogView,
     table: &Table,
-    index: &ShownIndex<'_>,
+    index: &CatalogIndex<'_>,
     at: usize,
     ty: &Type,
 ) -> u32 {
@@ -448,11 +458,11 @@ const INDEX_COLUMNS: &[&str] = &[
     "indisreplident",
 ];
 
-pub(crate) fn indexes(view: &CatalogView) -> Rows {
+pub(crate) fn indexes(view: &CatalogView) -> SparseRows {
     let mut rows = Vec::new();
-    for shown in object::tables(view) {
-        for index in object::indexes(shown.table) {
-            let types = index.attributes(shown.table, &view.schema);
+    for relation in object::tables(view) {
+        for index in object::indexes(relation.table) {
+            let types = index.attributes(relation.table, &view.schema);
             let option = |column: &pyql_catalog::schema::IndexColumn| {
                 i64::from(column.descending) | (i64::from(column.nulls_first) << 1)
             };
@@ -462,10 +472,10 @@ pub(crate) fn indexes(view: &CatalogView) -> Rows {
             });
             let width = |columns: usize| Value::Int(columns as i64);
             let keys = index.columns.len();
-            let of_table = view.schema.relation_properties(shown.oid());
+            let of_table = view.schema.relation_properties(relation.oid());
             rows.push(vec![
                 oid(index.id.0),
-                oid(shown.oid()),
+                oid(relation.oid()),
                 width(keys + index.include.len()),
                 width(keys),
                 Value::Bool(index.unique),
@@ -481,22 +491,22 @@ pub(crate) fn indexes(view: &CatalogView) -> Rows {
                     types[..keys]
                         .iter()
                         .enumerate()
-                        .map(|(at, (_, ty))| key_collation(view, shown.table, &index, at, ty)),
+                        .map(|(at, (_, ty))| key_collation(view, relation.table, &index, at, ty)),
                 ),
                 oid_vector(types[..keys].iter().enumerate().map(|(at, (_, ty))| {
                     index
-                        .class(shown.table, at)
+                        .class(relation.table, at)
                         .map_or_else(|| pg_type::operator_class(&ty.base()), |it| it.oid)
                 })),
                 int2_vector(index.columns.iter().map(option)),
-                view.node_tree(expressions, Some(shown.table)),
-                view.node_tree(index.predicate, Some(shown.table)),
+                view.node_tree(expressions, Some(relation.table)),
+                view.node_tree(index.predicate, Some(relation.table)),
                 Value::Bool(of_table.clustered_on == Some(index.id)),
                 Value::Bool(of_table.replica_identity == Some(('i', Some(index.id)))),
             ]);
         }
     }
-    Rows::new(INDEX_COLUMNS, rows)
+    SparseRows::new(INDEX_COLUMNS, rows)
 }
 
 const SEQUENCE_COLUMNS: &[&str] = &[
@@ -510,7 +520,7 @@ const SEQUENCE_COLUMNS: &[&str] = &[
     "seqcycle",
 ];
 
-pub(super) fn sequences(view: &CatalogView) -> Rows {
+pub(super) fn sequences(view: &CatalogView) -> SparseRows {
     let row = |sequence: &Sequence| {
         vec![
             oid(sequence.id.0),
@@ -528,13 +538,13 @@ pub(super) fn sequences(view: &CatalogView) -> Rows {
             Value::Bool(sequence.cycle),
         ]
     };
-    Rows::new(
+    SparseRows::new(
         SEQUENCE_COLUMNS,
         object::sequences(&view.schema).map(row).collect(),
     )
 }
 
-pub(super) fn namespaces(view: &CatalogView) -> Rows {
+pub(super) fn namespaces(view: &CatalogView) -> SparseRows {
     let row = |(namespace, owner): (Namespace, u32)| {
         vec![
             oid(namespace.oid()),
@@ -544,7 +554,7 @@ pub(super) fn namespaces(view: &CatalogView) -> Rows {
         ]
     };
     let columns = &["oid", "nspname", "nspowner", "nspacl"];
-    Rows::new(columns, object::namespaces(view).map(row).collect())
+    SparseRows::new(columns, object::namespaces(view).map(row).collect())
 }
 
 /// Column numbers as an int2[].

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use pyql_catalog::defaults::Sessions;
+use pyql_catalog::defaults::DefaultScope;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::role::RoleOptions;
 use pyql_catalog::{Cluster, User, UserKind, actor};
@@ -16,15 +16,15 @@ use pyql_types::{Array, Row, Type, Value};
 
 use super::class::options;
 use crate::object::{DATABASE_OWNER_ROLE, SYSTEM_ROLE};
-use crate::relation::Rows;
+use crate::relation::SparseRows;
 use crate::value::{letter, oid};
-use crate::{CatalogView, Setting, access};
+use crate::{CatalogView, SettingView, access};
 
 /// The tablespace pg_default.
 const TABLESPACE: u32 = 1663;
 const UTF8: i64 = 6;
 
-pub(crate) fn databases(view: &CatalogView) -> Rows {
+pub(crate) fn databases(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "oid",
         "datname",
@@ -65,7 +65,7 @@ pub(crate) fn databases(view: &CatalogView) -> Rows {
     // Every user can connect to the system cluster.
     let system = view.catalog.system_definition();
     let system = system.filter(|system| system.id != view.cluster.id);
-    Rows::new(
+    SparseRows::new(
         COLUMNS,
         system.iter().chain(view.clusters()).map(row).collect(),
     )
@@ -92,16 +92,16 @@ fn visible_users(view: &CatalogView) -> Vec<&User> {
 
 const HIDDEN_PASSWORD: &str = "********";
 
-pub(super) fn roles(view: &CatalogView) -> Rows {
+pub(super) fn roles(view: &CatalogView) -> SparseRows {
     roles_with(view, &Value::text(HIDDEN_PASSWORD))
 }
 
 /// `pg_authid`, which does not have the passwords here.
-pub(crate) fn identities(view: &CatalogView) -> Rows {
+pub(crate) fn identities(view: &CatalogView) -> SparseRows {
     roles_with(view, &Value::Null)
 }
 
-fn roles_with(view: &CatalogView, password: &Value) -> Rows {
+fn roles_with(view: &CatalogView, password: &Value) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "rolname",
         "rolsuper",
@@ -142,18 +142,18 @@ fn roles_with(view: &CatalogView, password: &Value) -> Rows {
         row.push(own_settings(view, user));
         row
     });
-    Rows::new(COLUMNS, system.into_iter().chain(users).collect())
+    SparseRows::new(COLUMNS, system.into_iter().chain(users).collect())
 }
 
 /// The settings that a user has in all data clusters.
 fn own_settings(view: &CatalogView, user: &User) -> Value {
-    options(view.catalog.defaults_of(Sessions {
+    options(view.catalog.defaults_of(DefaultScope {
         cluster: None,
         user: Some(user.id),
     }))
 }
 
-pub(super) fn defaults(view: &CatalogView) -> Rows {
+pub(super) fn defaults(view: &CatalogView) -> SparseRows {
     let users = visible_users(view);
     let all = view.catalog.defaults.iter().filter(|it| {
         it.of
@@ -169,10 +169,10 @@ pub(super) fn defaults(view: &CatalogView) -> Rows {
         let user = it.of.user.map_or(0, |id| id.oid());
         vec![oid(cluster), oid(user), options(&it.settings)]
     });
-    Rows::new(&["setdatabase", "setrole", "setconfig"], rows.collect())
+    SparseRows::new(&["setdatabase", "setrole", "setconfig"], rows.collect())
 }
 
-pub(crate) fn users(view: &CatalogView) -> Rows {
+pub(crate) fn users(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "usename",
         "usesysid",
@@ -197,14 +197,14 @@ pub(crate) fn users(view: &CatalogView) -> Rows {
         ]
     };
     let users = visible_users(view).into_iter();
-    Rows::new(
+    SparseRows::new(
         COLUMNS,
         users.filter(|it| !it.options.no_login).map(row).collect(),
     )
 }
 
 /// The memberships among the visible users. Who has granted them is not recorded.
-pub(super) fn memberships(view: &CatalogView) -> Rows {
+pub(super) fn memberships(view: &CatalogView) -> SparseRows {
     let users = visible_users(view);
     let mut rows = Vec::new();
     let visible: BTreeSet<_> = users.iter().map(|it| it.id).collect();
@@ -215,10 +215,10 @@ pub(super) fn memberships(view: &CatalogView) -> Rows {
             rows.push(oids.into_iter().chain([Value::Bool(*option)]).collect());
         }
     }
-    Rows::new(&["roleid", "member", "grantor", "admin_option"], rows)
+    SparseRows::new(&["roleid", "member", "grantor", "admin_option"], rows)
 }
 
-pub(super) fn settings(view: &CatalogView) -> Rows {
+pub(super) fn settings(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "name",
         "setting",
@@ -235,7 +235,7 @@ pub(super) fn settings(view: &CatalogView) -> Rows {
         "reset_val",
         "pending_restart",
     ];
-    let row = |setting: &Setting| {
+    let row = |setting: &SettingView| {
         let [least, most] = match &setting.range {
             Some(range) => range.each_ref().map(|bound| Value::text(bound.as_str())),
             None => [Value::Null, Value::Null],
@@ -263,5 +263,5 @@ pub(super) fn settings(view: &CatalogView) -> Rows {
             Value::Bool(false),
         ]
     };
-    Rows::new(COLUMNS, view.session.settings.iter().map(row).collect())
+    SparseRows::new(COLUMNS, view.session.settings.iter().map(row).collect())
 }

@@ -6,8 +6,8 @@ use pyql_types::{Row, Type, Value};
 
 use super::class::numbers;
 use super::operator_class::Equalities;
-use crate::object::Shown;
-use crate::relation::Rows;
+use crate::object::CatalogRelation;
+use crate::relation::SparseRows;
 use crate::used_columns;
 use crate::value::{letter, list, oid};
 use crate::{CatalogView, object};
@@ -39,22 +39,22 @@ const COLUMNS: &[&str] = &[
     "conexclop",
 ];
 
-pub(super) fn constraints(view: &CatalogView) -> Rows {
+pub(super) fn constraints(view: &CatalogView) -> SparseRows {
     let mut rows = Vec::new();
     let equalities = Equalities::new();
-    for shown in object::tables(view) {
-        for index in object::indexes(shown.table)
+    for relation in object::tables(view) {
+        for index in object::indexes(relation.table)
             .iter()
             .filter(|index| index.constraint)
         {
             let kind = if index.primary { 'p' } else { 'u' };
-            let mut row = constraint(shown, index.id.0, index.name, kind);
+            let mut row = constraint(relation, index.id.0, index.name, kind);
             row[8] = oid(index.id.0);
             row[4] = Value::Bool(index.deferrable);
             row[5] = Value::Bool(index.initially_deferred);
             row[15] = numbers(index.numbers());
             if let Some(index) = index.definition.filter(|it| it.is_exclusion()) {
-                let operators = index.operators(shown.table).map(|(symbol, ty)| {
+                let operators = index.operators(relation.table).map(|(symbol, ty)| {
                     let resolved = resolve::operator(symbol, &[ty.clone(), ty.clone()]);
                     oid(resolved.map_or(0, |it| oids::operator(&it.function)))
                 });
@@ -65,47 +65,47 @@ pub(super) fn constraints(view: &CatalogView) -> Rows {
             }
             rows.push(row);
         }
-        let keys = shown.table.foreign_keys.iter();
-        rows.extend(keys.map(|key| foreign_key(view, shown, key, &equalities)));
-        for check in &shown.table.checks {
-            let used = used_columns(shown.table, &check.expression);
-            let mut row = constraint(shown, check.id.0, &check.name, 'c');
+        let keys = relation.table.foreign_keys.iter();
+        rows.extend(keys.map(|key| foreign_key(view, relation, key, &equalities)));
+        for check in &relation.table.checks {
+            let used = used_columns(relation.table, &check.expression);
+            let mut row = constraint(relation, check.id.0, &check.name, 'c');
             row[6] = Value::Bool(!check.not_valid);
             row[14] = Value::Bool(false);
             row[15] = numbers(used.iter().map(|id| id.0.into()));
-            row[17] = view.node_tree([&check.expression], Some(shown.table));
+            row[17] = view.node_tree([&check.expression], Some(relation.table));
             rows.push(row);
         }
     }
     for domain in view.schema.types.values() {
-        let shown = Shown {
+        let relation = CatalogRelation {
             table: &domain.value_table(),
             kind: 'r',
             owner: view.owner_of(domain.id().0),
         };
         for check in &domain.checks {
-            let mut row = constraint(shown, check.id.0, &check.name, 'c');
+            let mut row = constraint(relation, check.id.0, &check.name, 'c');
             row[14] = Value::Bool(false);
-            row[17] = view.node_tree([&check.expression], Some(shown.table));
+            row[17] = view.node_tree([&check.expression], Some(relation.table));
             row[6] = Value::Bool(!check.not_valid);
             row.push(oid(domain.defined.oid));
             rows.push(row);
         }
     }
-    Rows::new(COLUMNS, rows)
+    SparseRows::new(COLUMNS, rows)
 }
 
-fn constraint(shown: Shown<'_>, id: u32, name: &str, kind: char) -> Row {
+fn constraint(relation: CatalogRelation<'_>, id: u32, name: &str, kind: char) -> Row {
     let blank = || letter(' ');
     vec![
         oid(id),
         Value::text(name),
-        oid(shown.namespace()),
+        oid(relation.namespace()),
         letter(kind),
         Value::Bool(false),
         Value::Bool(false),
         Value::Bool(true),
-        oid(shown.oid()),
+        oid(relation.oid()),
         oid(0),
         oid(0),
         blank(),
@@ -121,11 +121,11 @@ fn constraint(shown: Shown<'_>, id: u32, name: &str, kind: char) -> Row {
 
 fn foreign_key(
     view: &CatalogView,
-    shown: Shown<'_>,
+    relation: CatalogRelation<'_>,
     key: &ForeignKey,
     equalities: &Equalities,
 ) -> Row {
-    let mut row = constraint(shown, key.id.0, &key.name, 'f');
+    let mut row = constraint(relation, key.id.0, &key.name, 'f');
     let index = object::referenced_index(&view.schema, key);
     row[4] = Value::Bool(key.deferrable);
     row[5] = Value::Bool(key.initially_deferred);
@@ -144,7 +144,7 @@ fn foreign_key(
         .zip(&key.columns)
         .filter_map(|(parent, own)| {
             let parent = view.schema.table(key.parent)?.column(*parent)?;
-            Some([&parent.ty, &shown.table.column(*own)?.ty])
+            Some([&parent.ty, &relation.table.column(*own)?.ty])
         });
     row.extend([(0, 1), (0, 0), (1, 1)].map(|(left, right)| {
         list(

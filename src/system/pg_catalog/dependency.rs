@@ -22,24 +22,24 @@ use super::catalog_oid::{
 };
 use super::extension::members;
 use super::partition::links;
-use crate::object::ShownIndex;
-use crate::relation::Rows;
+use crate::object::CatalogIndex;
+use crate::relation::SparseRows;
 use crate::value::{letter, oid};
 use crate::{CatalogView, columns_in, object, used_columns};
 
 /// The oid of a catalog, that of an object in it, and the number of a column or 0.
-type Address = (u32, u32, u16);
+type ObjectAddress = (u32, u32, u16);
 
 /// The values of `deptype`. They tell whether and how an object is dropped with the one it needs.
 const NORMAL: char = 'n';
 const AUTOMATIC: char = 'a';
 const INTERNAL: char = 'i';
 const MEMBER: char = 'e';
-/// Those of a partition's index, constraint or trigger on the parent's, and on the partition.
+/// The `deptype` of a partition's index, constraint or trigger on that of the parent table.
 const INHERITED: char = 'P';
 const OF_PARTITION: char = 'S';
 
-pub(super) fn dependencies(view: &CatalogView) -> Rows {
+pub(super) fn dependencies(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "classid",
         "objid",
@@ -49,12 +49,12 @@ pub(super) fn dependencies(view: &CatalogView) -> Rows {
         "refobjsubid",
         "deptype",
     ];
-    let mut found = Found {
+    let mut found = Dependencies {
         view,
         all: BTreeSet::new(),
     };
-    for shown in object::tables(view) {
-        let table = Arc::new(shown.table.clone());
+    for relation in object::tables(view) {
+        let table = Arc::new(relation.table.clone());
         found.table(&table);
         found.constraints(&table);
         object::indexes(&table)
@@ -82,25 +82,25 @@ pub(super) fn dependencies(view: &CatalogView) -> Rows {
         let oids = [of.0, of.1, of.2.into(), on.0, on.1, on.2.into()];
         oids.into_iter().map(oid).chain([letter(kind)]).collect()
     });
-    Rows::new(COLUMNS, rows.collect())
+    SparseRows::new(COLUMNS, rows.collect())
 }
 
-struct Found<'a> {
+struct Dependencies<'a> {
     view: &'a CatalogView,
-    all: BTreeSet<(Address, Address, char)>,
+    all: BTreeSet<(ObjectAddress, ObjectAddress, char)>,
 }
 
-impl Found<'_> {
-    fn add(&mut self, of: Address, on: Address, kind: char) {
+impl Dependencies<'_> {
+    fn add(&mut self, of: ObjectAddress, on: ObjectAddress, kind: char) {
         self.all.insert((of, on, kind));
     }
 
-    fn in_namespace(&mut self, of: Address, namespace: Namespace) {
+    fn in_namespace(&mut self, of: ObjectAddress, namespace: Namespace) {
         self.add(of, (NAMESPACE, namespace.oid(), 0), NORMAL);
     }
 
-    /// Nothing is recorded for built-in types.
-    fn on_type(&mut self, of: Address, ty: u32) {
+    /// Records a dependency on a type, unless it is built in.
+    fn on_type(&mut self, of: ObjectAddress, ty: u32) {
         let is_hstore = || {
             self.view
                 .schema
@@ -114,7 +114,7 @@ impl Found<'_> {
 
     fn on_columns<'a>(
         &mut self,
-        of: Address,
+        of: ObjectAddress,
         table: u32,
         columns: impl IntoIterator<Item = &'a ColumnId>,
         kind: char,
@@ -124,10 +124,10 @@ impl Found<'_> {
         }
     }
 
-    /// Like [`Found::on_columns`], but on the whole relation if there are none.
+    /// Like [`Dependencies::on_columns`], but on the whole relation if there are none.
     fn on_relation<'a>(
         &mut self,
-        of: Address,
+        of: ObjectAddress,
         table: u32,
         columns: impl IntoIterator<Item = &'a ColumnId>,
         kind: char,
@@ -139,8 +139,8 @@ impl Found<'_> {
         }
     }
 
-    /// The objects that a stored expression names.
-    fn on_text(&mut self, of: Address, sql: &StoredSql) {
+    /// Records dependencies on the objects that a stored expression names.
+    fn on_text(&mut self, of: ObjectAddress, sql: &StoredSql) {
         for object in sql.dependencies() {
             let catalog = match object {
                 ObjectRef::Relation(_) => CLASS,
@@ -152,13 +152,19 @@ impl Found<'_> {
         }
     }
 
-    /// The same for an expression over a table, and its columns.
-    fn on_expression(&mut self, of: Address, table: &Arc<Table>, text: &StoredSql, kind: char) {
+    /// Records dependencies on the objects and columns that an expression over a table names.
+    fn on_expression(
+        &mut self,
+        of: ObjectAddress,
+        table: &Arc<Table>,
+        text: &StoredSql,
+        kind: char,
+    ) {
         self.on_columns(of, table.id.0, &used_columns(table, text), kind);
         self.on_text(of, text);
     }
 
-    /// A table or view with its row type, columns and defaults.
+    /// Records the dependencies of a table or view and of its row type, columns and defaults.
     fn table(&mut self, table: &Arc<Table>) {
         let own = (CLASS, table.id.0, 0);
         self.in_namespace(own, table.namespace);
@@ -213,7 +219,7 @@ impl Found<'_> {
         }
     }
 
-    fn index(&mut self, table: &Arc<Table>, index: &ShownIndex<'_>) {
+    fn index(&mut self, table: &Arc<Table>, index: &CatalogIndex<'_>) {
         let own = (CLASS, index.id.0, 0);
         let constraint = (CONSTRAINT, index.id.0, 0);
         let mut columns = index.include.to_vec();
@@ -256,7 +262,7 @@ impl Found<'_> {
     }
 
     fn policies(&mut self, table: &Table) {
-        for policy in &self.view.schema.rights_of(table.id.0).policies {
+        for policy in &self.view.schema.privileges_of(table.id.0).policies {
             let own = (POLICY, policy.id.0, 0);
             self.add(own, (CLASS, table.id.0, 0), AUTOMATIC);
             for condition in policy.using.iter().chain(&policy.check) {
@@ -270,8 +276,8 @@ impl Found<'_> {
         }
     }
 
-    /// A constraint or trigger that a partition may have from its parent.
-    fn inherited(&mut self, own: Address, table: TableId) {
+    /// Records the dependencies of a constraint or trigger that a partition has inherited.
+    fn inherited(&mut self, own: ObjectAddress, table: TableId) {
         let mut lineage = self.view.schema.object_lineage(table, ObjectId(own.1));
         if let Some((_, origin)) = lineage.nth(1) {
             self.add(own, (own.0, origin.0, 0), INHERITED);
@@ -308,7 +314,7 @@ impl Found<'_> {
         }
     }
 
-    /// The rule of each view needs the view and what its query uses.
+    /// Records that the rule of each view depends on the view and on what its query uses.
     fn views(&mut self) {
         let schema = &self.view.schema;
         for view in schema.views.values() {

@@ -11,10 +11,10 @@ use super::catalog_oid::{
 };
 use crate::CatalogView;
 use crate::object::SYSTEM_ROLE;
-use crate::relation::Rows;
+use crate::relation::SparseRows;
 use crate::value::{oid, optional};
 
-pub(super) fn extensions(view: &CatalogView) -> Rows {
+pub(super) fn extensions(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "oid",
         "extname",
@@ -50,20 +50,20 @@ pub(super) fn extensions(view: &CatalogView) -> Rows {
             Value::text(available.version),
         ]
     });
-    Rows::new(COLUMNS, rows.collect())
+    SparseRows::new(COLUMNS, rows.collect())
 }
 
-pub(super) fn available(view: &CatalogView) -> Rows {
+pub(super) fn available(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &["name", "default_version", "comment", "installed_version"];
     let row = |it: &Available| {
         let mut row = described(it);
         row.push(optional(is_installed(view, it).then_some(it.version)));
         row
     };
-    Rows::new(COLUMNS, AVAILABLE.iter().map(row).collect())
+    SparseRows::new(COLUMNS, AVAILABLE.iter().map(row).collect())
 }
 
-pub(super) fn versions(view: &CatalogView) -> Rows {
+pub(super) fn versions(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "name",
         "version",
@@ -81,7 +81,7 @@ pub(super) fn versions(view: &CatalogView) -> Rows {
         row.push(optional(fixed.as_ref().map(|it| it.namespace.name())));
         row
     };
-    Rows::new(COLUMNS, AVAILABLE.iter().map(row).collect())
+    SparseRows::new(COLUMNS, AVAILABLE.iter().map(row).collect())
 }
 
 fn described(it: &Available) -> Row {

@@ -8,7 +8,7 @@ use pyql_types::{Row, Type, Value};
 
 use crate::CatalogView;
 use crate::object::SYSTEM_ROLE;
-use crate::relation::Rows;
+use crate::relation::SparseRows;
 use crate::value::{letter, list, oid, oid_vector};
 
 const COLUMNS: &[&str] = &[
@@ -41,7 +41,7 @@ const COLUMNS: &[&str] = &[
     "prosqlbody",
 ];
 
-struct Described<'a> {
+struct FunctionDescription<'a> {
     oid: u32,
     namespace: Namespace,
     name: &'a str,
@@ -52,7 +52,7 @@ struct Described<'a> {
     types: Types,
 }
 
-pub(crate) fn functions(view: &CatalogView) -> Rows {
+pub(crate) fn functions(view: &CatalogView) -> SparseRows {
     let own = registry::all()
         .filter(|it| it.is_listed() && !registry::spreads_operator(it) && !oids::omits_defaults(it))
         .filter_map(|it| {
@@ -60,7 +60,7 @@ pub(crate) fn functions(view: &CatalogView) -> Rows {
             Some(described(&it, namespace, Types::of(&it, &view.schema)))
         });
     let support = oids::support().iter().map(|function| {
-        Described {
+        FunctionDescription {
             oid: function.oid,
             namespace: Namespace::PgCatalog,
             name: function.name,
@@ -78,7 +78,7 @@ pub(crate) fn functions(view: &CatalogView) -> Rows {
         .routines
         .values()
         .map(|it| super::routine::described(it, view));
-    Rows::new(
+    SparseRows::new(
         COLUMNS,
         own.chain(support)
             .chain(procedures)
@@ -90,7 +90,7 @@ pub(crate) fn functions(view: &CatalogView) -> Rows {
 /// The row of a procedure, which CALL runs.
 fn called(procedure: Procedure) -> Row {
     let parameters = procedure.parameters();
-    let mut row = Described {
+    let mut row = FunctionDescription {
         oid: procedure.oid(),
         namespace: Namespace::Pyql,
         name: procedure.name(),
@@ -124,7 +124,7 @@ fn described(function: &Function, namespace: Namespace, types: Types) -> Row {
         Returns::Columns(columns) => Some(columns),
         _ => None,
     };
-    Described {
+    FunctionDescription {
         oid: oids::of(function),
         namespace,
         name: function.name,
@@ -141,7 +141,7 @@ fn described(function: &Function, namespace: Namespace, types: Types) -> Row {
     .row(columns)
 }
 
-impl Described<'_> {
+impl FunctionDescription<'_> {
     fn row(self, columns: Option<&Vec<(String, Type)>>) -> Row {
         let outputs = columns.map(|columns| {
             let types = self.types.arguments.iter().copied();
@@ -184,7 +184,7 @@ impl Described<'_> {
     }
 }
 
-pub(crate) fn operators(view: &CatalogView) -> Rows {
+pub(crate) fn operators(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "oid",
         "oprname",
@@ -212,5 +212,5 @@ pub(crate) fn operators(view: &CatalogView) -> Rows {
             oid(oids::of(&function)),
         ])
     };
-    Rows::new(COLUMNS, called.filter_map(row).collect())
+    SparseRows::new(COLUMNS, called.filter_map(row).collect())
 }

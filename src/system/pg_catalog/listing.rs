@@ -5,11 +5,11 @@ use pyql_expression::function::{definitions, names};
 use pyql_types::{Row, Value};
 
 use super::catalog_oid::{CLASS, CONSTRAINT, DATABASE, NAMESPACE, TYPE};
-use crate::relation::Rows;
+use crate::relation::SparseRows;
 use crate::value::{oid, optional};
 use crate::{CatalogView, object};
 
-pub(super) fn tables(view: &CatalogView) -> Rows {
+pub(super) fn tables(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "schemaname",
         "tablename",
@@ -19,26 +19,31 @@ pub(super) fn tables(view: &CatalogView) -> Rows {
         "hastriggers",
         "rowsecurity",
     ];
-    let tables = object::relations(view).filter(|shown| shown.kind == 'r');
-    let row = |shown: object::Shown<'_>| {
-        let keyed = !shown.table.foreign_keys.is_empty()
-            || view.schema.triggers.contains_key(&shown.table.id)
-            || (!shown.is_system() && view.schema.references_to(shown.table.id).next().is_some());
+    let tables = object::relations(view).filter(|relation| relation.kind == 'r');
+    let row = |relation: object::CatalogRelation<'_>| {
+        let keyed = !relation.table.foreign_keys.is_empty()
+            || view.schema.triggers.contains_key(&relation.table.id)
+            || (!relation.is_system()
+                && view
+                    .schema
+                    .references_to(relation.table.id)
+                    .next()
+                    .is_some());
         vec![
-            Value::text(shown.table.namespace.name()),
-            Value::text(shown.table.name.as_str()),
-            Value::text(view.role_name(shown.owner)),
-            Value::Bool(!object::indexes(shown.table).is_empty()),
+            Value::text(relation.table.namespace.name()),
+            Value::text(relation.table.name.as_str()),
+            Value::text(view.role_name(relation.owner)),
+            Value::Bool(!object::indexes(relation.table).is_empty()),
             Value::Bool(false),
             Value::Bool(keyed),
-            Value::Bool(view.schema.rights_of(shown.oid()).has_row_security),
+            Value::Bool(view.schema.privileges_of(relation.oid()).has_row_security),
         ]
     };
-    Rows::new(COLUMNS, tables.map(row).collect())
+    SparseRows::new(COLUMNS, tables.map(row).collect())
 }
 
 /// The comments on objects of the data cluster.
-pub(crate) fn descriptions(view: &CatalogView) -> Rows {
+pub(crate) fn descriptions(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &["objoid", "classoid", "objsubid", "description"];
     let row = |(on, text): (&CommentTarget, &String)| {
         let (object, class, column) = match on {
@@ -66,62 +71,65 @@ pub(crate) fn descriptions(view: &CatalogView) -> Rows {
         let text = Value::text(names::PUBLIC_COMMENT);
         rows.push(vec![public, oid(NAMESPACE), Value::Int(0), text]);
     }
-    Rows::new(COLUMNS, rows)
+    SparseRows::new(COLUMNS, rows)
 }
 
 /// The comment on the data cluster itself.
-pub(crate) fn shared_descriptions(view: &CatalogView) -> Rows {
+pub(crate) fn shared_descriptions(view: &CatalogView) -> SparseRows {
     let text = view.schema.comments.get(&CommentTarget::Database);
     let row = |text: &String| {
         let database = oid(view.cluster.id.oid());
         vec![database, oid(DATABASE), Value::text(text.as_str())]
     };
     let rows = text.map(row).into_iter().collect();
-    Rows::new(&["objoid", "classoid", "description"], rows)
+    SparseRows::new(&["objoid", "classoid", "description"], rows)
 }
 
-pub(crate) fn indexes(view: &CatalogView) -> Rows {
+pub(crate) fn indexes(view: &CatalogView) -> SparseRows {
     let mut rows = Vec::new();
-    for shown in object::tables(view) {
-        for index in object::indexes(shown.table) {
+    for relation in object::tables(view) {
+        for index in object::indexes(relation.table) {
             let definition = definitions::index(&view.context, index.id);
             rows.push(vec![
-                Value::text(shown.table.namespace.name()),
-                Value::text(shown.table.name.as_str()),
+                Value::text(relation.table.namespace.name()),
+                Value::text(relation.table.name.as_str()),
                 Value::text(index.name),
                 optional(definition.as_deref()),
             ]);
         }
     }
-    Rows::new(&["schemaname", "tablename", "indexname", "indexdef"], rows)
+    SparseRows::new(&["schemaname", "tablename", "indexname", "indexdef"], rows)
 }
 
 /// The tables for the pg_statio views, without any statistics.
-pub(crate) fn all_tables(view: &CatalogView) -> Rows {
+pub(crate) fn all_tables(view: &CatalogView) -> SparseRows {
     counted(object::relations(view))
 }
 
-pub(crate) fn user_tables(view: &CatalogView) -> Rows {
+pub(crate) fn user_tables(view: &CatalogView) -> SparseRows {
     counted(object::tables(view))
 }
 
-fn counted<'a>(tables: impl Iterator<Item = object::Shown<'a>>) -> Rows {
-    let row = |shown: object::Shown<'_>| {
+fn counted<'a>(tables: impl Iterator<Item = object::CatalogRelation<'a>>) -> SparseRows {
+    let row = |relation: object::CatalogRelation<'_>| {
         vec![
-            oid(shown.oid()),
-            Value::text(shown.table.namespace.name()),
-            Value::text(shown.table.name.as_str()),
+            oid(relation.oid()),
+            Value::text(relation.table.namespace.name()),
+            Value::text(relation.table.name.as_str()),
         ]
     };
-    Rows::new(
+    SparseRows::new(
         &["relid", "schemaname", "relname"],
-        tables.filter(|shown| shown.kind != 'v').map(row).collect(),
+        tables
+            .filter(|relation| relation.kind != 'v')
+            .map(row)
+            .collect(),
     )
 }
 
 /// The indexes for the pg_stat views, without any statistics. System relations
 /// have none.
-pub(crate) fn user_indexes(view: &CatalogView) -> Rows {
+pub(crate) fn user_indexes(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "relid",
         "indexrelid",
@@ -130,22 +138,22 @@ pub(crate) fn user_indexes(view: &CatalogView) -> Rows {
         "indexrelname",
     ];
     let mut rows = Vec::new();
-    for shown in object::tables(view) {
-        let row = |index: &object::ShownIndex<'_>| {
+    for relation in object::tables(view) {
+        let row = |index: &object::CatalogIndex<'_>| {
             vec![
-                oid(shown.oid()),
+                oid(relation.oid()),
                 oid(index.id.0),
-                Value::text(shown.table.namespace.name()),
-                Value::text(shown.table.name.as_str()),
+                Value::text(relation.table.namespace.name()),
+                Value::text(relation.table.name.as_str()),
                 Value::text(index.name),
             ]
         };
-        rows.extend(object::indexes(shown.table).iter().map(row));
+        rows.extend(object::indexes(relation.table).iter().map(row));
     }
-    Rows::new(COLUMNS, rows)
+    SparseRows::new(COLUMNS, rows)
 }
 
-pub(super) fn sequences(view: &CatalogView) -> Rows {
+pub(super) fn sequences(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "schemaname",
         "sequencename",
@@ -160,8 +168,8 @@ pub(super) fn sequences(view: &CatalogView) -> Rows {
         "last_value",
     ];
     let row = |sequence: &pyql_catalog::schema::Sequence| {
-        let counter = view.cluster.counters.get(&sequence.id);
-        let called = counter.filter(|it| it.is_called && view.may_see_position(sequence.id));
+        let sequence_value = view.cluster.sequence_values.get(&sequence.id);
+        let called = sequence_value.filter(|it| it.is_called && view.may_see_position(sequence.id));
         vec![
             Value::text(sequence.namespace.name()),
             Value::text(sequence.name.as_str()),
@@ -178,8 +186,10 @@ pub(super) fn sequences(view: &CatalogView) -> Rows {
                     .cache
                     .unwrap_or(1),
             ),
-            called.map_or(Value::Null, |counter| Value::Int(counter.last_value)),
+            called.map_or(Value::Null, |sequence_value| {
+                Value::Int(sequence_value.last_value)
+            }),
         ]
     };
-    Rows::new(COLUMNS, object::sequences(&view.schema).map(row).collect())
+    SparseRows::new(COLUMNS, object::sequences(&view.schema).map(row).collect())
 }

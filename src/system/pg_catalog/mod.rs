@@ -1,8 +1,8 @@
 //! The schema `pg_catalog`: PostgreSQL 15's relations.
 //!
 //! Not included: relations that hold secrets (pg_shadow, pg_user_mapping), and those
-//! whose rows would have to be invented (pg_stat_wal, …). Queries of them
-//! fail with 42P01 instead of returning no rows.
+//! whose rows would have to be invented. Queries of them fail with 42P01 instead of
+//! returning no rows.
 
 mod activity;
 mod aggregate;
@@ -17,7 +17,7 @@ mod listing;
 mod operator_class;
 mod packed;
 mod partition;
-mod rights;
+mod privileges;
 mod routine;
 mod session;
 mod shared_dependency;
@@ -30,12 +30,12 @@ use pyql_catalog::schema::Namespace;
 
 use super::description::described;
 use super::pg_type;
-use super::relation::{Relation, Source};
+use super::relation::{Relation, RowsFn};
 
 /// The source of each relation's rows. Relations that are in
 /// `columns/pg_catalog.txt` but not in this list are empty, because they
 /// describe objects that do not exist here: publications…
-const SOURCES: &[(&str, Source)] = &[
+const SOURCES: &[(&str, RowsFn)] = &[
     ("pg_aggregate", aggregate::aggregates),
     ("pg_am", support::access_methods),
     ("pg_amop", operator_class::operators),
@@ -54,7 +54,7 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_cursors", session::cursors),
     ("pg_database", cluster::databases),
     ("pg_db_role_setting", cluster::defaults),
-    ("pg_default_acl", rights::default_privileges),
+    ("pg_default_acl", privileges::default_privileges),
     ("pg_depend", dependency::dependencies),
     ("pg_description", listing::descriptions),
     ("pg_enum", user_type::labels),
@@ -70,8 +70,8 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_operator", function::operators),
     ("pg_opfamily", operator_class::families),
     ("pg_partitioned_table", partition::tables),
-    ("pg_policies", rights::listed_policies),
-    ("pg_policy", rights::policies),
+    ("pg_policies", privileges::listed_policies),
+    ("pg_policy", privileges::policies),
     ("pg_prepared_statements", session::prepared_statements),
     ("pg_prepared_xacts", activity::prepared_transactions),
     ("pg_proc", function::functions),

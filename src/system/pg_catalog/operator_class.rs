@@ -9,7 +9,7 @@ use pyql_types::{Row, Type, Value};
 
 use crate::CatalogView;
 use crate::object::SYSTEM_ROLE;
-use crate::relation::Rows;
+use crate::relation::SparseRows;
 use crate::value::{letter, oid};
 
 /// One operator of a family per line: oid, family, left type, right type, strategy, operator, method.
@@ -27,7 +27,7 @@ fn present(view: &CatalogView) -> impl Iterator<Item = (&'static OperatorClass, 
     OperatorClass::all().filter_map(|it| Some((it, view.schema.namespace_of(it.extension)?)))
 }
 
-pub(crate) fn classes(view: &CatalogView) -> Rows {
+pub(crate) fn classes(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "oid",
         "opcmethod",
@@ -53,10 +53,10 @@ pub(crate) fn classes(view: &CatalogView) -> Rows {
             oid(class.key_type),
         ]
     });
-    Rows::new(COLUMNS, rows.collect())
+    SparseRows::new(COLUMNS, rows.collect())
 }
 
-pub(crate) fn families(view: &CatalogView) -> Rows {
+pub(crate) fn families(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &["oid", "opfmethod", "opfname", "opfnamespace", "opfowner"];
     let families: BTreeMap<_, _> = present(view).map(|it| (it.0.family, it)).collect();
     let rows = families.into_values().map(|(class, namespace)| {
@@ -68,10 +68,10 @@ pub(crate) fn families(view: &CatalogView) -> Rows {
             oid(SYSTEM_ROLE),
         ]
     });
-    Rows::new(COLUMNS, rows.collect())
+    SparseRows::new(COLUMNS, rows.collect())
 }
 
-pub(crate) fn operators(_: &CatalogView) -> Rows {
+pub(crate) fn operators(_: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "oid",
         "amopfamily",
@@ -83,10 +83,10 @@ pub(crate) fn operators(_: &CatalogView) -> Rows {
         "amoppurpose",
     ];
     let row = |line| numbers(line).map(oid).chain([letter('s')]).collect();
-    Rows::new(COLUMNS, OPERATORS.lines().map(row).collect())
+    SparseRows::new(COLUMNS, OPERATORS.lines().map(row).collect())
 }
 
-pub(crate) fn functions(_: &CatalogView) -> Rows {
+pub(crate) fn functions(_: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "oid",
         "amprocfamily",
@@ -96,7 +96,7 @@ pub(crate) fn functions(_: &CatalogView) -> Rows {
         "amproc",
     ];
     let row = |line| numbers(line).map(oid).collect::<Row>();
-    Rows::new(COLUMNS, FUNCTIONS.lines().map(row).collect())
+    SparseRows::new(COLUMNS, FUNCTIONS.lines().map(row).collect())
 }
 
 fn numbers(line: &str) -> impl Iterator<Item = u32> {

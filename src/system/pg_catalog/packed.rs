@@ -6,11 +6,11 @@ use pyql_types::packed::configuration::Configuration;
 use pyql_types::packed::{Kind, Subtype};
 
 use crate::object::SYSTEM_ROLE;
-use crate::relation::Rows;
+use crate::relation::SparseRows;
 use crate::value::{built_in, function, oid, optional};
 use crate::{CatalogView, pg_type};
 
-pub(crate) fn ranges(_: &CatalogView) -> Rows {
+pub(crate) fn ranges(_: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "rngtypid",
         "rngsubtype",
@@ -32,19 +32,19 @@ pub(crate) fn ranges(_: &CatalogView) -> Rows {
             named("subdiff"),
         ]
     };
-    Rows::new(COLUMNS, Subtype::ALL.map(row).to_vec())
+    SparseRows::new(COLUMNS, Subtype::ALL.map(row).to_vec())
 }
 
-pub(crate) fn configurations(_: &CatalogView) -> Rows {
+pub(crate) fn configurations(_: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &["oid", "cfgname", "cfgnamespace", "cfgowner", "cfgparser"];
     let row = |configuration: Configuration| {
         let rest = [oid(SYSTEM_ROLE), oid(PARSER.0)];
         built_in((configuration.oid(), configuration.name()), rest)
     };
-    Rows::new(COLUMNS, Configuration::ALL.map(row).to_vec())
+    SparseRows::new(COLUMNS, Configuration::ALL.map(row).to_vec())
 }
 
-pub(crate) fn mappings(_: &CatalogView) -> Rows {
+pub(crate) fn mappings(_: &CatalogView) -> SparseRows {
     let rows = Configuration::ALL.into_iter().flat_map(|configuration| {
         Dictionary::mapping(configuration).map(move |(token, it)| {
             vec![
@@ -55,13 +55,13 @@ pub(crate) fn mappings(_: &CatalogView) -> Rows {
             ]
         })
     });
-    Rows::new(
+    SparseRows::new(
         &["mapcfg", "maptokentype", "mapseqno", "mapdict"],
         rows.collect(),
     )
 }
 
-pub(crate) fn dictionaries(_: &CatalogView) -> Rows {
+pub(crate) fn dictionaries(_: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "oid",
         "dictname",
@@ -76,19 +76,19 @@ pub(crate) fn dictionaries(_: &CatalogView) -> Rows {
             [oid(SYSTEM_ROLE), oid(it.template.0), optional(it.options)],
         )
     };
-    Rows::new(COLUMNS, Dictionary::ALL.map(row).to_vec())
+    SparseRows::new(COLUMNS, Dictionary::ALL.map(row).to_vec())
 }
 
-pub(crate) fn templates(_: &CatalogView) -> Rows {
+pub(crate) fn templates(_: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &["oid", "tmplname", "tmplnamespace", "tmplinit", "tmpllexize"];
     let row = |it: Dictionary| {
         let named = |step| function(&format!("d{}_{step}", it.template.1));
         built_in(it.template, ["init", "lexize"].map(named))
     };
-    Rows::new(COLUMNS, Dictionary::ALL.map(row).to_vec())
+    SparseRows::new(COLUMNS, Dictionary::ALL.map(row).to_vec())
 }
 
-pub(crate) fn parsers(_: &CatalogView) -> Rows {
+pub(crate) fn parsers(_: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "oid",
         "prsname",
@@ -101,5 +101,5 @@ pub(crate) fn parsers(_: &CatalogView) -> Rows {
     ];
     let steps = ["start", "nexttoken", "end", "headline", "lextype"];
     let functions = steps.map(|it| function(&format!("prsd_{it}")));
-    Rows::new(COLUMNS, vec![built_in(PARSER, functions)])
+    SparseRows::new(COLUMNS, vec![built_in(PARSER, functions)])
 }

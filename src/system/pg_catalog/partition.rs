@@ -5,11 +5,11 @@ use pyql_catalog::partition::{KeyPart, Strategy};
 use pyql_catalog::schema::Schema;
 use pyql_types::id::ObjectId;
 
-use crate::relation::Rows;
+use crate::relation::SparseRows;
 use crate::value::{int, int2_vector, letter, oid, oid_vector};
 use crate::{CatalogView, pg_type};
 
-pub(super) fn tables(view: &CatalogView) -> Rows {
+pub(super) fn tables(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "partrelid",
         "partstrat",
@@ -51,14 +51,14 @@ pub(super) fn tables(view: &CatalogView) -> Rows {
             view.node_tree(expressions, Some(table)),
         ])
     });
-    Rows::new(COLUMNS, rows.collect())
+    SparseRows::new(COLUMNS, rows.collect())
 }
 
-pub(crate) fn inherits(view: &CatalogView) -> Rows {
+pub(crate) fn inherits(view: &CatalogView) -> SparseRows {
     let rows = links(&view.schema)
         .into_iter()
         .map(|(own, of, _)| vec![oid(own), oid(of), int(1)]);
-    Rows::new(&["inhrelid", "inhparent", "inhseqno"], rows.collect())
+    SparseRows::new(&["inhrelid", "inhparent", "inhseqno"], rows.collect())
 }
 
 /// The oids of each table or index that is a partition, of its parent, and of its table.

@@ -8,7 +8,7 @@ use pyql_types::{Row, Type, Value};
 
 use super::catalog_oid::{FUNCTION, POLICY, TRIGGER};
 use crate::CatalogView;
-use crate::relation::Rows;
+use crate::relation::SparseRows;
 use crate::value::{int, int2_vector, letter, list, oid, oid_vector, optional};
 
 /// A row of `pg_proc`, with the columns that [`super::function`] lists.
@@ -84,7 +84,7 @@ pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {
     ]
 }
 
-pub(super) fn triggers(view: &CatalogView) -> Rows {
+pub(super) fn triggers(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "oid",
         "tgrelid",
@@ -130,7 +130,7 @@ pub(super) fn triggers(view: &CatalogView) -> Rows {
             optional(it.options.new_table.as_deref()),
         ]
     });
-    Rows::new(COLUMNS, rows.collect())
+    SparseRows::new(COLUMNS, rows.collect())
 }
 
 /// The rows of `pg_description`, with those for policies.
@@ -144,7 +144,7 @@ pub(super) fn descriptions(view: &CatalogView) -> impl Iterator<Item = Row> {
         .schema
         .all_triggers()
         .map(|(_, it)| (it.id, TRIGGER, &it.comment));
-    let policies = view.schema.rights.values().flat_map(|it| &it.policies);
+    let policies = view.schema.privileges.values().flat_map(|it| &it.policies);
     let policies = policies.map(|it| (it.id, POLICY, &it.comment));
     routines
         .chain(triggers)

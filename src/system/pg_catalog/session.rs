@@ -2,11 +2,11 @@
 
 use pyql_types::{Type, Value};
 
-use crate::relation::Rows;
+use crate::relation::SparseRows;
 use crate::value::{list, oid};
 use crate::{CatalogView, CursorView, PreparedView};
 
-pub(crate) fn prepared_statements(view: &CatalogView) -> Rows {
+pub(crate) fn prepared_statements(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "name",
         "statement",
@@ -28,10 +28,10 @@ pub(crate) fn prepared_statements(view: &CatalogView) -> Rows {
             Value::Int(0),
         ]
     };
-    Rows::new(COLUMNS, view.session.prepared.iter().map(row).collect())
+    SparseRows::new(COLUMNS, view.session.prepared.iter().map(row).collect())
 }
 
-pub(crate) fn cursors(view: &CatalogView) -> Rows {
+pub(crate) fn cursors(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "name",
         "statement",
@@ -50,5 +50,5 @@ pub(crate) fn cursors(view: &CatalogView) -> Rows {
             Value::Timestamptz(cursor.declared_at),
         ]
     };
-    Rows::new(COLUMNS, view.session.cursors.iter().map(row).collect())
+    SparseRows::new(COLUMNS, view.session.cursors.iter().map(row).collect())
 }

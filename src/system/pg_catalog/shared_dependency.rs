@@ -9,11 +9,11 @@ use super::catalog_oid::{
     CLASS, DEFAULT_PRIVILEGES, EXTENSION, FUNCTION, NAMESPACE, POLICY, ROLE, TYPE,
 };
 use crate::object::{DATABASE_OWNER_ROLE, SYSTEM_ROLE};
-use crate::relation::Rows;
+use crate::relation::SparseRows;
 use crate::value::{letter, oid};
 use crate::{CatalogView, object};
 
-pub(super) fn dependencies(view: &CatalogView) -> Rows {
+pub(super) fn dependencies(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "dbid",
         "classid",
@@ -34,17 +34,17 @@ pub(super) fn dependencies(view: &CatalogView) -> Rows {
     };
     for (class, id) in owned(view) {
         let owner = view.owner_of(id);
-        let rights = schema.rights_of(id);
+        let privileges = schema.privileges_of(id);
         all.insert((class, id, 0, owner, 'o'));
-        let of_columns = rights.columns.iter().map(|(column, it)| (column.0, it));
-        for (column, grants) in rights.grants.iter().map(|it| (0, it)).chain(of_columns) {
+        let of_columns = privileges.columns.iter().map(|(column, it)| (column.0, it));
+        for (column, grants) in privileges.grants.iter().map(|it| (0, it)).chain(of_columns) {
             all.extend(
                 others(grants, owner)
                     .into_iter()
                     .map(|it| (class, id, column, it, 'a')),
             );
         }
-        for policy in &rights.policies {
+        for policy in &privileges.policies {
             all.extend(
                 policy
                     .roles
@@ -73,7 +73,7 @@ pub(super) fn dependencies(view: &CatalogView) -> Rows {
         let oids = [view.cluster.id.oid(), class, id, column.into(), ROLE, role];
         oids.into_iter().map(oid).chain([letter(kind)]).collect()
     });
-    Rows::new(COLUMNS, rows.collect())
+    SparseRows::new(COLUMNS, rows.collect())
 }
 
 /// The catalog and the oid of each object that has an owner of its own.

@@ -3,24 +3,24 @@
 //! What happens inside the engines, such as scans and reads of blocks, is not counted and is NULL.
 //! What cannot happen here, such as a vacuum, is counted as 0.
 
-use pyql_auth::rights::is_admin;
+use pyql_auth::account::is_admin;
 use pyql_catalog::Cluster;
 use pyql_catalog::extension::STATEMENTS;
 use pyql_catalog::schema::{Namespace, Sequence};
 use pyql_types::datetime::zone;
-use pyql_types::datetime::zone::Listed;
+use pyql_types::datetime::zone::ZoneListing;
 use pyql_types::interval::Interval;
 use pyql_types::{Row, Type, Value};
 
 use super::activity::HIDDEN;
-use crate::relation::{Relation, Rows};
+use crate::relation::{Relation, SparseRows};
 use crate::statistics::{RowCounts, StatementCounts};
 use crate::value::{int, oid};
 use crate::{CatalogView, object};
 
 const ZERO: Value = Value::Int(0);
 
-pub(crate) fn databases(view: &CatalogView) -> Rows {
+pub(crate) fn databases(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "datid",
         "datname",
@@ -52,10 +52,10 @@ pub(crate) fn databases(view: &CatalogView) -> Rows {
         row.extend([ZERO, Value::Timestamptz(counts.reset_at)]);
         Some(row)
     };
-    Rows::new(COLUMNS, view.clusters().filter_map(row).collect())
+    SparseRows::new(COLUMNS, view.clusters().filter_map(row).collect())
 }
 
-pub(crate) fn conflicts(view: &CatalogView) -> Rows {
+pub(crate) fn conflicts(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "datid",
         "datname",
@@ -66,7 +66,7 @@ pub(crate) fn conflicts(view: &CatalogView) -> Rows {
         "confl_deadlock",
     ];
     let row = |it| [named(view, it), vec![ZERO; 5]].concat();
-    Rows::new(COLUMNS, view.clusters().map(row).collect())
+    SparseRows::new(COLUMNS, view.clusters().map(row).collect())
 }
 
 fn named(view: &CatalogView, cluster: &Cluster) -> Row {
@@ -76,42 +76,45 @@ fn named(view: &CatalogView, cluster: &Cluster) -> Row {
     ]
 }
 
-pub(crate) fn archiver(_: &CatalogView) -> Rows {
-    Rows::new(&["archived_count", "failed_count"], vec![vec![ZERO; 2]])
+pub(crate) fn archiver(_: &CatalogView) -> SparseRows {
+    SparseRows::new(&["archived_count", "failed_count"], vec![vec![ZERO; 2]])
 }
 
-/// There is no such process, since each engine writes its own pages.
-pub(crate) fn background_writer(view: &CatalogView) -> Rows {
+/// `pg_stat_bgwriter`. There is no such process, since each engine writes its own pages.
+pub(crate) fn background_writer(view: &CatalogView) -> SparseRows {
     let counts = view.live.database(view.cluster.id).unwrap_or_default();
     let times = vec![Value::Float(0.0); 2];
     let since = vec![Value::Timestamptz(counts.reset_at)];
-    Rows::new(
+    SparseRows::new(
         &[],
         vec![[vec![ZERO; 2], times, vec![ZERO; 6], since].concat()],
     )
 }
 
-/// There is always one row.
-pub(crate) fn log(_: &CatalogView) -> Rows {
-    Rows::new(&["stats_reset"], vec![vec![Value::Null]])
+/// `pg_stat_wal`, which always has one row and no counters.
+pub(crate) fn log(_: &CatalogView) -> SparseRows {
+    SparseRows::new(&["stats_reset"], vec![vec![Value::Null]])
 }
 
-pub(crate) fn all_tables(view: &CatalogView) -> Rows {
+pub(crate) fn all_tables(view: &CatalogView) -> SparseRows {
     tables(view, object::relations(view))
 }
 
-pub(crate) fn user_tables(view: &CatalogView) -> Rows {
+pub(crate) fn user_tables(view: &CatalogView) -> SparseRows {
     tables(view, object::tables(view))
 }
 
-pub(crate) fn system_tables(view: &CatalogView) -> Rows {
+pub(crate) fn system_tables(view: &CatalogView) -> SparseRows {
     tables(
         view,
         object::relations(view).filter(|it| it.table.namespace.is_system()),
     )
 }
 
-fn tables<'a>(view: &CatalogView, tables: impl Iterator<Item = object::Shown<'a>>) -> Rows {
+fn tables<'a>(
+    view: &CatalogView,
+    tables: impl Iterator<Item = object::CatalogRelation<'a>>,
+) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "relid",
         "schemaname",
@@ -128,12 +131,12 @@ fn tables<'a>(view: &CatalogView, tables: impl Iterator<Item = object::Shown<'a>
         "autoanalyze_count",
     ];
     let counts = view.live.database(view.cluster.id).unwrap_or_default();
-    let row = |shown: object::Shown<'_>| {
-        let table = shown.table;
+    let row = |relation: object::CatalogRelation<'_>| {
+        let table = relation.table;
         let is_stored = !table.namespace.is_system() && !table.id.is_temporary();
         let rows = is_stored.then(|| view.live.rows(table.id)).flatten();
         let mut row = vec![
-            oid(shown.oid()),
+            oid(relation.oid()),
             Value::text(table.namespace.name()),
             Value::text(table.name.as_str()),
             rows.map_or(Value::Null, int),
@@ -143,19 +146,19 @@ fn tables<'a>(view: &CatalogView, tables: impl Iterator<Item = object::Shown<'a>
         row.resize(COLUMNS.len(), ZERO);
         row
     };
-    Rows::new(
+    SparseRows::new(
         COLUMNS,
         tables.filter(|it| it.kind != 'v').map(row).collect(),
     )
 }
 
-pub(crate) fn sequences(view: &CatalogView) -> Rows {
+pub(crate) fn sequences(view: &CatalogView) -> SparseRows {
     let row = |it: &Sequence| {
         let names = [it.namespace.name(), &it.name].map(Value::text);
         [oid(it.id.0)].into_iter().chain(names).collect()
     };
     let rows = object::sequences(&view.schema).map(row).collect();
-    Rows::new(&["relid", "schemaname", "relname"], rows)
+    SparseRows::new(&["relid", "schemaname", "relname"], rows)
 }
 
 /// The columns that the extension of PostgreSQL has after `rows`, with their types.
@@ -179,7 +182,7 @@ const UNCOUNTED: [(&str, Type); 17] = [
     ("wal_bytes", Type::Numeric(None)),
 ];
 
-/// The relation that the extension `pg_stat_statements` makes known in its schema.
+/// The relation that the extension `pg_stat_statements` adds to its schema.
 pub(crate) fn statements_relation() -> Relation {
     let times = |of| ["total", "min", "max", "mean", "stddev"].map(|it| format!("{it}_{of}_time"));
     let planning = times("plan");
@@ -200,7 +203,7 @@ pub(crate) fn statements_relation() -> Relation {
     Relation::new(9010, Namespace::Pyql, STATEMENTS, &columns, statements)
 }
 
-fn statements(view: &CatalogView) -> Rows {
+fn statements(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "userid",
         "dbid",
@@ -238,24 +241,24 @@ fn statements(view: &CatalogView) -> Rows {
         row.push(ZERO);
         row
     };
-    Rows::new(
+    SparseRows::new(
         COLUMNS,
         view.live.statements().into_iter().map(row).collect(),
     )
 }
 
-pub(crate) fn zone_names(view: &CatalogView) -> Rows {
-    let row = |it: Listed| [vec![Value::text(it.name.as_str())], zone_meaning(it)].concat();
+pub(crate) fn zone_names(view: &CatalogView) -> SparseRows {
+    let row = |it: ZoneListing| [vec![Value::text(it.name.as_str())], zone_meaning(it)].concat();
     let rows = zone::names(view.context.transaction_time).map(row);
-    Rows::new(&["name", "abbrev", "utc_offset", "is_dst"], rows.collect())
+    SparseRows::new(&["name", "abbrev", "utc_offset", "is_dst"], rows.collect())
 }
 
-pub(crate) fn zone_abbreviations(view: &CatalogView) -> Rows {
+pub(crate) fn zone_abbreviations(view: &CatalogView) -> SparseRows {
     let rows = zone::abbreviations(view.context.transaction_time).map(zone_meaning);
-    Rows::new(&["abbrev", "utc_offset", "is_dst"], rows.collect())
+    SparseRows::new(&["abbrev", "utc_offset", "is_dst"], rows.collect())
 }
 
-fn zone_meaning(zone: Listed) -> Row {
+fn zone_meaning(zone: ZoneListing) -> Row {
     let offset = Interval {
         months: 0,
         days: 0,

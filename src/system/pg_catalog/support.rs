@@ -11,7 +11,7 @@ use pyql_types::{Type, Value};
 
 use crate::CatalogView;
 use crate::object::SYSTEM_ROLE;
-use crate::relation::Rows;
+use crate::relation::SparseRows;
 use crate::value::{built_in, function, letter, oid, optional};
 
 /// The call handler, the inline handler and the validator of PL/pgSQL.
@@ -23,21 +23,21 @@ pub(super) const PLPGSQL_FUNCTIONS: [&str; 3] = [
 
 /// PostgreSQL's names of the access methods. How rows are stored depends on the
 /// replica.
-pub(crate) fn access_methods(_: &CatalogView) -> Rows {
+pub(crate) fn access_methods(_: &CatalogView) -> SparseRows {
     let methods = IndexMethod::ALL.into_iter().zip(330..);
     let methods = methods.map(|(it, handler)| (it.oid(), it.name(), handler, 'i'));
     let rows = [(2, "heap", 3, 't')].into_iter().chain(methods);
     let row = |(number, name, handler, kind): (u32, &str, u32, char)| {
         vec![oid(number), Value::text(name), oid(handler), letter(kind)]
     };
-    Rows::new(
+    SparseRows::new(
         &["oid", "amname", "amhandler", "amtype"],
         rows.map(row).collect(),
     )
 }
 
 /// The conversions from and to UTF8. A line of the list has the oid, the name and the two encodings.
-pub(crate) fn conversions(_: &CatalogView) -> Rows {
+pub(crate) fn conversions(_: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "oid",
         "conname",
@@ -59,11 +59,11 @@ pub(crate) fn conversions(_: &CatalogView) -> Rows {
         built_in((number(0), words[1]), rest)
     };
     let lines = include_str!("../columns/conversions.txt").lines();
-    Rows::new(COLUMNS, lines.map(row).collect())
+    SparseRows::new(COLUMNS, lines.map(row).collect())
 }
 
 /// The collations that COLLATE accepts. All of them order by bytes.
-pub(crate) fn collations(_: &CatalogView) -> Rows {
+pub(crate) fn collations(_: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "oid",
         "collname",
@@ -94,10 +94,10 @@ pub(crate) fn collations(_: &CatalogView) -> Rows {
             optional(locale),
         ]
     };
-    Rows::new(COLUMNS, Collation::ALL.map(row).to_vec())
+    SparseRows::new(COLUMNS, Collation::ALL.map(row).to_vec())
 }
 
-pub(crate) fn languages(_: &CatalogView) -> Rows {
+pub(crate) fn languages(_: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "oid",
         "lanname",
@@ -125,12 +125,12 @@ pub(crate) fn languages(_: &CatalogView) -> Rows {
         row(sql.oid(), sql.name(), ["", "", "fmgr_sql_validator"]),
         row(plpgsql.oid(), plpgsql.name(), PLPGSQL_FUNCTIONS),
     ];
-    Rows::new(COLUMNS, rows)
+    SparseRows::new(COLUMNS, rows)
 }
 
-pub(super) fn tablespaces(_: &CatalogView) -> Rows {
+pub(super) fn tablespaces(_: &CatalogView) -> SparseRows {
     let row = |(number, name): (u32, &str)| vec![oid(number), Value::text(name), oid(SYSTEM_ROLE)];
-    Rows::new(
+    SparseRows::new(
         &["oid", "spcname", "spcowner"],
         TABLESPACES.map(row).to_vec(),
     )
@@ -138,7 +138,7 @@ pub(super) fn tablespaces(_: &CatalogView) -> Rows {
 
 /// The casts that do not convert through text. A line of the list has the oid, the two types, the
 /// function and the method of a cast in PostgreSQL.
-pub(crate) fn casts(_: &CatalogView) -> Rows {
+pub(crate) fn casts(_: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "oid",
         "castsource",
@@ -163,5 +163,5 @@ pub(crate) fn casts(_: &CatalogView) -> Rows {
         Some(numbers.into_iter().map(oid).chain(rest).collect())
     };
     let lines = include_str!("../columns/casts.txt").lines();
-    Rows::new(COLUMNS, lines.filter_map(row).collect())
+    SparseRows::new(COLUMNS, lines.filter_map(row).collect())
 }

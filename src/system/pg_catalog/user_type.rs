@@ -3,10 +3,10 @@
 use pyql_types::{Value, label};
 
 use crate::CatalogView;
-use crate::relation::Rows;
+use crate::relation::SparseRows;
 use crate::value::oid;
 
-pub(super) fn labels(view: &CatalogView) -> Rows {
+pub(super) fn labels(view: &CatalogView) -> SparseRows {
     let mut rows = Vec::new();
     for user in view.schema.types.values() {
         let mut labels: Vec<_> = user.defined.labels().iter().collect();
@@ -20,5 +20,5 @@ pub(super) fn labels(view: &CatalogView) -> Rows {
             ]
         }));
     }
-    Rows::new(&["oid", "enumtypid", "enumsortorder", "enumlabel"], rows)
+    SparseRows::new(&["oid", "enumtypid", "enumsortorder", "enumlabel"], rows)
 }

@@ -2,20 +2,20 @@
 
 use pyql_types::{Row, Value};
 
-use crate::object::Shown;
-use crate::relation::Rows;
+use crate::object::CatalogRelation;
+use crate::relation::SparseRows;
 use crate::value::{letter, oid};
 use crate::{CatalogView, object};
 
-pub(super) fn views(view: &CatalogView) -> Rows {
-    let views = object::relations(view).filter(|shown| shown.kind == 'v');
-    Rows::new(
+pub(super) fn views(view: &CatalogView) -> SparseRows {
+    let views = object::relations(view).filter(|relation| relation.kind == 'v');
+    SparseRows::new(
         &["schemaname", "viewname", "viewowner", "definition"],
-        views.map(|shown| listed(view, shown)).collect(),
+        views.map(|relation| listed(view, relation)).collect(),
     )
 }
 
-pub(crate) fn materialized(view: &CatalogView) -> Rows {
+pub(crate) fn materialized(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "schemaname",
         "matviewname",
@@ -24,29 +24,29 @@ pub(crate) fn materialized(view: &CatalogView) -> Rows {
         "hasindexes",
         "ispopulated",
     ];
-    let rows = object::tables(view).filter_map(|shown| {
+    let rows = object::tables(view).filter_map(|relation| {
         let defined = view
             .schema
             .views
-            .get(&shown.table.id)
+            .get(&relation.table.id)
             .filter(|it| it.is_materialized())?;
-        let mut row = listed(view, shown);
-        row.extend([!shown.table.indexes.is_empty(), defined.is_populated()].map(Value::Bool));
+        let mut row = listed(view, relation);
+        row.extend([!relation.table.indexes.is_empty(), defined.is_populated()].map(Value::Bool));
         Some(row)
     });
-    Rows::new(COLUMNS, rows.collect())
+    SparseRows::new(COLUMNS, rows.collect())
 }
 
-fn listed(view: &CatalogView, shown: Shown<'_>) -> Row {
+fn listed(view: &CatalogView, relation: CatalogRelation<'_>) -> Row {
     vec![
-        Value::text(shown.table.namespace.name()),
-        Value::text(shown.table.name.as_str()),
-        Value::text(view.role_name(shown.owner)),
-        view.query_of(shown.table),
+        Value::text(relation.table.namespace.name()),
+        Value::text(relation.table.name.as_str()),
+        Value::text(view.role_name(relation.owner)),
+        view.query_of(relation.table),
     ]
 }
 
-pub(super) fn rules(view: &CatalogView) -> Rows {
+pub(super) fn rules(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "oid",
         "rulename",
@@ -57,7 +57,7 @@ pub(super) fn rules(view: &CatalogView) -> Rows {
         "ev_qual",
         "ev_action",
     ];
-    /// The oid of the rule of a system view comes so far after the view's, as in PostgreSQL.
+    /// The distance from the oid of a system view to the oid of its rule, as in PostgreSQL.
     const RULE_OFFSET: u32 = 3;
     let own = view
         .schema
@@ -78,5 +78,5 @@ pub(super) fn rules(view: &CatalogView) -> Rows {
             query,
         ]
     });
-    Rows::new(COLUMNS, rows.collect())
+    SparseRows::new(COLUMNS, rows.collect())
 }

@@ -9,7 +9,7 @@ use super::{
     MICROSECONDS_PER_SECOND, UNIX_EPOCH, check_timestamp, is_infinite, is_infinite_date,
     timestamp_out_of_range, weekday,
 };
-use crate::interval::parse::{Unit, unit};
+use crate::interval::parse::{IntervalUnit, unit};
 use crate::interval::{Interval, MONTHS_PER_YEAR};
 use crate::settings::Io;
 use crate::{Numeric, Type, Value, text};
@@ -56,18 +56,18 @@ impl Field {
             "timezone_m" | "timezone_minute" => Field::TimezoneMinute,
             "qtr" | "quarter" => Field::Quarter,
             other => match unit(other)? {
-                Unit::Microsecond => Field::Microseconds,
-                Unit::Millisecond => Field::Milliseconds,
-                Unit::Second => Field::Second,
-                Unit::Minute => Field::Minute,
-                Unit::Hour => Field::Hour,
-                Unit::Day => Field::Day,
-                Unit::Week => Field::Week,
-                Unit::Month => Field::Month,
-                Unit::Year => Field::Year,
-                Unit::Decade => Field::Decade,
-                Unit::Century => Field::Century,
-                Unit::Millennium => Field::Millennium,
+                IntervalUnit::Microsecond => Field::Microseconds,
+                IntervalUnit::Millisecond => Field::Milliseconds,
+                IntervalUnit::Second => Field::Second,
+                IntervalUnit::Minute => Field::Minute,
+                IntervalUnit::Hour => Field::Hour,
+                IntervalUnit::Day => Field::Day,
+                IntervalUnit::Week => Field::Week,
+                IntervalUnit::Month => Field::Month,
+                IntervalUnit::Year => Field::Year,
+                IntervalUnit::Decade => Field::Decade,
+                IntervalUnit::Century => Field::Century,
+                IntervalUnit::Millennium => Field::Millennium,
             },
         })
     }
@@ -235,7 +235,7 @@ fn of_date(field: Field, days: i32) -> Result<Option<Value>> {
     })
 }
 
-/// `instant` differs from `local` by the zone's offset.
+/// Extracts a field of a timestamp. `instant` differs from `local` by the zone's offset.
 fn of_timestamp(field: Field, local: i64, instant: i64) -> Result<Option<Value>> {
     let civil = Civil::from_timestamp(local);
     match field {

@@ -21,8 +21,8 @@ use crate::Type;
 use crate::datetime::timetz::Timetz;
 use crate::settings::Io;
 
-use decode::{Decoded, NamedTime};
-use target::{Target, bad_format};
+use decode::{DecodedTime, NamedTime};
+use target::{TemporalType, bad_format};
 
 /// Reads a date: days since 2000-01-01.
 pub fn date(text: &str, io: Io<'_>) -> Result<i32> {
@@ -31,7 +31,7 @@ pub fn date(text: &str, io: Io<'_>) -> Result<i32> {
     {
         return Ok(days as i32);
     }
-    match decode::decode(text, Target::Date, io)? {
+    match decode::decode(text, TemporalType::Date, io)? {
         NamedTime::Now => {
             let zone = Zone::of(&io.settings.time_zone)?;
             zone.to_local(io.transaction_time).map(timestamp_to_date)
@@ -52,14 +52,16 @@ pub fn time(text: &str, io: Io<'_>) -> Result<i64> {
     if let Some((time, "")) = iso_time(text) {
         return Ok(time);
     }
-    match decode::decode(text, Target::Time, io)? {
+    match decode::decode(text, TemporalType::Time, io)? {
         NamedTime::Now => {
             let zone = Zone::of(&io.settings.time_zone)?;
             let local = zone.to_local(io.transaction_time)?;
             Ok(local.rem_euclid(MICROSECONDS_PER_DAY))
         }
         NamedTime::At(decoded) => Ok(decoded.time),
-        NamedTime::Infinity | NamedTime::NegativeInfinity => Err(bad_format(Target::Time, text)),
+        NamedTime::Infinity | NamedTime::NegativeInfinity => {
+            Err(bad_format(TemporalType::Time, text))
+        }
     }
 }
 
@@ -67,13 +69,15 @@ pub fn time(text: &str, io: Io<'_>) -> Result<i64> {
 pub fn timetz(text: &str, io: Io<'_>) -> Result<Timetz> {
     let zone = Zone::of(&io.settings.time_zone)?;
     let now = io.transaction_time;
-    match decode::decode(text, Target::Timetz, io)? {
+    match decode::decode(text, TemporalType::Timetz, io)? {
         NamedTime::Now => Timetz::from_utc(now, zone.offset_at(now)),
         NamedTime::At(decoded) => {
             let zone = decoded.zone.as_ref().unwrap_or(&zone);
             Timetz::new(decoded.time, zone.offset_of_local(decoded.local()?))
         }
-        NamedTime::Infinity | NamedTime::NegativeInfinity => Err(bad_format(Target::Timetz, text)),
+        NamedTime::Infinity | NamedTime::NegativeInfinity => {
+            Err(bad_format(TemporalType::Timetz, text))
+        }
     }
 }
 
@@ -85,7 +89,7 @@ pub fn timestamp(text: &str, io: Io<'_>) -> Result<i64> {
     {
         return Ok(local);
     }
-    match decode::decode(text, Target::Timestamp, io)? {
+    match decode::decode(text, TemporalType::Timestamp, io)? {
         NamedTime::Now => Zone::of(&io.settings.time_zone)?.to_local(io.transaction_time),
         NamedTime::Infinity => Ok(i64::MAX),
         NamedTime::NegativeInfinity => Ok(i64::MIN),
@@ -103,7 +107,7 @@ pub fn timestamptz(text: &str, io: Io<'_>) -> Result<i64> {
         return check_timestamp(local - i64::from(offset) * MICROSECONDS_PER_SECOND)
             .map_err(|_| out_of_range(text));
     }
-    match decode::decode(text, Target::Timestamptz, io)? {
+    match decode::decode(text, TemporalType::Timestamptz, io)? {
         NamedTime::Now => Ok(io.transaction_time),
         NamedTime::Infinity => Ok(i64::MAX),
         NamedTime::NegativeInfinity => Ok(i64::MIN),
@@ -132,7 +136,7 @@ pub fn names_current_time(text: &str, ty: &Type) -> bool {
     }
 }
 
-fn instant_of(decoded: &Decoded, io: Io<'_>) -> Result<i64> {
+fn instant_of(decoded: &DecodedTime, io: Io<'_>) -> Result<i64> {
     let local = decoded.local()?;
     match &decoded.zone {
         Some(zone) => zone.to_instant(local),

@@ -11,14 +11,14 @@ use super::digits::write_offset;
 /// The maximum length of a zone in bytes, as in PostgreSQL.
 const LENGTH_MAX: usize = 255;
 
-/// An offset is less than a week.
+/// The maximum hours of an offset, which must be less than a week.
 const HOURS_MAX: i32 = 7 * 24 - 1;
 
 /// When summer time begins and ends unless the zone says so: as in the United States.
 const DEFAULT_RULES: &str = ",M3.2.0,M11.1.0";
 
 pub(super) enum PosixZone<'a> {
-    /// `offset` is in seconds east of Greenwich.
+    /// A zone without summer time. `offset` is in seconds east of Greenwich.
     Constant {
         offset: i32,
         label: &'a str,

@@ -170,8 +170,8 @@ fn standard_offset(zone: &TimeZone, at: Timestamp) -> i32 {
         .seconds()
 }
 
-/// A name of a time zone, and what it means at a moment.
-pub struct Listed {
+/// A row of `pg_timezone_names` or `pg_timezone_abbrevs`: a zone's offset at some instant.
+pub struct ZoneListing {
     pub name: String,
     pub abbreviation: String,
     /// In seconds east of Greenwich.
@@ -180,12 +180,12 @@ pub struct Listed {
 }
 
 /// The zones of the time zone database at a moment in microseconds since 2000-01-01 UTC.
-pub fn names(moment: i64) -> impl Iterator<Item = Listed> {
+pub fn names(moment: i64) -> impl Iterator<Item = ZoneListing> {
     let moment = Timestamp::from_microsecond(moment - UNIX_EPOCH).unwrap_or_default();
     jiff::tz::db().available().filter_map(move |name| {
         let zone = TimeZone::get(name.as_str()).ok()?;
         let info = zone.to_offset_info(moment);
-        Some(Listed {
+        Some(ZoneListing {
             name: name.as_str().to_owned(),
             abbreviation: info.abbreviation().to_owned(),
             offset: info.offset().seconds(),
@@ -195,14 +195,14 @@ pub fn names(moment: i64) -> impl Iterator<Item = Listed> {
 }
 
 /// The abbreviations that are accepted in input, with their offsets at a moment.
-pub fn abbreviations(moment: i64) -> impl Iterator<Item = Listed> {
+pub fn abbreviations(moment: i64) -> impl Iterator<Item = ZoneListing> {
     Abbreviation::all().filter_map(move |(name, meaning)| {
         let zone = of_abbreviation(meaning)?;
         let is_summer_time = match &zone {
             Zone::Named(zone) => zone.to_offset_info(instant(moment)).dst().is_dst(),
             _ => matches!(meaning, Abbreviation::Summer(_)),
         };
-        Some(Listed {
+        Some(ZoneListing {
             name: name.to_owned(),
             abbreviation: name.to_owned(),
             offset: zone.offset_at(moment),
@@ -211,7 +211,7 @@ pub fn abbreviations(moment: i64) -> impl Iterator<Item = Listed> {
     })
 }
 
-/// Why a text is no offset.
+/// The reason why a text is not a valid offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InvalidOffset {
     Syntax,
@@ -307,8 +307,8 @@ fn into_known_years(timestamp: i64) -> i64 {
     timestamp - cycles * DAYS_PER_CYCLE * MICROSECONDS_PER_DAY
 }
 
-/// The name under which SET TIME ZONE keeps a zone; `None` when there is none.
-/// Abbreviations are no zones.
+/// The canonical name that SET TIME ZONE stores for a zone; `None` for unknown zones and for
+/// abbreviations.
 pub fn setting_name(name: &str) -> Option<String> {
     match in_database(name) {
         Some(zone) => Some(zone.iana_name().unwrap_or(name).to_owned()),

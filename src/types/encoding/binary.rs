@@ -60,11 +60,11 @@ pub(super) fn convert(
 }
 
 fn fields(input: &mut &[u8], ty: &Type, out: &mut Vec<u8>, text: Convert<'_>) -> Result<()> {
-    for place in 0..copy_word(input, out).unwrap_or(0) as usize {
+    for position in 0..copy_word(input, out).unwrap_or(0) as usize {
         let oid = copy_word(input, out);
         let field = match ty {
             Type::Record => oid.and_then(Type::from_oid),
-            _ => ty.field(place).map(|it| it.1.clone()),
+            _ => ty.field(position).map(|it| it.1.clone()),
         };
         if !sized(input, &field.unwrap_or(Type::Bytea), out, text)? {
             break;
@@ -73,7 +73,7 @@ fn fields(input: &mut &[u8], ty: &Type, out: &mut Vec<u8>, text: Convert<'_>) ->
     Ok(())
 }
 
-/// Each lexeme is followed by its positions, and these and their number have two bytes.
+/// Converts the lexemes of a tsvector. Each is followed by a 16-bit count and 16-bit positions.
 fn lexemes(input: &mut &[u8], out: &mut Vec<u8>, text: Convert<'_>) -> Result<()> {
     copy(input, WORD, out);
     while terminated(input, out, text)? {

@@ -22,7 +22,7 @@ const PRIVATE_USE: RangeInclusive<char> = '\u{e000}'..='\u{f8ff}';
 
 /// The characters of EUC_JP with three bytes, which its table only decodes.
 static SUPPLEMENT: LazyLock<HashMap<char, [u8; 3]>> = LazyLock::new(|| {
-    let charset = Charset(Form::EucJp, encoding_rs::EUC_JP);
+    let charset = Charset(ByteLayout::EucJp, encoding_rs::EUC_JP);
     let all = EUC_BYTES.flat_map(|row| EUC_BYTES.map(move |cell| [0x8f, row, cell]));
     all.filter_map(|bytes| Some((charset.decode(&bytes)?, bytes)))
         .collect()
@@ -30,7 +30,7 @@ static SUPPLEMENT: LazyLock<HashMap<char, [u8; 3]>> = LazyLock::new(|| {
 
 /// How an encoding uses its table.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Form {
+pub(super) enum ByteLayout {
     /// One byte, with control characters where the table may have those of Windows.
     Iso,
     /// One byte. Where the table has control characters, there are none.
@@ -39,7 +39,7 @@ pub(super) enum Form {
     Ukrainian,
     /// Two of [`EUC_BYTES`].
     Euc,
-    /// The same, or one or two after a shift byte.
+    /// Two of [`EUC_BYTES`], or a shift byte followed by one or two of them.
     EucJp,
     ShiftJis,
     /// Any two bytes.
@@ -49,16 +49,17 @@ pub(super) enum Form {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Charset(pub(super) Form, pub(super) &'static Table);
+pub(super) struct Charset(pub(super) ByteLayout, pub(super) &'static Table);
 
 impl Charset {
     /// The length of the character at the start of the bytes, which may be more than there are.
     pub(super) fn length(self, bytes: &[u8]) -> usize {
         match (self.0, bytes) {
-            (_, [] | [..0x80, ..]) | (Form::Iso | Form::Windows | Form::Ukrainian, _) => 1,
-            (Form::ShiftJis, [0xa1..=0xdf, ..]) => 1,
-            (Form::EucJp, [0x8f, ..]) => 3,
-            (Form::Gb18030, [_, b'0'..=b'9', ..]) => 4,
+            (_, [] | [..0x80, ..])
+            | (ByteLayout::Iso | ByteLayout::Windows | ByteLayout::Ukrainian, _) => 1,
+            (ByteLayout::ShiftJis, [0xa1..=0xdf, ..]) => 1,
+            (ByteLayout::EucJp, [0x8f, ..]) => 3,
+            (ByteLayout::Gb18030, [_, b'0'..=b'9', ..]) => 4,
             _ => 2,
         }
     }
@@ -69,13 +70,15 @@ impl Charset {
         bytes.len() == self.length(bytes)
             && match (self.0, bytes) {
                 (_, [_]) => true,
-                (Form::EucJp, [0x8e, kana]) => (0xa1..=0xdf).contains(kana),
-                (Form::EucJp, [0x8f, rest @ ..]) => are_euc(rest),
-                (Form::Euc | Form::EucJp, _) => are_euc(bytes),
-                (Form::ShiftJis, [0x81..=0x9f | 0xe0..=0xfc, 0x40..=0x7e | 0x80..=0xfc]) => true,
-                (Form::Pair, [_, 1..=0xff]) => true,
-                (Form::Gb18030, [0x81..=0xfe, 0x40..=0x7e | 0x80..=0xfe]) => true,
-                (Form::Gb18030, [0x81..=0xfe, _, 0x81..=0xfe, b'0'..=b'9']) => true,
+                (ByteLayout::EucJp, [0x8e, kana]) => (0xa1..=0xdf).contains(kana),
+                (ByteLayout::EucJp, [0x8f, rest @ ..]) => are_euc(rest),
+                (ByteLayout::Euc | ByteLayout::EucJp, _) => are_euc(bytes),
+                (ByteLayout::ShiftJis, [0x81..=0x9f | 0xe0..=0xfc, 0x40..=0x7e | 0x80..=0xfc]) => {
+                    true
+                }
+                (ByteLayout::Pair, [_, 1..=0xff]) => true,
+                (ByteLayout::Gb18030, [0x81..=0xfe, 0x40..=0x7e | 0x80..=0xfe]) => true,
+                (ByteLayout::Gb18030, [0x81..=0xfe, _, 0x81..=0xfe, b'0'..=b'9']) => true,
                 _ => false,
             }
     }
@@ -83,11 +86,13 @@ impl Charset {
     pub(super) fn decode(self, bytes: &[u8]) -> Option<char> {
         let table = match (self.0, bytes) {
             _ if !self.is_well_formed(bytes) => return None,
-            (Form::Iso, [byte @ ..=0x9f]) => return Some(char::from(*byte)),
+            (ByteLayout::Iso, [byte @ ..=0x9f]) => return Some(char::from(*byte)),
             // Later additions to the tables, some of which only their decoders know.
-            (Form::Windows, [0xca]) if self.1 == encoding_rs::WINDOWS_1255 => return None,
-            (Form::Pair, [..=0xa0 | 0xfa.., _]) if self.1 == encoding_rs::BIG5 => return None,
-            (Form::Ukrainian, [0xae | 0xbe]) => encoding_rs::KOI8_R,
+            (ByteLayout::Windows, [0xca]) if self.1 == encoding_rs::WINDOWS_1255 => return None,
+            (ByteLayout::Pair, [..=0xa0 | 0xfa.., _]) if self.1 == encoding_rs::BIG5 => {
+                return None;
+            }
+            (ByteLayout::Ukrainian, [0xae | 0xbe]) => encoding_rs::KOI8_R,
             _ => self.1,
         };
         let mut buffer = [0; 4 * CHARACTER_BYTES_MAX];
@@ -98,19 +103,19 @@ impl Charset {
         let character = decoded
             .next()
             .filter(|_| result == DecoderResult::InputEmpty)?;
-        let is_control = self.0 == Form::Windows && CONTROLS.contains(&character.into());
-        let is_private = self.0 != Form::Gb18030 && PRIVATE_USE.contains(&character);
+        let is_control = self.0 == ByteLayout::Windows && CONTROLS.contains(&character.into());
+        let is_private = self.0 != ByteLayout::Gb18030 && PRIVATE_USE.contains(&character);
         (!is_control && !is_private && decoded.next().is_none()).then_some(character)
     }
 
     /// Appends a character. Returns `false` if the encoding lacks it.
     pub(super) fn encode(self, character: char, out: &mut Vec<u8>) -> bool {
         let table = match (self.0, character) {
-            (Form::Iso, '\u{80}'..='\u{9f}') => {
+            (ByteLayout::Iso, '\u{80}'..='\u{9f}') => {
                 out.push(character as u8);
                 return true;
             }
-            (Form::Ukrainian, '╝' | '╬') => encoding_rs::KOI8_R,
+            (ByteLayout::Ukrainian, '╝' | '╬') => encoding_rs::KOI8_R,
             _ => self.1,
         };
         let mut text = [0; CHARACTER_BYTES_MAX];
@@ -124,7 +129,7 @@ impl Charset {
         let is_same = result == EncoderResult::InputEmpty && self.decode(bytes) == Some(character);
         let found = match self.0 {
             _ if is_same => Some(bytes),
-            Form::EucJp => SUPPLEMENT.get(&character).map(|it| it.as_slice()),
+            ByteLayout::EucJp => SUPPLEMENT.get(&character).map(|it| it.as_slice()),
             _ => None,
         };
         out.extend_from_slice(found.unwrap_or_default());

@@ -59,7 +59,7 @@ impl Encoding {
         }
     }
 
-    /// Whether its text differs from UTF-8. That of SQL_ASCII passes unchanged.
+    /// Whether text needs conversion from and to UTF-8. SQL_ASCII is passed through unchanged.
     #[inline]
     pub fn converts(self) -> bool {
         self != Encoding::UTF8 && self.charset().is_some()
@@ -89,7 +89,7 @@ impl Encoding {
     }
 
     /// Appends a part of a text as UTF-8, up to an error. Unless the part is the last, it may end
-    /// within a character. Returns the bytes of that.
+    /// within a character. Returns the bytes of that incomplete character.
     pub fn decode_part<'a>(
         self,
         mut bytes: &'a [u8],
@@ -130,8 +130,8 @@ impl Encoding {
         }
     }
 
-    /// The same with a question mark for each character that the encoding lacks.
-    pub fn encode_roughly_from(self, out: &mut Vec<u8>, start: usize) {
+    /// Like [`Encoding::encode_from`], but replaces characters that the encoding lacks by `?`.
+    pub fn encode_lossy_from(self, out: &mut Vec<u8>, start: usize) {
         // With a replacement, only bytes that are no text fail.
         let _ = self.encode_with(out, start, Some(b'?'));
     }
@@ -180,7 +180,7 @@ impl Encoding {
         })
     }
 
-    /// The error for bytes that are no character.
+    /// The error for an invalid byte sequence.
     pub fn invalid(self, bytes: &[u8]) -> Error {
         let name = self.name();
         let bytes = shown(bytes);

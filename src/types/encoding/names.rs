@@ -3,8 +3,8 @@
 use Conversion::{Missing, Unchanged};
 use encoding_rs as rs;
 
-use super::charset::Form::{Euc, EucJp, Gb18030, Iso, Pair, ShiftJis, Ukrainian, Windows};
-use super::charset::{Charset, Form};
+use super::charset::ByteLayout::{Euc, EucJp, Gb18030, Iso, Pair, ShiftJis, Ukrainian, Windows};
+use super::charset::{ByteLayout, Charset};
 
 #[derive(Clone, Copy)]
 pub(super) enum Conversion {
@@ -14,11 +14,11 @@ pub(super) enum Conversion {
     Missing,
 }
 
-const fn by(form: Form, table: &'static rs::Encoding) -> Conversion {
+const fn by(form: ByteLayout, table: &'static rs::Encoding) -> Conversion {
     Conversion::By(Charset(form, table))
 }
 
-/// The name of each and its other names, in the order of their numbers.
+/// The name, aliases and conversion of each encoding, in the order of their numbers.
 pub(super) static ENCODINGS: [(&str, &str, Conversion); 42] = [
     ("SQL_ASCII", "", Unchanged),
     ("EUC_JP", "", by(EucJp, &rs::EUC_JP_INIT)),

@@ -9,7 +9,7 @@ use crate::settings::IntervalStyle;
 
 /// The parts as they are printed. Hours, minutes, seconds and fraction have the
 /// same sign.
-struct Parts {
+struct PrintedInterval {
     years: i64,
     months: i64,
     days: i64,
@@ -21,7 +21,7 @@ struct Parts {
 
 impl Interval {
     pub fn write(&self, style: IntervalStyle, out: &mut String) {
-        let parts = Parts {
+        let parts = PrintedInterval {
             years: i64::from(self.months / MONTHS_PER_YEAR),
             months: i64::from(self.months % MONTHS_PER_YEAR),
             days: i64::from(self.days),
@@ -39,7 +39,7 @@ impl Interval {
     }
 }
 
-impl Parts {
+impl PrintedInterval {
     fn time_sign(&self) -> i64 {
         [self.hours, self.minutes, self.seconds, self.fraction]
             .into_iter()

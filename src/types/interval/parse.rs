@@ -25,11 +25,11 @@ impl Interval {
             None => parse_fields(trimmed, style),
         };
         result.map_err(|trouble| match trouble {
-            Trouble::Format => Error::new(
+            InvalidInterval::Format => Error::new(
                 SqlState::INVALID_DATETIME_FORMAT,
                 format!("invalid input syntax for type interval: \"{text}\""),
             ),
-            Trouble::Overflow => Error::new(
+            InvalidInterval::Overflow => Error::new(
                 SqlState::INTERVAL_FIELD_OVERFLOW,
                 format!("interval field value out of range: \"{text}\""),
             ),
@@ -37,13 +37,13 @@ impl Interval {
     }
 }
 
-enum Trouble {
+enum InvalidInterval {
     Format,
     Overflow,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Unit {
+pub(crate) enum IntervalUnit {
     Millennium,
     Century,
     Decade,
@@ -58,22 +58,31 @@ pub(crate) enum Unit {
     Microsecond,
 }
 
-const UNITS: &[(Unit, &[&str])] = &[
+const UNITS: &[(IntervalUnit, &[&str])] = &[
     (
-        Unit::Millennium,
+        IntervalUnit::Millennium,
         &["mil", "mils", "millennium", "millennia"],
     ),
-    (Unit::Century, &["c", "cent", "century", "centuries"]),
-    (Unit::Decade, &["dec", "decs", "decade", "decades"]),
-    (Unit::Year, &["y", "yr", "yrs", "year", "years"]),
-    (Unit::Month, &["mon", "mons", "month", "months"]),
-    (Unit::Week, &["w", "week", "weeks"]),
-    (Unit::Day, &["d", "day", "days"]),
-    (Unit::Hour, &["h", "hr", "hrs", "hour", "hours"]),
-    (Unit::Minute, &["m", "min", "mins", "minute", "minutes"]),
-    (Unit::Second, &["s", "sec", "secs", "second", "seconds"]),
     (
-        Unit::Millisecond,
+        IntervalUnit::Century,
+        &["c", "cent", "century", "centuries"],
+    ),
+    (IntervalUnit::Decade, &["dec", "decs", "decade", "decades"]),
+    (IntervalUnit::Year, &["y", "yr", "yrs", "year", "years"]),
+    (IntervalUnit::Month, &["mon", "mons", "month", "months"]),
+    (IntervalUnit::Week, &["w", "week", "weeks"]),
+    (IntervalUnit::Day, &["d", "day", "days"]),
+    (IntervalUnit::Hour, &["h", "hr", "hrs", "hour", "hours"]),
+    (
+        IntervalUnit::Minute,
+        &["m", "min", "mins", "minute", "minutes"],
+    ),
+    (
+        IntervalUnit::Second,
+        &["s", "sec", "secs", "second", "seconds"],
+    ),
+    (
+        IntervalUnit::Millisecond,
         &[
             "ms",
             "msec",
@@ -85,7 +94,7 @@ const UNITS: &[(Unit, &[&str])] = &[
         ],
     ),
     (
-        Unit::Microsecond,
+        IntervalUnit::Microsecond,
         &[
             "us",
             "usec",
@@ -99,7 +108,7 @@ const UNITS: &[(Unit, &[&str])] = &[
 ];
 
 /// The unit of a name or abbreviation.
-pub(crate) fn unit(word: &str) -> Option<Unit> {
+pub(crate) fn unit(word: &str) -> Option<IntervalUnit> {
     UNITS
         .iter()
         .find(|(_, names)| names.iter().any(|name| name.eq_ignore_ascii_case(word)))
@@ -115,22 +124,24 @@ struct Number {
 }
 
 impl Number {
-    fn parse(text: &str) -> Result<Number, Trouble> {
+    fn parse(text: &str) -> Result<Number, InvalidInterval> {
         let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
         let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
         let is_digits = |text: &str| text.bytes().all(|b| b.is_ascii_digit());
         if whole.len() + fraction.len() == 0 || !is_digits(whole) || !is_digits(fraction) {
-            return Err(Trouble::Format);
+            return Err(InvalidInterval::Format);
         }
         Ok(Number {
             negative: text.starts_with('-'),
             whole: match whole {
                 "" => 0,
-                digits => digits.parse().map_err(|_| Trouble::Overflow)?,
+                digits => digits.parse().map_err(|_| InvalidInterval::Overflow)?,
             },
             fraction: match fraction {
                 "" => 0.0,
-                digits => format!("0.{digits}").parse().map_err(|_| Trouble::Format)?,
+                digits => format!("0.{digits}")
+                    .parse()
+                    .map_err(|_| InvalidInterval::Format)?,
             },
         })
     }
@@ -146,7 +157,7 @@ impl Number {
 
 /// The sum of the fields read so far.
 #[derive(Default)]
-struct Sum {
+struct IntervalBuilder {
     months: i64,
     days: i64,
     microseconds: i64,
@@ -157,76 +168,76 @@ struct Sum {
     has_clock: bool,
 }
 
-impl Sum {
+impl IntervalBuilder {
     /// Fails if the unit was used before.
-    fn use_once(&mut self, unit: Unit) -> Result<(), Trouble> {
+    fn use_once(&mut self, unit: IntervalUnit) -> Result<(), InvalidInterval> {
         let bit = 1 << unit as u32;
         if self.used_units & bit != 0 {
-            return Err(Trouble::Format);
+            return Err(InvalidInterval::Format);
         }
         self.used_units |= bit;
         Ok(())
     }
 
-    fn add(&mut self, number: &Number, unit: Unit) -> Result<(), Trouble> {
+    fn add(&mut self, number: &Number, unit: IntervalUnit) -> Result<(), InvalidInterval> {
         self.use_once(unit)?;
-        if unit == Unit::Second && number.fraction != 0.0 {
-            self.use_once(Unit::Millisecond)?;
-            self.use_once(Unit::Microsecond)?;
+        if unit == IntervalUnit::Second && number.fraction != 0.0 {
+            self.use_once(IntervalUnit::Millisecond)?;
+            self.use_once(IntervalUnit::Microsecond)?;
         }
         let (whole, fraction) = number.signed();
         let years = match unit {
-            Unit::Millennium => 1000,
-            Unit::Century => 100,
-            Unit::Decade => 10,
-            Unit::Year => 1,
-            Unit::Month => {
+            IntervalUnit::Millennium => 1000,
+            IntervalUnit::Century => 100,
+            IntervalUnit::Decade => 10,
+            IntervalUnit::Year => 1,
+            IntervalUnit::Month => {
                 self.add_months(Some(whole))?;
                 return self.add_day_fraction(fraction * DAYS_PER_MONTH as f64);
             }
-            Unit::Week => {
+            IntervalUnit::Week => {
                 self.add_days(whole.checked_mul(7))?;
                 return self.add_day_fraction(fraction * 7.0);
             }
-            Unit::Day => {
+            IntervalUnit::Day => {
                 self.add_days(Some(whole))?;
                 return self.add_time_fraction(fraction * MICROSECONDS_PER_DAY as f64);
             }
-            Unit::Hour => return self.add_time(whole, fraction, MICROSECONDS_PER_HOUR),
-            Unit::Minute => return self.add_time(whole, fraction, MICROSECONDS_PER_MINUTE),
-            Unit::Second => return self.add_time(whole, fraction, MICROSECONDS_PER_SECOND),
-            Unit::Millisecond => return self.add_time(whole, fraction, 1000),
-            Unit::Microsecond => return self.add_time(whole, fraction, 1),
+            IntervalUnit::Hour => return self.add_time(whole, fraction, MICROSECONDS_PER_HOUR),
+            IntervalUnit::Minute => return self.add_time(whole, fraction, MICROSECONDS_PER_MINUTE),
+            IntervalUnit::Second => return self.add_time(whole, fraction, MICROSECONDS_PER_SECOND),
+            IntervalUnit::Millisecond => return self.add_time(whole, fraction, 1000),
+            IntervalUnit::Microsecond => return self.add_time(whole, fraction, 1),
         };
         self.add_months(whole.checked_mul(years * 12))?;
         let months = (fraction * (years * 12) as f64).round_ties_even();
         self.add_months(Some(months as i64))
     }
 
-    fn add_months(&mut self, months: Option<i64>) -> Result<(), Trouble> {
+    fn add_months(&mut self, months: Option<i64>) -> Result<(), InvalidInterval> {
         self.months = within_i32(months.and_then(|months| self.months.checked_add(months)))?;
         Ok(())
     }
 
-    fn add_days(&mut self, days: Option<i64>) -> Result<(), Trouble> {
+    fn add_days(&mut self, days: Option<i64>) -> Result<(), InvalidInterval> {
         self.days = within_i32(days.and_then(|days| self.days.checked_add(days)))?;
         Ok(())
     }
 
-    fn add_day_fraction(&mut self, days: f64) -> Result<(), Trouble> {
+    fn add_day_fraction(&mut self, days: f64) -> Result<(), InvalidInterval> {
         self.add_days(Some(days.trunc() as i64))?;
         self.add_time_fraction(days.fract() * MICROSECONDS_PER_DAY as f64)
     }
 
-    fn add_time(&mut self, whole: i64, fraction: f64, unit: i64) -> Result<(), Trouble> {
+    fn add_time(&mut self, whole: i64, fraction: f64, unit: i64) -> Result<(), InvalidInterval> {
         self.microseconds = whole
             .checked_mul(unit)
             .and_then(|more| self.microseconds.checked_add(more))
-            .ok_or(Trouble::Overflow)?;
+            .ok_or(InvalidInterval::Overflow)?;
         self.add_time_fraction(fraction * unit as f64)
     }
 
-    fn add_time_fraction(&mut self, microseconds: f64) -> Result<(), Trouble> {
+    fn add_time_fraction(&mut self, microseconds: f64) -> Result<(), InvalidInterval> {
         if self.has_clock {
             return Ok(());
         }
@@ -234,40 +245,40 @@ impl Sum {
         self.microseconds = self
             .microseconds
             .checked_add(more)
-            .ok_or(Trouble::Overflow)?;
+            .ok_or(InvalidInterval::Overflow)?;
         Ok(())
     }
 
-    fn finish(self, negate: bool) -> Result<Interval, Trouble> {
+    fn finish(self, negate: bool) -> Result<Interval, InvalidInterval> {
         if self.used_units == 0 {
-            return Err(Trouble::Format);
+            return Err(InvalidInterval::Format);
         }
         let sign = if negate { -1 } else { 1 };
         Ok(Interval {
-            months: i32::try_from(sign * self.months).map_err(|_| Trouble::Overflow)?,
-            days: i32::try_from(sign * self.days).map_err(|_| Trouble::Overflow)?,
+            months: i32::try_from(sign * self.months).map_err(|_| InvalidInterval::Overflow)?,
+            days: i32::try_from(sign * self.days).map_err(|_| InvalidInterval::Overflow)?,
             microseconds: self
                 .microseconds
                 .checked_mul(sign)
-                .ok_or(Trouble::Overflow)?,
+                .ok_or(InvalidInterval::Overflow)?,
         })
     }
 }
 
-fn within_i32(value: Option<i64>) -> Result<i64, Trouble> {
+fn within_i32(value: Option<i64>) -> Result<i64, InvalidInterval> {
     value
         .filter(|value| i32::try_from(*value).is_ok())
-        .ok_or(Trouble::Overflow)
+        .ok_or(InvalidInterval::Overflow)
 }
 
 /// More fields than any interval has, as in PostgreSQL.
 const FIELDS_MAX: usize = 25;
 
 /// Reads `1 year 2 mons`, `1 month - 1 day`, `1-2 3 4:05:06` or `@ 5 hours ago`.
-fn parse_fields(text: &str, style: IntervalStyle) -> Result<Interval, Trouble> {
+fn parse_fields(text: &str, style: IntervalStyle) -> Result<Interval, InvalidInterval> {
     let text = &*without_blanks_after_signs(text);
     if text.split_ascii_whitespace().nth(FIELDS_MAX).is_some() {
-        return Err(Trouble::Format);
+        return Err(InvalidInterval::Format);
     }
     let words = split(text)?;
     let (words, ago) = match words.split_last() {
@@ -278,7 +289,7 @@ fn parse_fields(text: &str, style: IntervalStyle) -> Result<Interval, Trouble> {
     let all_negative = style == IntervalStyle::SqlStandard
         && words.first().is_some_and(|word| word.starts_with('-'))
         && signs.count() == 1;
-    let mut sum = Sum::default();
+    let mut sum = IntervalBuilder::default();
     let mut at = 0;
     while let Some(word) = words.get(at) {
         let next = words.get(at + 1).copied();
@@ -293,14 +304,14 @@ fn parse_fields(text: &str, style: IntervalStyle) -> Result<Interval, Trouble> {
             number.negative |= negative;
             match next {
                 Some(name) if name.starts_with(|c: char| c.is_ascii_alphabetic()) => {
-                    sum.add(&number, unit(name).ok_or(Trouble::Format)?)?;
+                    sum.add(&number, unit(name).ok_or(InvalidInterval::Format)?)?;
                     at += 1;
                 }
                 Some(next) if next.contains(':') || is_hours(&words[at..]) => {
-                    sum.add(&number, Unit::Day)?;
+                    sum.add(&number, IntervalUnit::Day)?;
                 }
-                None => sum.add(&number, Unit::Second)?,
-                Some(_) => return Err(Trouble::Format),
+                None => sum.add(&number, IntervalUnit::Second)?,
+                Some(_) => return Err(InvalidInterval::Format),
             }
         }
     }
@@ -310,7 +321,7 @@ fn parse_fields(text: &str, style: IntervalStyle) -> Result<Interval, Trouble> {
 /// Whether a number of hours follows: a number without a unit before it means
 /// days.
 fn is_hours(words: &[&str]) -> bool {
-    words.len() > 1 && !is_year_month(words[0]) && unit(words[1]) == Some(Unit::Hour)
+    words.len() > 1 && !is_year_month(words[0]) && unit(words[1]) == Some(IntervalUnit::Hour)
 }
 
 /// Removes the white space between a sign and its number.
@@ -340,7 +351,7 @@ fn without_blanks_after_signs(text: &str) -> Cow<'_, str> {
 }
 
 /// Splits a text into words and numbers with their signs.
-fn split(text: &str) -> Result<Vec<&str>, Trouble> {
+fn split(text: &str) -> Result<Vec<&str>, InvalidInterval> {
     let mut words = Vec::new();
     let mut rest = text;
     loop {
@@ -358,7 +369,7 @@ fn split(text: &str) -> Result<Vec<&str>, Trouble> {
                 .count();
             let is_bare_fraction = sign == 1 && rest.as_bytes().get(1) == Some(&b'.');
             if digits == 0 || is_bare_fraction {
-                return Err(Trouble::Format);
+                return Err(InvalidInterval::Format);
             }
             sign + digits
         };
@@ -371,16 +382,20 @@ fn is_year_month(word: &str) -> bool {
     word.len() > 1 && word[1..].contains('-')
 }
 
-fn add_year_month(sum: &mut Sum, word: &str, negative: bool) -> Result<(), Trouble> {
+fn add_year_month(
+    sum: &mut IntervalBuilder,
+    word: &str,
+    negative: bool,
+) -> Result<(), InvalidInterval> {
     let unsigned = word.strip_prefix(['+', '-']).unwrap_or(word);
-    let (years, months) = unsigned.split_once('-').ok_or(Trouble::Format)?;
+    let (years, months) = unsigned.split_once('-').ok_or(InvalidInterval::Format)?;
     if unsigned.contains('.') || months.contains('-') {
-        return Err(Trouble::Format);
+        return Err(InvalidInterval::Format);
     }
     let years = Number::parse(years)?;
     let months = Number::parse(months)?;
     if months.whole > 11 {
-        return Err(Trouble::Overflow);
+        return Err(InvalidInterval::Overflow);
     }
     let negative = negative || word.starts_with('-');
     // Both count as months, so that another field may give years.
@@ -388,47 +403,47 @@ fn add_year_month(sum: &mut Sum, word: &str, negative: bool) -> Result<(), Troub
         .whole
         .checked_mul(12)
         .and_then(|total| total.checked_add(months.whole))
-        .ok_or(Trouble::Overflow)?;
+        .ok_or(InvalidInterval::Overflow)?;
     let number = Number {
         negative,
         whole,
         fraction: 0.0,
     };
-    sum.add(&number, Unit::Month)
+    sum.add(&number, IntervalUnit::Month)
 }
 
 /// Reads `4:05:06.7` or `4:05`. One colon and a decimal point mean minutes and
 /// seconds.
-fn add_clock(sum: &mut Sum, word: &str, negative: bool) -> Result<(), Trouble> {
+fn add_clock(sum: &mut IntervalBuilder, word: &str, negative: bool) -> Result<(), InvalidInterval> {
     let unsigned = word.strip_prefix(['+', '-']).unwrap_or(word);
     let negative = negative || word.starts_with('-');
     if unsigned.contains(['+', '-']) {
-        return Err(Trouble::Format);
+        return Err(InvalidInterval::Format);
     }
     let parts: Vec<&str> = unsigned.split(':').collect();
     let (hours, minutes, seconds) = match parts[..] {
         [hours, minutes, seconds] => (hours, minutes, seconds),
         [minutes, seconds] if seconds.contains('.') => ("0", minutes, seconds),
         [hours, minutes] => (hours, minutes, "0"),
-        _ => return Err(Trouble::Format),
+        _ => return Err(InvalidInterval::Format),
     };
     let hours = Number::parse(hours)?;
     let minutes = Number::parse(minutes)?;
     let seconds = Number::parse(seconds)?;
     if hours.fraction != 0.0 || minutes.fraction != 0.0 {
-        return Err(Trouble::Format);
+        return Err(InvalidInterval::Format);
     }
     if minutes.whole > 59 || seconds.whole > 60 {
-        return Err(Trouble::Overflow);
+        return Err(InvalidInterval::Overflow);
     }
     for (number, unit) in [
-        (hours, Unit::Hour),
-        (minutes, Unit::Minute),
-        (seconds, Unit::Second),
+        (hours, IntervalUnit::Hour),
+        (minutes, IntervalUnit::Minute),
+        (seconds, IntervalUnit::Second),
     ] {
         sum.add(&Number { negative, ..number }, unit)?;
     }
-    for unit in [Unit::Millisecond, Unit::Microsecond] {
+    for unit in [IntervalUnit::Millisecond, IntervalUnit::Microsecond] {
         if seconds.fraction == 0.0 {
             sum.use_once(unit)?;
         }
@@ -438,26 +453,26 @@ fn add_clock(sum: &mut Sum, word: &str, negative: bool) -> Result<(), Trouble> {
 }
 
 /// Reads the text after `P`: `1Y2M3DT4H5M6S` or `0001-02-03T04:05:06`.
-fn parse_iso(text: &str) -> Result<Interval, Trouble> {
+fn parse_iso(text: &str) -> Result<Interval, InvalidInterval> {
     let (date, time) = match text.split_once(['T', 't']) {
         Some(("", "")) => return Ok(Interval::default()),
         Some((date, time)) => (date, time),
         None => (text, ""),
     };
-    let mut sum = Sum::default();
+    let mut sum = IntervalBuilder::default();
     let is_hyphenated = date.chars().skip(1).any(|c| c == '-');
     if is_hyphenated && !date.contains(|c: char| c.is_alphabetic()) {
-        let mut units = [Unit::Year, Unit::Month, Unit::Day].into_iter();
+        let mut units = [IntervalUnit::Year, IntervalUnit::Month, IntervalUnit::Day].into_iter();
         for part in date.split('-') {
-            let unit = units.next().ok_or(Trouble::Format)?;
+            let unit = units.next().ok_or(InvalidInterval::Format)?;
             sum.add(&Number::parse(part)?, unit)?;
         }
     } else {
         add_designated(&mut sum, date, |letter| match letter {
-            b'Y' => Some(Unit::Year),
-            b'M' => Some(Unit::Month),
-            b'W' => Some(Unit::Week),
-            b'D' => Some(Unit::Day),
+            b'Y' => Some(IntervalUnit::Year),
+            b'M' => Some(IntervalUnit::Month),
+            b'W' => Some(IntervalUnit::Week),
+            b'D' => Some(IntervalUnit::Day),
             _ => None,
         })?;
     }
@@ -465,9 +480,9 @@ fn parse_iso(text: &str) -> Result<Interval, Trouble> {
         add_clock(&mut sum, time, false)?;
     } else {
         add_designated(&mut sum, time, |letter| match letter {
-            b'H' => Some(Unit::Hour),
-            b'M' => Some(Unit::Minute),
-            b'S' => Some(Unit::Second),
+            b'H' => Some(IntervalUnit::Hour),
+            b'M' => Some(IntervalUnit::Minute),
+            b'S' => Some(IntervalUnit::Second),
             _ => None,
         })?;
     }
@@ -475,21 +490,21 @@ fn parse_iso(text: &str) -> Result<Interval, Trouble> {
 }
 
 fn add_designated(
-    sum: &mut Sum,
+    sum: &mut IntervalBuilder,
     mut text: &str,
-    unit: impl Fn(u8) -> Option<Unit>,
-) -> Result<(), Trouble> {
+    unit: impl Fn(u8) -> Option<IntervalUnit>,
+) -> Result<(), InvalidInterval> {
     while !text.is_empty() {
         let length = text
             .bytes()
             .position(|b| b.is_ascii_alphabetic())
-            .ok_or(Trouble::Format)?;
+            .ok_or(InvalidInterval::Format)?;
         if text.starts_with('+') {
-            return Err(Trouble::Format);
+            return Err(InvalidInterval::Format);
         }
         let number = Number::parse(&text[..length])?;
         let letter = text.as_bytes()[length].to_ascii_uppercase();
-        sum.add(&number, unit(letter).ok_or(Trouble::Format)?)?;
+        sum.add(&number, unit(letter).ok_or(InvalidInterval::Format)?)?;
         text = &text[length + 1..];
     }
     Ok(())

@@ -24,7 +24,7 @@ pub fn write_parts(value: &Value, ty: &Type, separator: &str, io: Io<'_>, out: &
             let printed = text::to_text(value, ty, io);
             // NaN, infinities, oids and names of relations are not JSON numbers.
             if *ty != Type::Oid
-                && navigate::kind(&printed) == navigate::Kind::Number
+                && navigate::kind(&printed) == navigate::JsonKind::Number
                 && super::validate(&printed).is_ok()
             {
                 out.push_str(&printed);
@@ -128,7 +128,8 @@ fn write_dimension<'a>(
     out.push(']');
 }
 
-/// The JSON object for a value of hstore. If `is_loose`, values that look like numbers or booleans become such.
+/// Converts an hstore to a JSON object. If `is_loose`, values that look like numbers or booleans
+/// become JSON numbers or booleans.
 pub fn of_hstore(value: &str, is_loose: bool) -> String {
     let is_number = |text: &str| {
         let is_bare = text.starts_with(|it: char| it == '-' || it.is_ascii_digit())

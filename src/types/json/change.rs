@@ -60,7 +60,7 @@ impl Json {
     pub fn without_element(self, index: i64) -> Result<Json> {
         match self {
             Json::Array(mut values) => {
-                if let Some(at) = place(index, values.len()) {
+                if let Some(at) = element_position(index, values.len()) {
                     values.remove(at);
                 }
                 Ok(Json::Array(values))
@@ -89,7 +89,7 @@ impl Json {
             match target {
                 Some(Json::Object(pairs)) => pairs.retain(|(name, _)| name != last),
                 Some(Json::Array(values)) => {
-                    if let Some(at) = place(index(last, path.len())?, values.len()) {
+                    if let Some(at) = element_position(index(last, path.len())?, values.len()) {
                         values.remove(at);
                     }
                 }
@@ -128,10 +128,8 @@ impl Json {
             };
         }
         match target {
-            Some(Json::Object(pairs)) => place_pair(pairs, last, value, how)?,
-            Some(Json::Array(values)) => {
-                place_element(values, index(last, path.len())?, value, how)
-            }
+            Some(Json::Object(pairs)) => put_pair(pairs, last, value, how)?,
+            Some(Json::Array(values)) => put_element(values, index(last, path.len())?, value, how),
             _ => {}
         }
         Ok(self)
@@ -239,7 +237,7 @@ impl Json {
                 .find(|(key, _)| key == step)
                 .map(|(_, value)| value),
             Json::Array(values) => {
-                let at = place(index(step, depth + 1)?, values.len());
+                let at = element_position(index(step, depth + 1)?, values.len());
                 at.and_then(|at| values.get_mut(at))
             }
             _ => None,
@@ -247,12 +245,7 @@ impl Json {
     }
 }
 
-fn place_pair(
-    pairs: &mut Vec<(String, Json)>,
-    key: &str,
-    value: Json,
-    how: Placement,
-) -> Result<()> {
+fn put_pair(pairs: &mut Vec<(String, Json)>, key: &str, value: Json, how: Placement) -> Result<()> {
     match (pairs.binary_search_by(|(k, _)| key_order(k, key)), how) {
         (Ok(at), Placement::Set { .. }) => pairs[at].1 = value,
         (Err(at), Placement::Set { create: true } | Placement::Insert { .. }) => {
@@ -267,8 +260,8 @@ fn place_pair(
     Ok(())
 }
 
-fn place_element(values: &mut Vec<Json>, index: i64, value: Json, how: Placement) {
-    match (place(index, values.len()), how) {
+fn put_element(values: &mut Vec<Json>, index: i64, value: Json, how: Placement) {
+    match (element_position(index, values.len()), how) {
         (Some(at), Placement::Set { .. }) => values[at] = value,
         (Some(at), Placement::Insert { after }) => values.insert(at + usize::from(after), value),
         (None, Placement::Set { create: false }) => {}
@@ -283,7 +276,7 @@ fn filled_element(
     index: i64,
     position: usize,
 ) -> Result<(&mut Json, bool)> {
-    if let Some(at) = place(index, values.len()) {
+    if let Some(at) = element_position(index, values.len()) {
         return Ok((&mut values[at], false));
     }
     let Some(at) = usize::try_from(index).ok().filter(|at| *at < FILLED_MAX) else {
@@ -297,7 +290,7 @@ fn filled_element(
 }
 
 /// The position that an index refers to; negative indexes count from the end.
-fn place(index: i64, length: usize) -> Option<usize> {
+fn element_position(index: i64, length: usize) -> Option<usize> {
     let at = if index < 0 {
         index + length as i64
     } else {

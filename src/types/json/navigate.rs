@@ -11,7 +11,7 @@ use super::{Json, parse};
 
 /// The kind of a JSON value, determined by its first character.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum JsonKind {
     Null,
     Bool,
     Number,
@@ -20,39 +20,39 @@ pub enum Kind {
     Object,
 }
 
-impl Kind {
+impl JsonKind {
     /// The name that `json_typeof` returns.
     pub fn name(self) -> &'static str {
         match self {
-            Kind::Null => "null",
-            Kind::Bool => "boolean",
-            Kind::Number => "number",
-            Kind::String => "string",
-            Kind::Array => "array",
-            Kind::Object => "object",
+            JsonKind::Null => "null",
+            JsonKind::Bool => "boolean",
+            JsonKind::Number => "number",
+            JsonKind::String => "string",
+            JsonKind::Array => "array",
+            JsonKind::Object => "object",
         }
     }
 }
 
-pub fn kind(text: &str) -> Kind {
+pub fn kind(text: &str) -> JsonKind {
     match text.trim_start_matches(is_blank).as_bytes().first() {
-        Some(b'{') => Kind::Object,
-        Some(b'[') => Kind::Array,
-        Some(b'"') => Kind::String,
-        Some(b't' | b'f') => Kind::Bool,
-        Some(b'n') | None => Kind::Null,
-        Some(_) => Kind::Number,
+        Some(b'{') => JsonKind::Object,
+        Some(b'[') => JsonKind::Array,
+        Some(b'"') => JsonKind::String,
+        Some(b't' | b'f') => JsonKind::Bool,
+        Some(b'n') | None => JsonKind::Null,
+        Some(_) => JsonKind::Number,
     }
 }
 
 /// Returns the value of a key (`-> 'key'`). If a json text repeats the key, the
 /// last value counts.
 pub fn field<'a>(text: &'a str, key: &str) -> Option<&'a str> {
-    if kind(text) != Kind::Object {
+    if kind(text) != JsonKind::Object {
         return None;
     }
     let mut found = None;
-    for (name, value) in Parts::new(text) {
+    for (name, value) in JsonMembers::new(text) {
         let name = name?;
         let matches = if name.contains('\\') {
             unquote(name) == key
@@ -69,15 +69,15 @@ pub fn field<'a>(text: &'a str, key: &str) -> Option<&'a str> {
 /// Returns the element at an index (`-> 1`); negative indexes count from the
 /// end.
 pub fn element(text: &str, index: i64) -> Option<&str> {
-    if kind(text) != Kind::Array {
+    if kind(text) != JsonKind::Array {
         return None;
     }
     let index = if index < 0 {
-        Parts::new(text).count() as i64 + index
+        JsonMembers::new(text).count() as i64 + index
     } else {
         index
     };
-    Parts::new(text)
+    JsonMembers::new(text)
         .nth(usize::try_from(index).ok()?)
         .map(|(_, value)| value)
 }
@@ -88,8 +88,8 @@ pub fn path<'a, 'b>(text: &'a str, steps: impl IntoIterator<Item = &'b str>) -> 
         .into_iter()
         .try_fold(text.trim_matches(is_blank), |value, step| {
             match kind(value) {
-                Kind::Object => field(value, step),
-                Kind::Array => element(value, step.trim().parse().ok()?),
+                JsonKind::Object => field(value, step),
+                JsonKind::Array => element(value, step.trim().parse().ok()?),
                 _ => None,
             }
         })
@@ -99,8 +99,8 @@ pub fn path<'a, 'b>(text: &'a str, steps: impl IntoIterator<Item = &'b str>) -> 
 /// null, anything else unchanged.
 pub fn as_text(value: &str) -> Option<Cow<'_, str>> {
     match kind(value) {
-        Kind::Null => None,
-        Kind::String => Some(unquote(value)),
+        JsonKind::Null => None,
+        JsonKind::String => Some(unquote(value)),
         _ => Some(Cow::Borrowed(value)),
     }
 }
@@ -114,16 +114,16 @@ pub fn array_length(text: &str) -> Result<i64> {
         )
     };
     match kind(text) {
-        Kind::Array => Ok(Parts::new(text).count() as i64),
-        Kind::Object => Err(cannot("non-array")),
+        JsonKind::Array => Ok(JsonMembers::new(text).count() as i64),
+        JsonKind::Object => Err(cannot("non-array")),
         _ => Err(cannot("scalar")),
     }
 }
 
 /// The elements of an array; nothing for other values.
 pub fn elements(text: &str) -> impl Iterator<Item = &str> {
-    let is_array = kind(text) == Kind::Array;
-    Parts::new(text)
+    let is_array = kind(text) == JsonKind::Array;
+    JsonMembers::new(text)
         .filter(move |_| is_array)
         .map(|(_, value)| value)
 }
@@ -131,7 +131,7 @@ pub fn elements(text: &str) -> impl Iterator<Item = &str> {
 /// The keys and values of an object in the order of the text; nothing for other
 /// values.
 pub fn entries(text: &str) -> impl Iterator<Item = (Cow<'_, str>, &str)> {
-    Parts::new(text).filter_map(|(name, value)| name.map(|name| (unquote(name), value)))
+    JsonMembers::new(text).filter_map(|(name, value)| name.map(|name| (unquote(name), value)))
 }
 
 /// The content of a JSON string.
@@ -153,24 +153,24 @@ fn unquote(value: &str) -> Cow<'_, str> {
 
 /// Iterates over a container: the quoted key (of an object) and the text of
 /// each value.
-struct Parts<'a> {
+struct JsonMembers<'a> {
     text: &'a str,
     at: usize,
     object: bool,
 }
 
-impl<'a> Parts<'a> {
-    fn new(text: &'a str) -> Parts<'a> {
+impl<'a> JsonMembers<'a> {
+    fn new(text: &'a str) -> JsonMembers<'a> {
         let kind = kind(text);
         let start = text.len() - text.trim_start_matches(is_blank).len();
         let at = match kind {
-            Kind::Object | Kind::Array => start + 1,
+            JsonKind::Object | JsonKind::Array => start + 1,
             _ => text.len(),
         };
-        Parts {
+        JsonMembers {
             text,
             at,
-            object: kind == Kind::Object,
+            object: kind == JsonKind::Object,
         }
     }
 
@@ -187,7 +187,7 @@ impl<'a> Parts<'a> {
     }
 }
 
-impl<'a> Iterator for Parts<'a> {
+impl<'a> Iterator for JsonMembers<'a> {
     type Item = (Option<&'a str>, &'a str);
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -236,7 +236,7 @@ impl Numeric {
     }
 }
 
-/// The same from the leading groups of the operands, and the larger of their scales.
+/// The scale of a quotient, from the leading groups of the operands and their larger scale.
 pub(super) fn quotient_scale(dividend: (i64, i64), divisor: (i64, i64), least: i64) -> i64 {
     let weight = dividend.0 - divisor.0 - i64::from(dividend.1 <= divisor.1);
     (MINIMUM_SIGNIFICANT_DIGITS - weight * GROUP_DIGITS)

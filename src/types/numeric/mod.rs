@@ -301,7 +301,7 @@ fn compare_scaled(a: &BigInt, power: i64, b: &BigInt) -> Ordering {
     }
 }
 
-/// `exponent` must be within the limits of the type and not negative.
+/// Returns `10^exponent`. The exponent must be within the limits of the type and not negative.
 fn power_of_ten(exponent: i64) -> BigInt {
     match 10_u64.checked_pow(exponent as u32) {
         Some(power) => BigInt::from(power),

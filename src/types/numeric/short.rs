@@ -18,10 +18,10 @@ pub const PRINTED_BYTES: usize = 41;
 /// The powers of ten that fit into an i128.
 const POWERS: [i128; 39] = {
     let mut powers = [1; 39];
-    let mut place = 1;
-    while place < powers.len() {
-        powers[place] = powers[place - 1] * 10;
-        place += 1;
+    let mut exponent = 1;
+    while exponent < powers.len() {
+        powers[exponent] = powers[exponent - 1] * 10;
+        exponent += 1;
     }
     powers
 };

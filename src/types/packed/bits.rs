@@ -17,7 +17,7 @@ pub struct Bits {
 }
 
 impl Bits {
-    /// Collects so many bits, and adds zeros if there are fewer.
+    /// Collects `length` bits, and adds zeros if there are fewer.
     pub fn new(length: usize, bits: impl Iterator<Item = bool>) -> Result<Bits> {
         if length > LENGTH_MAX {
             let message = format!("bit string length exceeds the maximum allowed ({LENGTH_MAX})");
@@ -26,8 +26,8 @@ impl Bits {
         // Its text has a byte for each bit.
         check_value(length)?;
         let mut bytes = vec![0; length.div_ceil(8)];
-        for (place, bit) in bits.take(length).enumerate() {
-            bytes[place / 8] |= u8::from(bit) << (7 - place % 8);
+        for (position, bit) in bits.take(length).enumerate() {
+            bytes[position / 8] |= u8::from(bit) << (7 - position % 8);
         }
         Ok(Bits { bytes, length })
     }
@@ -125,5 +125,5 @@ pub fn fit(value: Value, kind: Kind, limit: usize, explicit: bool) -> Result<Val
 }
 
 fn bits_of(bytes: &[u8]) -> impl Iterator<Item = bool> {
-    (0..8 * bytes.len()).map(|place| bytes[place / 8] >> (7 - place % 8) & 1 == 1)
+    (0..8 * bytes.len()).map(|position| bytes[position / 8] >> (7 - position % 8) & 1 == 1)
 }

@@ -10,9 +10,9 @@ const UNBUILT: &str = "arabic armenian basque catalan danish dutch finnish frenc
 /// How the words of a text become lexemes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Configuration {
-    /// They are put in lower case.
+    /// Words are converted to lower case.
     Simple,
-    /// They are also reduced to their stems, and the most frequent ones are left out.
+    /// Words are converted to lower case and stemmed, and stop words are removed.
     English,
 }
 
@@ -26,7 +26,7 @@ impl Configuration {
         }
     }
 
-    /// In PostgreSQL, that of `english` depends on the installation.
+    /// The configuration's oid. In PostgreSQL, that of `english` depends on the installation.
     pub fn oid(self) -> u32 {
         match self {
             Configuration::Simple => 3748,

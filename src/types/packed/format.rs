@@ -8,7 +8,7 @@ use super::configuration::Configuration;
 use super::kind::Kind;
 use super::network::Network;
 use super::point::Point;
-use super::range_format::{self, Reading, Writing};
+use super::range_format::{self, ReadBound, WriteBound};
 use super::tsquery::Query;
 use super::tsvector::{self, Vector};
 use super::{jsonpath, mac, money, tsquery_text, xml};
@@ -20,7 +20,7 @@ use crate::settings::Io;
 const JSONPATH_VERSION: u8 = 1;
 
 /// Reads the text of a value. `bound` reads the bounds of ranges.
-pub(crate) fn input(text: &str, kind: Kind, bound: Reading<'_, str>) -> Result<Value> {
+pub(crate) fn input(text: &str, kind: Kind, bound: ReadBound<'_, str>) -> Result<Value> {
     check_value(text.len())?;
     match kind {
         Kind::Tsvector => Vector::parse(text)?.pack(),
@@ -44,7 +44,7 @@ pub(crate) fn output(
     value: &Value,
     kind: Kind,
     io: Io<'_>,
-    bound: Writing<'_, String>,
+    bound: WriteBound<'_, String>,
     out: &mut String,
 ) {
     match kind {
@@ -65,7 +65,7 @@ pub(crate) fn output(
 }
 
 /// Reads a value in binary format, and advances `input` past it.
-pub(crate) fn receive(input: &mut &[u8], kind: Kind, bound: Reading<'_, [u8]>) -> Result<Value> {
+pub(crate) fn receive(input: &mut &[u8], kind: Kind, bound: ReadBound<'_, [u8]>) -> Result<Value> {
     check_value(input.len())?;
     match kind {
         Kind::Tsvector => Vector::receive(input)?.pack(),
@@ -89,7 +89,7 @@ pub(crate) fn receive(input: &mut &[u8], kind: Kind, bound: Reading<'_, [u8]>) -
 }
 
 /// Appends a value in binary format. `bound` appends the length of a bound and the bound.
-pub(crate) fn send(value: &Value, kind: Kind, bound: Writing<'_, Vec<u8>>, out: &mut Vec<u8>) {
+pub(crate) fn send(value: &Value, kind: Kind, bound: WriteBound<'_, Vec<u8>>, out: &mut Vec<u8>) {
     match kind {
         Kind::Tsvector => tsvector::send(value, out),
         Kind::Tsquery => out.extend(value.bytes_at(1)),

@@ -111,7 +111,7 @@ impl Kind {
         }
     }
 
-    /// Those of a value's parts that decide its equality and order.
+    /// The parts of a value that decide its equality and order.
     pub fn compared<T>(self, parts: &[T]) -> &[T] {
         match self {
             Kind::Tsquery => parts.get(..1).unwrap_or_default(),

@@ -57,8 +57,8 @@ pub(super) fn parse(text: &str) -> Result<i64> {
 pub(super) fn write(cents: i64, out: &mut String) {
     out.push_str(if cents < 0 { "-$" } else { "$" });
     let dollars = (cents.unsigned_abs() / 100).to_string();
-    for (place, digit) in dollars.char_indices() {
-        if place > 0 && (dollars.len() - place).is_multiple_of(3) {
+    for (position, digit) in dollars.char_indices() {
+        if position > 0 && (dollars.len() - position).is_multiple_of(3) {
             out.push(',');
         }
         out.push(digit);

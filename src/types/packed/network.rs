@@ -90,7 +90,7 @@ impl Network {
         }
     }
 
-    /// The text with the prefix. Unless it is `complete`, that of a single host has none.
+    /// The address with its prefix length, which is omitted for a single host unless `complete`.
     pub fn text(self, complete: bool) -> String {
         if complete || self.prefix != self.width {
             format!("{}/{}", self.host(), self.prefix)
@@ -190,7 +190,7 @@ fn read(text: &str, kind: Kind) -> Option<Network> {
     })
 }
 
-/// The prefix of a network that is written without one, with so many bits of its address.
+/// The classful prefix length of a network written without one, with `given` address bits.
 fn prefix_of_class(first: u8, given: u8) -> u8 {
     match first {
         224 if given == 8 => 4,

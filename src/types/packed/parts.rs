@@ -19,7 +19,6 @@ impl Type {
 }
 
 impl Value {
-    /// A packed value whose only part is these bytes.
     /// A value of the type `refcursor`.
     pub fn cursor(name: &str) -> Value {
         Value::Packed(Kind::Refcursor, [Value::text(name)].into())
@@ -32,6 +31,7 @@ impl Value {
         }
     }
 
+    /// A packed value whose only part is these bytes.
     pub(super) fn of_bytes(kind: Kind, bytes: &[u8]) -> Value {
         Value::Packed(kind, [Value::Bytes(bytes.into())].into())
     }
@@ -51,17 +51,17 @@ impl Value {
         }
     }
 
-    /// The part at a place, or nothing unless it consists of bytes.
-    pub(super) fn bytes_at(&self, place: usize) -> &[u8] {
-        match self.parts().get(place) {
+    /// The part at a position, or nothing unless it consists of bytes.
+    pub(super) fn bytes_at(&self, position: usize) -> &[u8] {
+        match self.parts().get(position) {
             Some(Value::Bytes(bytes)) => bytes,
             _ => &[],
         }
     }
 
-    /// The part at a place, or 0 unless it is an integer.
-    pub(super) fn integer_at(&self, place: usize) -> i64 {
-        match self.parts().get(place) {
+    /// The part at a position, or 0 unless it is an integer.
+    pub(super) fn integer_at(&self, position: usize) -> i64 {
+        match self.parts().get(position) {
             Some(Value::Int(number)) => *number,
             _ => 0,
         }

@@ -25,7 +25,7 @@ pub struct Span {
 
 #[derive(Clone, Debug)]
 pub struct Bound {
-    /// NULL if there is no limit.
+    /// The value of the bound; NULL if it is unbounded.
     pub value: Value,
     pub is_included: bool,
     is_lower: bool,
@@ -71,7 +71,7 @@ impl Subtype {
 }
 
 impl Bound {
-    /// Orders bounds of either side by their places among the values.
+    /// Orders bounds of either side by their positions among the values.
     pub fn compare(&self, other: &Bound) -> Ordering {
         let inwards = |it: &Bound| if it.is_lower { 1 } else { -1 };
         let infinity = |it: &Bound| -inwards(it) * i8::from(it.value.is_null());
@@ -81,7 +81,7 @@ impl Bound {
             .then_with(|| offset(self).cmp(&offset(other)))
     }
 
-    /// The bound of what lies on the other side.
+    /// The complementary bound: the same value, with side and inclusion inverted.
     fn opposite(&self) -> Bound {
         Bound {
             value: self.value.clone(),
@@ -149,7 +149,7 @@ pub fn spans(value: &Value) -> Vec<Span> {
     value.parts().as_chunks().0.iter().map(span).collect()
 }
 
-/// Makes a value of spans that are sorted and apart.
+/// Creates a value from sorted spans that neither overlap nor touch.
 pub fn pack(kind: Kind, spans: impl IntoIterator<Item = Span>) -> Value {
     let parts = spans.into_iter().flat_map(|Span { lower, upper }| {
         let is_bounded = Value::Bool(!lower.value.is_null());

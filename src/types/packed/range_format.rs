@@ -9,10 +9,10 @@ use crate::reading::{put_i32, take, take_bytes, take_i32, trailing_bytes};
 use crate::{Type, Value};
 
 /// Reads a bound from its text or bytes.
-pub(super) type Reading<'a, T> = &'a dyn Fn(&T, &Type) -> Result<Value>;
+pub(super) type ReadBound<'a, T> = &'a dyn Fn(&T, &Type) -> Result<Value>;
 
 /// Appends a bound to a text or to bytes.
-pub(super) type Writing<'a, T> = &'a dyn Fn(&Value, &Type, &mut T);
+pub(super) type WriteBound<'a, T> = &'a dyn Fn(&Value, &Type, &mut T);
 
 /// The flags of the binary format. Those of the upper bound are the next higher bits.
 const EMPTY: u8 = 1;
@@ -24,8 +24,12 @@ const RANGE_UNITS: usize = 256;
 
 const ENDED: &str = "Unexpected end of input.";
 
-pub(super) fn parse_range(text: &str, subtype: Subtype, bound: Reading<'_, str>) -> Result<Value> {
-    let mut reader = Reader {
+pub(super) fn parse_range(
+    text: &str,
+    subtype: Subtype,
+    bound: ReadBound<'_, str>,
+) -> Result<Value> {
+    let mut reader = RangeReader {
         whole: text,
         rest: text,
         what: "range",
@@ -41,9 +45,9 @@ pub(super) fn parse_range(text: &str, subtype: Subtype, bound: Reading<'_, str>)
 pub(super) fn parse_multirange(
     text: &str,
     subtype: Subtype,
-    bound: Reading<'_, str>,
+    bound: ReadBound<'_, str>,
 ) -> Result<Value> {
-    let mut reader = Reader {
+    let mut reader = RangeReader {
         whole: text,
         rest: text,
         what: "multirange",
@@ -69,12 +73,12 @@ pub(super) fn parse_multirange(
 }
 
 /// The text of each bound, if there is one, and whether it is included.
-type Written = [(Option<String>, bool); 2];
+type BoundTexts = [(Option<String>, bool); 2];
 
 fn read(
-    written: Option<Written>,
+    written: Option<BoundTexts>,
     subtype: Subtype,
-    bound: Reading<'_, str>,
+    bound: ReadBound<'_, str>,
 ) -> Result<Option<Span>> {
     spend(RANGE_UNITS)?;
     let Some([lower, upper]) = written else {
@@ -87,15 +91,15 @@ fn read(
     Span::between(side(lower)?, side(upper)?).canonical(subtype)
 }
 
-struct Reader<'a> {
+struct RangeReader<'a> {
     whole: &'a str,
     rest: &'a str,
     what: &'static str,
 }
 
-impl Reader<'_> {
+impl RangeReader<'_> {
     /// Returns `None` for `empty`, and fails with `otherwise` if no range begins here.
-    fn range(&mut self, otherwise: &str) -> Result<Option<Written>> {
+    fn range(&mut self, otherwise: &str) -> Result<Option<BoundTexts>> {
         if let Some((word, rest)) = self.rest.trim_ascii_start().split_at_checked(5)
             && word.eq_ignore_ascii_case("empty")
         {
@@ -168,7 +172,7 @@ impl Reader<'_> {
 pub(super) fn write_range(
     value: &Value,
     subtype: Subtype,
-    bound: Writing<'_, String>,
+    bound: WriteBound<'_, String>,
     out: &mut String,
 ) {
     match spans(value).first() {
@@ -180,18 +184,18 @@ pub(super) fn write_range(
 pub(super) fn write_multirange(
     value: &Value,
     subtype: Subtype,
-    bound: Writing<'_, String>,
+    bound: WriteBound<'_, String>,
     out: &mut String,
 ) {
     out.push('{');
-    for (place, span) in spans(value).iter().enumerate() {
-        out.extend((place > 0).then_some(','));
+    for (position, span) in spans(value).iter().enumerate() {
+        out.extend((position > 0).then_some(','));
         write_span(span, subtype, bound, out);
     }
     out.push('}');
 }
 
-fn write_span(span: &Span, subtype: Subtype, bound: Writing<'_, String>, out: &mut String) {
+fn write_span(span: &Span, subtype: Subtype, bound: WriteBound<'_, String>, out: &mut String) {
     let opening = if span.lower.is_included { '[' } else { '(' };
     for (mark, side) in [(opening, &span.lower), (',', &span.upper)] {
         out.push(mark);
@@ -209,7 +213,7 @@ fn write_span(span: &Span, subtype: Subtype, bound: Writing<'_, String>, out: &m
 pub(super) fn receive_range(
     input: &mut &[u8],
     subtype: Subtype,
-    bound: Reading<'_, [u8]>,
+    bound: ReadBound<'_, [u8]>,
 ) -> Result<Value> {
     Ok(pack(
         Kind::Range(subtype),
@@ -220,7 +224,7 @@ pub(super) fn receive_range(
 pub(super) fn receive_multirange(
     input: &mut &[u8],
     subtype: Subtype,
-    bound: Reading<'_, [u8]>,
+    bound: ReadBound<'_, [u8]>,
 ) -> Result<Value> {
     let mut all = Vec::new();
     for _ in 0..take_i32(input)? as u32 {
@@ -238,7 +242,7 @@ pub(super) fn receive_multirange(
 fn receive_span(
     input: &mut &[u8],
     subtype: Subtype,
-    bound: Reading<'_, [u8]>,
+    bound: ReadBound<'_, [u8]>,
 ) -> Result<Option<Span>> {
     spend(RANGE_UNITS)?;
     let [flags] = take(input)?;
@@ -265,7 +269,7 @@ fn take_sized<'a>(input: &mut &'a [u8]) -> Result<&'a [u8]> {
 pub(super) fn send_range(
     value: &Value,
     subtype: Subtype,
-    bound: Writing<'_, Vec<u8>>,
+    bound: WriteBound<'_, Vec<u8>>,
     out: &mut Vec<u8>,
 ) {
     match spans(value).first() {
@@ -277,7 +281,7 @@ pub(super) fn send_range(
 pub(super) fn send_multirange(
     value: &Value,
     subtype: Subtype,
-    bound: Writing<'_, Vec<u8>>,
+    bound: WriteBound<'_, Vec<u8>>,
     out: &mut Vec<u8>,
 ) {
     let spans = spans(value);
@@ -288,7 +292,7 @@ pub(super) fn send_multirange(
     }
 }
 
-fn sent(span: &Span, subtype: Subtype, bound: Writing<'_, Vec<u8>>) -> Vec<u8> {
+fn sent(span: &Span, subtype: Subtype, bound: WriteBound<'_, Vec<u8>>) -> Vec<u8> {
     let mut bytes = vec![0];
     for (shift, side) in [&span.lower, &span.upper].into_iter().enumerate() {
         if side.value.is_null() {

@@ -34,7 +34,7 @@ pub struct Query(pub Option<Node>);
 #[derive(Debug)]
 pub enum Node {
     Word(Word),
-    /// With its depth, as in the next.
+    /// A negation, with the depth of its tree.
     Not(Box<Node>, usize),
     /// Operators of the same priority, which apply from left to right.
     Chain(Box<Node>, Vec<(Operator, Node)>, usize),
@@ -216,7 +216,7 @@ impl Node {
 }
 
 /// An entry of the binary format.
-enum Item {
+enum BinaryItem {
     Word(Word),
     Not,
     Operator(Operator),
@@ -251,7 +251,7 @@ impl Query {
         if count > NODES_MAX {
             return Err(too_large());
         }
-        let items: Vec<Item> = (0..count)
+        let items: Vec<BinaryItem> = (0..count)
             .map(|_| receive_item(input))
             .collect::<Result<_>>()?;
         let mut stack: Vec<Node> = Vec::new();
@@ -262,9 +262,9 @@ impl Query {
                     .ok_or_else(|| invalid("malformed tsquery: operand not found"))
             };
             let node = match item {
-                Item::Word(word) => Node::Word(word),
-                Item::Not => operand()?.negated()?,
-                Item::Operator(operator) => {
+                BinaryItem::Word(word) => Node::Word(word),
+                BinaryItem::Not => operand()?.negated()?,
+                BinaryItem::Operator(operator) => {
                     let right = operand()?;
                     operand()?.joined(operator, right)?
                 }
@@ -278,21 +278,23 @@ impl Query {
     }
 }
 
-fn receive_item(input: &mut &[u8]) -> Result<Item> {
+fn receive_item(input: &mut &[u8]) -> Result<BinaryItem> {
     Ok(match take(input)? {
         [WORD, weights @ 0..16] => {
             let is_prefix = take(input)? != [0];
             let text = take_terminated(input)?.to_owned();
-            Item::Word(Word {
+            BinaryItem::Word(Word {
                 text,
                 weights,
                 is_prefix,
             })
         }
-        [OPERATOR, NOT] => Item::Not,
-        [OPERATOR, 2] => Item::Operator(Operator::And),
-        [OPERATOR, 3] => Item::Operator(Operator::Or),
-        [OPERATOR, 4] => Item::Operator(Operator::phrase(i16::from_be_bytes(take(input)?).into())?),
+        [OPERATOR, NOT] => BinaryItem::Not,
+        [OPERATOR, 2] => BinaryItem::Operator(Operator::And),
+        [OPERATOR, 3] => BinaryItem::Operator(Operator::Or),
+        [OPERATOR, 4] => {
+            BinaryItem::Operator(Operator::phrase(i16::from_be_bytes(take(input)?).into())?)
+        }
         _ => return Err(invalid("invalid tsquery: unrecognized node")),
     })
 }

@@ -4,30 +4,30 @@ use pyql_base::error::Result;
 
 use super::kind::Kind;
 use super::tsquery::{DEPTH_MAX, Node, Operator, Query, Word, too_large};
-use super::word::{self, Reader};
+use super::word::{self, LexemeReader};
 
 /// A part of a query. The words that were left out at its edges still count for the distances
 /// of the phrases around it.
 #[derive(Default)]
-pub struct Part {
+pub struct QueryFragment {
     node: Option<Node>,
     before: i64,
     after: i64,
 }
 
-impl Part {
-    pub fn word(word: Word) -> Part {
-        Part::from(Query(Some(Node::Word(word))))
+impl QueryFragment {
+    pub fn word(word: Word) -> QueryFragment {
+        QueryFragment::from(Query(Some(Node::Word(word))))
     }
 
-    pub fn negated(self) -> Result<Part> {
-        Ok(Part {
+    pub fn negated(self) -> Result<QueryFragment> {
+        Ok(QueryFragment {
             node: self.node.map(Node::negated).transpose()?,
             ..self
         })
     }
 
-    pub fn joined(self, operator: Operator, right: Part) -> Result<Part> {
+    pub fn joined(self, operator: Operator, right: QueryFragment) -> Result<QueryFragment> {
         let gap = match operator {
             Operator::Phrase(distance) => Some(self.after + i64::from(distance) + right.before),
             _ => None,
@@ -46,7 +46,7 @@ impl Part {
             (None, node, _) => (node, gap.unwrap_or(right.before), right.after),
             (node, None, _) => (node, self.before, gap.unwrap_or(self.after)),
         };
-        Ok(Part {
+        Ok(QueryFragment {
             node,
             before,
             after,
@@ -58,9 +58,9 @@ impl Part {
     }
 }
 
-impl From<Query> for Part {
-    fn from(Query(node): Query) -> Part {
-        Part {
+impl From<Query> for QueryFragment {
+    fn from(Query(node): Query) -> QueryFragment {
+        QueryFragment {
             node,
             before: 0,
             after: 0,
@@ -69,12 +69,12 @@ impl From<Query> for Part {
 }
 
 pub(super) fn input(text: &str) -> Result<Query> {
-    parse(text, &|word| Ok(Part::word(word)))
+    parse(text, &|word| Ok(QueryFragment::word(word)))
 }
 
 /// Reads a query. `operand` says what each of its words stands for.
-pub fn parse(text: &str, operand: &dyn Fn(Word) -> Result<Part>) -> Result<Query> {
-    let reader = Reader {
+pub fn parse(text: &str, operand: &dyn Fn(Word) -> Result<QueryFragment>) -> Result<Query> {
+    let reader = LexemeReader {
         whole: text,
         rest: text,
         kind: Kind::Tsquery,
@@ -92,13 +92,13 @@ pub fn parse(text: &str, operand: &dyn Fn(Word) -> Result<Part>) -> Result<Query
 }
 
 struct Parser<'a> {
-    reader: Reader<'a>,
-    operand: &'a dyn Fn(Word) -> Result<Part>,
+    reader: LexemeReader<'a>,
+    operand: &'a dyn Fn(Word) -> Result<QueryFragment>,
 }
 
 impl Parser<'_> {
     /// Reads operands as long as the operators between them have at least this priority.
-    fn chain(&mut self, priority: u8, depth: usize) -> Result<Part> {
+    fn chain(&mut self, priority: u8, depth: usize) -> Result<QueryFragment> {
         let mut left = self.operand(depth)?;
         while let Some(operator) = self.operator(priority)? {
             left = left.joined(operator, self.chain(operator.priority() + 1, depth)?)?;
@@ -134,7 +134,7 @@ impl Parser<'_> {
         Ok(Some(operator))
     }
 
-    fn operand(&mut self, depth: usize) -> Result<Part> {
+    fn operand(&mut self, depth: usize) -> Result<QueryFragment> {
         if depth > DEPTH_MAX {
             return Err(too_large());
         }

@@ -11,12 +11,12 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{push, spend};
 
 use super::kind::Kind;
-use super::word::{self, Reader, VALUE_BYTES_MAX};
+use super::word::{self, LexemeReader, VALUE_BYTES_MAX};
 use crate::Value;
 use crate::reading::{invalid, put_i32, take, take_i32, take_terminated};
 
-/// The last position. All later words of a document have it, too.
-pub const PLACE_MAX: u16 = (1 << 14) - 1;
+/// The largest position of a word. Larger positions are clamped to it.
+pub const POSITION_MAX: u16 = (1 << 14) - 1;
 
 /// The maximum number of positions of a lexeme.
 pub const POSITIONS_MAX: usize = 256;
@@ -30,7 +30,7 @@ const LEXEME_UNITS: usize = 64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     /// The number of the word in its document, from 1.
-    pub place: u16,
+    pub number: u16,
     /// See [`word::weight`].
     pub weight: u8,
 }
@@ -47,9 +47,9 @@ pub struct Lexeme<'a> {
 pub struct Vector(BTreeMap<String, Vec<Position>>);
 
 impl Position {
-    pub fn new(place: usize, weight: u8) -> Position {
+    pub fn new(number: usize, weight: u8) -> Position {
         Position {
-            place: place.min(PLACE_MAX.into()) as u16,
+            number: number.min(POSITION_MAX.into()) as u16,
             weight,
         }
     }
@@ -64,7 +64,7 @@ impl<'a> Lexeme<'a> {
         self.positions.iter().map(|bytes| {
             let bits = !u16::from_be_bytes(*bytes);
             Position {
-                place: bits >> 2,
+                number: bits >> 2,
                 weight: bits as u8 & 3,
             }
         })
@@ -107,14 +107,14 @@ impl Vector {
         self.pack_first(POSITIONS_MAX)
     }
 
-    /// Keeps only so many positions of each lexeme.
+    /// Builds the value, with at most `most` positions for each lexeme.
     pub fn pack_first(self, most: usize) -> Result<Value> {
         let count = self.0.len();
         let mut size = 0_usize;
         let mut bytes = vec![0; HEADER_BYTES];
         for (text, mut positions) in self.0 {
-            positions.sort_unstable_by_key(|it| (it.place, !it.weight));
-            positions.dedup_by_key(|it| it.place);
+            positions.sort_unstable_by_key(|it| (it.number, !it.weight));
+            positions.dedup_by_key(|it| it.number);
             positions.truncate(most);
             bytes.push(positions.is_empty().into());
             bytes.extend(text.bytes().chain([0]));
@@ -123,7 +123,7 @@ impl Vector {
                 size = size.next_multiple_of(2) + 2 + 2 * positions.len();
                 let numbers = positions
                     .iter()
-                    .map(|it| it.place << 2 | u16::from(it.weight));
+                    .map(|it| it.number << 2 | u16::from(it.weight));
                 let numbers = [positions.len() as u16].into_iter().chain(numbers);
                 bytes.extend(numbers.flat_map(|it| (!it).to_be_bytes()));
             }
@@ -140,7 +140,7 @@ impl Vector {
     }
 
     pub(super) fn parse(text: &str) -> Result<Vector> {
-        let mut reader = Reader {
+        let mut reader = LexemeReader {
             whole: text,
             rest: text,
             kind: Kind::Tsvector,
@@ -168,12 +168,12 @@ impl Vector {
             let mut positions = Vec::<Position>::new();
             for _ in 0..u16::from_be_bytes(take(input)?) {
                 let bits = u16::from_be_bytes(take(input)?);
-                let place = bits & PLACE_MAX;
+                let number = bits & POSITION_MAX;
                 let weight = (bits >> 14) as u8;
-                if place <= positions.last().map_or(0, |it| it.place) {
+                if number <= positions.last().map_or(0, |it| it.number) {
                     return Err(invalid("position information is misordered"));
                 }
-                positions.push(Position { place, weight });
+                positions.push(Position { number, weight });
             }
             vector.add(text, positions)?;
         }
@@ -181,24 +181,24 @@ impl Vector {
     }
 }
 
-fn read_position(reader: &mut Reader<'_>) -> Result<Position> {
-    let place = match reader.number() {
+fn read_position(reader: &mut LexemeReader<'_>) -> Result<Position> {
+    let number = match reader.number() {
         Some(0) => return Err(reader.error("wrong position info in tsvector")),
-        Some(place) => place,
+        Some(number) => number,
         None => return Err(reader.syntax_error()),
     };
     let letter = reader.next_if(|it| it == '*' || word::weight(it).is_some());
     let weight = letter.map_or(0, |it| word::weight(it).unwrap_or(3));
-    Ok(Position::new(place as usize, weight))
+    Ok(Position::new(number as usize, weight))
 }
 
 pub(super) fn write(value: &Value, out: &mut String) {
-    for (number, lexeme) in lexemes(value).enumerate() {
-        out.extend((number > 0).then_some(' '));
+    for (nth, lexeme) in lexemes(value).enumerate() {
+        out.extend((nth > 0).then_some(' '));
         word::write(lexeme.text(), out);
-        for (number, Position { place, weight }) in lexeme.positions().enumerate() {
-            out.push(if number == 0 { ':' } else { ',' });
-            out.push_str(&place.to_string());
+        for (nth, Position { number, weight }) in lexeme.positions().enumerate() {
+            out.push(if nth == 0 { ':' } else { ',' });
+            out.push_str(&number.to_string());
             out.extend((weight > 0).then(|| word::weight_letter(weight)));
         }
     }
@@ -210,8 +210,8 @@ pub(super) fn send(value: &Value, out: &mut Vec<u8>) {
         out.extend(lexeme.bytes);
         out.push(0);
         out.extend((lexeme.positions.len() as u16).to_be_bytes());
-        for Position { place, weight } in lexeme.positions() {
-            out.extend((u16::from(weight) << 14 | place).to_be_bytes());
+        for Position { number, weight } in lexeme.positions() {
+            out.extend((u16::from(weight) << 14 | number).to_be_bytes());
         }
     }
 }

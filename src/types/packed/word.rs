@@ -19,13 +19,13 @@ const WORD_UNITS: usize = 64;
 pub const OPERATORS: [char; 6] = ['!', '&', '|', '(', ')', '<'];
 
 /// Reads the text of a tsvector or tsquery.
-pub(super) struct Reader<'a> {
+pub(super) struct LexemeReader<'a> {
     pub(super) whole: &'a str,
     pub(super) rest: &'a str,
     pub(super) kind: Kind,
 }
 
-impl Reader<'_> {
+impl LexemeReader<'_> {
     /// Skips blanks, and returns whether anything follows.
     pub(super) fn has_more(&mut self) -> bool {
         self.rest = self.rest.trim_start_matches(is_space);

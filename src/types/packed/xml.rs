@@ -113,14 +113,14 @@ fn check(body: &str, as_document: bool) -> Result<()> {
 }
 
 /// A prefix and a local name.
-type Name<'a> = (&'a str, &'a str);
+type XmlName<'a> = (&'a str, &'a str);
 
 /// Checks what the tokenizer leaves out.
 #[derive(Default)]
 struct Checker<'a> {
-    open: Vec<Name<'a>>,
-    /// Those of the last element.
-    attributes: HashSet<Name<'a>>,
+    open: Vec<XmlName<'a>>,
+    /// The names of the attributes of the last element.
+    attributes: HashSet<XmlName<'a>>,
     has_element: bool,
 }
 
@@ -168,7 +168,7 @@ impl<'a> Checker<'a> {
     }
 }
 
-fn name<'a>(prefix: StrSpan<'a>, local: StrSpan<'a>) -> Result<Name<'a>> {
+fn name<'a>(prefix: StrSpan<'a>, local: StrSpan<'a>) -> Result<XmlName<'a>> {
     if prefix.len() + local.len() > NAME_BYTES_MAX {
         Err(malformed("A name is too long."))
     } else {

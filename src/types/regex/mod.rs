@@ -98,8 +98,8 @@ pub fn translate(pattern: &str, flags: &mut Flags, reversed: bool) -> Result<Tra
     }
     let mut translator = Translator {
         characters: rest.chars().collect(),
-        place: 0,
-        open: vec![Level::default()],
+        offset: 0,
+        open: vec![OpenGroup::default()],
         reversed,
         flags: *flags,
         out: Translated {
@@ -121,16 +121,16 @@ pub fn translate(pattern: &str, flags: &mut Flags, reversed: bool) -> Result<Tra
 /// The positions in the output where the content of an open group starts, and
 /// each of its alternatives after the first.
 #[derive(Default)]
-struct Level {
+struct OpenGroup {
     start: usize,
     alternatives: Vec<usize>,
 }
 
 struct Translator {
     characters: Vec<char>,
-    place: usize,
+    offset: usize,
     /// The open groups. The first entry is the whole expression.
-    open: Vec<Level>,
+    open: Vec<OpenGroup>,
     reversed: bool,
     flags: Flags,
     out: Translated,
@@ -138,12 +138,12 @@ struct Translator {
 
 impl Translator {
     fn peek(&self) -> Option<char> {
-        self.characters.get(self.place).copied()
+        self.characters.get(self.offset).copied()
     }
 
     fn next(&mut self) -> Option<char> {
         let c = self.peek();
-        self.place += usize::from(c.is_some());
+        self.offset += usize::from(c.is_some());
         c
     }
 
@@ -255,7 +255,7 @@ impl Translator {
     /// Handles a `?` after a quantifier, which makes it non-greedy.
     fn laziness(&mut self) {
         if self.peek() == Some('?') {
-            self.place += 1;
+            self.offset += 1;
             self.out.text.push('?');
             self.out.lazy += 1;
         } else {
@@ -290,7 +290,7 @@ impl Translator {
         self.out.text.push_str(&format!("{{{inner}}}"));
         match inner.contains(',') {
             true => self.laziness(),
-            false if self.peek() == Some('?') => self.place += 1,
+            false if self.peek() == Some('?') => self.offset += 1,
             false => {}
         }
         Ok(())
@@ -305,7 +305,7 @@ impl Translator {
             self.open_level();
             return Ok(());
         }
-        self.place += 1;
+        self.offset += 1;
         match self.next() {
             Some(':') => {
                 self.out.text.push_str("(?:");
@@ -318,7 +318,7 @@ impl Translator {
     }
 
     fn open_level(&mut self) {
-        self.open.push(Level {
+        self.open.push(OpenGroup {
             start: self.out.text.len(),
             alternatives: Vec::new(),
         });
@@ -376,16 +376,16 @@ impl Translator {
             c if c.is_alphanumeric() => return Err(invalid("invalid escape \\ sequence")),
             c => return Ok(c),
         };
-        let start = self.place;
+        let start = self.offset;
         let mut code = 0_u32;
         for _ in 0..digits {
             let Some(digit) = self.peek().and_then(|c| c.to_digit(16)) else {
                 break;
             };
-            self.place += 1;
+            self.offset += 1;
             code = code.saturating_mul(16).saturating_add(digit);
         }
-        let count = self.place - start;
+        let count = self.offset - start;
         let is_complete = count == digits || (c == 'x' && count > 0);
         char::from_u32(code)
             .filter(|_| is_complete)
@@ -396,7 +396,7 @@ impl Translator {
     fn bracket(&mut self) -> Result<()> {
         let mut class = String::from("[");
         if self.peek() == Some('^') {
-            self.place += 1;
+            self.offset += 1;
             class.push('^');
             if self.flags.newline_stops {
                 class.push_str("\\n");
@@ -408,7 +408,7 @@ impl Translator {
             match self.next().ok_or_else(unbalanced)? {
                 ']' if !first => break,
                 '[' if self.peek() == Some(':') => {
-                    let rest: String = self.characters[self.place..].iter().collect();
+                    let rest: String = self.characters[self.offset..].iter().collect();
                     let end = rest.find(":]").ok_or_else(unbalanced)?;
                     let name = &rest[1..end];
                     const NAMES: [&str; 13] = [
@@ -419,7 +419,7 @@ impl Translator {
                         return Err(invalid("invalid character class"));
                     }
                     class.push_str(unicode_class(name));
-                    self.place += rest[..end + 2].chars().count();
+                    self.offset += rest[..end + 2].chars().count();
                 }
                 '[' if matches!(self.peek(), Some('.' | '=')) => {
                     return Err(Error::unsupported(

@@ -1,4 +1,4 @@
-//! Deliveries that are repeated, late, prepared or voided.
+//! Deliveries that are repeated, late, speculatively applied or skipped.
 
 use std::sync::Arc;
 
@@ -12,9 +12,9 @@ use crate::{Apply, Delivery, DeliveryContent, Endpoint, Fault};
 async fn a_delivery_that_was_overtaken_has_no_effect() {
     let replica = Replica::new().await;
     let here = replica.position().await;
-    let attempt = |opening, number, entries| Apply {
-        attempt: Some(crate::Attempt {
-            opening: Index(opening),
+    let attempt = |fencing_index, number, entries| Apply {
+        attempt: Some(crate::DeliveryAttempt {
+            fencing_index: Index(fencing_index),
             number,
         }),
         ..replica.request(&here, entries)
@@ -27,11 +27,11 @@ async fn a_delivery_that_was_overtaken_has_no_effect() {
             .await
             .is_err()
     );
-    for (opening, number) in [(2, 7), (2, 8), (1, 9)] {
+    for (fencing_index, number) in [(2, 7), (2, 8), (1, 9)] {
         assert!(
             replica
                 .embedded
-                .apply(attempt(opening, number, vec![schema(5)]))
+                .apply(attempt(fencing_index, number, vec![schema(5)]))
                 .await
                 .is_err()
         );
@@ -75,7 +75,7 @@ async fn a_deposed_leader_installs_no_copy() {
 }
 
 #[tokio::test]
-async fn a_delivery_names_place_incarnation_and_term() {
+async fn a_delivery_names_position_incarnation_and_term() {
     let replica = Replica::new().await;
     let position = replica.position().await;
     assert_eq!(position.applied, Index(4));
@@ -107,21 +107,21 @@ async fn a_delivery_names_place_incarnation_and_term() {
     for request in cases {
         faults.push(replica.embedded.apply(request).await.unwrap_err());
     }
-    assert!(matches!(&faults[0], Fault::WrongPosition(place) if place.applied == here.applied));
+    assert!(matches!(&faults[0], Fault::WrongPosition(actual) if actual.applied == here.applied));
     assert!(matches!(faults[1], Fault::Incarnation(known) if known == here.incarnation));
     assert!(matches!(faults[2], Fault::StaleTerm(Term(1))));
     assert!(matches!(faults[3], Fault::Failed(_)));
-    assert_eq!(replica.position().await.chain, here.chain);
+    assert_eq!(replica.position().await.checksum, here.checksum);
     let first = replica.embedded.apply(good.clone()).await.unwrap();
     let again = replica.embedded.apply(good).await.unwrap();
     assert_eq!(first.outcomes, again.outcomes);
-    assert_eq!(first.position.chain, again.position.chain);
+    assert_eq!(first.position.checksum, again.position.checksum);
 }
 
-/// Prepared entries are committed only by a delivery that begins with them.
+/// Speculatively applied entries are committed only by a delivery that begins with them.
 /// Idle deliveries in between do not matter.
 #[tokio::test]
-async fn what_was_prepared_waits_for_its_delivery() {
+async fn a_speculative_entry_waits_for_its_delivery() {
     let replica = Replica::new().await;
     replica.apply(vec![schema(5)]).await.unwrap();
     let at = replica.position().await;
@@ -130,7 +130,7 @@ async fn what_was_prepared_waits_for_its_delivery() {
     let other = insert(6);
     replica
         .embedded
-        .prepare(replica.request(&at, vec![six.clone()]));
+        .speculate(replica.request(&at, vec![six.clone()]));
     replica.apply(Vec::new()).await.unwrap();
     assert_eq!(replica.rows().await, 0, "it is not there yet");
     let both = replica.request(&at, vec![six.clone(), seven]);
@@ -144,7 +144,7 @@ async fn what_was_prepared_waits_for_its_delivery() {
     let at = again.position().await;
     again
         .embedded
-        .prepare(again.request(&at, vec![six.clone()]));
+        .speculate(again.request(&at, vec![six.clone()]));
     let skipping = Delivery {
         skip: vec![id(6)],
         ..six
@@ -155,8 +155,8 @@ async fn what_was_prepared_waits_for_its_delivery() {
     let at = again.position().await;
     let mut late = again.request(&at, vec![insert(7)]);
     late.incarnation = Incarnation(1);
-    again.embedded.prepare(late);
-    again.embedded.prepare(again.request(&at, vec![other]));
+    again.embedded.speculate(late);
+    again.embedded.speculate(again.request(&at, vec![other]));
     again.embedded.check().await.unwrap();
     again.apply(vec![insert(7)]).await.unwrap();
     assert_eq!(again.rows().await, 1);
@@ -212,16 +212,16 @@ async fn a_transaction_that_fails_again_and_again_is_poisoned_and_skipped() {
 }
 
 #[tokio::test]
-async fn a_replica_does_not_pass_a_void_of_what_it_has_applied() {
+async fn a_replica_does_not_pass_a_skip_of_what_it_has_applied() {
     let replica = Replica::new().await;
     replica.apply(vec![schema(5)]).await.unwrap();
     let before = replica.position().await;
     replica.apply(vec![insert(6)]).await.unwrap();
-    let voided = Delivery {
+    let skipped = Delivery {
         skip: vec![id(6)],
         ..insert(6)
     };
-    let request = replica.request(&before, vec![voided, insert(8)]);
+    let request = replica.request(&before, vec![skipped, insert(8)]);
     let fault = replica.embedded.apply(request).await.unwrap_err();
     assert!(matches!(fault, Fault::WrongPosition(_)), "{fault}");
     assert_eq!(replica.position().await.applied, Index(6));

@@ -8,7 +8,7 @@ use pyql_types::id::Index;
 use pyql_types::write::Write;
 
 use super::{Replica, TABLE, insert, schema, select};
-use crate::{DeliveryContent, Endpoint, Fault, Level};
+use crate::{DeliveryContent, Endpoint, Fault, ReadLevel};
 
 #[tokio::test]
 async fn a_restart_keeps_rows_and_changes_the_incarnation() {
@@ -19,8 +19,8 @@ async fn a_restart_keeps_rows_and_changes_the_incarnation() {
     let after = replica.position().await;
     assert_ne!(after.incarnation, before.incarnation);
     assert_eq!(
-        (after.applied, after.chain, after.schema),
-        (before.applied, before.chain, before.schema)
+        (after.applied, after.checksum, after.schema),
+        (before.applied, before.checksum, before.schema)
     );
     replica.apply(vec![insert(7)]).await.unwrap();
     assert_eq!(replica.rows().await, 2);
@@ -82,7 +82,7 @@ async fn checkpoints_go_on_beside_writes_and_reads_and_are_not_taken_for_foreign
         }
         let applied = replica.apply(vec![entry]).await.unwrap();
         assert!(applied.outcomes[0].result.is_ok());
-        let read = select(&here, Level::Session(Index(index)));
+        let read = select(&here, ReadLevel::Session(Index(index)));
         assert!(replica.embedded.read(read).await.is_ok());
         index += 1;
     }
@@ -134,7 +134,7 @@ async fn a_foreign_hand_begins_a_new_incarnation() {
         assert!(matches!(fault, Fault::Tampered(_)), "{name}: {fault}");
         let after = replica.position().await;
         assert_ne!(after.incarnation, before.incarnation, "{name}");
-        assert_ne!(after.chain, before.chain, "{name}");
+        assert_ne!(after.checksum, before.checksum, "{name}");
         let fault = replica.embedded.apply(next).await.unwrap_err();
         assert!(matches!(fault, Fault::Incarnation(_)), "{name}: {fault}");
         // Repair it with a copy of a good replica.
@@ -144,7 +144,7 @@ async fn a_foreign_hand_begins_a_new_incarnation() {
             .copy_in(source, Arc::default())
             .await
             .unwrap();
-        assert_eq!(healed.chain, good.position().await.chain, "{name}");
+        assert_eq!(healed.checksum, good.position().await.checksum, "{name}");
         assert_ne!(healed.incarnation, after.incarnation, "{name}");
         replica.apply(vec![insert(7)]).await.unwrap();
         good.apply(vec![insert(7)]).await.unwrap();
@@ -166,7 +166,7 @@ async fn a_replica_is_rebuilt_by_replay_after_its_file_is_gone() {
     std::fs::remove_file(replica.embedded.path()).unwrap();
     assert!(replica.embedded.check().await.is_err());
     let empty = replica.position().await;
-    assert_eq!((empty.applied, empty.chain), (Index(4), 0));
+    assert_eq!((empty.applied, empty.checksum), (Index(4), 0));
     replica.apply(vec![schema(5), insert(6)]).await.unwrap();
-    assert_eq!(replica.position().await.chain, before.chain);
+    assert_eq!(replica.position().await.checksum, before.checksum);
 }

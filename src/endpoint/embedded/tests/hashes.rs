@@ -8,7 +8,7 @@ use super::{Replica, hash_request, insert, schema};
 use crate::{Endpoint, Fault};
 
 #[tokio::test]
-async fn rows_are_hashed_at_the_place_that_was_asked_for() {
+async fn rows_are_hashed_at_the_index_that_was_asked_for() {
     let replica = Replica::new().await;
     replica.apply(vec![schema(5)]).await.unwrap();
     let position = replica.position().await;
@@ -39,7 +39,7 @@ async fn rows_are_hashed_at_the_place_that_was_asked_for() {
 }
 
 #[tokio::test]
-async fn pieces_of_a_table_add_up_to_it() {
+async fn chunks_of_a_table_add_up_to_it() {
     let replica = Replica::new().await;
     replica.apply(vec![schema(5)]).await.unwrap();
     let entries = (6..17).map(insert).collect();
@@ -52,10 +52,10 @@ async fn pieces_of_a_table_add_up_to_it() {
     for _ in 0..4 {
         let mut request = hash_request(&position, position.applied, 3);
         request.after = after.take();
-        let piece = replica.embedded.table_hash(request).await.unwrap();
-        rows += piece.rows;
-        hash = hash.wrapping_add(piece.hash);
-        after = piece.last;
+        let chunk = replica.embedded.table_hash(request).await.unwrap();
+        rows += chunk.rows;
+        hash = hash.wrapping_add(chunk.hash);
+        after = chunk.last;
     }
     assert_eq!((rows, hash, after), (whole.rows, whole.hash, None));
 }

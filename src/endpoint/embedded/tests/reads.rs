@@ -7,7 +7,7 @@ use pyql_types::id::{Incarnation, Index, SchemaVersion};
 
 use super::{Replica, insert, schema, select};
 use crate::embedded::Embedded;
-use crate::{Endpoint, Grant, Level, Read, ReadError, ReadNow, RowStream};
+use crate::{Endpoint, LeaseGrant, Read, ReadError, ReadLevel, ReadNow, RowStream};
 
 /// The ids that a read returns.
 async fn ids(embedded: &Embedded, read: Read) -> Result<Vec<i64>, ReadError> {
@@ -44,24 +44,27 @@ async fn reads_at_once_need_all_that_others_wait_for() {
     let here = replica.position().await;
     let embedded = &replica.embedded;
     let read = |level| select(&here, level);
-    assert_eq!(ids_now(embedded, &read(Level::Any)), Some(1));
-    assert_eq!(ids_now(embedded, &read(Level::Session(Index(6)))), Some(1));
-    assert_eq!(ids_now(embedded, &read(Level::Session(Index(7)))), None);
-    let strong = read(Level::Strong);
+    assert_eq!(ids_now(embedded, &read(ReadLevel::Any)), Some(1));
+    assert_eq!(
+        ids_now(embedded, &read(ReadLevel::Session(Index(6)))),
+        Some(1)
+    );
+    assert_eq!(ids_now(embedded, &read(ReadLevel::Session(Index(7)))), None);
+    let strong = read(ReadLevel::Strong);
     embedded.stable_at(Index(6));
     assert_eq!(ids_now(embedded, &strong), None, "no lease");
-    let grant = |opening| Grant {
+    let grant = |fencing_index| LeaseGrant {
         incarnation: here.incarnation,
         asked: embedded.gate.now(),
         for_time: Duration::from_secs(60),
-        opening: Index(opening),
+        fencing_index: Index(fencing_index),
         log: Index(0),
     };
     embedded.renew(Some(grant(6))).await.unwrap();
     assert_eq!(ids_now(embedded, &strong), Some(1));
     replica.apply(vec![insert(7)]).await.unwrap();
     assert_eq!(ids_now(embedded, &strong), None, "others lack the row");
-    assert_eq!(ids_now(embedded, &read(Level::Any)), Some(2));
+    assert_eq!(ids_now(embedded, &read(ReadLevel::Any)), Some(2));
     embedded.stable_at(Index(7));
     assert_eq!(ids_now(embedded, &strong), Some(2));
     let mut other = strong.clone();
@@ -81,47 +84,47 @@ async fn reads_are_answered_from_one_snapshot_at_their_level() {
     let here = replica.position().await;
     let read = async |level| ids(&replica.embedded, select(&here, level)).await;
     assert!(matches!(
-        read(Level::Strong).await,
+        read(ReadLevel::Strong).await,
         Err(ReadError::CannotServe(_))
     ));
-    assert_eq!(read(Level::Any).await.unwrap(), [6]);
-    assert_eq!(read(Level::Evaluate(Index(6))).await.unwrap(), [6]);
+    assert_eq!(read(ReadLevel::Any).await.unwrap(), [6]);
+    assert_eq!(read(ReadLevel::Evaluate(Index(6))).await.unwrap(), [6]);
     // The next delivery brings a lease and a stable index.
     let mut beat = replica.request(&here, Vec::new());
     let asked = replica.embedded.apply(beat.clone()).await.unwrap().asks;
     beat.stable = Index(6);
-    beat.grant = Some(Grant {
+    beat.grant = Some(LeaseGrant {
         incarnation: here.incarnation,
         asked,
         for_time: Duration::from_secs(60),
-        opening: Index(5),
+        fencing_index: Index(5),
         log: Index(0),
     });
     replica.embedded.apply(beat).await.unwrap();
-    assert_eq!(read(Level::Strong).await.unwrap(), [6]);
+    assert_eq!(read(ReadLevel::Strong).await.unwrap(), [6]);
     let (held, index) = replica
         .embedded
-        .open_snapshot(Level::Strong, here.incarnation, here.schema, None)
+        .open_snapshot(ReadLevel::Strong, here.incarnation, here.schema, None)
         .await
         .unwrap();
     assert_eq!(index, Index(6));
     replica.apply(vec![insert(7)]).await.unwrap();
     // Other replicas lack row 7, so a read of it waits until it times out.
     assert!(matches!(
-        read(Level::Strong).await,
+        read(ReadLevel::Strong).await,
         Err(ReadError::CannotServe(_))
     ));
-    assert_eq!(read(Level::Session(Index(7))).await.unwrap(), [6, 7]);
-    let mut old = select(&here, Level::Strong);
+    assert_eq!(read(ReadLevel::Session(Index(7))).await.unwrap(), [6, 7]);
+    let mut old = select(&here, ReadLevel::Strong);
     old.snapshot = Some(held);
     assert_eq!(ids(&replica.embedded, old.clone()).await.unwrap(), [6]);
     replica.embedded.close_snapshot(held).await;
     assert!(ids(&replica.embedded, old).await.is_err());
-    let mut planned_before = select(&here, Level::Any);
+    let mut planned_before = select(&here, ReadLevel::Any);
     planned_before.schema = SchemaVersion(0);
     let refused = ids(&replica.embedded, planned_before).await;
     assert!(matches!(refused, Err(ReadError::Schema(SchemaVersion(1)))));
-    let mut other_life = select(&here, Level::Any);
+    let mut other_life = select(&here, ReadLevel::Any);
     other_life.incarnation = Incarnation(3);
     let refused = ids(&replica.embedded, other_life).await;
     assert!(matches!(refused, Err(ReadError::CannotServe(_))));

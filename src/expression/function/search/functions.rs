@@ -6,7 +6,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::json::Json;
 use pyql_types::packed::configuration::Configuration;
 use pyql_types::packed::tsquery::{Node, Operator, Query};
-use pyql_types::packed::tsquery_text::Part;
+use pyql_types::packed::tsquery_text::QueryFragment;
 use pyql_types::packed::tsvector::{Lexeme, Position, Vector, lexemes};
 use pyql_types::packed::{Kind, word};
 use pyql_types::{Array, Row, Type, Value, json};
@@ -127,7 +127,10 @@ const QUERIES: &[Definition] = &[
         join(left, right, Operator::phrase(distance)?)
     }),
     scalar!("tsquery_not", fn(tsquery) -> tsquery, |query| {
-        Part::from(Query::of(query)).negated()?.query().pack()
+        QueryFragment::from(Query::of(query))
+            .negated()?
+            .query()
+            .pack()
     }).operator("!!"),
     scalar!("numnode", fn(tsquery) -> int4, |query| {
         Ok(Query::of(query).0.map_or(0, |it| it.size() as i64))
@@ -213,12 +216,12 @@ fn rebuilt(vector: &Value, change: impl Fn(Lexeme<'_>) -> Option<Vec<Position>>)
 fn concatenate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let last = lexemes(&arguments[0])
         .flat_map(Lexeme::positions)
-        .map(|it| it.place)
+        .map(|it| it.number)
         .max();
     let mut both = Vector::default();
     for (vector, shift) in arguments.iter().zip([0, last.unwrap_or(0)]) {
         for lexeme in lexemes(vector) {
-            let shifted = |it: Position| Position::new((it.place + shift).into(), it.weight);
+            let shifted = |it: Position| Position::new((it.number + shift).into(), it.weight);
             both.add(lexeme.text(), lexeme.positions().map(shifted))?;
         }
     }
@@ -309,7 +312,7 @@ fn row_of(lexeme: Lexeme<'_>) -> Row {
     };
     vec![
         Value::text(lexeme.text()),
-        list(Type::Int2, |it| Value::Int(it.place.into())),
+        list(Type::Int2, |it| Value::Int(it.number.into())),
         list(Type::Text, |it| {
             Value::text(word::weight_letter(it.weight).to_string())
         }),
@@ -317,7 +320,7 @@ fn row_of(lexeme: Lexeme<'_>) -> Row {
 }
 
 fn join(left: &Value, right: &Value, operator: Operator) -> Result<Value> {
-    let [left, right] = [left, right].map(|it| Part::from(Query::of(it)));
+    let [left, right] = [left, right].map(|it| QueryFragment::from(Query::of(it)));
     left.joined(operator, right)?.query().pack()
 }
 

@@ -6,7 +6,7 @@ use pyql_base::error::Result;
 use pyql_base::limits::{append, push, spend};
 use pyql_types::packed::configuration::Configuration;
 use pyql_types::packed::tsquery::{Node, Query, Word};
-use pyql_types::packed::tsvector::PLACE_MAX;
+use pyql_types::packed::tsvector::POSITION_MAX;
 
 use super::document::{is_counted, lexeme};
 use super::headline_options::Options;
@@ -70,7 +70,7 @@ fn tokens_of<'a>(
     let mut place = 0;
     tokens::split(text, |class, text| {
         spend(words.len())?;
-        place = PLACE_MAX.min(place + u16::from(is_counted(class)));
+        place = POSITION_MAX.min(place + u16::from(is_counted(class)));
         let lexeme = is_counted(class)
             .then(|| lexeme(configuration, class, text))
             .flatten();

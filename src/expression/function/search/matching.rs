@@ -34,7 +34,7 @@ impl<'a> Lexemes<'a> {
         let positions = found.iter().flat_map(|it| it.positions());
         let places = positions
             .filter(|it| word.accepts_weight(it.weight))
-            .map(|it| it.place.into());
+            .map(|it| it.number.into());
         found
             .iter()
             .all(|it| it.has_positions())

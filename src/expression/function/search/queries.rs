@@ -5,7 +5,7 @@ use pyql_base::limits::spend;
 use pyql_types::packed::configuration::Configuration;
 use pyql_types::packed::tsquery::{Operator, Query, Word};
 use pyql_types::packed::tsquery_text;
-use pyql_types::packed::tsquery_text::Part;
+use pyql_types::packed::tsquery_text::QueryFragment;
 use pyql_types::packed::word::OPERATORS;
 use pyql_types::unicode::{is_alphanumeric, is_space};
 
@@ -20,18 +20,18 @@ pub(super) fn with_operators(configuration: Configuration, text: &str) -> Result
 
 /// `plainto_tsquery`: all of the words.
 pub(super) fn plain(configuration: Configuration, text: &str) -> Result<Query> {
-    joined(configuration, text, &Word::default(), Operator::And).map(Part::query)
+    joined(configuration, text, &Word::default(), Operator::And).map(QueryFragment::query)
 }
 
 /// `phraseto_tsquery`: the words in this order.
 pub(super) fn phrase(configuration: Configuration, text: &str) -> Result<Query> {
-    joined(configuration, text, &Word::default(), NEXT).map(Part::query)
+    joined(configuration, text, &Word::default(), NEXT).map(QueryFragment::query)
 }
 
 /// `websearch_to_tsquery`: words, phrases in quotes, `or` and `-`. No text is a syntax error.
 pub(super) fn web(configuration: Configuration, text: &str) -> Result<Query> {
-    let mut any = Part::default();
-    let mut all = Part::default();
+    let mut any = QueryFragment::default();
+    let mut all = QueryFragment::default();
     let mut rest = text;
     while !rest.is_empty() {
         let (operand, after) = web_operand(configuration, rest)?;
@@ -42,11 +42,11 @@ pub(super) fn web(configuration: Configuration, text: &str) -> Result<Query> {
             rest = after;
         }
     }
-    any.joined(Operator::Or, all).map(Part::query)
+    any.joined(Operator::Or, all).map(QueryFragment::query)
 }
 
 /// Returns an operand with its negations, and the text after it.
-fn web_operand(configuration: Configuration, text: &str) -> Result<(Part, &str)> {
+fn web_operand(configuration: Configuration, text: &str) -> Result<(QueryFragment, &str)> {
     let rest = text.trim_start_matches(|it| it == '-' || is_ignored(it));
     let (words, after) = match rest.strip_prefix('"') {
         Some(quoted) => quoted.split_once('"').unwrap_or((quoted, "")),
@@ -82,15 +82,15 @@ fn joined(
     text: &str,
     like: &Word,
     operator: Operator,
-) -> Result<Part> {
-    let mut whole = None::<Part>;
+) -> Result<QueryFragment> {
+    let mut whole = None::<QueryFragment>;
     let mut skipped = 0;
     each_lexeme(configuration, text, |lexeme| {
         skipped += 1;
         let Some(text) = lexeme else {
             return Ok(());
         };
-        let word = Part::word(Word { text, ..*like });
+        let word = QueryFragment::word(Word { text, ..*like });
         whole = Some(match (whole.take(), operator) {
             (None, _) => word,
             (Some(left), NEXT) => left.joined(Operator::phrase(skipped)?, word)?,

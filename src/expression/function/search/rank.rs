@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{push, spend};
 use pyql_types::packed::tsquery::{Node, Operator, Query, Word};
-use pyql_types::packed::tsvector::{Lexeme, PLACE_MAX, Position};
+use pyql_types::packed::tsvector::{Lexeme, POSITION_MAX, Position};
 use pyql_types::{Array, Value};
 
 use super::matching::{Lexemes, matches};
@@ -113,7 +113,7 @@ fn positions(lexeme: &Lexeme<'_>) -> Vec<Position> {
     if lexeme.has_positions() {
         lexeme.positions().collect()
     } else {
-        vec![Position::new(PLACE_MAX.into(), 0)]
+        vec![Position::new(POSITION_MAX.into(), 0)]
     }
 }
 
@@ -149,7 +149,7 @@ fn nearness(found: &[&[Lexeme<'_>]], weights: Weights) -> Result<f32> {
             let others = positions(other);
             spend(16 * own.len() * others.len())?;
             for (a, b) in own.iter().flat_map(|a| others.iter().map(move |b| (a, b))) {
-                let closeness = match a.place.abs_diff(b.place) {
+                let closeness = match a.number.abs_diff(b.number) {
                     0 if one.has_positions() && other.has_positions() => continue,
                     0 | 101.. => 1e-30,
                     distance => {
@@ -186,8 +186,8 @@ pub(super) fn by_covers(
     while let Some((first, last)) = cover(&hits, start, node)? {
         let inverse = |it: &Hit<'_>| 1.0 / f64::from(weights[usize::from(it.0.weight)]);
         let mean = (last - first + 1) as f64 / hits[first..=last].iter().map(inverse).sum::<f64>();
-        let from = hits[first].0.place;
-        let to = hits[last].0.place;
+        let from = hits[first].0.number;
+        let to = hits[last].0.number;
         let others = usize::from(to - from).checked_sub(last - first);
         rank += mean / (1 + others.unwrap_or((last - first) / 2)) as f64;
         centres.push(f64::from(from + to) / 2.0);
@@ -253,7 +253,7 @@ fn cover(hits: &[Hit<'_>], start: usize, node: &Node) -> Result<Option<(usize, u
             let own = hits[first..=last]
                 .iter()
                 .filter(|it| it.1.iter().any(|it| std::ptr::eq(*it, word)));
-            Some(own.map(|it| it.0.place.into()).collect())
+            Some(own.map(|it| it.0.number.into()).collect())
         })
     };
     for last in start..hits.len() {

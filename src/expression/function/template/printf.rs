@@ -12,9 +12,9 @@ use crate::function::{Call, Intrinsic};
 #[rustfmt::skip]
 pub(in crate::function) const FUNCTIONS: &[Definition] = &[
     untyped!("format", fn(text) -> text, format_text)
-        .stable().lenient().intrinsic(Intrinsic::Format),
+        .stable().non_strict().intrinsic(Intrinsic::Format),
     untyped!("format", fn(text, variadic<any>) -> text, format_text)
-        .stable().lenient().intrinsic(Intrinsic::Format),
+        .stable().non_strict().intrinsic(Intrinsic::Format),
 ];
 
 /// The maximum width of a field.

@@ -50,7 +50,7 @@ impl NameResolver<'_> {
             && let Some(relation) = schema.relation_named(namespace, &name.text)
         {
             entry.relation = Some(relation.oid);
-            self.replace_path(first.place, 2, Fragment::Relation(relation.oid))?;
+            self.replace_path(first.location, 2, Fragment::Relation(relation.oid))?;
         }
         self.add_range(entry);
         Ok(self.range_table.len() - 1)
@@ -60,7 +60,7 @@ impl NameResolver<'_> {
     fn target_column(&mut self, target: usize, name: &Name) -> Result<()> {
         match (self.heading(target)).and_then(|table| table.column_named(&name.text)) {
             Some((_, column)) => {
-                self.replace_path(name.place, 1, Fragment::RangeColumn(target, column.id))
+                self.replace_path(name.location, 1, Fragment::RangeColumn(target, column.id))
             }
             None => Ok(()),
         }

@@ -8,9 +8,9 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Namespace, PrimaryKey, Table};
-use pyql_catalog::{EngineKind, Place, UserKind};
+use pyql_catalog::{EngineKind, ReplicaLocation, UserKind};
 use pyql_endpoint::{
-    Applied, Apply, Copied, CopySource, DeliveryContent, Fault, HashRequest, TableHash,
+    Apply, ApplyResult, CopyProgress, CopySource, DeliveryContent, Fault, HashRequest, TableHash,
 };
 use pyql_log::LogConfig;
 use pyql_log::command::{Batch, SchemaEntry};
@@ -23,7 +23,7 @@ pub(super) const CLUSTER: ClusterId = ClusterId(uuid::Uuid::from_u128(100));
 
 /// The faults of a simulated replica.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Ills {
+pub(super) struct InjectedFaults {
     /// The time that it takes to apply an entry.
     pub(super) slow: Duration,
     /// Its database returns errors.
@@ -34,7 +34,7 @@ pub(super) struct Ills {
     pub(super) mute: bool,
     /// Its outcomes differ from those of the others.
     pub(super) lies: bool,
-    pub(super) wrong_chain: bool,
+    pub(super) wrong_checksum: bool,
     /// It cannot apply schema changes.
     pub(super) chokes: bool,
     /// The rows in its tables differ from those of the others.
@@ -50,23 +50,23 @@ pub(super) struct Ills {
 /// A simulated replica that stores only its position.
 pub(super) struct Fake {
     pub(super) runtime: Runtime,
-    pub(super) position: Mutex<Position>,
-    pub(super) ills: Mutex<Ills>,
+    pub(super) position: Mutex<ReplicaPosition>,
+    pub(super) ills: Mutex<InjectedFaults>,
     /// A hash of its rows, which copies contain.
     pub(super) rows: Mutex<u128>,
-    /// The deliveries that it was asked to prepare and has not received yet.
-    pub(super) prepared: Mutex<Vec<Apply>>,
-    /// The number of deliveries that it had prepared.
+    /// The deliveries that it was asked to speculatively apply and has not received yet.
+    pub(super) speculative: Mutex<Vec<Apply>>,
+    /// The number of deliveries that it had speculatively applied.
     pub(super) foreseen: AtomicUsize,
 }
 
 impl Fake {
     pub(super) fn new(runtime: &Runtime) -> Arc<Fake> {
-        let position = Position {
+        let position = ReplicaPosition {
             incarnation: Incarnation(runtime.random_u64()),
             applied: Index(0),
             durable: Index(0),
-            chain: 0,
+            checksum: 0,
             term: Term(0),
             schema: SchemaVersion(0),
         };
@@ -75,20 +75,20 @@ impl Fake {
             position: Mutex::new(position),
             ills: Mutex::default(),
             rows: Mutex::default(),
-            prepared: Mutex::default(),
+            speculative: Mutex::default(),
             foreseen: AtomicUsize::new(0),
         })
     }
 
-    pub(super) fn ill(&self, ills: Ills) {
+    pub(super) fn ill(&self, ills: InjectedFaults) {
         *self.ills.lock() = ills;
     }
 
-    pub(super) fn take(&self, request: &Apply) -> Result<Applied, Fault> {
+    pub(super) fn take(&self, request: &Apply) -> Result<ApplyResult, Fault> {
         let ills = *self.ills.lock();
         if !request.entries.is_empty() {
-            let prepared = self.prepared.lock().pop();
-            if prepared.is_some_and(|it| request.begins_with(&it)) {
+            let speculative = self.speculative.lock().pop();
+            if speculative.is_some_and(|it| request.begins_with(&it)) {
                 self.foreseen.fetch_add(1, Ordering::Relaxed);
             }
         }
@@ -102,8 +102,8 @@ impl Fake {
         let mut outcomes = Vec::new();
         for entry in &request.entries {
             let batch = match &entry.content {
-                DeliveryContent::Batch(batch) | DeliveryContent::Pieced(batch, _) => batch,
-                DeliveryContent::Schema(change) | DeliveryContent::PiecedSchema(change, _) => {
+                DeliveryContent::Batch(batch) | DeliveryContent::Chunked(batch, _) => batch,
+                DeliveryContent::Schema(change) | DeliveryContent::ChunkedSchema(change, _) => {
                     let id = change.id;
                     let result = Ok(Done::default());
                     outcomes.extend((!entry.reverted).then_some(Outcome { id, result }));
@@ -120,12 +120,12 @@ impl Fake {
                 let id = transaction.id;
                 outcomes.push(Outcome { id, result });
             }
-            position.chain += if ills.wrong_chain { 7 } else { 1 };
+            position.checksum += if ills.wrong_checksum { 7 } else { 1 };
         }
         position.applied = request.upto;
         position.durable = request.upto;
         let asks = Stamp(1);
-        Ok(Applied {
+        Ok(ApplyResult {
             position: position.clone(),
             outcomes,
             asks,
@@ -136,7 +136,7 @@ impl Fake {
 
 #[async_trait]
 impl Endpoint for Fake {
-    async fn position(&self) -> Result<Position, Fault> {
+    async fn position(&self) -> Result<ReplicaPosition, Fault> {
         let ills = *self.ills.lock();
         if ills.silent || ills.mute {
             std::future::pending::<()>().await;
@@ -144,7 +144,7 @@ impl Endpoint for Fake {
         Ok(self.position.lock().clone())
     }
 
-    async fn apply(&self, request: Apply) -> Result<Applied, Fault> {
+    async fn apply(&self, request: Apply) -> Result<ApplyResult, Fault> {
         let ills = *self.ills.lock();
         if ills.silent {
             std::future::pending::<()>().await;
@@ -174,31 +174,35 @@ impl Endpoint for Fake {
         self.take(&request)
     }
 
-    fn prepare(&self, request: Apply) {
-        self.prepared.lock().push(request);
+    fn speculate(&self, request: Apply) {
+        self.speculative.lock().push(request);
     }
 
-    fn queries(&self) -> Queries {
-        Queries::Run
+    fn queries(&self) -> QueryMode {
+        QueryMode::Run
     }
 
-    async fn copy_out(&self, _: Arc<Copied>) -> Result<CopySource, Fault> {
+    async fn copy_out(&self, _: Arc<CopyProgress>) -> Result<CopySource, Fault> {
         let position = self.position.lock().clone();
         Ok(CopySource {
             index: position.applied,
-            chain: position.chain,
+            checksum: position.checksum,
             schema: Arc::default(),
             path: PathBuf::from(self.rows.lock().to_string()),
             term: None,
         })
     }
 
-    async fn copy_in(&self, source: CopySource, _: Arc<Copied>) -> Result<Position, Fault> {
+    async fn copy_in(
+        &self,
+        source: CopySource,
+        _: Arc<CopyProgress>,
+    ) -> Result<ReplicaPosition, Fault> {
         let mut position = self.position.lock();
         position.incarnation = Incarnation(self.runtime.random_u64());
         position.applied = source.index;
         position.durable = source.index;
-        position.chain = source.chain;
+        position.checksum = source.checksum;
         let rows = source.path.to_str().and_then(|rows| rows.parse().ok());
         *self.rows.lock() = rows.expect("the copy is a fake's");
         Ok(position.clone())
@@ -254,8 +258,8 @@ impl Bench {
         make_cluster(&log, count).await;
         let node = log.node();
         let boot = log.boot();
-        let opened = log.propose(Command::Opened { node, boot }).await;
-        let leadership = Leadership::new(runtime.clone(), opened.expect("it leads").index);
+        let opened = log.propose(Command::Fence { node, boot }).await;
+        let leadership = LeadershipProof::new(runtime.clone(), opened.expect("it leads").index);
         let tasks = TaskSet::new(&runtime);
         if proves {
             let leadership = leadership.clone();
@@ -293,7 +297,7 @@ impl Bench {
         let command = Command::AddReplica {
             cluster: CLUSTER,
             endpoint: uuid::Uuid::from_u128(50),
-            place: Place::Embedded(NodeId(1)),
+            location: ReplicaLocation::Embedded(NodeId(1)),
         };
         let added = self.replicas.log.propose(command).await;
         added
@@ -339,10 +343,10 @@ impl Bench {
             cluster: CLUSTER,
             schema: definition.schema.version,
             transactions: vec![Transaction { id, writes }],
-            counters: Vec::new(),
+            sequence_values: Vec::new(),
             settled: self.replicas.settled(),
-            receipts: Vec::new(),
-            pieces: None,
+            idempotency_records: Vec::new(),
+            chunks: None,
         };
         let command = Command::Batch(Arc::new(batch));
         self.replicas
@@ -365,10 +369,10 @@ impl Bench {
             changes,
             writes: Vec::new(),
             then: Vec::new(),
-            counters: Vec::new(),
+            sequence_values: Vec::new(),
             settled: None,
-            receipts: Vec::new(),
-            pieces: None,
+            idempotency_records: Vec::new(),
+            chunks: None,
         };
         let command = Command::Schema(Arc::new(change));
         let logged = self.replicas.log.propose(command).await;
@@ -411,7 +415,7 @@ impl Bench {
         panic!("not in sync: {:?}", self.states());
     }
 
-    pub(super) async fn rest(&self) {
+    pub(super) async fn settle(&self) {
         self.runtime.sleep(Duration::from_millis(500)).await;
     }
 }
@@ -427,14 +431,19 @@ pub(super) async fn make_cluster(log: &Log, count: usize) {
         verifier: None,
         options: Default::default(),
     };
-    let place = |number| (uuid::Uuid::from_u128(number), Place::Embedded(NodeId(1)));
+    let location = |number| {
+        (
+            uuid::Uuid::from_u128(number),
+            ReplicaLocation::Embedded(NodeId(1)),
+        )
+    };
     let cluster = Command::CreateCluster {
         id: CLUSTER,
         name: "company".to_owned(),
         owner,
         created: "2026-01-01".to_owned(),
         created_by: "one".to_owned(),
-        replicas: (10..10 + count as u128).map(place).collect(),
+        replicas: (10..10 + count as u128).map(location).collect(),
     };
     for command in [user, cluster] {
         let proposed = log.propose(command).await.expect("it leads");
@@ -446,7 +455,7 @@ pub(super) fn simulate(count: usize, test: impl AsyncFnOnce(&mut Bench)) {
     let runtime = Runtime::simulated(7);
     let run = async {
         let mut bench = Bench::start(runtime.clone(), count, true).await;
-        bench.rest().await;
+        bench.settle().await;
         test(&mut bench).await;
     };
     runtime.block_on(run).expect("it runs");

@@ -3,7 +3,7 @@
 use pyql_base::error::{Error, Result, SqlState};
 
 use crate::parse::Parser;
-use crate::script::{Block, CASE_OPERAND, Jump, Loop, Source, Step};
+use crate::script::{Block, CASE_OPERAND, Jump, Loop, StatementSource, Step};
 
 impl Parser<'_> {
     pub(super) fn if_step(&mut self) -> Result<Step> {
@@ -45,7 +45,7 @@ impl Parser<'_> {
         })
     }
 
-    /// Takes ELSE if there is one, and the end of the statement with this keyword.
+    /// Parses an optional ELSE branch, and END with this keyword.
     fn otherwise(&mut self, keyword: &str) -> Result<Option<Vec<Step>>> {
         let steps = self
             .take_keyword("else")
@@ -84,7 +84,7 @@ impl Parser<'_> {
             let text = self.query_until(&["using", "loop"])?;
             return Ok(Loop::Rows(
                 targets,
-                Source::Computed {
+                StatementSource::Computed {
                     text,
                     parameters: self.using("loop")?,
                 },
@@ -99,7 +99,10 @@ impl Parser<'_> {
                 return Ok(over_cursor);
             }
             self.at = end;
-            return Ok(Loop::Rows(targets, Source::Written(first.to_owned())));
+            return Ok(Loop::Rows(
+                targets,
+                StatementSource::Written(first.to_owned()),
+            ));
         }
         self.expect_mark("..")?;
         let Ok([variable]) = <[String; 1]>::try_from(targets.concat()) else {
@@ -133,14 +136,14 @@ impl Parser<'_> {
 }
 
 /// The label of a block or loop around a statement, and whether it is a loop.
-type Around<'a> = (Option<&'a str>, bool);
+type EnclosingLabel<'a> = (Option<&'a str>, bool);
 
-/// Fails with 42601 if an EXIT or CONTINUE has no place to go to.
+/// Fails with 42601 if an EXIT or CONTINUE has no matching loop or block.
 pub(super) fn check_jumps(block: &Block) -> Result<()> {
     check_block(block, &[])
 }
 
-fn check_block(block: &Block, around: &[Around<'_>]) -> Result<()> {
+fn check_block(block: &Block, around: &[EnclosingLabel<'_>]) -> Result<()> {
     let around = [around, &[(block.label.as_deref(), false)]].concat();
     let handlers = block.handlers.iter().flat_map(|it| &it.steps);
     block
@@ -150,7 +153,7 @@ fn check_block(block: &Block, around: &[Around<'_>]) -> Result<()> {
         .try_for_each(|it| check_step(it, &around))
 }
 
-fn check_step(step: &Step, around: &[Around<'_>]) -> Result<()> {
+fn check_step(step: &Step, around: &[EnclosingLabel<'_>]) -> Result<()> {
     match step {
         Step::Block(block) => check_block(block, around),
         Step::Choose {
@@ -172,7 +175,7 @@ fn check_step(step: &Step, around: &[Around<'_>]) -> Result<()> {
     }
 }
 
-fn obstacle(jump: &Jump, around: &[Around<'_>]) -> Option<String> {
+fn obstacle(jump: &Jump, around: &[EnclosingLabel<'_>]) -> Option<String> {
     let is_in_loop = around.iter().any(|it| it.1);
     match jump {
         Jump::Exit(None) if !is_in_loop => {

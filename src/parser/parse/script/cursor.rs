@@ -7,8 +7,8 @@ use pyql_base::error::{Error, Result, SqlState};
 use crate::parse::Parser;
 use crate::parse::lexer::Token;
 use crate::script::{
-    Argument, BoundCursor, CursorAction, Declaration, Declared, Direction, Loop, Query, Source,
-    Step, Target,
+    Argument, BoundCursor, CursorAction, Declaration, DeclaredType, Direction, Loop, Query,
+    StatementSource, Step, VariablePath,
 };
 
 /// The words with which a statement that returns rows can begin.
@@ -18,7 +18,7 @@ const VERBS: &[&str] = &[
 
 impl Parser<'_> {
     /// Parses a declaration after its name.
-    pub(super) fn bound_cursor(&mut self) -> Result<Declared> {
+    pub(super) fn bound_cursor(&mut self) -> Result<DeclaredType> {
         let scroll = self.scroll_option();
         self.expect_keyword("cursor")?;
         let parameter = |it: &mut Self| {
@@ -35,7 +35,7 @@ impl Parser<'_> {
         if !self.take_keyword("is") {
             self.expect_keyword("for")?;
         }
-        Ok(Declared::Cursor(Arc::new(BoundCursor {
+        Ok(DeclaredType::Cursor(Arc::new(BoundCursor {
             scroll,
             parameters,
             query: self.text_until(&[])?.to_owned(),
@@ -62,15 +62,15 @@ impl Parser<'_> {
         Ok(Step::Cursor(cursor, action))
     }
 
-    /// Takes a statement or EXECUTE, up to the semicolon.
-    pub(super) fn source(&mut self) -> Result<Source> {
+    /// Consumes a statement or EXECUTE, up to the semicolon.
+    pub(super) fn source(&mut self) -> Result<StatementSource> {
         Ok(if self.take_keyword("execute") {
-            Source::Computed {
+            StatementSource::Computed {
                 text: self.query_until(&["using"])?,
                 parameters: self.using(";")?,
             }
         } else {
-            Source::Written(self.text_until(&[])?.to_owned())
+            StatementSource::Written(self.text_until(&[])?.to_owned())
         })
     }
 
@@ -85,8 +85,8 @@ impl Parser<'_> {
         })
     }
 
-    /// Takes the cursor of a FOR loop, unless the loop has a statement in its place.
-    pub(super) fn cursor_loop(&mut self, targets: &[Target]) -> Result<Option<Loop>> {
+    /// Parses the cursor of a FOR loop, unless the loop is over a statement.
+    pub(super) fn cursor_loop(&mut self, targets: &[VariablePath]) -> Result<Option<Loop>> {
         if !matches!(self.token(0), Token::Word { .. })
             || VERBS.iter().any(|it| self.is_keyword(it))
         {
@@ -123,7 +123,7 @@ impl Parser<'_> {
         ))
     }
 
-    /// Returns the count too, unless that is 1 by default.
+    /// Parses the direction of FETCH or MOVE, and its count if one is given.
     fn direction(&mut self) -> Result<(Direction, Option<Query>)> {
         use Direction::{Absolute, Backward, Forward, Relative};
         let is_cursor =

@@ -19,7 +19,7 @@ const OPTIONS: &[&str] = &[
     "schema",
 ];
 
-/// What GET STACKED DIAGNOSTICS tells about an error.
+/// The items of GET STACKED DIAGNOSTICS.
 const ERROR_ITEMS: &[&str] = &[
     "returned_sqlstate",
     "message_text",

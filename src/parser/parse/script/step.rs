@@ -7,7 +7,7 @@ use pyql_base::error::Result;
 use crate::call_stack::Position;
 use crate::parse::lexer::Token;
 use crate::parse::{Parser, too_complex};
-use crate::script::{CursorAction, Destination, Jump, Query, Source, Step};
+use crate::script::{CursorAction, Destination, Jump, Query, StatementSource, Step};
 
 /// The maximum depth of blocks, loops and branches.
 const DEPTH_MAX: usize = 32;
@@ -27,7 +27,7 @@ impl Parser<'_> {
                 let is_case = self.is_keyword("case");
                 let step = self.nested(Self::step)?;
                 let sql = match &step {
-                    Step::Perform(sql) | Step::Run(Source::Written(sql), _) => {
+                    Step::Perform(sql) | Step::Run(StatementSource::Written(sql), _) => {
                         Some(sql.trim_end().to_owned())
                     }
                     _ => None,
@@ -40,10 +40,10 @@ impl Parser<'_> {
         Ok(steps)
     }
 
-    /// The number of the line of the next token. It must not be before that of the last call.
+    /// The line number of the next token. Calls must not go backwards in the text.
     fn line(&mut self) -> usize {
         let (counted, line) = self.last_line;
-        let offset = self.place().0 as usize;
+        let offset = self.location().0 as usize;
         let passed = self.text.get(counted..offset).unwrap_or_default();
         self.last_line = (offset, line + passed.matches('\n').count());
         self.last_line.1
@@ -121,30 +121,33 @@ impl Parser<'_> {
         })
     }
 
-    /// Takes a statement of SQL, and its INTO apart from it.
+    /// Parses a SQL statement, and separates its INTO clause from it.
     fn sql_step(&mut self) -> Result<Step> {
-        let start = self.place().0 as usize;
+        let start = self.location().0 as usize;
         let mut after_verb = false;
         let mut taken = None;
         while !self.is_mark(";") && !self.at_end() {
             if taken.is_none() && self.is_keyword("into") && !after_verb {
-                let from = self.place().0 as usize;
+                let from = self.location().0 as usize;
                 taken = self.destination()?.map(|it| (from..self.end(), it));
                 continue;
             }
             after_verb = matches!(self.word(0), Some("insert" | "merge"));
             self.advance();
         }
-        let end = self.place().0 as usize;
+        let end = self.location().0 as usize;
         Ok(match taken {
-            None => Step::Run(Source::Written(self.text[start..end].to_owned()), None),
+            None => Step::Run(
+                StatementSource::Written(self.text[start..end].to_owned()),
+                None,
+            ),
             Some((clause, destination)) => {
                 let sql = format!(
                     "{} {}",
                     &self.text[start..clause.start],
                     &self.text[clause.end..end]
                 );
-                Step::Run(Source::Written(sql), Some(destination))
+                Step::Run(StatementSource::Written(sql), Some(destination))
             }
         })
     }
@@ -158,12 +161,12 @@ impl Parser<'_> {
             before => before,
         };
         Ok(Step::Run(
-            Source::Computed { text, parameters },
+            StatementSource::Computed { text, parameters },
             destination,
         ))
     }
 
-    /// Takes the parameters of EXECUTE, which may end before this word.
+    /// Parses the USING parameters of EXECUTE, which may end before this word.
     pub(super) fn using(&mut self, end: &str) -> Result<Vec<Query>> {
         if self.take_keyword("using") {
             self.list(|it| it.query_until(&[",", end]))

@@ -5,14 +5,15 @@ use pyql_base::error::{Error, ErrorCause, Result, SqlState};
 
 use crate::parse::parse;
 use crate::script::{
-    Argument, Block, CursorAction, Declaration, Declared, Loop, Source, Step, Target,
+    Argument, Block, CursorAction, Declaration, DeclaredType, Loop, StatementSource, Step,
+    VariablePath,
 };
 
 /// The variables that exist without a declaration, besides `$1` and those that begin with `tg_`.
 const IMPLICIT: [&str; 5] = ["found", "sqlstate", "sqlerrm", "new", "old"];
 
-/// The statements whose whole syntax the parser knows. Of others, it may take a clause that
-/// PostgreSQL has for an error.
+/// The statements whose syntax the parser knows completely. In others, it may reject a clause that
+/// PostgreSQL accepts.
 const QUERY_VERBS: [&str; 6] = ["select", "with", "values", "insert", "update", "delete"];
 
 /// Checks the body of a routine or of DO. `parameters` has the name of each, and whether it is a
@@ -38,7 +39,7 @@ struct Scope<'a> {
 
 struct Variable<'a> {
     name: &'a str,
-    /// Whether it is known to be a row without looking up its type.
+    /// Whether the variable is known to be a row without looking up its type.
     is_row: bool,
     /// `None` for a parameter and the variable of a loop.
     declaration: Option<&'a Declaration>,
@@ -67,12 +68,12 @@ impl<'a> Scope<'a> {
         if let Some(default) = &declaration.default {
             check_syntax(default)?;
         }
-        if let Declared::Cursor(cursor) = &declaration.ty {
+        if let DeclaredType::Cursor(cursor) = &declaration.ty {
             check_syntax(&cursor.query)?;
         }
         self.visible.push(Variable {
             name,
-            is_row: matches!(declaration.ty, Declared::Record | Declared::Row(..)),
+            is_row: matches!(declaration.ty, DeclaredType::Record | DeclaredType::Row(..)),
             declaration: Some(declaration),
         });
         Ok(())
@@ -89,7 +90,7 @@ impl<'a> Scope<'a> {
         for query in step.queries() {
             check_syntax(query)?;
         }
-        if let Some(Source::Written(sql)) = step.source() {
+        if let Some(StatementSource::Written(sql)) = step.source() {
             check_syntax(sql)?;
         }
         match step {
@@ -107,7 +108,9 @@ impl<'a> Scope<'a> {
             Step::Cursor(cursor, CursorAction::OpenBound(arguments)) => {
                 self.opened(cursor, arguments)
             }
-            Step::Cursor(_, CursorAction::Open(_, Source::Written(sql))) => check_syntax(sql),
+            Step::Cursor(_, CursorAction::Open(_, StatementSource::Written(sql))) => {
+                check_syntax(sql)
+            }
             Step::Diagnostics(items) => items.iter().try_for_each(|it| self.scalar(&it.0)),
             _ => Ok(()),
         }
@@ -138,14 +141,14 @@ impl<'a> Scope<'a> {
     }
 
     /// Finds a variable that is named without a label or field.
-    fn find(&self, target: &Target) -> Option<&Variable<'a>> {
+    fn find(&self, target: &VariablePath) -> Option<&Variable<'a>> {
         let [name] = target.as_slice() else {
             return None;
         };
         self.visible.iter().rfind(|it| it.name == name.as_str())
     }
 
-    fn assigned(&self, target: &Target) -> Result<()> {
+    fn assigned(&self, target: &VariablePath) -> Result<()> {
         let [name] = target.as_slice() else {
             return Ok(());
         };
@@ -161,7 +164,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    fn scalar(&self, target: &Target) -> Result<()> {
+    fn scalar(&self, target: &VariablePath) -> Result<()> {
         match self.find(target) {
             Some(row) if row.is_row => {
                 Err(syntax(format!("\"{}\" is not a scalar variable", row.name)))
@@ -171,13 +174,13 @@ impl<'a> Scope<'a> {
     }
 
     /// Checks a cursor that is opened without a query.
-    fn opened(&self, cursor: &Target, arguments: &[Argument]) -> Result<()> {
+    fn opened(&self, cursor: &VariablePath, arguments: &[Argument]) -> Result<()> {
         let Some(variable) = self.find(cursor) else {
             return Ok(());
         };
         match variable.declaration.map(|it| &it.ty) {
-            Some(Declared::Cursor(bound)) => bound.in_order(variable.name, arguments).map(drop),
-            Some(Declared::Alias(_)) => Ok(()),
+            Some(DeclaredType::Cursor(bound)) => bound.in_order(variable.name, arguments).map(drop),
+            Some(DeclaredType::Alias(_)) => Ok(()),
             _ => Err(syntax(format!(
                 "cursor \"{}\" is not bound to a query",
                 variable.name

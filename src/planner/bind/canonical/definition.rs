@@ -9,14 +9,14 @@ use pyql_catalog::schema::{FIRST_USER_OID, Table};
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::coerce::Strength;
 use pyql_expression::expression::Expression;
-use pyql_expression::function::shown;
+use pyql_expression::function::deparse_stored;
 use pyql_expression::stored;
 use pyql_parser::parse;
 use pyql_parser::syntax::Expr;
 use pyql_types::Type;
 
 use super::{Rewriter, Style, mean_the_same};
-use crate::bind::define::{Definer, TABLE_RELATION};
+use crate::bind::define::{DdlPlanner, TABLE_RELATION};
 use crate::bind::notes::{Notes, named_relation};
 use crate::bind::scope::{Clause, Item, Scope};
 use crate::bind::{Binder, Binding};
@@ -28,7 +28,7 @@ struct Noted {
     notes: Box<Notes>,
 }
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     /// Returns the form to store for an expression of the statement, which was bound as `value`.
     pub(in crate::bind) fn text_of(
         &self,
@@ -105,7 +105,7 @@ impl Definer<'_> {
         };
         let mut expr = noted.syntax.clone();
         rewriter.expression(&mut expr)?;
-        shown::stored_expression(&expr, self.binding.context)
+        deparse_stored::stored_expression(&expr, self.binding.context)
     }
 
     fn noted_text(&self, text: &str, table: Option<&Arc<Table>>) -> Result<Noted> {
@@ -146,7 +146,7 @@ impl Definer<'_> {
                 bound,
                 &ty.without_modifier(),
                 Strength::Assignment,
-                syntax.place,
+                syntax.location,
             )?;
         }
         Ok(Noted {

@@ -5,7 +5,7 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::{Parameter, names, registry};
 use pyql_expression::{deparse, visit};
 use pyql_parser::parse;
-use pyql_parser::syntax::{Call, Expr, LikeOperator, Name, Node, Quantified, Target, TypeName};
+use pyql_parser::syntax::{Call, Expr, LikeOperator, Name, Node, Quantified, SelectItem, TypeName};
 use pyql_types::{Type, Value};
 
 use super::{Rewriter, Style, binary, name, node, unresolved};
@@ -29,11 +29,11 @@ impl<'a> Rewriter<'a> {
                 return Ok(());
             }
             Node::Call(call) => {
-                if let Some(id) = self.notes.routines.get(&expr.place) {
+                if let Some(id) = self.notes.routines.get(&expr.location) {
                     call.name = vec![name(&pyql_catalog::routine::stored_name(*id))];
                 }
                 if let (Some(ty), [operand]) = (
-                    self.notes.called_types.get(&expr.place),
+                    self.notes.called_types.get(&expr.location),
                     call.arguments.as_mut_slice(),
                 ) {
                     *expr = self.written_cast(operand, ty)?;
@@ -47,7 +47,7 @@ impl<'a> Rewriter<'a> {
             Node::Row(items) => {
                 for expr in std::mem::take(items) {
                     items.extend(
-                        self.target(Target { expr, alias: None })?
+                        self.target(SelectItem { expr, alias: None })?
                             .into_iter()
                             .map(|it| it.1),
                     );
@@ -130,18 +130,18 @@ impl<'a> Rewriter<'a> {
         if let Some(constant) = self.notes.constants.get(&key(expr)) {
             return self.constant(expr, constant).map(Some);
         }
-        let (place, last) = match &expr.node {
-            Node::Column(path) | Node::Star(path) => (expr.place, path.last()),
+        let (location, last) = match &expr.node {
+            Node::Column(path) | Node::Star(path) => (expr.location, path.last()),
             Node::Field { operand, field } if self.type_of(operand).is_none() => {
-                (operand.place, field.as_ref())
+                (operand.location, field.as_ref())
             }
             _ => return Ok(None),
         };
-        if let Some(relation) = self.notes.whole_rows.get(&place) {
+        if let Some(relation) = self.notes.whole_rows.get(&location) {
             let (alias, _) = self.relations.get(relation).ok_or_else(unresolved)?;
             return Ok(Some(node(Node::Star(vec![name(alias)]))));
         }
-        let Some(value) = self.notes.columns.get(&place) else {
+        let Some(value) = self.notes.columns.get(&location) else {
             return Ok(None);
         };
         Ok(self.column(value).ok().or_else(|| {

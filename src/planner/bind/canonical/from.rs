@@ -5,11 +5,11 @@ use std::collections::HashSet;
 
 use pyql_base::error::Result;
 use pyql_expression::stored::unused_name;
-use pyql_parser::syntax::{Alias, Expr, FromItem, JoinCondition, Name, Node, Place};
+use pyql_parser::syntax::{Alias, Expr, FromItem, JoinCondition, Location, Name, Node};
 use pyql_types::Type;
 
 use super::{Rewriter, Style, binary, name, node, unresolved};
-use crate::bind::notes::{NotedItem, place_of};
+use crate::bind::notes::{NotedItem, location_of};
 
 impl Rewriter<'_> {
     /// Names the relations of an item and their columns. Collects the old and new aliases.
@@ -18,7 +18,7 @@ impl Rewriter<'_> {
         item: &mut FromItem,
         aliases: &mut Vec<(String, String)>,
     ) -> Result<()> {
-        let noted = self.notes.items.get(&place_of(item));
+        let noted = self.notes.items.get(&location_of(item));
         let is_function = matches!(item, FromItem::Function { .. });
         let (own, alias) = match item {
             FromItem::Join {
@@ -96,8 +96,8 @@ impl Rewriter<'_> {
         columns.collect()
     }
 
-    /// The same for a subquery or function. The alias of a function names its columns by position,
-    /// so it must follow the fields that a composite result has gained and lost.
+    /// Like `columns_of`, for a subquery or function. The alias of a function names its columns by
+    /// position, so it must follow the fields that a composite result has gained and lost.
     fn derived_columns(&self, noted: &NotedItem) -> Vec<(Option<usize>, String)> {
         let listed = noted.columns.iter().enumerate();
         let mut columns: Vec<_> = listed.map(|(at, it)| (Some(at), it.0.clone())).collect();
@@ -135,7 +135,7 @@ impl Rewriter<'_> {
                 left,
                 right,
                 condition,
-                place,
+                location,
                 ..
             } => {
                 self.item(left)?;
@@ -143,9 +143,9 @@ impl Rewriter<'_> {
                 *condition = match condition {
                     JoinCondition::None => return Ok(()),
                     JoinCondition::On(on) => return self.expression(on),
-                    JoinCondition::Natural => self.using([*place].into_iter())?,
+                    JoinCondition::Natural => self.using([*location].into_iter())?,
                     JoinCondition::Using(names, _) => {
-                        self.using(names.iter().map(|it| it.place))?
+                        self.using(names.iter().map(|it| it.location))?
                     }
                 };
                 Ok(())
@@ -154,10 +154,10 @@ impl Rewriter<'_> {
     }
 
     /// Returns USING if the compared columns still have the same names, otherwise ON.
-    fn using(&self, places: impl Iterator<Item = Place>) -> Result<JoinCondition> {
+    fn using(&self, locations: impl Iterator<Item = Location>) -> Result<JoinCondition> {
         let mut names = Vec::new();
         let mut equal = Vec::new();
-        for [left, right] in places
+        for [left, right] in locations
             .filter_map(|it| self.notes.compared.get(&it))
             .flatten()
         {
@@ -188,7 +188,7 @@ fn column_name(expr: &Expr) -> Option<&Name> {
     }
 }
 
-/// Takes a name, with a number at its end if it is in use.
+/// Reserves a name, with a number appended if it is in use.
 fn unused(wanted: &str, taken: &mut HashSet<String>) -> String {
     let chosen = unused_name(wanted, |name| taken.contains(name));
     taken.insert(chosen.clone());

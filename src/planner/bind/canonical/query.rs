@@ -3,7 +3,7 @@
 use pyql_base::error::Result;
 use pyql_expression::stored::name_values;
 use pyql_parser::syntax::{
-    CommonBody, Distinct, Expr, GroupItem, Node, Query, QueryBody, Select, Target, With,
+    CommonBody, Distinct, Expr, GroupItem, Node, Query, QueryBody, Select, SelectItem, With,
 };
 
 use super::{Rewriter, Style, name, node, unresolved};
@@ -88,7 +88,7 @@ impl Rewriter<'_> {
     /// Rewrites a select list, and renames its first columns.
     pub(super) fn targets(
         &mut self,
-        targets: &mut Vec<Target>,
+        targets: &mut Vec<SelectItem>,
         names: &[String],
         is_named: bool,
     ) -> Result<Outputs> {
@@ -100,7 +100,7 @@ impl Rewriter<'_> {
                     Node::Column(path) => path.last().is_some_and(|it| it.text == *new),
                     _ => !is_named && new == UNNAMED,
                 };
-                targets.push(Target {
+                targets.push(SelectItem {
                     expr: expr.clone(),
                     alias: (!is_implied).then(|| name(new)),
                 });
@@ -141,11 +141,11 @@ impl Rewriter<'_> {
     /// Returns the names and values of the columns that an item of a select list stands for.
     pub(super) fn target(
         &mut self,
-        Target { mut expr, alias }: Target,
+        SelectItem { mut expr, alias }: SelectItem,
     ) -> Result<Vec<(String, Expr)>> {
-        let place = start(&expr);
+        let location = start(&expr);
         let mut implied = name_of(&expr);
-        let all = self.notes.stars.get(&place).into_iter().flatten();
+        let all = self.notes.stars.get(&location).into_iter().flatten();
         match &mut expr.node {
             Node::Field {
                 operand,

@@ -6,12 +6,12 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::routine::{BodyStatement, Routine};
 use pyql_catalog::schema::Schema;
 use pyql_catalog::stored_sql::{Fragment, StoredSql};
-use pyql_expression::function::shown;
+use pyql_expression::function::deparse_stored;
 use pyql_expression::query::{OutputColumn, Query};
 use pyql_expression::stored::{self, resolve};
 use pyql_expression::visit;
 use pyql_parser::parse;
-use pyql_parser::script::Named;
+use pyql_parser::script::VisibleVariable;
 use pyql_parser::syntax::{Expr, Node, Statement};
 use pyql_types::Type;
 
@@ -139,7 +139,7 @@ impl<'r> AnalysedStatement<'r> {
     fn rewritten(&self, binding: Binding<'_>, style: Style) -> Result<Self> {
         let mut statement = self.syntax.clone();
         Rewriter::new(&self.notes, binding, style).statement(&mut statement, false)?;
-        let text = shown::stored_statement(&statement, binding.context)?;
+        let text = deparse_stored::stored_statement(&statement, binding.context)?;
         let result = Self::bound(text, true, self.routine, &binding)?;
         let [old, new] =
             [self, &result].map(|analysed| analysed.columns.iter().map(|column| column.ty.oid()));
@@ -155,7 +155,7 @@ impl<'r> AnalysedStatement<'r> {
 }
 
 /// Returns `$1` or `($1).field` for a name of the input at `position`, which has the type `input`.
-fn numbered(variable: &Named, position: usize, input: &Type) -> Expr {
+fn numbered(variable: &VisibleVariable, position: usize, input: &Type) -> Expr {
     let parameter = node(Node::Parameter(position as u32 + 1));
     // No type contains itself, so a field has another type than the input.
     match variable.path.last().filter(|_| variable.ty != *input) {

@@ -10,7 +10,7 @@ use pyql_parser::syntax::{
 use pyql_types::id::TableId;
 
 use super::{Rewriter, name, unresolved};
-use crate::bind::notes::{NotedItem, target_place};
+use crate::bind::notes::{NotedItem, target_location};
 
 impl<'a> Rewriter<'a> {
     /// Rewrites a query or a write. `is_named` says whether anything can refer to the columns of
@@ -50,7 +50,7 @@ impl<'a> Rewriter<'a> {
     }
 
     fn noted_target(&self, path: &[Name], alias: Option<&Name>) -> Result<&'a NotedItem> {
-        let noted = self.notes.items.get(&target_place(path, alias));
+        let noted = self.notes.items.get(&target_location(path, alias));
         noted.ok_or_else(unresolved)
     }
 
@@ -59,7 +59,7 @@ impl<'a> Rewriter<'a> {
         let noted = self.noted_target(path, alias.as_ref())?;
         let key = Name {
             text: noted.alias.clone(),
-            place: target_place(path, alias.as_ref()),
+            location: target_location(path, alias.as_ref()),
         };
         let mut item = FromItem::Table {
             path: vec![key.clone()],
@@ -162,7 +162,7 @@ impl<'a> Rewriter<'a> {
         };
         let excluded = Name {
             text: "excluded".to_owned(),
-            place: conflict.place,
+            location: conflict.location,
         };
         self.name_target(&mut Vec::new(), &mut Some(excluded))?;
         self.assignments(target, set)?;
@@ -171,7 +171,7 @@ impl<'a> Rewriter<'a> {
 
     /// The name that the constraint of ON CONFLICT ON CONSTRAINT has now.
     fn arbiter_name(&self, target: &NotedItem, written: &Name) -> Option<Name> {
-        let wanted = self.notes.arbiters.get(&written.place)?;
+        let wanted = self.notes.arbiters.get(&written.location)?;
         let table = self.binding.schema.table(TableId(target.oid?))?;
         match &table.key {
             PrimaryKey::Declared { id, name: own, .. } if id == wanted => Some(name(own)),

@@ -8,12 +8,12 @@ use pyql_catalog::schema::{Column, CommentTarget, Table};
 use pyql_parser::syntax::{AlterAction, Name, StorageAction, TableConstraintKind};
 use pyql_types::id::{ColumnId, TableId};
 
-use crate::bind::define::Definer;
+use crate::bind::define::DdlPlanner;
 
 pub(super) const ALSO_IN_PARTITIONS: &str = "constraint must be added to child tables too";
 
-impl Definer<'_> {
-    /// Fails if the statement must not do this to the table that it names.
+impl DdlPlanner<'_> {
+    /// Fails if an action is not allowed on this partitioned table or partition.
     pub(in crate::bind) fn expect_alterable(
         &self,
         id: TableId,
@@ -162,7 +162,7 @@ impl Definer<'_> {
     }
 }
 
-/// Fails if an action would change what a partition has from its parent.
+/// Fails if an action would change what a partition inherits from its parent.
 fn expect_own(table: &Table, action: &AlterAction) -> Result<()> {
     let (verb, name) = match action {
         AlterAction::AddColumn { .. } => {
@@ -189,7 +189,7 @@ fn expect_own(table: &Table, action: &AlterAction) -> Result<()> {
     }
 }
 
-/// Fails if an action cannot leave out the partitions of a table.
+/// Fails if an action cannot be applied with ONLY, that is, without the partitions.
 fn expect_alone(table: &Table, action: &AlterAction) -> Result<()> {
     let is_check = |name: &Name| table.checks.iter().any(|it| it.name == name.text);
     let only =

@@ -1,4 +1,4 @@
-//! PARTITION OF, ATTACH and DETACH PARTITION, and partitions that go with their parent.
+//! PARTITION OF, ATTACH and DETACH PARTITION, and dropping partitions with their parent.
 
 use std::sync::Arc;
 
@@ -15,14 +15,14 @@ use pyql_types::id::TableId;
 
 use super::bound::not_partitioned;
 use crate::bind::alter_type::parents_check;
-use crate::bind::define::{Definer, TABLE_RELATION};
+use crate::bind::define::{DdlPlanner, TABLE_RELATION};
 use crate::bind::table::Draft;
 use crate::statement::SchemaCheck;
 
 /// The maximum number of tables from the topmost one to a partition.
 const LEVELS_MAX: usize = 32;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     /// Gives a new partition the columns, checks and indexes of its parent.
     pub(in crate::bind) fn draft_partition(
         &mut self,
@@ -187,7 +187,8 @@ impl Definer<'_> {
         Ok(())
     }
 
-    /// The table keeps its indexes and constraints, and loses the triggers of its parent.
+    /// Detaches a partition. It keeps its indexes and constraints, and loses the triggers of its
+    /// parent.
     fn detach(&mut self, parent: &Table, table: &Arc<Table>, concurrently: bool) -> Result<()> {
         let own = self.schema.partitioning_of(table.id);
         let Some((_, bound)) = own.parent.as_ref().filter(|it| it.0 == parent.id) else {
@@ -269,7 +270,10 @@ impl Definer<'_> {
             below.retain(|it| !tables.contains(it));
             if !below.is_empty() {
                 let table = self.current(named)?;
-                let what = format!("table {}", self.shown(table.namespace, &table.name));
+                let what = format!(
+                    "table {}",
+                    self.relation_display_name(table.namespace, &table.name)
+                );
                 self.drop_views_using(&what, cascade, |view| {
                     below.iter().any(|it| view.depends_on(it.0))
                 })?;

@@ -2,20 +2,22 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
-use pyql_catalog::partition::{Bound, KeyPart, Limit, Strategy, as_key, compare_limits, is_among};
+use pyql_catalog::partition::{
+    Bound, KeyPart, RangeDatum, Strategy, as_key, compare_limits, is_among,
+};
 use pyql_catalog::schema::Table;
 use pyql_expression::coerce;
 use pyql_expression::coerce::Strength;
 use pyql_expression::evaluate::{NoScope, evaluate};
 use pyql_expression::function::partition_text::part_text;
-use pyql_parser::syntax::{BoundValues, Expr, Node, PartitionBound, Place};
+use pyql_parser::syntax::{BoundValues, Expr, Location, Node, PartitionBound};
 use pyql_types::Value;
 
-use crate::bind::define::Definer;
+use crate::bind::define::DdlPlanner;
 use crate::bind::output::start;
 use crate::bind::scope::Clause;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     /// The bound for the partition `name` of a table.
     pub(super) fn partition_bound(
         &self,
@@ -62,10 +64,14 @@ impl Definer<'_> {
                     "invalid bound specification for a {} partition",
                     strategy.name()
                 );
-                return Err(self.error(SqlState::INVALID_TABLE_DEFINITION, written.place, message));
+                return Err(self.error(
+                    SqlState::INVALID_TABLE_DEFINITION,
+                    written.location,
+                    message,
+                ));
             }
         };
-        self.expect_room(parent, name, &bound, written)?;
+        self.expect_no_overlap(parent, name, &bound, written)?;
         Ok(bound)
     }
 
@@ -75,18 +81,22 @@ impl Definer<'_> {
         parts: &[KeyPart],
         list: &[Expr],
         word: &str,
-    ) -> Result<Vec<Limit>> {
+    ) -> Result<Vec<RangeDatum>> {
         if list.len() != parts.len() {
             return Err(invalid(&format!(
                 "{word} must specify exactly one value per partitioning column"
             )));
         }
-        let mut limits: Vec<Limit> = Vec::with_capacity(list.len());
+        let mut limits: Vec<RangeDatum> = Vec::with_capacity(list.len());
         for (part, expr) in parts.iter().zip(list) {
             let limit = match &expr.node {
-                Node::Column(path) if path.len() == 1 && path[0].text == "minvalue" => Limit::Min,
-                Node::Column(path) if path.len() == 1 && path[0].text == "maxvalue" => Limit::Max,
-                _ => Limit::Value(self.bound_value(parent, part, expr)?),
+                Node::Column(path) if path.len() == 1 && path[0].text == "minvalue" => {
+                    RangeDatum::Min
+                }
+                Node::Column(path) if path.len() == 1 && path[0].text == "maxvalue" => {
+                    RangeDatum::Max
+                }
+                _ => RangeDatum::Value(self.bound_value(parent, part, expr)?),
             };
             if limit.value().is_some_and(Value::is_null) {
                 let message = "cannot specify NULL in range bound";
@@ -96,7 +106,7 @@ impl Definer<'_> {
                 .last()
                 .filter(|it| it.value().is_none() && **it != limit)
             {
-                let word = if *before == Limit::Min {
+                let word = if *before == RangeDatum::Min {
                     "MINVALUE"
                 } else {
                     "MAXVALUE"
@@ -129,7 +139,7 @@ impl Definer<'_> {
                     format!("specified value cannot be cast to type {ty} for column \"{column}\"");
                 return Err(self.error(SqlState::DATATYPE_MISMATCH, start(expr), message));
             }
-            binder.coerce(value, ty, Strength::Assignment, expr.place)
+            binder.coerce(value, ty, Strength::Assignment, expr.location)
         })?;
         Ok(as_key(
             evaluate(&value, &NoScope, self.binding.context)?,
@@ -137,8 +147,8 @@ impl Definer<'_> {
         ))
     }
 
-    /// Fails if another partition could have the same rows.
-    fn expect_room(
+    /// Fails if a bound overlaps that of another partition.
+    fn expect_no_overlap(
         &self,
         parent: &Table,
         name: &str,
@@ -157,7 +167,7 @@ impl Definer<'_> {
         let Some((id, other)) = others.iter().find(|it| bound.overlaps(it.1)) else {
             return Ok(());
         };
-        let place = match (&written.values, bound, other) {
+        let location = match (&written.values, bound, other) {
             (BoundValues::Range(from, to), Bound::Range(own, end), Bound::Range(start, _)) => {
                 if compare_limits(own, start).is_ge() {
                     deciding(from, own, start)
@@ -169,7 +179,7 @@ impl Definer<'_> {
                 let shared = own.iter().position(|it| is_among(it, taken));
                 start(&list[shared.unwrap_or_default()])
             }
-            _ => written.place,
+            _ => written.location,
         };
         let problem = match bound {
             Bound::Default => "conflicts with existing default partition",
@@ -179,16 +189,16 @@ impl Definer<'_> {
             "partition \"{name}\" {problem} \"{}\"",
             self.current(*id)?.name
         );
-        Err(self.conflict(place, message))
+        Err(self.conflict(location, message))
     }
 
-    fn conflict(&self, place: Place, message: String) -> Error {
-        self.error(SqlState::INVALID_OBJECT_DEFINITION, place, message)
+    fn conflict(&self, location: Location, message: String) -> Error {
+        self.error(SqlState::INVALID_OBJECT_DEFINITION, location, message)
     }
 }
 
-/// The place of the first of some limits that differs from other ones.
-fn deciding(written: &[Expr], own: &[Limit], other: &[Limit]) -> Place {
+/// The location of the first of some limits that differs from other ones.
+fn deciding(written: &[Expr], own: &[RangeDatum], other: &[RangeDatum]) -> Location {
     let at = own
         .iter()
         .zip(other)

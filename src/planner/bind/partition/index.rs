@@ -1,4 +1,5 @@
-//! The indexes of partitions that stand for those of their parents, and ALTER INDEX … ATTACH.
+//! The indexes of partitions that are attached to those of their parents, and ALTER INDEX …
+//! ATTACH.
 
 use std::sync::Arc;
 
@@ -10,10 +11,10 @@ use pyql_types::id::{ObjectId, TableId};
 
 use super::alter::invalid;
 use crate::bind::constraint::plain_columns;
-use crate::bind::define::Definer;
+use crate::bind::define::DdlPlanner;
 use crate::bind::index::key_names;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     /// Finds or creates the index of a partition for one of its parent, and returns its id.
     pub(super) fn inherit_index(
         &mut self,
@@ -166,7 +167,7 @@ pub(super) fn index_with(table: &Table, id: ObjectId) -> Option<Index> {
     all_indexes(table).into_iter().find(|it| it.id == id)
 }
 
-/// Whether an existing index does what a wanted one would do.
+/// Whether an existing index is equivalent to a required one.
 fn serves(own: &Index, wanted: &Index) -> bool {
     let essence = |index: &Index| {
         let mut options = IndexOptions {

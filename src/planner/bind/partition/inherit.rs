@@ -1,5 +1,5 @@
-//! Gives partitions the constraints, indexes and triggers that their parents have gained, and takes
-//! away those that they have lost. Doing so twice changes nothing.
+//! Propagates added and dropped constraints, indexes and triggers from parents to their
+//! partitions. It is idempotent.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use pyql_types::id::{ColumnId, ObjectId, TableId};
 use super::alter::{ALSO_IN_PARTITIONS, invalid};
 use super::index::{all_indexes, index_with};
 use crate::bind::constraint::constraint_names;
-use crate::bind::define::Definer;
+use crate::bind::define::DdlPlanner;
 use crate::bind::naming::joined;
 
-impl Definer<'_> {
-    /// Lets all partitions below a table follow it, if it has changed.
+impl DdlPlanner<'_> {
+    /// Propagates the changes of a table to all partitions below it.
     pub(super) fn pass_down(&mut self, parent: TableId) -> Result<()> {
         let old = self.binding.schema;
         let new = &self.schema;

@@ -13,13 +13,13 @@ use pyql_types::settings::Io;
 use pyql_types::ty::Defined;
 
 use crate::bind::constraint::no_order;
-use crate::bind::define::Definer;
+use crate::bind::define::DdlPlanner;
 use crate::bind::redefine_type::SqlEdit;
 
 /// The maximum number of parts of a key, as in PostgreSQL.
 const PARTS_MAX: usize = 32;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn partition_key(
         &self,
         table: &Arc<Table>,
@@ -68,7 +68,7 @@ impl Definer<'_> {
                 "column \"{}\" named in partition key does not exist",
                 name.text
             );
-            return Err(self.error(SqlState::UNDEFINED_COLUMN, name.place, message));
+            return Err(self.error(SqlState::UNDEFINED_COLUMN, name.location, message));
         }
         let of_key = |text: &str| {
             let text = text.replace("index expression", "partition key expression");
@@ -84,7 +84,11 @@ impl Definer<'_> {
         }
         if let Some(generated) = used.iter().find(|it| it.generated.is_some()) {
             let message = "cannot use generated column in partition key";
-            let error = self.error(SqlState::INVALID_OBJECT_DEFINITION, item.by.place, message);
+            let error = self.error(
+                SqlState::INVALID_OBJECT_DEFINITION,
+                item.by.location,
+                message,
+            );
             return Err(error.detail(format!(
                 "Column \"{}\" is a generated column.",
                 generated.name
@@ -96,7 +100,8 @@ impl Definer<'_> {
         })
     }
 
-    /// Lets keys and bounds use the new definition of a type. `edit` does so for an expression.
+    /// Updates partition keys and bounds for the new definition of a type. `edit` updates an
+    /// expression.
     pub(in crate::bind) fn edit_partitions(
         &mut self,
         before: &Schema,

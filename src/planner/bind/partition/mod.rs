@@ -23,11 +23,10 @@ use pyql_catalog::schema::Table;
 use pyql_types::id::TableId;
 
 use super::Binder;
-use super::define::Definer;
+use super::define::DdlPlanner;
 
 impl Binder<'_> {
-    /// Lets a partitioned table stand for the rows of its partitions, and records that the statement
-    /// uses these.
+    /// Attaches its partitions to a partitioned table, and records that the statement uses them.
     pub(super) fn with_partitions(&mut self, table: Arc<Table>) -> Arc<Table> {
         let schema = self.binding.schema;
         if !schema.is_partitioned(table.id) {
@@ -44,7 +43,7 @@ impl Binder<'_> {
     }
 }
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     /// Passes the changes of a statement on to partitions, and checks the result.
     pub(super) fn complete_partitions(&mut self) -> Result<()> {
         if self.schema.partitioning.is_empty() {
@@ -65,7 +64,7 @@ impl Definer<'_> {
         self.verify_key_expressions()
     }
 
-    /// Those that the statement has changed so far, and not dropped.
+    /// The tables that the statement has changed so far, and not dropped.
     fn changed_tables(&self) -> BTreeSet<TableId> {
         let changed = self.changes.iter().filter_map(SchemaChange::table);
         changed

@@ -1,4 +1,4 @@
-//! Refuses definitions with which partitions could not stand for their parents.
+//! Rejects definitions that would make partitions inconsistent with their parents.
 
 use std::sync::Arc;
 
@@ -14,9 +14,9 @@ use super::alter::invalid;
 use super::index::{all_indexes, index_with};
 use super::inherit::objects_of;
 use crate::bind::constraint::{is_unique, no_unique_key};
-use crate::bind::define::Definer;
+use crate::bind::define::DdlPlanner;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     /// Fails unless each key of a table can be checked within one partition.
     pub(super) fn verify_keys(&self, id: TableId) -> Result<()> {
         let table = self.current(id)?;
@@ -107,7 +107,8 @@ impl Definer<'_> {
         Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message))
     }
 
-    /// Fails if the statement has taken something from a partition that its parent still has.
+    /// Fails if the statement has removed an inherited object from a partition but not from its
+    /// parent.
     pub(super) fn verify_partition(&self, id: TableId) -> Result<()> {
         let parents = self
             .schema
@@ -175,7 +176,7 @@ impl Definer<'_> {
         Ok(())
     }
 
-    /// The error for dropping an object of a partition that stands for one of its parent.
+    /// The error for dropping an object that a partition inherits from its parent.
     fn still_required(
         &self,
         (table, own): (&Table, ObjectId),
@@ -191,11 +192,15 @@ impl Definer<'_> {
             format!(
                 "trigger {} on table {}",
                 found.map_or("", |it| &it.name),
-                self.shown(table.namespace, &table.name)
+                self.relation_display_name(table.namespace, &table.name)
             )
         };
-        let index =
-            |table: &Table, name: &str| format!("index {}", self.shown(table.namespace, name));
+        let index = |table: &Table, name: &str| {
+            format!(
+                "index {}",
+                self.relation_display_name(table.namespace, name)
+            )
+        };
         if let Some(key) = table.foreign_keys.iter().find(|it| it.id == own) {
             return inherited_constraint(&key.name, table);
         }

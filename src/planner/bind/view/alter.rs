@@ -9,9 +9,9 @@ use pyql_catalog::stored_sql::StoredSql;
 use pyql_parser::syntax::{AlterAction, Name};
 use pyql_types::id::{ColumnId, TableId};
 
-use crate::bind::define::Definer;
+use crate::bind::define::DdlPlanner;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     /// Finds a table or a view of either kind.
     pub(in crate::bind) fn heading(&self, path: &[Name]) -> Result<Option<Arc<Table>>> {
         let view = || {
@@ -48,8 +48,8 @@ impl Definer<'_> {
         let Some(mut view) = self.schema.views.get(&id).map(|it| View::clone(it)) else {
             return Ok(false);
         };
-        if let AlterAction::Rights(action) = action {
-            return self.alter_rights(id.0, action).map(|()| true);
+        if let AlterAction::Security(action) = action {
+            return self.alter_security(id.0, action).map(|()| true);
         }
         let ViewKind::Plain(heading) = &mut view.kind else {
             return match action {
@@ -71,7 +71,7 @@ impl Definer<'_> {
             AlterAction::RenameTable(name) => {
                 self.not_reserved(name)?;
                 if self.is_taken(&name.text) {
-                    self.already_there(name, false, "ALTER VIEW")?;
+                    self.report_existing(name, false, "ALTER VIEW")?;
                 }
                 heading.name.clone_from(&name.text);
             }

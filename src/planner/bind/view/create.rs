@@ -12,14 +12,14 @@ use pyql_types::id::{ColumnId, TableId};
 use pyql_types::{Type, text};
 
 use crate::bind::canonical::Analysed;
-use crate::bind::define::Definer;
+use crate::bind::define::DdlPlanner;
 use crate::bind::lock::has_window;
 use crate::bind::set_call::yields_rows;
 use crate::bind::{Binder, compound};
 use crate::memory_table;
 
-impl Definer<'_> {
-    /// `binder` plans the query that fills a materialized view.
+impl DdlPlanner<'_> {
+    /// Plans a statement about a view. `binder` plans the query that fills a materialized view.
     pub(in crate::bind) fn view_statement(
         &mut self,
         statement: &ViewStatement,
@@ -65,7 +65,7 @@ impl Definer<'_> {
         }
         let old = self.schema.view_named(self.namespace, &name.text).cloned();
         match (self.is_taken(&name.text), create.or_replace, &old) {
-            (true, false, _) => return self.already_there(name, false, TAG),
+            (true, false, _) => return self.report_existing(name, false, TAG),
             (true, true, None) => {
                 let message = format!("\"{}\" is not a view", name.text);
                 return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
@@ -82,7 +82,7 @@ impl Definer<'_> {
         let heading = Arc::new(heading);
         let mut view = self
             .define_view(&written, &heading, ViewKind::Plain(heading.clone()))
-            .map_err(not_kept)?;
+            .map_err(not_storable)?;
         if view.depends_on(id.0)
             || self
                 .views_over(&[id.0])
@@ -160,7 +160,7 @@ impl Definer<'_> {
         })
     }
 
-    /// Finds the relation to which writes go, or says for which views there is none.
+    /// Finds the base relation of an updatable view, or the reason why the view is not updatable.
     fn base_of(&self, Analysed { syntax, bound, .. }: &Analysed) -> Result<ViewBase, &'static str> {
         const NOT_SINGLE: &str = "that do not select from a single table or view";
         let (written, select) = match (&syntax.body, &bound.body) {
@@ -267,7 +267,7 @@ pub(super) fn uses_temporary(query: &Analysed) -> bool {
 }
 
 /// The error for a valid query whose canonical form is not valid.
-pub(super) fn not_kept(error: Error) -> Error {
+pub(super) fn not_storable(error: Error) -> Error {
     match &error.state().class() {
         b"42" => Error::unsupported("a view with this query").detail(error.message().to_owned()),
         _ => error,

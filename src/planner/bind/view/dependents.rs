@@ -12,10 +12,10 @@ use pyql_types::id::TableId;
 use pyql_types::ty::Defined;
 
 use crate::bind::canonical::Analysed;
-use crate::bind::define::Definer;
+use crate::bind::define::DdlPlanner;
 use crate::bind::drop::{SEVERAL, has_dependents};
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(in crate::bind) fn drop_views(&mut self, drop: &Drop, kind: &str) -> Result<()> {
         let mut going = Vec::new();
         for path in &drop.paths {
@@ -23,7 +23,7 @@ impl Definer<'_> {
             match self.heading(path)? {
                 Some(heading) if going.contains(&heading.id.0) => {}
                 Some(heading) => going.push(heading.id.0),
-                None => self.nothing_there(kind, path, drop)?,
+                None => self.report_missing(kind, path, drop)?,
             }
         }
         self.drop_views_over(&going, drop.cascade)?;
@@ -58,9 +58,9 @@ impl Definer<'_> {
     }
 
     /// The kind and name of a relation in messages.
-    fn relation_in_words(&self, oid: u32) -> String {
+    fn describe_relation(&self, oid: u32) -> String {
         let relation = self.schema.relation_with(oid);
-        let name = relation.map(|it| self.shown(*it.namespace, it.name));
+        let name = relation.map(|it| self.relation_display_name(*it.namespace, it.name));
         format!("{} {}", self.schema.kind_of(oid), name.unwrap_or_default())
     }
 
@@ -69,16 +69,17 @@ impl Definer<'_> {
     pub(in crate::bind) fn drop_views_over(&mut self, going: &[u32], cascade: bool) -> Result<()> {
         let found = self.views_over(going).into_iter();
         let found: Vec<_> = found
-            .map(|(id, on)| (id, self.relation_in_words(on)))
+            .map(|(id, on)| (id, self.describe_relation(on)))
             .collect();
         match going {
             _ if found.is_empty() => Ok(()),
-            [one] => self.drop_found(found, &self.relation_in_words(*one), cascade),
+            [one] => self.drop_found(found, &self.describe_relation(*one), cascade),
             _ => self.drop_found(found, SEVERAL, cascade),
         }
     }
 
-    /// The same for the views that use the object `what`, as `uses` finds them.
+    /// Drops the views that use the object `what`, as `uses` finds them. Without CASCADE, they are
+    /// an error.
     pub(in crate::bind) fn drop_views_using(
         &mut self,
         what: &str,
@@ -95,7 +96,7 @@ impl Definer<'_> {
         let further = self
             .views_over(&direct)
             .into_iter()
-            .map(|(id, on)| (id, self.relation_in_words(on)));
+            .map(|(id, on)| (id, self.describe_relation(on)));
         let found = direct
             .iter()
             .map(|oid| (TableId(*oid), what.to_owned()))
@@ -113,12 +114,12 @@ impl Definer<'_> {
         if !cascade && !found.is_empty() {
             let lines = found
                 .iter()
-                .map(|(id, on)| format!("{} depends on {on}", self.relation_in_words(id.0)));
+                .map(|(id, on)| format!("{} depends on {on}", self.describe_relation(id.0)));
             return Err(has_dependents(what, &lines.collect::<Vec<_>>()));
         }
         for (id, _) in found {
             self.notices
-                .push(StatementNotice::Cascade(self.relation_in_words(id.0)));
+                .push(StatementNotice::Cascade(self.describe_relation(id.0)));
             self.drop_view(id)?;
         }
         Ok(())
@@ -136,7 +137,7 @@ impl Definer<'_> {
         };
         let detail = format!(
             "rule _RETURN on {} depends on column \"{}\"",
-            self.relation_in_words(view.id.0),
+            self.describe_relation(view.id.0),
             column.name
         );
         Err(Error::new(
@@ -146,8 +147,8 @@ impl Definer<'_> {
         .detail(detail))
     }
 
-    /// Adapts views to the columns and types that the statement has changed. Fails if it has taken
-    /// away something that one needs.
+    /// Adapts views to the columns and types that the statement has changed. Fails if it has
+    /// dropped something that a view needs.
     pub(in crate::bind) fn retype_views(&mut self) -> Result<()> {
         for old in self.binding.schema.views.values() {
             let view = self
@@ -181,7 +182,7 @@ impl Definer<'_> {
                 Err(error) if error.state().class() == *b"42" => {
                     let message = format!(
                         "cannot make this change because {} depends on it",
-                        self.relation_in_words(view.id.0)
+                        self.describe_relation(view.id.0)
                     );
                     return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
                         .detail(error.message().to_owned()));

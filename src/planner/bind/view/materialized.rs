@@ -5,12 +5,12 @@ use pyql_catalog::schema::{View, ViewKind};
 use pyql_expression::function::names;
 use pyql_parser::syntax::{CreateTableAs, Path};
 
-use super::create::not_kept;
+use super::create::not_storable;
 use crate::bind::Binder;
 use crate::bind::constraint::column_ids;
-use crate::bind::define::Definer;
+use crate::bind::define::DdlPlanner;
 
-impl Definer<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn create_materialized(
         &mut self,
         create: &CreateTableAs,
@@ -30,7 +30,9 @@ impl Definer<'_> {
         let kind = ViewKind::Materialized {
             is_populated: create.with_data,
         };
-        let view = self.define_view(&written, &table, kind).map_err(not_kept)?;
+        let view = self
+            .define_view(&written, &table, kind)
+            .map_err(not_storable)?;
         self.put_view(view)?;
         if !create.with_data {
             return Ok(TAG);

@@ -14,9 +14,9 @@ use pyql_parser::parse;
 use pyql_parser::syntax::{FromItem, Name, Path, QueryBody, Select};
 
 use crate::bind::arbiter::truth;
-use crate::bind::checked::Level;
+use crate::bind::checked::WriteLevel;
 use crate::bind::expression::boolean;
-use crate::bind::notes::{NotedItem, target_place};
+use crate::bind::notes::{NotedItem, target_location};
 use crate::bind::scope::{Item, ItemColumn, Scope};
 use crate::bind::{Binder, MAX_DEPTH, too_complex};
 use crate::memory_table;
@@ -24,9 +24,9 @@ use crate::statement::{CheckedRow, ViewCheck};
 
 /// The table or view that a statement writes to.
 pub(in crate::bind) struct Written {
-    /// The table that has the rows.
+    /// The base table.
     pub table: Arc<Table>,
-    /// The same with the name, column names and defaults of the view. Columns that the view
+    /// The base table with the name, column names and defaults of the view. Columns that the view
     /// lacks are hidden.
     pub named: Arc<Table>,
     pub relation: RelationId,
@@ -35,11 +35,12 @@ pub(in crate::bind) struct Written {
     /// The views from the innermost one, each with its name and WHERE.
     pub conditions: Vec<Condition>,
     /// The table, and then the views from the innermost one.
-    pub levels: Vec<Level>,
+    pub levels: Vec<WriteLevel>,
     is_view: bool,
-    /// How deep the expressions of the views can nest, when each is put into the next.
+    /// The nesting depth that the expressions of the views can reach when they are substituted
+    /// into each other.
     depth: usize,
-    /// What the statement does, in messages.
+    /// The word for the statement's action in messages.
     verb: &'static str,
 }
 
@@ -50,7 +51,7 @@ pub(in crate::bind) struct Condition {
 }
 
 impl Binder<'_> {
-    /// Finds what a statement writes to. The table's row will be `relation`.
+    /// Resolves the target of a write. The table's row will be `relation`.
     pub(in crate::bind) fn written(
         &mut self,
         path: &Path,
@@ -107,7 +108,7 @@ impl Binder<'_> {
                 binder.put_over(&mut written, (view, heading), &select, item)?;
                 Ok(written)
             };
-            let mut written = self.inside_view(view, |it| it.apart(bind))?;
+            let mut written = self.inside_view(view, |it| it.isolated(bind))?;
             let barrier = view
                 .has_option("security_barrier")
                 .then_some(written.conditions.len());
@@ -150,7 +151,7 @@ impl Binder<'_> {
         };
         // The actions of a MERGE repeat its target.
         let items = &mut self.notes.get_or_insert_default().items;
-        items.entry(target_place(path, alias)).or_insert(noted);
+        items.entry(target_location(path, alias)).or_insert(noted);
         Ok(written)
     }
 
@@ -174,7 +175,7 @@ impl Binder<'_> {
         }
     }
 
-    /// Makes a view the target, in place of the relation in its FROM.
+    /// Makes a view the target, instead of the relation in its FROM.
     fn put_over(
         &mut self,
         written: &mut Written,
@@ -296,7 +297,7 @@ impl Written {
                 let at = position(column).ok_or_else(|| self.computed(column))?;
                 if assigned
                     .iter()
-                    .any(|(place, it)| *place == at && *it != name.text)
+                    .any(|(other, it)| *other == at && *it != name.text)
                 {
                     let column = &self.table.columns[at].name;
                     let message = format!("multiple assignments to same column \"{column}\"");

@@ -87,15 +87,18 @@ fn three_files_stay_equal_whatever_happens_on_the_way() {
         *files[2].writer.injection() = Some(Injection {
             after: (draw % 60) as usize,
             code: rusqlite::ffi::SQLITE_IOERR,
-            manner: [Manner::Statement, Manner::RollsBack, Manner::Afterwards]
-                [(draw >> 32) as usize % 3],
+            manner: [
+                InjectionMode::Statement,
+                InjectionMode::RollsBack,
+                InjectionMode::Afterwards,
+            ][(draw >> 32) as usize % 3],
         });
         let disturbed = files[2].deliver(index - 1, index + 1, entries());
         *files[2].writer.injection() = None;
         let disturbed = disturbed.or_else(|_| files[2].deliver(index - 1, index + 1, entries()));
         assert_eq!(disturbed.unwrap(), smooth);
         for other in &files[1..] {
-            assert_eq!(other.writer.standing(), files[0].writer.standing());
+            assert_eq!(other.writer.log_position(), files[0].writer.log_position());
         }
     }
     for table in ["p", "c"] {

@@ -3,9 +3,9 @@
 use pyql_base::error::{Error, Result, SqlState};
 
 use super::parts::{self, DateParts, Invalid, set_once};
-use super::target::{Target, bad_format, field_overflow};
+use super::target::{TemporalType, bad_format, field_overflow};
 use super::token::{Token, tokens};
-use super::word::Word;
+use super::word::TimeWord;
 use crate::datetime::abbreviation::Abbreviation;
 use crate::datetime::zone::{InvalidOffset, Zone};
 use crate::datetime::{
@@ -19,10 +19,10 @@ pub(super) enum NamedTime {
     Now,
     Infinity,
     NegativeInfinity,
-    At(Decoded),
+    At(DecodedTime),
 }
 
-pub(super) struct Decoded {
+pub(super) struct DecodedTime {
     /// Days since 2000-01-01. A time of day without a date has the current one.
     pub(super) days: i64,
     /// Microseconds since midnight, up to 24:00.
@@ -30,7 +30,7 @@ pub(super) struct Decoded {
     pub(super) zone: Option<Zone>,
 }
 
-impl Decoded {
+impl DecodedTime {
     /// Microseconds since 2000-01-01 in the zone. They may be beyond the limits of a timestamp
     /// although the instant is not.
     pub(super) fn local(&self) -> Result<i64> {
@@ -41,19 +41,19 @@ impl Decoded {
     }
 }
 
-pub(super) fn decode(text: &str, target: Target, io: Io<'_>) -> Result<NamedTime> {
+pub(super) fn decode(text: &str, target: TemporalType, io: Io<'_>) -> Result<NamedTime> {
     let lower = text.to_ascii_lowercase();
     let fields = tokens(&lower).ok_or_else(|| bad_format(target, text))?;
     let decoded = match fields.as_slice() {
         [Token::Word("now")] => Ok(NamedTime::Now),
         [Token::Word("infinity")] => Ok(NamedTime::Infinity),
         [Token::SignedWord('-', "infinity")] => Ok(NamedTime::NegativeInfinity),
-        [Token::Word("epoch")] if !target.is_time() => Ok(NamedTime::At(Decoded {
+        [Token::Word("epoch")] if !target.is_time() => Ok(NamedTime::At(DecodedTime {
             days: UNIX_EPOCH_DAYS.into(),
             time: 0,
             zone: Some(Zone::UTC),
         })),
-        fields => Decoder::new(target, io).run(fields).map(NamedTime::At),
+        fields => TimeDecoder::new(target, io).run(fields).map(NamedTime::At),
     };
     decoded.map_err(|invalid| match invalid {
         Invalid::Format => bad_format(target, text),
@@ -79,8 +79,8 @@ enum ZoneField {
     Name(Zone),
 }
 
-struct Decoder<'a> {
-    target: Target,
+struct TimeDecoder<'a> {
+    target: TemporalType,
     io: Io<'a>,
     date: DateParts,
     time: Option<i64>,
@@ -90,9 +90,9 @@ struct Decoder<'a> {
     has_weekday: bool,
 }
 
-impl<'a> Decoder<'a> {
-    fn new(target: Target, io: Io<'a>) -> Decoder<'a> {
-        Decoder {
+impl<'a> TimeDecoder<'a> {
+    fn new(target: TemporalType, io: Io<'a>) -> TimeDecoder<'a> {
+        TimeDecoder {
             target,
             io,
             date: DateParts::default(),
@@ -104,7 +104,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn run(mut self, fields: &[Token<'_>]) -> Result<Decoded, Invalid> {
+    fn run(mut self, fields: &[Token<'_>]) -> Result<DecodedTime, Invalid> {
         let mut rest = fields;
         if self.target.is_time()
             && let Some(date) = date_before_time(fields)
@@ -120,9 +120,9 @@ impl<'a> Decoder<'a> {
                 Token::Number(text) => self.number(text),
                 Token::Offset(sign, digits) => self.offset(&format!("{sign}{digits}")),
                 Token::SignedWord(..) => Err(Invalid::Format),
-                Token::Word(text) => match Word::find(text) {
-                    Some(Word::TimePrefix) => self.time_after_prefix(rest.next()),
-                    Some(Word::JulianPrefix) => self.julian_day(rest.next()),
+                Token::Word(text) => match TimeWord::find(text) {
+                    Some(TimeWord::TimePrefix) => self.time_after_prefix(rest.next()),
+                    Some(TimeWord::JulianPrefix) => self.julian_day(rest.next()),
                     Some(word) => self.word(word),
                     None => self.zone_word(text),
                 },
@@ -131,18 +131,18 @@ impl<'a> Decoder<'a> {
         self.finish()
     }
 
-    fn word(&mut self, word: Word) -> Result<(), Invalid> {
+    fn word(&mut self, word: TimeWord) -> Result<(), Invalid> {
         match word {
-            Word::Filler => Ok(()),
-            Word::Meridiem { is_afternoon } => set_once(&mut self.is_afternoon, is_afternoon),
-            Word::Era { is_before_christ } => {
+            TimeWord::Filler => Ok(()),
+            TimeWord::Meridiem { is_afternoon } => set_once(&mut self.is_afternoon, is_afternoon),
+            TimeWord::Era { is_before_christ } => {
                 set_once(&mut self.is_before_christ, is_before_christ)
             }
-            Word::Allballs => {
+            TimeWord::Allballs => {
                 set_once(&mut self.time, 0)?;
                 set_once(&mut self.zone, ZoneField::Standard(0))
             }
-            Word::SummerTime => {
+            TimeWord::SummerTime => {
                 let Some(ZoneField::Standard(seconds)) = self.zone else {
                     return Err(Invalid::Format);
                 };
@@ -150,9 +150,9 @@ impl<'a> Decoder<'a> {
                 Ok(())
             }
             _ if self.target.is_time() => Err(Invalid::Format),
-            Word::Month(month) => self.date.name_month(month),
-            Word::RelativeDay(days) => self.date.set_days(self.today()? + days),
-            Word::Weekday if !self.has_weekday => {
+            TimeWord::Month(month) => self.date.name_month(month),
+            TimeWord::RelativeDay(days) => self.date.set_days(self.today()? + days),
+            TimeWord::Weekday if !self.has_weekday => {
                 self.has_weekday = true;
                 Ok(())
             }
@@ -277,7 +277,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn finish(self) -> Result<Decoded, Invalid> {
+    fn finish(self) -> Result<DecodedTime, Invalid> {
         let days = self.date.days(self.is_before_christ == Some(true))?;
         let time = self.time_of_day()?;
         let needs_date = match &self.zone {
@@ -296,7 +296,7 @@ impl<'a> Decoder<'a> {
             ZoneField::Standard(seconds) => Zone::Fixed(seconds),
             ZoneField::Abbreviation(zone) | ZoneField::Name(zone) => zone,
         });
-        Ok(Decoded { days, time, zone })
+        Ok(DecodedTime { days, time, zone })
     }
 
     fn time_of_day(&self) -> Result<i64, Invalid> {

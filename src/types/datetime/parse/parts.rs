@@ -2,14 +2,14 @@
 
 use pyql_base::error::Error;
 
-use super::word::Word;
+use super::word::TimeWord;
 use crate::datetime::{
     Civil, MICROSECONDS_PER_DAY, MICROSECONDS_PER_HOUR, MICROSECONDS_PER_MINUTE,
     MICROSECONDS_PER_SECOND, days_of_month,
 };
 use crate::settings::DateOrder;
 
-/// The reason why a text is no date or time.
+/// The reason why a text is not a valid date or time.
 pub(super) enum Invalid {
     Format,
     Overflow,
@@ -92,7 +92,7 @@ impl DateParts {
         // The name of the month decides what the numbers are, wherever it stands.
         self.has_named_month = false;
         for name in parts.clone().filter(|part| !is_number(part)) {
-            let Some(Word::Month(month)) = Word::find(name) else {
+            let Some(TimeWord::Month(month)) = TimeWord::find(name) else {
                 return Err(Invalid::Format);
             };
             set_once(&mut self.month, month)?;

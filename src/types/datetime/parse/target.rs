@@ -4,7 +4,7 @@ use pyql_base::error::{Error, SqlState};
 
 /// The type that is read, which error messages name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Target {
+pub(super) enum TemporalType {
     Date,
     Time,
     Timetz,
@@ -12,23 +12,23 @@ pub(super) enum Target {
     Timestamptz,
 }
 
-impl Target {
+impl TemporalType {
     pub(super) fn is_time(self) -> bool {
-        matches!(self, Target::Time | Target::Timetz)
+        matches!(self, TemporalType::Time | TemporalType::Timetz)
     }
 
     pub(super) fn name(self) -> &'static str {
         match self {
-            Target::Date => "date",
-            Target::Time => "time",
-            Target::Timetz => "time with time zone",
-            Target::Timestamp => "timestamp",
-            Target::Timestamptz => "timestamp with time zone",
+            TemporalType::Date => "date",
+            TemporalType::Time => "time",
+            TemporalType::Timetz => "time with time zone",
+            TemporalType::Timestamp => "timestamp",
+            TemporalType::Timestamptz => "timestamp with time zone",
         }
     }
 }
 
-pub(super) fn bad_format(target: Target, text: &str) -> Error {
+pub(super) fn bad_format(target: TemporalType, text: &str) -> Error {
     Error::new(
         SqlState::INVALID_DATETIME_FORMAT,
         format!(

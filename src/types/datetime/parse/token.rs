@@ -1,6 +1,6 @@
 //! Splits the text of a date or time into fields.
 
-use super::word::Word;
+use super::word::TimeWord;
 
 /// A field, classified by its characters.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -104,7 +104,7 @@ fn word(rest: &str) -> (Token<'_>, &str) {
     let continues = match rest.as_bytes().get(letters) {
         Some(b'-' | b'/' | b'.') => true,
         // `pst8pdt` and `utc+2` are zones; `jan8`, `t0405` and `pm+2` are two fields.
-        Some(b'+' | b'0'..=b'9') => Word::find(&rest[..letters]).is_none(),
+        Some(b'+' | b'0'..=b'9') => TimeWord::find(&rest[..letters]).is_none(),
         _ => false,
     };
     if !continues {

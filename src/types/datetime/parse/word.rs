@@ -2,7 +2,7 @@
 
 /// The meaning of a word.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Word {
+pub(super) enum TimeWord {
     Month(i32),
     Weekday,
     /// The current date plus this number of days.
@@ -26,7 +26,7 @@ pub(super) enum Word {
     JulianPrefix,
     /// A label as in `y2001m02d04`. It is refused, but must not be taken for a zone.
     Unit,
-    /// It is skipped.
+    /// A word without meaning, which is skipped.
     Filler,
 }
 
@@ -55,33 +55,35 @@ const WEEKDAYS: [&str; 7] = [
     "saturday",
 ];
 
-impl Word {
+impl TimeWord {
     /// Looks up a word in lower case.
-    pub(super) fn find(word: &str) -> Option<Word> {
+    pub(super) fn find(word: &str) -> Option<TimeWord> {
         let is_named = |name: &&str| *name == word || name[..3] == *word;
         Some(match word {
-            "t" => Word::TimePrefix,
-            "now" => Word::Now,
-            "epoch" => Word::Epoch,
-            "infinity" => Word::Infinity,
-            "allballs" => Word::Allballs,
-            "yesterday" => Word::RelativeDay(-1),
-            "today" => Word::RelativeDay(0),
-            "tomorrow" => Word::RelativeDay(1),
-            "am" | "pm" => Word::Meridiem {
+            "t" => TimeWord::TimePrefix,
+            "now" => TimeWord::Now,
+            "epoch" => TimeWord::Epoch,
+            "infinity" => TimeWord::Infinity,
+            "allballs" => TimeWord::Allballs,
+            "yesterday" => TimeWord::RelativeDay(-1),
+            "today" => TimeWord::RelativeDay(0),
+            "tomorrow" => TimeWord::RelativeDay(1),
+            "am" | "pm" => TimeWord::Meridiem {
                 is_afternoon: word == "pm",
             },
-            "ad" | "bc" => Word::Era {
+            "ad" | "bc" => TimeWord::Era {
                 is_before_christ: word == "bc",
             },
-            "dst" => Word::SummerTime,
-            "j" | "jd" | "julian" => Word::JulianPrefix,
-            "y" | "m" | "d" | "h" | "mm" | "s" | "dow" | "doy" | "isodow" | "isoyear" => Word::Unit,
-            "at" | "on" => Word::Filler,
-            "sept" => Word::Month(9),
-            "tues" | "weds" | "thur" | "thurs" => Word::Weekday,
-            _ if WEEKDAYS.iter().any(is_named) => Word::Weekday,
-            _ => Word::Month(MONTHS.iter().position(is_named)? as i32 + 1),
+            "dst" => TimeWord::SummerTime,
+            "j" | "jd" | "julian" => TimeWord::JulianPrefix,
+            "y" | "m" | "d" | "h" | "mm" | "s" | "dow" | "doy" | "isodow" | "isoyear" => {
+                TimeWord::Unit
+            }
+            "at" | "on" => TimeWord::Filler,
+            "sept" => TimeWord::Month(9),
+            "tues" | "weds" | "thur" | "thurs" => TimeWord::Weekday,
+            _ if WEEKDAYS.iter().any(is_named) => TimeWord::Weekday,
+            _ => TimeWord::Month(MONTHS.iter().position(is_named)? as i32 + 1),
         })
     }
 }

@@ -14,7 +14,7 @@ struct Parser<'a> {
     tokens: Vec<(Token, &'a str)>,
     at: usize,
     depth: usize,
-    /// The numbers of filters and of subscripts around this place.
+    /// The number of filters that enclose the current token.
     filters: usize,
     subscripts: usize,
 }

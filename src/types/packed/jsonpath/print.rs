@@ -6,8 +6,8 @@ use super::tree::{Condition, LAST_LEVEL, Path, SIGN, Step, Term, priority};
 use crate::json;
 use crate::json::Json;
 
-/// A term or condition with the priority of its operator, inside an operator with another one.
-/// It has parentheses unless its own is higher.
+/// An operand, the priority of its own operator, and that of the enclosing operator. It is
+/// printed in parentheses unless its own priority is higher.
 struct Within<'a>(&'a dyn Display, Option<u8>, u8);
 
 impl Display for Within<'_> {

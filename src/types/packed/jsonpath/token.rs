@@ -7,7 +7,7 @@ use crate::Numeric;
 /// The maximum number of tokens. It also bounds the depth of a path.
 const TOKENS_MAX: usize = 1000;
 
-/// Longer ones come first.
+/// The operators and punctuation, ordered so that the longest match is found first.
 const MARKS: [&str; 26] = [
     "**", "&&", "||", "==", "!=", "<>", "<=", ">=", "<", ">", "!", "+", "-", "*", "/", "%", "(",
     ")", "[", "]", "{", "}", ",", ".", "?", "@",
@@ -39,8 +39,8 @@ pub(super) fn tokens(text: &str) -> Result<Vec<(Token, &str)>> {
 
 /// The error for a token, or for the end.
 pub(super) fn unexpected(text: Option<&str>) -> Error {
-    let place = text.map_or("end".to_owned(), |it| format!("or near \"{it}\""));
-    let message = format!("syntax error at {place} of jsonpath input");
+    let location = text.map_or("end".to_owned(), |it| format!("or near \"{it}\""));
+    let message = format!("syntax error at {location} of jsonpath input");
     Error::new(SqlState::SYNTAX_ERROR, message)
 }
 

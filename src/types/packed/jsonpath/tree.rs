@@ -27,14 +27,14 @@ pub enum Term {
     Condition(Box<Condition>),
 }
 
-/// What is true, false or unknown.
+/// A predicate, whose result is true, false or unknown.
 pub enum Condition {
     /// `&&` or `||`.
     Logic(&'static str, Box<[Condition; 2]>),
     Not(Box<Condition>),
     IsUnknown(Box<Condition>),
     Exists(Term),
-    /// Also `starts with`.
+    /// A comparison, or `starts with`.
     Compare(&'static str, [Term; 2]),
     /// `like_regex`, with its pattern and flags.
     Like(Term, String, String),

@@ -88,7 +88,7 @@ export async function sql(database, text, parameters = [], signal) {
   const { error, results, notices } = await query(request, signal);
   if (error) throw new Failure({ ...error, message: sentence(error.message) });
   const objects = ({ columns, rows = [] }) =>
-    rows.map((row) => Object.fromEntries(columns.map(({ name }, place) => [name, row[place]])));
+    rows.map((row) => Object.fromEntries(columns.map(({ name }, index) => [name, row[index]])));
   return { results: results.map(objects), notices };
 }
 

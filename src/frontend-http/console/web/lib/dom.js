@@ -47,10 +47,10 @@ export function fill(parent, ...children) {
 /** Like `fill`, but changes only what differs, so that the focus and selections survive live updates. */
 export function patch(parent, ...children) {
   const [old, wanted] = [[...parent.childNodes], nodes(children)];
-  for (const [place, node] of wanted.entries()) {
-    if (!old[place]) parent.append(node);
-    else if (old[place].nodeName !== node.nodeName) old[place].replaceWith(node);
-    else assimilate(old[place], node);
+  for (const [index, node] of wanted.entries()) {
+    if (!old[index]) parent.append(node);
+    else if (old[index].nodeName !== node.nodeName) old[index].replaceWith(node);
+    else assimilate(old[index], node);
   }
   for (const extra of old.slice(wanted.length)) extra.remove();
 }

@@ -69,7 +69,7 @@ export function clusters() {
   const joined = session.clusters.flatMap((own) => {
     const row = status.clusters.find((it) => it.id === own.id);
     if (!row) return [];
-    // A database that brings tables has no id yet, and two owners may use the same name.
+    // A database whose tables are being imported has no id yet, and two owners may use the same name.
     const belongs = (it) => (it.id === null ? it.cluster === row.name : own.replicas.includes(it.id));
     return [{ ...row, ...own, replicas: status.replicas.filter(belongs) }];
   });

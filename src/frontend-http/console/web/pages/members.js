@@ -70,12 +70,12 @@ export function addEndpoint({ name }) {
     fields: [
       textField("Address of pyql rest", "address", null, { placeholder: "db1.example:8081" }),
       textField("Its token", "token", "From: curl --user USER http://ADDRESS/auth/token/local", { type: "password" }),
-      checkbox(`Bring its tables to ${name}`, "bring"),
+      checkbox(`Import its tables into ${name}`, "imports"),
       checkbox("Move its tables aside if their names are taken", "replace"),
     ],
     action: "Add endpoint",
-    act: async ({ address, token, bring, replace }, signal) => {
-      const parameters = [address.trim(), tokenIn(token), bring ? null : "{}", String(Boolean(replace))];
+    act: async ({ address, token, imports, replace }, signal) => {
+      const parameters = [address.trim(), tokenIn(token), imports ? null : "{}", String(Boolean(replace))];
       const joined = await sql(name, "CALL pyql.join($1, $2, tables => $3, replace => $4)", parameters, signal);
       return outcome(`Added ${address} to ${name}.`, joined);
     },

@@ -13,7 +13,7 @@ const [WIDTH, HEIGHT, ROW_HEIGHT] = [300, 200, 100];
 export function nodesPicture(nodes) {
   const radius = nodes.length > 6 ? 14 : 21;
   const height = nodes.length > 2 ? HEIGHT : ROW_HEIGHT;
-  const placed = nodes.map((node, place) => ({ ...node, ...position(place, nodes.length) }));
+  const placed = nodes.map((node, index) => ({ ...node, ...position(index, nodes.length) }));
   const origin = placed.find((it) => ["leader", "asked"].includes(it.state));
   const link = (to) => svg(`line.link.${toneOf(to.state)}`, { x1: origin.x, y1: origin.y, x2: to.x, y2: to.y });
   const dot = ({ id, state, x, y }) =>
@@ -37,9 +37,9 @@ export function nodesPicture(nodes) {
   );
 }
 
-function position(place, total) {
-  if (total <= 2) return { x: WIDTH / 2 + (place - (total - 1) / 2) * 140, y: ROW_HEIGHT / 2 - 8 };
-  const angle = (2 * Math.PI * place) / total;
+function position(index, total) {
+  if (total <= 2) return { x: WIDTH / 2 + (index - (total - 1) / 2) * 140, y: ROW_HEIGHT / 2 - 8 };
+  const angle = (2 * Math.PI * index) / total;
   // With an odd number there is no node at the bottom, so the ring is stretched to fill the height.
   const lowest = total % 2 ? Math.cos(Math.PI / total) : 1;
   return { x: WIDTH / 2 + 95 * Math.sin(angle), y: 48 + (104 * (1 - Math.cos(angle))) / (1 + lowest) };

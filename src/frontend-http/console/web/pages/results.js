@@ -77,8 +77,8 @@ function resultView({ tag, columns, rows, cut, sql }, database) {
 
 function grid(columns, rows) {
   const kinds = columns.map((it) => NUMERIC.test(it.type) && "number");
-  const head = columns.map((it, place) => h("th", { scope: "col", class: kinds[place] }, it.name, h("small", it.type)));
-  const cell = (value, place) => h("td", { class: kinds[place] }, value ?? h("span.null", "NULL"));
+  const head = columns.map((it, index) => h("th", { scope: "col", class: kinds[index] }, it.name, h("small", it.type)));
+  const cell = (value, index) => h("td", { class: kinds[index] }, value ?? h("span.null", "NULL"));
   return h(
     "div.scroll.result",
     { tabindex: 0, role: "region", "aria-label": "Rows" },

@@ -27,7 +27,7 @@ function stepsOf(lines, replicas) {
 
   if (kind.startsWith("System relations")) steps.push(["Read", box("tables", "System relations", "In memory")]);
   if (kind.startsWith("Write to temporary")) steps.push(["Write", box("tables", "Temporary tables", "Not logged")]);
-  if (kind.includes("claim rows")) steps.push(["Lock", box("tokens", "The rows", "Until the transaction ends")]);
+  if (kind.includes("lock rows")) steps.push(["Lock", box("tokens", "The rows", "Until the transaction ends")]);
   if (kind.includes("applied by")) {
     const entry = kind.startsWith("Point write") ? "A point write" : "The changed rows";
     steps.push(["Log", box("log", entry, `Stored by ${needed} of ${count(voters, "voter")}`)]);
@@ -38,8 +38,8 @@ function stepsOf(lines, replicas) {
 
 function replicaBox(replica, isUsed) {
   const node = nodeOf(replica);
-  const place = `${engine(replica.engine)} ${node ? `on node ${node.id}` : `at ${replica.address}`}`;
-  return box("database", `Replica ${replica.id}`, isUsed ? place : `${place}, not asked`, isUsed);
+  const where = `${engine(replica.engine)} ${node ? `on node ${node.id}` : `at ${replica.address}`}`;
+  return box("database", `Replica ${replica.id}`, isUsed ? where : `${where}, not asked`, isUsed);
 }
 
 function box(symbol, title, note, isUsed = true) {

@@ -1,0 +1,246 @@
+//! Directories and S3: damage, resumption, schedules and retention.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::extract::{Query, Request, State};
+use axum::http::{Method, StatusCode, Uri};
+use parking_lot::Mutex;
+
+use super::{Tool, databases, dumped};
+use crate::cluster::{Sandbox, http, send_signal};
+use crate::endpoints::run;
+
+const SECRET: &str = "not-to-be-shown";
+
+/// A bucket in memory. It checks no signatures, and lists two names at a time.
+#[derive(Default)]
+struct Bucket {
+    files: BTreeMap<String, Bytes>,
+    /// The end of the names of files that it refuses.
+    refused: Option<&'static str>,
+    writes: usize,
+}
+
+type Shared = Arc<Mutex<Bucket>>;
+
+async fn serve(
+    State(bucket): State<Shared>,
+    (method, uri): (Method, Uri),
+    Query(query): Query<BTreeMap<String, String>>,
+    body: Bytes,
+) -> (StatusCode, Bytes) {
+    let (mut bucket, key) = (bucket.lock(), uri.path().trim_start_matches("/bucket/"));
+    let error = |status, code| {
+        (
+            status,
+            format!("<Error><Code>{code}</Code>{uri}</Error>").into(),
+        )
+    };
+    match method {
+        Method::PUT if bucket.refused.is_some_and(|it| key.ends_with(it)) => {
+            return error(StatusCode::FORBIDDEN, "AccessDenied");
+        }
+        Method::PUT => {
+            bucket.files.insert(key.to_owned(), body);
+            bucket.writes += 1;
+        }
+        Method::DELETE => drop(bucket.files.remove(key)),
+        _ if key.is_empty() => return (StatusCode::OK, listing(&bucket, &query).into()),
+        _ => {
+            let found = bucket.files.get(key).map(|it| (StatusCode::OK, it.clone()));
+            return found.unwrap_or_else(|| error(StatusCode::NOT_FOUND, "NoSuchKey"));
+        }
+    }
+    (StatusCode::OK, Bytes::new())
+}
+
+fn listing(bucket: &Bucket, query: &BTreeMap<String, String>) -> String {
+    let prefix = &query["prefix"];
+    let after = query.get("continuation-token");
+    let below = bucket
+        .files
+        .keys()
+        .filter_map(|it| it.strip_prefix(prefix)?.split_inclusive('/').next());
+    let mut names =
+        Vec::from_iter(below.filter(|it| after.is_none_or(|after| *it > after.as_str())));
+    names.dedup();
+    let mut xml =
+        String::from("<ListBucketResult xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">");
+    for name in names.iter().take(2) {
+        xml += &if name.ends_with('/') {
+            format!("<CommonPrefixes><Prefix>{prefix}{name}</Prefix></CommonPrefixes>")
+        } else {
+            format!(
+                "<Contents><Key>{prefix}{name}</Key><ETag>e</ETag><Size>1</Size><LastModified>m</LastModified></Contents>"
+            )
+        };
+    }
+    if names.len() > 2 {
+        xml += &format!(
+            "<NextContinuationToken>{}</NextContinuationToken>",
+            names[1]
+        );
+    }
+    xml + "</ListBucketResult>"
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_to_s3_that_breaks_off_resumes() {
+    let bucket = Shared::default();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
+    let listener = listener.expect("a port is free");
+    let routes = axum::Router::new().fallback(serve);
+    let endpoint = format!("http://{}", listener.local_addr().expect("it is bound"));
+    tokio::spawn(axum::serve(listener, routes.with_state(bucket.clone())).into_future());
+    let sandbox = Sandbox::start();
+    let mut tool = Tool::new(&sandbox, "demo", "demo1234");
+    tool.variables.extend([
+        ("AWS_ENDPOINT_URL", endpoint),
+        ("AWS_ACCESS_KEY_ID", SECRET.to_owned()),
+        ("AWS_SECRET_ACCESS_KEY", SECRET.to_owned()),
+    ]);
+    let backup = "backup --cluster company --to s3://bucket/a/b";
+    let before = dumped(&sandbox, "company");
+    bucket.lock().refused = Some("04");
+    assert!(!tool.fails(backup, "AccessDenied").contains(SECRET));
+    tool.says("backup list --from s3://bucket/a/b", "unfinished");
+    tool.fails(
+        "restore --from s3://bucket/a/b --cluster copy",
+        "no complete backup",
+    );
+    run(&sandbox.client().await, "DELETE FROM stocks").await;
+    bucket.lock().refused = None;
+    tool.says(backup, "at part 4");
+    let count = bucket.lock().files.len();
+    assert_eq!(bucket.lock().writes, count);
+    tool.says(
+        "restore --from s3://bucket/a/b --cluster copy",
+        "has the state",
+    );
+    assert_eq!(dumped(&sandbox, "copy"), before);
+    tool.says(&format!("{backup} --keep 1"), "deleted company-");
+    // The table `stocks` has no part any more.
+    assert_eq!(bucket.lock().files.len(), count - 1);
+    tool.says("backup verify --from s3://bucket/a/b", "intact");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damage_is_noticed_and_a_restore_resumes() {
+    let sandbox = Sandbox::start();
+    let tool = Tool::new(&sandbox, "demo", "demo1234");
+    let company = sandbox.client().await;
+    let backed_up = dumped(&sandbox, "company");
+    let name = tool.backup("here");
+    run(&company, "DELETE FROM stocks").await;
+    let changed = dumped(&sandbox, "company");
+    let verify = "backup verify --from here";
+    let restore = "restore --from here --cluster company --replace";
+    let file = |part: &str| tool.path("here").join(&name).join(part);
+    for (part, offset) in [
+        ("00000000", 50),
+        ("00000001", 9),
+        ("00000003", 30),
+        ("00000003", 45),
+        ("end", 70),
+    ] {
+        let intact = std::fs::read(file(part)).expect("it is there");
+        let mut flipped = intact.clone();
+        flipped[offset] ^= 1;
+        std::fs::write(file(part), flipped).expect("it can be written");
+        tool.fails(verify, "wrong checksum");
+        tool.fails(restore, "the backup is damaged");
+        std::fs::write(file(part), intact).expect("it can be written");
+    }
+    std::fs::rename(file("00000005"), tool.path("away")).expect("it can be moved");
+    tool.fails(verify, "part 5 is missing");
+    tool.fails("restore --from here --cluster copy", "part 5 is missing");
+    std::fs::rename(tool.path("away"), file("00000005")).expect("it can be moved");
+    tool.says(verify, "intact");
+    tool.fails(
+        "backup --cluster company --to - | head -c -1 | $PYQL backup verify --from -",
+        "ends too early",
+    );
+    assert_eq!(dumped(&sandbox, "company"), changed);
+    assert_eq!(databases(&company).await, "company");
+    tool.says(
+        "restore --from here --cluster copy",
+        "resuming after part 4",
+    );
+    tool.says(restore, "resuming after part 5");
+    assert_eq!(
+        [dumped(&sandbox, "company"), dumped(&sandbox, "copy")],
+        [backed_up.clone(), backed_up]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scheduled_backups_keep_the_last_ones() {
+    let sandbox = Sandbox::start();
+    let tool = Tool::new(&sandbox, "demo", "demo1234");
+    run(&sandbox.client().await, "CREATE DATABASE other").await;
+    tool.says("backup --cluster other --to here", "backed up other");
+    let mut command = tool.command("backup --cluster company --to here --every 100ms --keep 2");
+    let mut child = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .expect("it starts");
+    let output = BufReader::new(child.stdout.take().expect("it is piped"));
+    let names = Vec::from_iter(output.lines().map_while(Result::ok).take(4));
+    send_signal(&child, "-TERM");
+    assert!(child.wait().expect("it ends").success() && names.len() == 4);
+    let listed = tool.says("backup list --from here", "demo/other");
+    assert!(!listed.contains(&names[0]), "{listed}");
+    let last = tool.backup("here");
+    tool.says("backup --cluster company --to here --keep 2", "deleted");
+    let listed = tool.says("backup list --from here", &last);
+    assert_eq!(listed.matches("demo/company").count(), 2, "{listed}");
+    tool.fails(
+        "restore --from here --cluster copy",
+        "several data clusters",
+    );
+    tool.says(
+        &format!("restore --from here --cluster copy --backup {last}"),
+        "has the state",
+    );
+    tool.says(&format!("backup verify --from here/{last}"), "intact");
+}
+
+/// Passes a call on to the node at `url`, and adds the warning of a leader that could not restore
+/// the backup. No schema is known that causes it.
+async fn add_warning(State(url): State<String>, request: Request) -> (StatusCode, Vec<u8>) {
+    let (head, body) = request.into_parts();
+    let body = axum::body::to_bytes(body, usize::MAX).await;
+    let call = http().request(head.method, format!("{url}{}", head.uri));
+    let answer = call.headers(head.headers).body(body.expect("a body"));
+    let answer = answer.send().await.expect("the node answers");
+    let status = answer.status();
+    let body = answer.bytes().await.expect("a body");
+    match serde_json::from_slice::<serde_json::Value>(&body) {
+        Ok(mut progress) if progress.get("notes").is_some() => {
+            progress["notes"] = serde_json::json!(["it could not be restored"]);
+            (status, progress.to_string().into_bytes())
+        }
+        _ => (status, body.to_vec()),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_that_cannot_be_restored_replaces_no_other() {
+    let sandbox = Sandbox::start();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
+    let listener = listener.expect("a port is free");
+    let address = listener.local_addr().expect("it is bound");
+    let routes = axum::Router::new().fallback(add_warning);
+    tokio::spawn(axum::serve(listener, routes.with_state(sandbox.url())).into_future());
+    let tool = Tool::new(&sandbox, "demo", "demo1234");
+    let good = tool.backup("here");
+    let backup = "backup --cluster company --to here --keep 1";
+    tool.fails(&format!("{backup} --url {address}"), "cannot restore it");
+    tool.says("backup list --from here", &good);
+    tool.says(backup, &format!("deleted {good}"));
+}

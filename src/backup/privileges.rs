@@ -1,0 +1,299 @@
+//! The privilege checks for backups and restores, and the mapping of a backup's roles.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use pyql_auth::account::is_admin;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::actor::{Actor, Roles, denied, memberships};
+use pyql_catalog::object_privileges::ObjectPrivileges;
+use pyql_catalog::privilege::{Grant, Grants, Kind, Privileges, Role};
+use pyql_catalog::schema::Schema;
+use pyql_catalog::{Catalog, SYSTEM_CLUSTER, User, UserKind};
+use pyql_leader::refused::{ambiguous, no_access};
+use pyql_manager::restoring::is_restoring;
+use pyql_types::id::{ClusterId, UserId};
+use pyql_types::name::quote;
+
+use super::format::{Definitions, Head};
+use super::message::Restore;
+
+/// The maximum length of a data cluster's name in bytes.
+const NAME_BYTES_MAX: usize = 63;
+
+/// The maximum number of roles that an error names.
+const NAMED_ROLES_MAX: usize = 20;
+
+/// Fails with 42501 unless the user may read all rows and sequences of a schema. A backup
+/// can be completed after its data cluster was dropped.
+pub(super) fn check_reader(
+    catalog: &Catalog,
+    cluster: ClusterId,
+    user: &User,
+    schema: &Schema,
+) -> Result<()> {
+    let Some(definition) = catalog.cluster(cluster) else {
+        return Ok(());
+    };
+    if !definition.admits(user.id) {
+        return Err(no_access(&definition.name));
+    }
+    let actor = Actor::new(
+        &Roles::of(catalog, cluster, user.id),
+        Role::User(user.id),
+        true,
+    );
+    let tables = schema.tables.values();
+    let mut unread = tables
+        .filter(|it| !actor.may_use(schema, it.namespace) || !actor.sees_all_of(schema, it.id))
+        .map(|it| it.id.0);
+    let may_read = |oid| actor.may(schema, oid, Kind::Sequence, Privileges::SELECT);
+    let sequences = schema.sequences.values().filter(|it| !it.hidden);
+    let unread = unread
+        .next()
+        .or_else(|| sequences.map(|it| it.id.0).find(|it| !may_read(*it)));
+    unread.map_or(Ok(()), |oid| {
+        Err(denied(schema, oid).hint(
+            "A backup needs SELECT on all tables and sequences, and no row security may apply to its user.",
+        ))
+    })
+}
+
+/// The data cluster that a restore fills.
+#[derive(PartialEq)]
+pub(super) enum RestoreTarget {
+    Existing { id: ClusterId, owner: UserId },
+    New { name: String, owner: UserId },
+}
+
+impl RestoreTarget {
+    /// Finds the target. Fails unless the user may create the data cluster, or drop the one that
+    /// is replaced.
+    pub(super) fn find(catalog: &Catalog, user: &User, restore: &Restore) -> Result<RestoreTarget> {
+        let refuse = |message: String| Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
+        // The head of a backup can name any data cluster, and so ask for the log of any.
+        if restore.at.is_some() && !is_admin(user) {
+            return refuse("only admins may restore to a moment from the log".to_owned());
+        }
+        let wanted = restore.cluster.as_str();
+        match catalog.clusters_named(wanted, user).as_slice() {
+            [found] if restore.replace && found.is_administered_by(user) => {
+                // Anybody may have created a database of this name to receive the rows.
+                if found.owner != user.id && !wanted.contains('/') {
+                    let message = format!("database \"{wanted}\" belongs to another user");
+                    let qualified = catalog.qualified_name(found);
+                    return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+                        .hint(format!("To replace its contents, name it {qualified}.")));
+                }
+                let id = found.id;
+                let owner = found.owner;
+                return Ok(RestoreTarget::Existing { id, owner });
+            }
+            [_] if restore.replace => return refuse(format!("must be owner of database {wanted}")),
+            [_, ..] if restore.replace => return Err(ambiguous(wanted)),
+            _ => {}
+        }
+        let (owner, name) = wanted.split_once('/').unwrap_or((&user.name, wanted));
+        if owner != user.name && !is_admin(user) {
+            return refuse("only admins may restore for another user".to_owned());
+        }
+        let missing = || {
+            Error::new(
+                SqlState::UNDEFINED_OBJECT,
+                format!("role \"{owner}\" does not exist"),
+            )
+        };
+        let owner = catalog.user_named(owner).ok_or_else(missing)?.id;
+        check_name(name)?;
+        user.check_creates_databases()?;
+        if catalog
+            .clusters
+            .values()
+            .any(|it| it.owner == owner && it.name == name)
+        {
+            let message = format!("database \"{name}\" already exists");
+            return Err(Error::new(SqlState::DUPLICATE_DATABASE, message)
+                .hint("Choose another name, or replace its contents with --replace."));
+        }
+        let name = name.to_owned();
+        Ok(RestoreTarget::New { name, owner })
+    }
+
+    pub(super) fn owner(&self) -> UserId {
+        match self {
+            RestoreTarget::Existing { owner, .. } | RestoreTarget::New { owner, .. } => *owner,
+        }
+    }
+}
+
+fn check_name(name: &str) -> Result<()> {
+    let is_forbidden = |it: char| it == '/' || it.is_control();
+    let is_reserved = name == SYSTEM_CLUSTER || is_restoring(name);
+    if is_reserved || !(1..=NAME_BYTES_MAX).contains(&name.len()) || name.contains(is_forbidden) {
+        let message = format!("a data cluster cannot have the name {name:?}");
+        return Err(Error::new(SqlState::INVALID_NAME, message));
+    }
+    Ok(())
+}
+
+/// Returns the schema with the roles of this group, and notes on what is left out. A role is
+/// found by its id, or else by its name.
+///
+/// Fails with 42501 if `user` could not give an object to its owner with ALTER: views and
+/// functions run with the privileges of their owners.
+pub(super) fn with_own_roles(
+    definitions: &Definitions,
+    catalog: &Catalog,
+    (user, owner): (&User, UserId),
+    restore: &Restore,
+) -> Result<(Schema, Vec<String>)> {
+    let find = |role: Role| match role {
+        Role::User(id) => {
+            let same = catalog
+                .users
+                .get(&id)
+                .filter(|it| it.kind != UserKind::Service);
+            let found = same.or_else(|| catalog.user_named(definitions.roles.get(&id)?));
+            found.map(|it| Role::User(it.id))
+        }
+        other => Some(other),
+    };
+    let missing = definitions
+        .schema
+        .named_roles()
+        .filter_map(|role| match role {
+            Role::User(id) if find(role).is_none() => Some(
+                definitions
+                    .roles
+                    .get(&id)
+                    .map_or(id.to_string(), |it| quote(it)),
+            ),
+            _ => None,
+        });
+    let missing = Vec::from_iter(
+        BTreeSet::from_iter(missing)
+            .into_iter()
+            .take(NAMED_ROLES_MAX),
+    )
+    .join(", ");
+    if !missing.is_empty() && !restore.no_owner {
+        let message = format!("the backup names roles that do not exist: {missing}");
+        return Err(Error::new(SqlState::UNDEFINED_OBJECT, message)
+            .hint("Create them first, or leave them out with --no-owner."));
+    }
+    let owning = |old: Option<Role>| match old.and_then(find) {
+        Some(Role::User(id)) if restore.no_owner || id == owner => None,
+        other => other,
+    };
+    let mut schema = Schema::clone(&definitions.schema);
+    for (oid, old) in &definitions.schema.privileges {
+        let mut privileges = ObjectPrivileges::clone(old);
+        privileges.owner = owning(privileges.owner);
+        privileges.map_grants(|it| own_grants(it, find));
+        privileges.policies.retain_mut(|policy| {
+            policy.roles = policy.roles.iter().copied().filter_map(find).collect();
+            !policy.roles.is_empty()
+        });
+        schema.privileges.insert(*oid, Arc::new(privileges));
+    }
+    schema.default_grants.retain(|_, it| {
+        let stays = !restore.no_owner || !matches!(it.owner, Some(Role::User(_)));
+        (it.owner, it.grants) = (owning(it.owner), own_grants(&it.grants, find));
+        stays
+    });
+    // A backup can lock any authors, so its code never gets more privileges than `user` has.
+    for oid in definitions.schema.stored_objects() {
+        let mut authors = definitions.schema.recorded_authors(oid);
+        if !authors.is_empty() {
+            authors.extend([user.id]);
+            schema.authors.insert(oid, authors);
+        }
+    }
+    check_owners(&schema, catalog, user)?;
+    let note =
+        format!("the privileges and policies of these missing roles are left out: {missing}");
+    Ok((
+        schema,
+        Vec::from_iter((!missing.is_empty()).then_some(note)),
+    ))
+}
+
+/// The objects of a data cluster's owner pass to the new owner. Fails if that would let the
+/// functions of one user run with the privileges of another who has not asked for it.
+pub(super) fn check_new_owner(
+    (head, definitions): (&Head, &Definitions),
+    catalog: &Catalog,
+    owner: UserId,
+    restore: &Restore,
+) -> Result<()> {
+    // The log may bring more functions.
+    let has_code = !definitions.schema.routines.is_empty() || restore.at.is_some();
+    let new = catalog.users.get(&owner).map_or("", |it| &it.name);
+    if !has_code || restore.no_owner || new == head.owner {
+        return Ok(());
+    }
+    let old = &head.owner;
+    let message = format!("functions of \"{old}\" could run with the privileges of \"{new}\"");
+    Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message).hint(format!(
+        "An admin can keep the owner with --cluster {old}/NAME. If you trust the functions, use --no-owner."
+    )))
+}
+
+fn own_grants(grants: &Grants, find: impl Fn(Role) -> Option<Role>) -> Grants {
+    let mut own = Grants::default();
+    for grant in &grants.0 {
+        if let Some((grantee, grantor)) = find(grant.grantee).zip(find(grant.grantor)) {
+            own.add(Grant {
+                grantee,
+                grantor,
+                ..*grant
+            });
+        }
+    }
+    own
+}
+
+fn check_owners(schema: &Schema, catalog: &Catalog, user: &User) -> Result<()> {
+    let own = memberships(&catalog.users, user.id, false);
+    let of_defaults = schema.default_grants.values().filter_map(|it| it.owner);
+    for owner in schema
+        .privileges
+        .values()
+        .filter_map(|it| it.owner)
+        .chain(of_defaults)
+    {
+        match owner {
+            Role::User(id) if !is_admin(user) && !own.contains(&id) => {
+                let name = catalog.users.get(&id).map_or("", |it| &it.name);
+                let message =
+                    format!("must be member of role \"{name}\", which owns objects in the backup");
+                return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+                    .hint("With --no-owner all objects belong to the owner of the data cluster."));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Returns notes on how to grant access to the users who had it. A restore grants none by itself.
+pub(super) fn access_notes(definitions: &Definitions, name: &str) -> Vec<String> {
+    let shared = definitions
+        .sharers
+        .iter()
+        .map(|it| (it, "SHARE".to_owned()));
+    let granted = definitions.granted.iter().map(|(role, privileges)| {
+        (
+            role,
+            Vec::from_iter(privileges.each().map(|it| it.2)).join(", "),
+        )
+    });
+    let note = |(role, what): (&String, String)| {
+        format!(
+            "access is not restored: GRANT {what} ON DATABASE {} TO {}",
+            quote(name),
+            quote(role)
+        )
+    };
+    shared.chain(granted).map(note).collect()
+}

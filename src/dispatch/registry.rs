@@ -1,0 +1,149 @@
+//! The registry of this node's sessions, for `pg_stat_activity` and for interrupting sessions.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use dashmap::DashMap;
+use parking_lot::Mutex;
+use pyql_expression::monitor::Interrupt;
+use pyql_system::SessionView;
+use pyql_system::work::{Activity, ClientInfo};
+use pyql_types::id::NodeId;
+
+/// The sessions of this node by process id.
+pub struct SessionRegistry {
+    all: DashMap<i32, Arc<SessionEntry>>,
+    /// The time at which the followers were last polled, and their reads by process id.
+    reads: Mutex<(i64, HashMap<i32, Activity>)>,
+    /// When the node began to serve sessions, in microseconds since 2000-01-01 UTC.
+    pub since: i64,
+}
+
+/// The identity and current state of a registered session.
+pub struct SessionEntry {
+    pub user: Arc<str>,
+    /// The oid of the session's data cluster.
+    pub database: u32,
+    pub application: Mutex<String>,
+    pub client: ClientInfo,
+    /// The node to which the client is connected, if that node may answer the session's reads.
+    pub reader: Option<NodeId>,
+    pub activity: Mutex<Activity>,
+    pub interrupt: Box<dyn Fn(Interrupt) + Send + Sync>,
+    /// The session's owner id in the lock manager of its data cluster.
+    pub owner: u64,
+}
+
+/// Removes a session from the registry when it is dropped.
+pub struct Registration {
+    list: Arc<SessionRegistry>,
+    process: i32,
+    pub entry: Arc<SessionEntry>,
+}
+
+impl SessionRegistry {
+    pub fn new(since: i64) -> SessionRegistry {
+        SessionRegistry {
+            all: DashMap::new(),
+            reads: Mutex::default(),
+            since,
+        }
+    }
+
+    /// Returns the process id of the session with this lock owner id in a data cluster.
+    pub fn process_of(&self, database: u32, owner: u64) -> Option<i32> {
+        let mut all = self.all.iter();
+        all.find(|it| (it.database, it.owner) == (database, owner))
+            .map(|it| *it.key())
+    }
+
+    pub fn enter(self: &Arc<Self>, process: i32, entry: SessionEntry) -> Registration {
+        let entry = Arc::new(entry);
+        self.all.insert(process, entry.clone());
+        Registration {
+            list: self.clone(),
+            process,
+            entry,
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub fn get(&self, process: i32) -> Option<Arc<SessionEntry>> {
+        self.all.get(&process).map(|it| it.clone())
+    }
+
+    /// The sessions that show a statement, by process id.
+    pub(super) fn with_statements(&self) -> Vec<(i32, Activity)> {
+        let all = self
+            .all
+            .iter()
+            .map(|it| (*it.key(), it.activity.lock().clone()));
+        all.filter(|it| it.1.statement_at.is_some()).collect()
+    }
+
+    /// Stores the reads that the followers have reported, unless a later poll has finished
+    /// already.
+    pub(super) fn learn_reads(&self, asked_at: i64, reads: HashMap<i32, Activity>) {
+        let mut known = self.reads.lock();
+        if known.0 <= asked_at {
+            *known = (asked_at, reads);
+        }
+    }
+
+    /// Returns the sessions as this node knows them, without follower reads.
+    pub fn views(&self) -> Vec<SessionView> {
+        self.views_with(|_, activity| activity)
+    }
+
+    /// Returns the sessions, merged with the follower reads of the last poll.
+    pub(super) fn views_with_reads(&self) -> Vec<SessionView> {
+        let (asked_at, reads) = &*self.reads.lock();
+        self.views_with(|process, own| match reads.get(&process) {
+            Some(read) if !own.is_active && own.changed_at <= *asked_at => Activity {
+                connected_at: own.connected_at,
+                ..read.clone()
+            },
+            _ => own,
+        })
+    }
+
+    fn views_with(&self, shown: impl Fn(i32, Activity) -> Activity) -> Vec<SessionView> {
+        let view = |process: i32, entry: &SessionEntry| {
+            let activity = shown(process, entry.activity.lock().clone());
+            SessionView {
+                id: u64::try_from(process).unwrap_or_default(),
+                user: entry.user.to_string(),
+                database: entry.database,
+                owner: entry.owner,
+                began: activity.block.map(|(began, _)| began),
+                application: entry.application.lock().clone(),
+                state: match activity.block {
+                    _ if activity.is_active => "active",
+                    Some((_, true)) => "idle in transaction (aborted)",
+                    Some(_) => "idle in transaction",
+                    None => "idle",
+                },
+                client: entry.client,
+                activity,
+            }
+        };
+        let mut views: Vec<SessionView> = self
+            .all
+            .iter()
+            .map(|it| view(*it.key(), it.value()))
+            .collect();
+        views.sort_by_key(|view| view.id);
+        views
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        // Another session may have this process id by now.
+        let own = |_: &i32, other: &Arc<SessionEntry>| Arc::ptr_eq(other, &self.entry);
+        self.list.all.remove_if(&self.process, own);
+    }
+}

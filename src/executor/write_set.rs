@@ -1,0 +1,244 @@
+//! `_pyql_written`: the table-valued function that returns the rows that a
+//! transaction has written, from memory or a scratch file, or rows that are
+//! passed in the overlay.
+//!
+//! Its first argument is the index of a [`FunctionSource::Overlay`] of the running
+//! query. Conditions of the form `column = value` reduce the rows that are
+//! read. SQLite checks the conditions again, so returning too many rows is
+//! harmless.
+
+use std::ffi::c_int;
+use std::sync::Arc;
+
+use pyql_base::error::Result;
+use pyql_base::limits::sorted;
+use pyql_types::compare::compare_lists;
+use pyql_types::id::TableId;
+use pyql_types::overlay::{OverlayTable, Spilled};
+use pyql_types::{Row, Value, encode};
+use rusqlite::vtab::{Context, Filters, IndexConstraintOp, IndexInfo, VTabCursor};
+use rusqlite::{Connection, ffi};
+
+use super::dialect::FunctionSource;
+use super::dialect::from::{NARROW_COLUMNS, WIDE_COLUMNS};
+use super::execution::{self, Execution};
+use super::functions::{SqliteValue, missing};
+use super::table_function::TableFunction;
+use super::{table_function, values};
+
+/// The estimated numbers of rows for SQLite's planner: of all rows, and of
+/// those that meet a condition `column = value`.
+const ESTIMATED_ROWS: i64 = 1000;
+const ESTIMATED_FOUND: i64 = 2;
+
+/// Registers the function for both numbers of columns.
+pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
+    table_function::register::<WriteSetCursor<NARROW_COLUMNS>, WriteSetCursor<WIDE_COLUMNS>>(
+        connection,
+        "_pyql_written",
+    )
+}
+
+impl<const WIDTH: usize> TableFunction<WIDTH> for WriteSetCursor<WIDTH> {
+    fn hidden_columns() -> impl Iterator<Item = String> {
+        std::iter::once("source".to_owned())
+    }
+
+    fn best_index(info: &mut IndexInfo) -> rusqlite::Result<bool> {
+        let mut source = None;
+        let mut equal = Vec::new();
+        for (position, constraint) in info.constraints().enumerate() {
+            let Ok(column) = usize::try_from(constraint.column()) else {
+                continue;
+            };
+            let usable = constraint.is_usable()
+                && constraint.operator() == IndexConstraintOp::SQLITE_INDEX_CONSTRAINT_EQ;
+            match (column == WIDTH, usable) {
+                (true, true) => source = Some(position),
+                (true, false) => return Ok(false),
+                // With other collations, values that are not identical may be
+                // equal.
+                (false, true) if info.collation(position)? == "BINARY" => {
+                    equal.push((position, column))
+                }
+                _ => {}
+            }
+        }
+        let Some(source) = source else {
+            return Ok(false);
+        };
+        let mut usage = info.constraint_usage(source);
+        usage.set_argv_index(1);
+        usage.set_omit(true);
+        for ((position, _), argument) in equal.iter().zip(2..) {
+            info.constraint_usage(*position).set_argv_index(argument);
+        }
+        let columns: Vec<String> = equal.iter().map(|(_, column)| column.to_string()).collect();
+        info.set_idx_str(&columns.join(","));
+        let rows = if equal.is_empty() {
+            ESTIMATED_ROWS
+        } else {
+            ESTIMATED_FOUND
+        };
+        info.set_estimated_rows(rows);
+        info.set_estimated_cost(rows as f64);
+        Ok(true)
+    }
+}
+
+#[repr(C)]
+#[derive(Default)]
+struct WriteSetCursor<const WIDTH: usize> {
+    base: ffi::sqlite3_vtab_cursor,
+    rows: Vec<Row>,
+    position: usize,
+    /// The number of rows before those in `rows`.
+    passed: i64,
+    more: Option<More>,
+    /// The first argument, because SQLite may compare it again.
+    source: i64,
+    /// Whether the rows are passed in the overlay. Two of them may be
+    /// identical.
+    is_memory_table: bool,
+}
+
+/// The source of further rows.
+struct More {
+    spilled: Spilled,
+    table: TableId,
+    equal: Vec<(usize, Value)>,
+}
+
+// SAFETY: the struct is repr(C) and begins with SQLite's struct, as the trait
+// requires.
+unsafe impl<const WIDTH: usize> VTabCursor for WriteSetCursor<WIDTH> {
+    fn filter(
+        &mut self,
+        _: c_int,
+        columns: Option<&str>,
+        call: &Filters<'_>,
+    ) -> rusqlite::Result<()> {
+        self.position = 0;
+        self.passed = 0;
+        self.source = call.get(0)?;
+        (self.rows, self.more, self.is_memory_table) = execution::with(|execution| {
+            let mut given = call.iter();
+            let source = table_function::source(execution, given.next());
+            let Some(FunctionSource::Overlay { table, types, key }) = source else {
+                return Err(missing());
+            };
+            let columns = columns.unwrap_or_default().split(',');
+            let columns = columns.filter_map(|column| column.parse::<usize>().ok());
+            let mut equal = Vec::new();
+            for (column, value) in columns.zip(given) {
+                let Some(ty) = types.get(column) else {
+                    continue;
+                };
+                // If the column's type does not allow the value, SQLite checks
+                // the condition itself.
+                if let Ok(value) = values::decode(value, ty)
+                    && !value.is_null()
+                {
+                    equal.push((column, value));
+                }
+            }
+            let overlay = execution.overlay.as_deref();
+            if let Some(rows) = overlay.and_then(|overlay| overlay.memory_tables.get(table)) {
+                return Ok((rows.to_vec(), None, true));
+            }
+            let (rows, more) = rows(execution, *table, key, equal)?;
+            Ok((rows, more, false))
+        })?;
+        Ok(())
+    }
+
+    fn next(&mut self) -> rusqlite::Result<()> {
+        self.position += 1;
+        if self.position < self.rows.len() {
+            return Ok(());
+        }
+        let Some(more) = &self.more else {
+            return Ok(());
+        };
+        let next = more
+            .spilled
+            .rows
+            .rows(more.table, &more.equal, self.rows.last());
+        self.passed += self.rows.len() as i64;
+        self.rows = next.map_err(execution::fail)?;
+        self.position = 0;
+        Ok(())
+    }
+
+    fn eof(&self) -> bool {
+        self.position >= self.rows.len()
+    }
+
+    fn column(&self, answer: &mut Context, column: c_int) -> rusqlite::Result<()> {
+        let column = usize::try_from(column).unwrap_or(usize::MAX);
+        if column == WIDTH {
+            return answer.set_result(self.source);
+        }
+        match self.rows.get(self.position).and_then(|row| row.get(column)) {
+            Some(value) => answer.set_result(values::encode(value)),
+            None => answer.set_result(SqliteValue(Value::Null)),
+        }
+    }
+
+    /// Must return the same number for a row whichever condition found it:
+    /// SQLite uses it to remove duplicates when several conditions of an OR
+    /// find the same row.
+    fn rowid(&self) -> rusqlite::Result<i64> {
+        let position = self.passed + self.position as i64;
+        if self.is_memory_table {
+            return Ok(position);
+        }
+        let row = self.rows.get(self.position);
+        Ok(row.map_or(position, |row| encode::row_hash(row).0 as i64))
+    }
+}
+
+fn rows(
+    execution: &Arc<Execution>,
+    table: TableId,
+    key: &[usize],
+    equal: Vec<(usize, Value)>,
+) -> Result<(Vec<Row>, Option<More>)> {
+    let Some(overlay) = execution.overlay.as_deref() else {
+        return Ok((Vec::new(), None));
+    };
+    if let Some(spilled) = &overlay.spilled {
+        let first = spilled.rows.rows(table, &equal, None)?;
+        let more = More {
+            spilled: spilled.clone(),
+            table,
+            equal,
+        };
+        return Ok((first, Some(more)));
+    }
+    let rows = overlay.tables.get(&table);
+    let rows = rows.map(|written| in_memory(written, key, &equal));
+    Ok((rows.transpose()?.unwrap_or_default(), None))
+}
+
+/// Returns one row if the whole key is given, otherwise all rows in key order.
+fn in_memory(written: &OverlayTable, key: &[usize], equal: &[(usize, Value)]) -> Result<Vec<Row>> {
+    let part = |position: &usize| {
+        let given = equal.iter().find(|(column, _)| column == position);
+        given.map(|(_, value)| value.clone())
+    };
+    let whole: Option<Vec<Value>> = key.iter().map(part).collect();
+    Ok(match whole.filter(|key| !key.is_empty()) {
+        Some(key) => {
+            let found = written.rows.get(&encode::encode_key(&key));
+            found.and_then(|row| row.row.clone()).into_iter().collect()
+        }
+        None => {
+            let live = written.rows.values().filter(|row| row.row.is_some());
+            // This is the order in which SQLite returns stored rows, and many
+            // clients rely on it.
+            let live = sorted(live.collect(), |a, b| compare_lists(&a.key, &b.key))?;
+            live.into_iter().filter_map(|row| row.row.clone()).collect()
+        }
+    })
+}

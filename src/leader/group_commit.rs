@@ -1,0 +1,154 @@
+//! The group commit delay: how long the sequencer waits for more transactions before it forms an
+//! entry.
+//!
+//! Clients that write again as soon as they are answered fall into two groups: the transactions of
+//! one are logged while the other waits. If the sequencer waits briefly for the clients that it
+//! has just answered, all of them share one entry and one fsync. It stops waiting if they do not
+//! return.
+
+use std::time::Duration;
+
+use pyql_base::runtime::{Instant, Runtime};
+use tokio::sync::mpsc;
+
+/// The maximum time after an entry for which the sequencer waits for its clients to write again.
+const RETURN_MAX: Duration = Duration::from_millis(1);
+
+/// The maximum number of transactions to wait for. Larger entries gain little, since the CPU is
+/// then the limit.
+const AWAITED_MAX: usize = 16;
+
+/// The maximum credit, and the cost of a failed wait. A successful wait earns one credit. A failed
+/// one costs several, since timers have a resolution of a millisecond and it may take two.
+const CREDIT_MAX: u32 = 64;
+const FAILURE_COST: u32 = 8;
+
+/// The number of entries that are formed without waiting after the credit has run out.
+const PAUSE_ENTRIES: u32 = 128;
+
+/// The maximum number of times that the sequencer otherwise yields to tasks that may be about to
+/// submit transactions, and the number after which it stops if none has come.
+const TURNS_MAX: usize = 8;
+const IDLE_TURNS_MAX: usize = 2;
+
+#[derive(Default)]
+pub(super) struct GroupCommitDelay {
+    /// The number of transactions that are expected for the next entry, and until when.
+    expected: Option<(usize, Instant)>,
+    credit: u32,
+    /// The number of entries that remain to be formed without waiting.
+    pause: u32,
+}
+
+impl GroupCommitDelay {
+    /// Records that an entry was logged. `clients` counts its transactions and the queued ones.
+    pub(super) fn logged(&mut self, clients: usize, now: Instant) {
+        self.expected = Some((clients, now + RETURN_MAX));
+    }
+
+    /// Adds the submissions for the next entry to those that are `waiting`, up to `limit`.
+    pub(super) async fn collect<T>(
+        &mut self,
+        runtime: &Runtime,
+        queue: &mut mpsc::Receiver<T>,
+        waiting: &mut Vec<T>,
+        limit: usize,
+    ) {
+        self.pause = self.pause.saturating_sub(1);
+        let there = waiting.len() + queue.len();
+        match self.expected {
+            // A single client need not wait for others.
+            Some((1, _)) if there == 1 => {}
+            Some((count, until))
+                if self.pause == 0 && count <= AWAITED_MAX && runtime.now() < until =>
+            {
+                if there < count {
+                    let all = async {
+                        while waiting.len() < count && queue.recv_many(waiting, count).await > 0 {}
+                    };
+                    self.settle(runtime.timeout_at(until, all).await.is_ok());
+                }
+            }
+            _ => yield_to_others(queue).await,
+        }
+        let room = limit.saturating_sub(waiting.len());
+        waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
+    }
+
+    fn settle(&mut self, have_returned: bool) {
+        match (have_returned, self.credit.checked_sub(FAILURE_COST)) {
+            (true, _) => self.credit = CREDIT_MAX.min(self.credit + 1),
+            (false, Some(left)) => self.credit = left,
+            (false, None) => self.pause = PAUSE_ENTRIES,
+        }
+    }
+}
+
+async fn yield_to_others<T>(queue: &mpsc::Receiver<T>) {
+    let mut came = queue.len();
+    let mut idle = 0;
+    for _ in 0..TURNS_MAX {
+        tokio::task::yield_now().await;
+        idle = if queue.len() == came { idle + 1 } else { 0 };
+        if idle == IDLE_TURNS_MAX {
+            return;
+        }
+        came = queue.len();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    const SYNC: Duration = Duration::from_micros(300);
+
+    /// Returns the mean size and duration of the entries of 8 clients, each of which writes
+    /// again `pause(client)` after its answer.
+    fn entries(pause: fn(u32) -> Duration) -> (f64, Duration) {
+        const ENTRIES: u32 = 500;
+        let runtime = Runtime::simulated(1);
+        let run = async {
+            let (submit, mut queue) = mpsc::channel(8);
+            let mut clients = Vec::new();
+            let mut write = |client| {
+                let submit = submit.clone();
+                let pause = runtime.sleep(pause(client));
+                let writes = pause.then(move |()| async move { submit.send(client).await });
+                clients.push(runtime.spawn("client", writes));
+            };
+            (0..8).for_each(&mut write);
+            let mut delay = GroupCommitDelay::default();
+            let mut written = 0;
+            let began = runtime.now();
+            for _ in 0..ENTRIES {
+                let mut entry = Vec::from_iter(queue.recv().await);
+                delay.collect(&runtime, &mut queue, &mut entry, 8).await;
+                runtime.sleep(SYNC).await;
+                delay.logged(entry.len() + queue.len(), runtime.now());
+                written += entry.len() as u32;
+                entry.into_iter().for_each(&mut write);
+            }
+            let size = f64::from(written) / f64::from(ENTRIES);
+            (size, runtime.now().since(began) / ENTRIES)
+        };
+        runtime.block_on(run).unwrap()
+    }
+
+    #[test]
+    fn clients_that_return_at_once_share_an_entry() {
+        let (size, _) = entries(|client| Duration::from_micros(50) * (client + 1));
+        assert!(size > 7.9, "{size}");
+    }
+
+    #[test]
+    fn nobody_keeps_waiting_for_clients_that_do_not() {
+        let (_, took) = entries(|client| match client {
+            0..4 => Duration::from_micros(50) * (client + 1),
+            _ => RETURN_MAX * 3,
+        });
+        assert!(took < SYNC * 2, "{took:?}");
+    }
+}

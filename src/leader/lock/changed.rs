@@ -1,0 +1,106 @@
+//! Recently changed keys, for statements that read a row before they lock its
+//! key.
+//!
+//! Changes are recorded only while a snapshot is in use.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+
+use pyql_types::id::Index;
+use pyql_types::lock::LockKey;
+
+use super::key::KeyHash;
+use super::mode::Mode;
+
+/// The maximum number of changed keys that are stored. If there are more, the
+/// oldest snapshots are invalidated, and their transactions fail with 40001.
+const RECENT_KEYS_MAX: usize = 1 << 20;
+
+#[derive(Default)]
+pub(super) struct RecentChanges {
+    /// The number of snapshots in use, by log index.
+    snapshots: BTreeMap<Index, usize>,
+    /// The keys that changed after the oldest snapshot, and the entries that
+    /// changed them.
+    recent: HashMap<LockKey, KeyChange, KeyHash>,
+    order: VecDeque<(Index, LockKey)>,
+    /// For snapshots older than this it is unknown whether a key changed.
+    forgotten: Index,
+}
+
+/// The last entries that changed the row with a key.
+#[derive(Clone, Copy, Default)]
+struct KeyChange {
+    any: Index,
+    /// The last entry that inserted or deleted the key itself.
+    of_key: Index,
+}
+
+impl RecentChanges {
+    pub(super) fn is_watched(&self) -> bool {
+        !self.snapshots.is_empty()
+    }
+
+    pub(super) fn watch(&mut self, index: Index) {
+        *self.snapshots.entry(index).or_default() += 1;
+    }
+
+    pub(super) fn unwatch(&mut self, index: Index) {
+        debug_assert!(self.snapshots.contains_key(&index), "a watch ends once");
+        if let Some(count) = self.snapshots.get_mut(&index) {
+            *count -= 1;
+            if *count == 0 {
+                self.snapshots.remove(&index);
+            }
+        }
+        match self.snapshots.keys().next().copied() {
+            Some(oldest) => self.forget(oldest),
+            None => {
+                self.recent.clear();
+                self.order.clear();
+            }
+        }
+    }
+
+    /// Whether an entry after `index` made a change that conflicts with a lock
+    /// in this mode. Also true if this is no longer known.
+    pub(super) fn since(&self, key: LockKey, mode: Mode, index: Index) -> bool {
+        let Some(change) = self.recent.get(&key) else {
+            return index < self.forgotten;
+        };
+        let changed = match mode {
+            Mode::KeyShare => change.of_key,
+            _ => change.any,
+        };
+        index < self.forgotten || changed > index
+    }
+
+    pub(super) fn remember(&mut self, index: Index, keys: &[(LockKey, Mode)]) {
+        for (key, mode) in keys.iter().filter(|(_, mode)| mode.writes()) {
+            let change = self.recent.entry(*key).or_default();
+            change.any = change.any.max(index);
+            if mode.changes_key() {
+                change.of_key = change.of_key.max(index);
+            }
+            self.order.push_back((index, *key));
+        }
+        while self.order.len() > RECENT_KEYS_MAX {
+            if let Some((index, _)) = self.order.front() {
+                self.forgotten = self.forgotten.max(*index);
+                self.forget(self.forgotten);
+            }
+        }
+    }
+
+    /// Removes the changes up to and including an index.
+    fn forget(&mut self, upto: Index) {
+        while let Some((index, key)) = self.order.front().copied() {
+            if index > upto {
+                break;
+            }
+            self.order.pop_front();
+            if self.recent.get(&key).is_some_and(|it| it.any == index) {
+                self.recent.remove(&key);
+            }
+        }
+    }
+}

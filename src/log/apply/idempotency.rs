@@ -1,0 +1,239 @@
+//! The idempotency records of recent transactions. Applying an entry never depends on them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use pyql_types::id::{Boot, ClusterId, Index, NodeId, TransactionId};
+use pyql_types::idempotency::{IdempotencyRecord, Relayed};
+use serde::{Deserialize, Serialize};
+
+use super::signals::Signals;
+
+/// The number of relayed sessions whose last idempotency record is kept.
+const SESSIONS_MAX: usize = 16_384;
+
+/// The number of clients' request ids that are kept for each data cluster.
+const REQUESTS_MAX: usize = 65_536;
+
+/// The maximum total size of the results in a set of idempotency records.
+const BYTES_MAX: usize = 16 << 20;
+
+/// The memory limit for the request ids of all data clusters, and the overhead of each id. Above
+/// the limit, the data cluster that uses the most evicts its oldest.
+const ALL_REQUESTS_BYTES_MAX: usize = 48 << 20;
+const REQUEST_BYTES: usize = 256;
+
+/// The memory limit for the recent notifications of all data clusters.
+const ALL_NOTIFICATIONS_BYTES_MAX: usize = 8 << 20;
+
+/// The placeholder transaction id of an entry that changes the catalog. No node has the id 0.
+const NO_TRANSACTION: TransactionId = TransactionId {
+    node: NodeId(0),
+    boot: Boot(0),
+    number: 0,
+};
+
+/// An idempotency record with the position of its transaction in the log.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct LoggedRecord {
+    pub index: Index,
+    pub transaction: TransactionId,
+    pub record: Arc<IdempotencyRecord>,
+}
+
+impl LoggedRecord {
+    /// Whether the record's entry changed users or data clusters rather than rows.
+    pub fn is_of_catalog(&self) -> bool {
+        self.transaction == NO_TRANSACTION
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct IdempotencyTable {
+    sessions: RecentRecords<u64>,
+    clients: BTreeMap<ClusterId, RecentRecords<u128>>,
+    signals: BTreeMap<ClusterId, Signals>,
+}
+
+/// The newest idempotency records by their keys.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct RecentRecords<K: Ord> {
+    by_key: BTreeMap<K, LoggedRecord>,
+    by_age: BTreeSet<(Index, K)>,
+    bytes: usize,
+    /// Idempotency records up to this entry may be missing.
+    forgotten: Index,
+}
+
+impl IdempotencyTable {
+    pub(crate) fn of_client(&self, cluster: ClusterId, request: u128) -> Option<LoggedRecord> {
+        self.clients.get(&cluster)?.by_key.get(&request).cloned()
+    }
+
+    /// The last idempotency record of a session; `None` if it is unknown whether it has one after
+    /// `since`.
+    pub(crate) fn of_session(&self, session: u64, since: Index) -> Option<Option<LoggedRecord>> {
+        let found = self.sessions.by_key.get(&session).cloned();
+        (found.is_some() || since >= self.sessions.forgotten).then_some(found)
+    }
+
+    pub(crate) fn with_signals<T>(
+        &self,
+        cluster: ClusterId,
+        read: impl FnOnce(&Signals) -> T,
+    ) -> T {
+        read(self.signals.get(&cluster).unwrap_or(&Signals::default()))
+    }
+
+    pub(super) fn note(
+        &mut self,
+        cluster: ClusterId,
+        index: Index,
+        transaction: TransactionId,
+        record: &Arc<IdempotencyRecord>,
+    ) {
+        let logged = || LoggedRecord {
+            index,
+            transaction,
+            record: record.clone(),
+        };
+        if record.signal.is_some() || record.phase.is_some() {
+            let signals = self.signals.entry(cluster).or_default();
+            if let Some(signal) = &record.signal {
+                signals.note(index, transaction, signal);
+            }
+            if let Some(phase) = &record.phase {
+                signals.prepared.note(index, transaction, phase);
+            }
+            while let Some(largest) = largest_beyond(
+                &mut self.signals,
+                Signals::bytes,
+                ALL_NOTIFICATIONS_BYTES_MAX,
+            ) && largest.forget_oldest()
+            {}
+        }
+        if let Some(relayed) = record.relayed {
+            self.sessions
+                .insert(relayed.session, logged(), SESSIONS_MAX);
+        }
+        if let Some(request) = record.client {
+            self.clients
+                .entry(cluster)
+                .or_default()
+                .insert(request, logged(), REQUESTS_MAX);
+            let bytes = |kept: &RecentRecords<u128>| kept.bytes + kept.by_key.len() * REQUEST_BYTES;
+            while let Some(largest) =
+                largest_beyond(&mut self.clients, bytes, ALL_REQUESTS_BYTES_MAX)
+                && largest.forget_oldest()
+            {}
+        }
+    }
+
+    pub(crate) fn note_catalog_change(&mut self, index: Index, request: Relayed) {
+        let logged = LoggedRecord {
+            index,
+            transaction: NO_TRANSACTION,
+            record: Arc::new(IdempotencyRecord {
+                relayed: Some(request),
+                ..IdempotencyRecord::default()
+            }),
+        };
+        self.sessions.insert(request.session, logged, SESSIONS_MAX);
+    }
+
+    /// Frees the request id of a transaction that has no effect.
+    pub(super) fn note_skipped(&mut self, cluster: ClusterId, transaction: TransactionId) {
+        if let Some(signals) = self.signals.get_mut(&cluster) {
+            signals.note_skipped(transaction);
+        }
+        if let Some(clients) = self.clients.get_mut(&cluster)
+            && let Some((key, _)) = clients
+                .by_key
+                .iter()
+                .find(|(_, it)| it.transaction == transaction)
+        {
+            clients.remove(*key);
+        }
+    }
+
+    pub(super) fn retain(&mut self, exists: impl Fn(&ClusterId) -> bool) {
+        self.signals.retain(|cluster, _| exists(cluster));
+        self.clients.retain(|cluster, _| exists(cluster));
+    }
+}
+
+/// Returns the state of the data cluster that uses the most bytes, if the total exceeds `limit`.
+fn largest_beyond<T>(
+    all: &mut BTreeMap<ClusterId, T>,
+    bytes: impl Fn(&T) -> usize,
+    limit: usize,
+) -> Option<&mut T> {
+    if all.values().map(&bytes).sum::<usize>() <= limit {
+        return None;
+    }
+    all.values_mut().max_by_key(|kept| bytes(kept))
+}
+
+impl<K: Ord + Copy> RecentRecords<K> {
+    fn insert(&mut self, key: K, logged: LoggedRecord, count_max: usize) {
+        let index = logged.index;
+        self.bytes += logged.record.bytes();
+        if let Some(earlier) = self.by_key.insert(key, logged) {
+            self.uncount(key, &earlier);
+        }
+        self.by_age.insert((index, key));
+        while (self.by_key.len() > count_max || self.bytes > BYTES_MAX) && self.forget_oldest() {}
+    }
+
+    /// Evicts the oldest idempotency record. Returns `false` if there is none.
+    fn forget_oldest(&mut self) -> bool {
+        let Some((index, oldest)) = self.by_age.pop_first() else {
+            return false;
+        };
+        self.forgotten = index;
+        self.remove(oldest);
+        true
+    }
+
+    fn remove(&mut self, key: K) {
+        if let Some(logged) = self.by_key.remove(&key) {
+            self.uncount(key, &logged);
+        }
+    }
+
+    fn uncount(&mut self, key: K, logged: &LoggedRecord) {
+        self.by_age.remove(&(logged.index, key));
+        self.bytes = self.bytes.saturating_sub(logged.record.bytes());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_evicted_record_is_not_taken_for_a_missing_one() {
+        let mut records = IdempotencyTable::default();
+        for number in 0..=SESSIONS_MAX as u64 {
+            let relayed = Relayed {
+                session: number,
+                request: 0,
+                is_first: true,
+            };
+            let id = TransactionId {
+                node: NodeId(1),
+                boot: Boot(1),
+                number,
+            };
+            records.note(
+                ClusterId(uuid::Uuid::nil()),
+                Index(2 + number),
+                id,
+                &Arc::new(IdempotencyRecord::of_statement(relayed, None, &[])),
+            );
+        }
+        assert_eq!(records.of_session(0, Index(1)), None);
+        assert_eq!(records.of_session(0, Index(2)), Some(None));
+        assert!(matches!(records.of_session(1, Index(1)), Some(Some(_))));
+    }
+}

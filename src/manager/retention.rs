@@ -1,0 +1,102 @@
+//! Keeps log entries that no replica needs: for backups and restores that run, and for
+//! restores to a moment between two backups.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use pyql_base::error::Result;
+use pyql_base::runtime::{Instant, Runtime};
+use pyql_log::Log;
+use pyql_types::id::Index;
+
+/// The default for [`LogRetention::bytes`]. A node that joins receives all kept entries at once.
+pub const RETAINED_BYTES: u64 = 1 << 30;
+
+/// The interval at which the first entry to keep is searched, which reads much of the log.
+const SEARCH_EVERY: Duration = Duration::from_secs(60);
+
+/// How much of the log an operator wants to keep.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LogRetention {
+    /// The age up to which entries are kept.
+    pub age: Duration,
+    /// The maximum size of the retained entries. Beyond it, the oldest are deleted regardless of
+    /// age.
+    pub bytes: u64,
+}
+
+/// Keeps the entries after an index until it is dropped.
+pub struct LogHold(#[expect(dead_code, reason = "`Keeping` refers to it")] Arc<Index>);
+
+/// The reasons to keep entries.
+pub(super) struct Retention {
+    wanted: LogRetention,
+    holds: Mutex<Vec<Weak<Index>>>,
+    /// The time and the result of the last search.
+    found: Mutex<Option<(Instant, Index)>>,
+}
+
+impl Retention {
+    pub(super) fn new(wanted: LogRetention) -> Retention {
+        Retention {
+            wanted,
+            holds: Mutex::default(),
+            found: Mutex::default(),
+        }
+    }
+
+    pub(super) fn hold(&self, after: Index) -> LogHold {
+        let after = Arc::new(after);
+        self.holds.lock().push(Arc::downgrade(&after));
+        LogHold(after)
+    }
+
+    /// Lowers a truncation index as far as the retention policy and the holds require.
+    pub(super) async fn lower(
+        &self,
+        truncation_index: Index,
+        log: &Log,
+        runtime: &Runtime,
+    ) -> Result<Index> {
+        let truncation_index = if self.wanted.age.is_zero() {
+            truncation_index
+        } else {
+            truncation_index.min(self.last_unwanted(log, runtime).await?)
+        };
+        let mut holds = self.holds.lock();
+        holds.retain(|it| it.strong_count() > 0);
+        let held = holds.iter().filter_map(Weak::upgrade);
+        Ok(held.fold(truncation_index, |truncation_index, it| {
+            truncation_index.min(*it)
+        }))
+    }
+
+    async fn last_unwanted(&self, log: &Log, runtime: &Runtime) -> Result<Index> {
+        let now = runtime.now();
+        let found = *self.found.lock();
+        if let Some((_, index)) = found.filter(|it| now.since(it.0) < SEARCH_EVERY) {
+            return Ok(index);
+        }
+        let age = i64::try_from(self.wanted.age.as_micros()).unwrap_or(i64::MAX);
+        let old = last_before(log, runtime.unix_micros().saturating_sub(age)).await?;
+        let index = old.max(log.bytes_after(self.wanted.bytes, u64::MAX).await?);
+        *self.found.lock() = Some((now, index));
+        Ok(index)
+    }
+}
+
+/// Finds the last entry before a time by binary search. An entry without a time counts as later.
+async fn last_before(log: &Log, time: i64) -> Result<Index> {
+    let mut low = log.first_index().0;
+    let mut high = log.state().applied.0 + 1;
+    while low < high {
+        let middle = low.midpoint(high);
+        let entries = log.entries(Index(middle), 1).await?;
+        match entries.first().and_then(|it| it.time) {
+            Some(proposed) if proposed < time => low = middle + 1,
+            _ => high = middle,
+        }
+    }
+    Ok(Index(low.saturating_sub(1)))
+}
