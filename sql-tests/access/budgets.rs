@@ -145,7 +145,8 @@ impl Checks<'_> {
 
     /// Replicas are left only what is cheap, with all constraints and assignments counted together.
     async fn costs(&mut self, eve: &Client) {
-        let squares = ["CHECK (x * x / x > 0)"; 20].join(", ");
+        let squares = ["CHECK (p * p / p > 0)"; 20].join(", ");
+        let comparisons = ["CHECK (x <> 1)"; 30].join(", ");
         for (checks, set, is_point) in [
             ("CHECK (x >= 0)", "x = x + 1, t = t || 'a', n = n * 2", true),
             ("CHECK (t IN ('a', 'b'))", "n = n + 1", true),
@@ -154,13 +155,20 @@ impl Checks<'_> {
             ("CHECK (ROW(t, t)::text <> '')", "n = 1", false),
             ("CHECK (t || t <> '')", "n = 1", false),
             (&squares, "n = 1", false),
+            (&comparisons, "n = 1", false),
+            ("CHECK (p * p / 3 >= 0)", "p = p * 1.05 + n", true),
+            ("CHECK (x * x > 0)", "n = 1", false),
+            ("CHECK (coalesce(x, 1) % 7 > 0)", "n = 1", false),
+            ("CHECK (p * 1e9000 > 0)", "n = 1", false),
+            ("CHECK (n > 0)", "x = x / 3", false),
+            ("CHECK (n > 0)", "p = p / 1e9000", false),
             ("CHECK (n > 0)", "c = c::char(4000000)", false),
             ("CHECK (n > 0)", "t = t::numeric::text", false),
             ("CHECK (n > 0)", "a = a::char(9)[]", false),
         ] {
             let create = format!(
                 "DROP TABLE IF EXISTS costly;
-                 CREATE TABLE costly (id int PRIMARY KEY, n int, x numeric, t text, c bpchar, a text[], {checks})"
+                 CREATE TABLE costly (id int PRIMARY KEY, n int, x numeric, p numeric(12, 2), t text, c bpchar, a text[], {checks})"
             );
             self.expect(eve, &create, "").await;
             let explain = format!("EXPLAIN UPDATE costly SET {set} WHERE id = 1");

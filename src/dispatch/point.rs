@@ -273,7 +273,7 @@ impl PointContext<'_> {
                 _ if expression.ty.element().shape().is_some() => return Ok(None),
                 _ if !self.knows_growth(&folded.expression, *position) => return Ok(None),
                 _ => {
-                    cost += apply_cost::cost(&folded.expression);
+                    cost += apply_cost::cost(&folded.expression, &folded.parameters);
                     if cost > COST_MAX {
                         return Ok(None);
                     }

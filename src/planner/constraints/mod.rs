@@ -192,7 +192,7 @@ impl Rules {
             Ok(Arc::new(CompiledCheck {
                 name: check.name.clone(),
                 sql: check.expression.clone(),
-                cost: apply_cost::cost(&expression),
+                cost: apply_cost::cost(&expression, &[]),
                 expression,
                 relation,
             }))
