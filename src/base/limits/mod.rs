@@ -166,7 +166,7 @@ pub struct Limits {
 }
 
 /// The maximum work for one part of a row's unique key, as the number of checks
-/// of the limits. It takes about a tenth of a second.
+/// of the limits. These are 32 million units, about a tenth of a second in an optimised build.
 const KEY_CHECKS_MAX: usize = 64;
 
 impl Default for Limits {

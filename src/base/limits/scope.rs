@@ -68,14 +68,14 @@ struct LongWorkLimits {
     limits: Arc<Limits>,
     /// Checked in addition to the session's own cancel requests.
     stop: Option<StopCondition>,
-    /// The number of checks so far.
+    /// The number of checks so far. A large step counts as all the checks that it has skipped.
     checks: Cell<usize>,
 }
 
 impl LongWorkLimits {
     /// Fails if the work must stop or may not hold `held` bytes, of which
-    /// `more` are not allocated yet.
-    fn check(&self, held: usize, more: usize) -> Result<()> {
+    /// `more` are not allocated yet. `units` is the size of the step that causes the check.
+    fn check(&self, held: usize, more: usize, units: usize) -> Result<()> {
         let stopped = self.stop.as_ref().is_some_and(|stop| stop());
         if stopped || (self.limits.is_cancelled)() {
             return Err(Error::new(
@@ -83,7 +83,8 @@ impl LongWorkLimits {
                 "canceling statement due to user request",
             ));
         }
-        self.checks.set(self.checks.get() + 1);
+        let checks = 1 + units / UNITS_PER_CHECK;
+        self.checks.set(self.checks.get().saturating_add(checks));
         if self.checks.get() > self.limits.checks_max {
             let message = "an expression of a unique index takes too long";
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
@@ -232,7 +233,7 @@ pub fn spend(units: usize) -> Result<()> {
         UNITS.set(left - units);
         return Ok(());
     }
-    check_limits(0)
+    check_limits(0, units)
 }
 
 /// Checks whether a value of this size may be created, and counts the work
@@ -240,7 +241,7 @@ pub fn spend(units: usize) -> Result<()> {
 #[inline]
 pub fn check_allocation(bytes: usize) -> Result<()> {
     if bytes >= SMALL_BYTES {
-        check_limits(bytes)?;
+        check_limits(bytes, 0)?;
     }
     spend(bytes / 8)
 }
@@ -351,7 +352,7 @@ pub fn hand_over_rows() {
 }
 
 #[cold]
-fn check_limits(bytes: usize) -> Result<()> {
+fn check_limits(bytes: usize, units: usize) -> Result<()> {
     CURRENT.with_borrow_mut(|current| {
         let Some(scope) = current else {
             UNITS.set(usize::MAX);
@@ -362,7 +363,7 @@ fn check_limits(bytes: usize) -> Result<()> {
                 ScopeKind::Brief if bytes > 0 && bytes <= BRIEF_BYTES => None,
                 ScopeKind::Brief => Some(Error::new(TOO_LONG, "brief work takes too long")),
                 ScopeKind::Long(allowance) => {
-                    let checked = allowance.check(held(scope).saturating_add(bytes), bytes);
+                    let checked = allowance.check(held(scope).saturating_add(bytes), bytes, units);
                     checked.err()
                 }
             };

@@ -73,6 +73,18 @@ fn long_work_ends_when_it_is_cancelled_or_its_time_is_over() {
 }
 
 #[test]
+fn the_work_for_a_key_is_bounded_whatever_the_size_of_its_steps() {
+    let limits = Arc::new(Limits::new(node(1 << 30), || false).for_keys());
+    let work =
+        |steps: usize, units: usize| limits.run(|| (0..steps).try_for_each(|_| spend(units)));
+    let refused = Some(SqlState::PROGRAM_LIMIT_EXCEEDED);
+    assert_eq!(state(work(20_000, 1000)), None);
+    assert_eq!(state(work(1, 20_000_000)), None);
+    assert_eq!(state(work(40_000, 1000)), refused);
+    assert_eq!(state(work(1, 40_000_000)), refused);
+}
+
+#[test]
 fn a_statement_gets_no_more_memory_than_work_mem() {
     let limits = Arc::new(Limits::new(node(1 << 30), || false));
     limits.set(64 << 20, None);
