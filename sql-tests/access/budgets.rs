@@ -29,6 +29,7 @@ pub(crate) async fn run(data: &Path) -> Vec<String> {
     checks.databases().await;
     checks.definitions().await;
     checks.point_writes().await;
+    checks.metrics().await;
     checks.storage().await;
     checks.held_snapshot().await;
     for number in 0..16 {
@@ -141,6 +142,34 @@ impl Checks<'_> {
             .await;
         self.costs(&eve).await;
         self.admin("DROP DATABASE d3 WITH (FORCE)").await;
+    }
+
+    /// The metrics of a replica go with it.
+    async fn metrics(&mut self) {
+        self.admin("CREATE DATABASE brief").await;
+        let admin = self.client("admin", "brief").await;
+        self.expect(&admin, "CREATE TABLE t (a int)", "").await;
+        self.expect(&admin, "INSERT INTO t VALUES (1)", "").await;
+        let replica = admin
+            .query_one("SELECT min(id)::text FROM pyql.replicas", &[])
+            .await;
+        let replica: String = replica.expect("it has replicas").get(0);
+        let series = format!("pyql_apply_seconds_count{{replica=\"{replica}\"}}");
+        self.expect_series(&series, true).await;
+        self.admin("DROP DATABASE brief WITH (FORCE)").await;
+        self.expect_series(&series, false).await;
+    }
+
+    /// Waits until the metrics have a series, or no longer have it.
+    async fn expect_series(&mut self, series: &str, exists: bool) {
+        let began = Instant::now();
+        while self.sandbox.metric(series).await.is_some() != exists {
+            if began.elapsed() > MEASURED_MAX {
+                self.wrong.push(format!("{series} exists: {}", !exists));
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
     }
 
     /// Replicas are left only what is cheap, with all constraints and assignments counted together.

@@ -101,6 +101,12 @@ impl Metrics {
         }
     }
 
+    /// Removes the series of the replicas for whose id `exists` is false.
+    pub fn retain_replicas(&self, exists: impl Fn(u64) -> bool) {
+        self.apply.retain(|replica, _| exists(*replica));
+        self.taken_out.retain(|replica, _| exists(*replica));
+    }
+
     pub fn logged(&self, transactions: usize) {
         self.entries.fetch_add(1, Ordering::Relaxed);
         self.transactions

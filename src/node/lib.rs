@@ -20,6 +20,7 @@ pub mod recover;
 mod roster;
 pub mod sandbox;
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,6 +56,9 @@ use config::refused_certificate;
 pub use config::{Bootstrap, GroupConfig, NodeConfig};
 use directory::{open_directory, raise_format};
 use group::GroupMembership;
+
+/// How often the metrics of dropped replicas are removed.
+const PRUNE_METRICS_EVERY: Duration = Duration::from_secs(1);
 
 /// The time limit for the front ends to finish their clients at shutdown.
 const DRAIN_MAX: Duration = Duration::from_secs(12);
@@ -130,6 +134,7 @@ impl Node {
             node.serve_peers(listener, &rest, &sessions)?;
         }
         node.follow_elections(&membership);
+        node.prune_metrics();
         if let Err(error) = node.begin_alone(&membership).await {
             node.stop().await;
             return Err(error);
@@ -200,6 +205,24 @@ impl Node {
             };
             self.tasks.spawn("keep the nodes' addresses", known);
         }
+    }
+
+    /// Keeps removing the metrics of dropped replicas, whichever node leads. Removing them once
+    /// would not do, because a delivery may end after its replica was dropped.
+    fn prune_metrics(&self) {
+        let parts = self.parts.clone();
+        let stop = self.tasks.token().clone();
+        self.tasks.spawn("prune metrics", async move {
+            let pause = || stop.run_until_cancelled(parts.runtime.sleep(PRUNE_METRICS_EVERY));
+            while pause().await.is_some() {
+                let catalog = parts.log.state().catalog.clone();
+                let replicas = catalog.clusters.values().flat_map(|it| it.replicas.keys());
+                let existing: BTreeSet<u64> = replicas.map(|id| id.0).collect();
+                // A replica may have been created since the catalog was read.
+                let exists = |id: u64| id >= catalog.next_replica || existing.contains(&id);
+                parts.metrics.retain_replicas(exists);
+            }
+        });
     }
 
     /// See [`ListenerTls::reload`].
