@@ -90,3 +90,23 @@ SELECT indexdef FROM pg_indexes WHERE tablename IN ('early', 'later', 'copied') 
 SELECT conrelid::regclass::text, pg_get_constraintdef(oid) FROM pg_constraint WHERE conname LIKE 'events%' ORDER BY 1, 2;
 SELECT pg_get_partkeydef('events'::regclass);
 DROP TRIGGER told ON events;
+
+-- The literals in a ROW have the types of the fields that it is converted to.
+CREATE TYPE grade AS ENUM ('a', 'b');
+CREATE TYPE mark AS (points int, grade grade);
+CREATE TYPE report AS (mark mark, note text);
+CREATE DOMAIN usual_mark AS mark DEFAULT ROW(2, 'a');
+CREATE TABLE exams (
+  id int, plain mark DEFAULT ROW(1, 'a'), nested report DEFAULT ((1, 'b'), 'a'), blank mark DEFAULT ROW(0, NULL), usual usual_mark
+);
+CREATE FUNCTION grade_of(m mark) RETURNS grade LANGUAGE sql AS 'SELECT m.grade';
+CREATE VIEW marks AS SELECT ARRAY[ROW(1, 'a')]::mark[] AS list, grade_of(ROW(1, 'b')) AS passed;
+CREATE FUNCTION examine() RETURNS void BEGIN ATOMIC INSERT INTO exams (id) VALUES (1); END;
+ALTER TYPE grade RENAME VALUE 'a' TO 'z';
+SELECT examine();
+ALTER TYPE grade RENAME VALUE 'b' TO 'a';
+INSERT INTO exams (id) VALUES (2);
+SELECT * FROM exams ORDER BY id;
+SELECT * FROM marks;
+SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adrelid = 'exams'::regclass ORDER BY adnum;
+SELECT pg_get_viewdef('marks');

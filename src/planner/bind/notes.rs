@@ -41,6 +41,8 @@ pub(super) struct Notes {
     pub(super) routines: BTreeMap<Location, ObjectId>,
     /// The values of literals.
     pub(super) constants: HashMap<ExpressionKey, Expression>,
+    /// The item of each ROW that each of its fields comes from.
+    rows: HashMap<ExpressionKey, Vec<ExpressionKey>>,
     /// The types to which expressions are converted implicitly.
     pub(super) casts: HashMap<ExpressionKey, Type>,
     pub(super) columns: BTreeMap<Location, Expression>,
@@ -111,6 +113,17 @@ impl Notes {
             self.domains
                 .extend(guard.declared.as_domain().map(|it| (key(expr), it)));
         }
+        if let Node::Row(items) = &expr.node {
+            let fields = items.iter().flat_map(|item| {
+                let width = match item.node {
+                    Node::Star(_) => self.stars.get(&item.location).map_or(0, Vec::len),
+                    _ => 1,
+                };
+                std::iter::repeat_n(key(item), width)
+            });
+            let fields: Vec<ExpressionKey> = fields.collect();
+            self.rows.insert(key(expr), fields);
+        }
         let has_fields = matches!(&expr.node, Node::Cast { ty, operand } if ty.fields.is_some() && matches!(operand.node, Node::String(_)));
         if has_fields || matches!(expr.node, Node::Integer(_) | Node::Decimal(_)) {
             self.constants.insert(key(expr), bound.clone());
@@ -138,8 +151,32 @@ impl Notes {
         };
         if *from == Type::Unknown && matches!(result.kind, ExpressionKind::Constant(_)) {
             self.constants.insert(key, result.clone());
+        } else if result.ty.is_composite() {
+            self.converted_fields(key, result);
         } else if is_implicit && !result.ty.is_record() {
             self.casts.insert(key, result.ty.clone());
+        }
+    }
+
+    /// Gives the literals of a ROW, which were taken for texts, the types of the fields of the
+    /// composite value that it was converted to.
+    fn converted_fields(&mut self, row: ExpressionKey, result: &Expression) {
+        if let ExpressionKind::Cast { operand, .. } = &result.kind
+            && let ExpressionKind::Record(fields) = &operand.kind
+            && let Some(items) = self.rows.get(&row).cloned()
+            && items.len() == fields.len()
+        {
+            for (item, field) in items.into_iter().zip(fields) {
+                // A field of a user's type also accepts a constant such as `'a'::text`.
+                let is_label = self.types.get(&item) == Some(&Type::Text)
+                    && field.ty.element().shape().is_some()
+                    && matches!(field.kind, ExpressionKind::Constant(_));
+                if is_label {
+                    self.constants.insert(item, field.clone());
+                } else {
+                    self.converted(item, field, false);
+                }
+            }
         }
     }
 

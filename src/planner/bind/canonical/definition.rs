@@ -8,7 +8,7 @@ use pyql_base::error::Result;
 use pyql_catalog::schema::{FIRST_USER_OID, Table};
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::coerce::Strength;
-use pyql_expression::expression::Expression;
+use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::deparse_stored;
 use pyql_expression::stored;
 use pyql_parser::parse;
@@ -47,7 +47,8 @@ impl DdlPlanner<'_> {
         sql: &StoredSql,
         table: &Arc<Table>,
     ) -> Result<StoredSql> {
-        let noted = self.noted_text(&stored::text(sql, Some(table), &self.schema), Some(table))?;
+        let text = stored::text(sql, Some(table), &self.schema);
+        let noted = self.noted_text(&text, Some(table), &Type::Unknown)?;
         let text = self.canonical_text(&noted, Some(table));
         self.resolved_or(text, &noted.bound, Some(table))
     }
@@ -79,10 +80,10 @@ impl DdlPlanner<'_> {
             return Ok(None);
         }
         let text = self.printed(written, table, Style::Plain)?;
-        let plain = self.noted_text(&text, table)?;
+        let plain = self.noted_text(&text, table, &written.bound.ty)?;
         let complete = self.printed(&plain, table, Style::Complete)?;
         let is_same = |it: &Noted| mean_the_same(&it.bound, &written.bound);
-        Ok(match self.noted_text(&complete, table) {
+        Ok(match self.noted_text(&complete, table, &written.bound.ty) {
             Ok(noted) if is_same(&noted) => Some(complete),
             _ => is_same(&plain).then_some(text),
         })
@@ -108,16 +109,12 @@ impl DdlPlanner<'_> {
         deparse_stored::stored_expression(&expr, self.binding.context)
     }
 
-    fn noted_text(&self, text: &str, table: Option<&Arc<Table>>) -> Result<Noted> {
-        self.noted(
-            parse::parse_expression(text)?,
-            Some(text),
-            table,
-            &Type::Unknown,
-        )
+    fn noted_text(&self, text: &str, table: Option<&Arc<Table>>, ty: &Type) -> Result<Noted> {
+        self.noted(parse::parse_expression(text)?, Some(text), table, ty)
     }
 
-    /// Binds an expression of a stored text or of the statement. A literal gets the type `ty`.
+    /// Binds an expression of a stored text or of the statement. A literal or a ROW gets the type
+    /// `ty`.
     fn noted(
         &self,
         syntax: Expr,
@@ -141,7 +138,8 @@ impl DdlPlanner<'_> {
             ..Scope::default()
         });
         let mut bound = binder.expression(&syntax)?;
-        if bound.ty == Type::Unknown {
+        let is_row = matches!(bound.kind, ExpressionKind::Record(_));
+        if bound.ty == Type::Unknown || is_row && ty.is_composite() {
             bound = binder.coerce(
                 bound,
                 &ty.without_modifier(),
