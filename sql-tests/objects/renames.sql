@@ -110,3 +110,19 @@ SELECT * FROM exams ORDER BY id;
 SELECT * FROM marks;
 SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adrelid = 'exams'::regclass ORDER BY adnum;
 SELECT pg_get_viewdef('marks');
+
+-- A body follows the renames of the fields that it assigns to.
+CREATE TYPE span AS (low int, high int);
+CREATE TYPE spans AS (low span, list span[]);
+CREATE TABLE measures (id int PRIMARY KEY, one span, many spans);
+CREATE FUNCTION measure() RETURNS void BEGIN ATOMIC
+  INSERT INTO measures (id, one.low, one.high) VALUES (1, 2, 3) ON CONFLICT (id) DO UPDATE SET one.high = 4;
+  UPDATE measures SET many.low.low = 5, many.list[1].low = 6;
+END;
+ALTER TYPE span RENAME ATTRIBUTE low TO first;
+ALTER TYPE span RENAME ATTRIBUTE high TO low;
+ALTER TYPE spans RENAME ATTRIBUTE list TO others;
+SELECT measure();
+SELECT * FROM measures;
+SELECT measure();
+SELECT * FROM measures;

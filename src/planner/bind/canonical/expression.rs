@@ -43,7 +43,11 @@ impl<'a> Rewriter<'a> {
             Node::Field {
                 operand,
                 field: Some(field),
-            } => self.rename_field(operand, field)?,
+            } => {
+                if let Some(ty) = self.type_of(operand) {
+                    self.rename_field(ty, field)?;
+                }
+            }
             Node::Row(items) => {
                 for expr in std::mem::take(items) {
                     items.extend(
@@ -82,9 +86,9 @@ impl<'a> Rewriter<'a> {
         }
     }
 
-    /// Gives the field of a composite value the name that it has now.
-    fn rename_field(&self, operand: &Expr, field: &mut Name) -> Result<()> {
-        if let Some(Type::Defined(old)) = self.type_of(operand)
+    /// Gives a field of a composite type the name that it has now.
+    pub(super) fn rename_field(&self, ty: &Type, field: &mut Name) -> Result<()> {
+        if let Type::Defined(old) = ty
             && let Some((number, ..)) = old.attributes().find(|(_, name, _)| *name == field.text)
             && let Some(Type::Defined(new)) = self.binding.schema.type_with(old.oid)
         {

@@ -11,6 +11,7 @@ use pyql_types::id::TableId;
 
 use super::{Rewriter, name, unresolved};
 use crate::bind::notes::{NotedItem, target_location};
+use crate::bind::part::part_type;
 
 impl<'a> Rewriter<'a> {
     /// Rewrites a query or a write. `is_named` says whether anything can refer to the columns of
@@ -99,8 +100,26 @@ impl<'a> Rewriter<'a> {
         Ok(())
     }
 
+    /// Gives the fields in the target of an assignment the names that they have now. `column` must
+    /// not be renamed yet.
+    fn rename_fields(&self, target: &NotedItem, column: &Name, steps: &mut [Step]) -> Result<()> {
+        let table = target.table.as_ref().ok_or_else(unresolved)?;
+        let (_, column) = table.column_named(&column.text).ok_or_else(unresolved)?;
+        // The type of each part is found by the old names before it.
+        for at in (0..steps.len()).rev() {
+            let ty = part_type(&column.ty, &steps[..at]);
+            if let Step::Field(field) = &mut steps[at] {
+                self.rename_field(&ty, field)?;
+            }
+        }
+        Ok(())
+    }
+
     fn assignments(&mut self, target: &NotedItem, set: &mut [Assignment]) -> Result<()> {
         for assignment in set {
+            if let [column] = assignment.columns.as_slice() {
+                self.rename_fields(target, column, &mut assignment.part)?;
+            }
             (assignment.columns.iter_mut())
                 .try_for_each(|name| self.rename_column(target, name))?;
             self.expressions(assignment.part.iter_mut().flat_map(Step::subscripts_mut))?;
@@ -130,6 +149,9 @@ impl<'a> Rewriter<'a> {
             let visible = target.table.iter().flat_map(|table| table.visible());
             let leading = visible.take(width).map(|(_, column)| name(&column.name));
             insert.columns = Some(leading.collect());
+        }
+        for (column, steps) in insert.columns.iter().flatten().zip(&mut insert.parts) {
+            self.rename_fields(target, column, steps)?;
         }
         let mut columns = insert.columns.iter_mut().flatten();
         columns.try_for_each(|column| self.rename_column(target, column))?;
