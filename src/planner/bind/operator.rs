@@ -362,13 +362,24 @@ impl Binder<'_> {
             return self.in_rows(columns, list, negated, location);
         }
         let value = self.expression(operand)?;
-        let items = self.expressions(list)?;
+        let mut items = self.expressions(list)?;
         let mut types = vec![value.ty.clone()];
         types.extend(items.iter().map(|item| item.ty.clone()));
         let common = coerce::common_type(&types, "IN").ok();
         let Some(common) = common.filter(|ty| !ty.is_record()) else {
             return self.in_each(&value, items, list, negated, location);
         };
+        // The operator compares oids, but the literals are names. As in PostgreSQL, a single item is
+        // an operand of `=`.
+        if common.is_reg() && items.len() > 1 {
+            let pairs = items.into_iter().zip(list);
+            items = pairs
+                .map(|(item, expr)| match item.ty {
+                    Type::Unknown => self.coerce(item, &common, Strength::Implicit, expr.location),
+                    _ => Ok(item),
+                })
+                .collect::<Result<_>>()?;
+        }
         let left = match &value.ty {
             Type::Unknown => common.clone(),
             known => known.clone(),
