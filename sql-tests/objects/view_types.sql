@@ -54,3 +54,11 @@ DROP TYPE "Role";
 ALTER TYPE "Role_new" RENAME TO "Role";
 COMMIT;
 TABLE u;
+
+-- A domain over an enum is compared only after a cast, which a definition must keep.
+CREATE TYPE shade AS ENUM ('dark', 'light');
+CREATE DOMAIN tint AS shade;
+CREATE TABLE walls (tint tint CHECK (tint::shade <> 'dark'));
+CREATE VIEW lit AS SELECT tint::shade = 'light' AS is_light, tint::shade IN ('dark', 'light') AS is_known FROM walls;
+ALTER TYPE shade RENAME VALUE 'light' TO 'bright';
+SELECT pg_get_viewdef('lit'), pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = 'walls'::regclass;

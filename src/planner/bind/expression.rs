@@ -22,8 +22,13 @@ impl Binder<'_> {
             .as_mut()
             .map(|it| std::mem::take(&mut it.operands));
         let bound = self.nested(|binder| binder.expression_here(expr));
+        let has_enum_domain = self.notes.is_some()
+            && matches!(&bound, Ok(value) if value.ty.is_enum() && self.domain_of(value).is_some());
         if let (Some(notes), Some(beside), Ok(bound)) = (&mut self.notes, beside, &bound) {
             notes.bound(expr, bound, beside);
+            if has_enum_domain {
+                notes.add_enum_domain(expr);
+            }
         }
         bound
     }

@@ -2,7 +2,7 @@
 //! while a view is defined, and [`super::canonical`] writes them into the query.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 
@@ -35,6 +35,8 @@ pub(super) struct Notes {
     pub(super) types: HashMap<ExpressionKey, Type>,
     /// The domains that casts name.
     pub(super) domains: HashMap<ExpressionKey, Type>,
+    /// The values whose type is a domain over an enum. PostgreSQL compares them only after a cast.
+    pub(super) enum_domains: HashSet<ExpressionKey>,
     /// The types of casts that are written as calls.
     pub(super) called_types: BTreeMap<Location, Type>,
     /// The routine to which each call was resolved.
@@ -127,6 +129,14 @@ impl Notes {
         let has_fields = matches!(&expr.node, Node::Cast { ty, operand } if ty.fields.is_some() && matches!(operand.node, Node::String(_)));
         if has_fields || matches!(expr.node, Node::Integer(_) | Node::Decimal(_)) {
             self.constants.insert(key(expr), bound.clone());
+        }
+    }
+
+    /// Records that a [bound](Notes::bound) value has a domain over an enum, unless it is a cast to
+    /// the enum.
+    pub(super) fn add_enum_domain(&mut self, expr: &Expr) {
+        if !matches!(expr.node, Node::Cast { .. }) || self.domains.contains_key(&key(expr)) {
+            self.enum_domains.insert(key(expr));
         }
     }
 

@@ -61,21 +61,7 @@ impl<'a> Rewriter<'a> {
             _ => {}
         }
         let is_varchar = matches!(&expr.node, Node::InList { operand, .. } if matches!(self.type_of(operand), Some(Type::Varchar(_))));
-        let shows_casts = !matches!(&expr.node, Node::Call(call) if call.has_keywords);
-        let untyped = match &expr.node {
-            Node::Call(call) => untyped_arguments(call),
-            _ => 0..0,
-        };
-        for (at, operand) in expr.operands_mut().into_iter().enumerate() {
-            if untyped.contains(&at) && matches!(operand.node, Node::String(_) | Node::Null) {
-                continue;
-            }
-            let cast = self.notes.casts.get(&key(operand)).filter(|_| shows_casts);
-            self.expression(operand)?;
-            if let (Some(ty), Style::Complete) = (cast, self.style) {
-                *operand = self.cast(operand.clone(), ty)?;
-            }
-        }
+        self.operands(expr)?;
         if let Some(query) = expr.subquery_mut() {
             self.query(query, &[], false)?;
         }
@@ -84,6 +70,32 @@ impl<'a> Rewriter<'a> {
             Style::Complete => self.complete(expr, own, is_varchar),
             _ => Ok(()),
         }
+    }
+
+    /// Rewrites the operands of an expression, and adds the casts that were implicit.
+    fn operands(&mut self, expr: &mut Expr) -> Result<()> {
+        let shows_casts = !matches!(&expr.node, Node::Call(call) if call.has_keywords);
+        let untyped = match &expr.node {
+            Node::Call(call) => untyped_arguments(call),
+            _ => 0..0,
+        };
+        let compares = is_comparison(&expr.node);
+        for (at, operand) in expr.operands_mut().into_iter().enumerate() {
+            if untyped.contains(&at) && matches!(operand.node, Node::String(_) | Node::Null) {
+                continue;
+            }
+            let cast = if compares && self.notes.enum_domains.contains(&key(operand)) {
+                self.type_of(operand)
+            } else {
+                let is_shown = shows_casts && self.style == Style::Complete;
+                self.notes.casts.get(&key(operand)).filter(|_| is_shown)
+            };
+            self.expression(operand)?;
+            if let Some(ty) = cast {
+                *operand = self.cast(operand.clone(), ty)?;
+            }
+        }
+        Ok(())
     }
 
     /// Gives a field of a composite type the name that it has now.
@@ -103,6 +115,7 @@ impl<'a> Rewriter<'a> {
     fn written_cast(&mut self, operand: &mut Expr, ty: &Type) -> Result<Expr> {
         let constant = self.notes.constants.get(&key(operand)).map(|it| &it.ty);
         let mut is_needed = constant.or(self.type_of(operand)) != Some(ty);
+        is_needed |= self.notes.enum_domains.contains(&key(operand));
         // After ANY, a subquery is one array only with its cast.
         is_needed |= matches!((&operand.node, ty), (Node::Scalar(_), Type::Array(_)));
         let is_flat = |items: &[Expr]| {
@@ -277,6 +290,20 @@ impl<'a> Rewriter<'a> {
             _ => {}
         }
         Ok(())
+    }
+}
+
+/// Whether an expression applies a comparison operator to its operands.
+fn is_comparison(written: &Node) -> bool {
+    match written {
+        Node::Operator { symbol, .. } => symbol != "||",
+        Node::Between { .. }
+        | Node::InList { .. }
+        | Node::InQuery { .. }
+        | Node::Quantified { .. }
+        | Node::IsDistinct { .. }
+        | Node::NullIf(..) => true,
+        _ => false,
     }
 }
 
