@@ -62,3 +62,8 @@ CREATE TABLE walls (tint tint CHECK (tint::shade <> 'dark'));
 CREATE VIEW lit AS SELECT tint::shade = 'light' AS is_light, tint::shade IN ('dark', 'light') AS is_known FROM walls;
 ALTER TYPE shade RENAME VALUE 'light' TO 'bright';
 SELECT pg_get_viewdef('lit'), pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = 'walls'::regclass;
+
+-- An array of casts to a domain is an array of the domain.
+CREATE DOMAIN floor_number AS int;
+CREATE VIEW floors AS SELECT ARRAY[1]::floor_number[] AS whole, ARRAY[1::floor_number] AS items;
+SELECT pg_typeof(whole), pg_typeof(items), pg_typeof(whole[1]), * FROM floors;

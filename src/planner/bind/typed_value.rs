@@ -215,6 +215,10 @@ impl Binder<'_> {
                 }
                 declared.as_ref().unwrap_or(&array.ty).element().as_domain()
             }
+            // This is how definitions store `ARRAY[1]::domain[]`.
+            ExpressionKind::Array(items) if items.iter().all(is_checked_element) => {
+                Some(Type::Array(Box::new(self.common_domain(items)?)))
+            }
             ExpressionKind::Column { .. } => self.visible_column(value)?.domain.clone(),
             ExpressionKind::Scalar(query) => query.columns.first()?.domain.clone(),
             ExpressionKind::Coalesce(values)
@@ -241,6 +245,11 @@ impl Binder<'_> {
 pub(super) fn as_element(domain: Option<Type>) -> Option<Type> {
     let array = Type::Array(Box::new(domain.filter(Type::is_domain)?)).base();
     array.element().as_domain()
+}
+
+/// Whether an item of ARRAY is a cast to a domain, and no array itself.
+fn is_checked_element(item: &Expression) -> bool {
+    matches!(item.kind, ExpressionKind::Checked { .. }) && !matches!(item.ty, Type::Array(_))
 }
 
 pub(crate) fn has_domain(ty: &Type) -> bool {
