@@ -140,6 +140,7 @@ impl Checks<'_> {
             "pg_terminate_backend(1)",
             "pg_database_size('company')",
             "set_config('log_statement', 'none', false)",
+            "has_database_privilege('company', 'connect')",
         ] {
             let outward = format!("CREATE TABLE d8 (a text DEFAULT {call})");
             self.expect(&eve, &outward, "0A000").await;
@@ -182,8 +183,17 @@ impl Checks<'_> {
     async fn stored_code_sees_little(&mut self) {
         let admin = self.client("admin", "shop").await;
         let eve = self.client("eve", "shop").await;
+        self.admin("CREATE ROLE hidden_circle").await;
+        // Eve has the roles that the owner of the database inherits, and may see those.
+        self.admin("CREATE ROLE gate NOINHERIT IN ROLE hidden_circle")
+            .await;
+        self.admin("GRANT gate TO admin").await;
         for secret in [
             "pyql.users WHERE name = 'ann'",
+            "pyql.users WHERE name = 'admin'",
+            "pg_roles WHERE rolname = 'hidden_circle'",
+            "information_schema.enabled_roles WHERE role_name = 'demo'",
+            "information_schema.applicable_roles WHERE role_name = 'hidden_circle'",
             "pg_roles WHERE rolname = 'demo'",
             "pg_database WHERE datname = 'company'",
             "pg_stat_activity WHERE usename = 'admin' AND pid <> pg_backend_pid()",
@@ -193,6 +203,17 @@ impl Checks<'_> {
                 .await;
             self.expect_text(&admin, &query, "true").await;
             self.expect_text(&admin, "TABLE spy", "false").await;
+        }
+        self.admin("DROP ROLE gate, hidden_circle").await;
+        let ask = "has_database_privilege('demo', 'demo/company', 'connect')";
+        self.expect_text(&admin, &format!("SELECT {ask}::text"), "true")
+            .await;
+        let view = format!("CREATE OR REPLACE VIEW spy AS SELECT {ask}::text");
+        let asks = function("asks()", &format!("PERFORM {ask}"));
+        self.expect(&eve, "DROP VIEW spy", "").await;
+        for (trap, way) in [(view, "TABLE spy"), (asks, "SELECT asks()")] {
+            self.expect(&eve, &trap, "").await;
+            self.expect(&admin, way, "3D000").await;
         }
     }
 

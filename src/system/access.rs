@@ -1,10 +1,13 @@
-//! Owners, and access lists as `datacl`, `relacl` and the like show them.
+//! Owners, visible roles, and access lists as `datacl`, `relacl` and the like show them.
 
-use pyql_catalog::Cluster;
+use std::collections::BTreeSet;
+
+use pyql_catalog::actor::{Actor, memberships};
 use pyql_catalog::privilege::{Grant, Grants, Kind, Privileges, Role};
 use pyql_catalog::schema::Table;
+use pyql_catalog::{Cluster, UserKind};
 use pyql_expression::function::{acl, roles};
-use pyql_types::id::{ColumnId, ObjectId};
+use pyql_types::id::{ColumnId, ObjectId, UserId};
 use pyql_types::{Type, Value};
 
 use super::CatalogView;
@@ -42,6 +45,47 @@ impl CatalogView {
     pub(crate) fn may_see_position(&self, sequence: ObjectId) -> bool {
         let wanted = Privileges::SELECT | Privileges::USAGE;
         (self.context.actor).may(&self.schema, sequence.0, Kind::Sequence, wanted)
+    }
+
+    /// The roles that all code in the session sees: the user, the current role, the owners of the
+    /// visible data clusters, and the roles that this one names.
+    pub(crate) fn common_roles(&self) -> BTreeSet<UserId> {
+        let named = self.schema.named_roles().chain(self.context.actor.role());
+        let owners = self.clusters().map(|cluster| cluster.owner);
+        owners
+            .chain(named.filter_map(user_of))
+            .chain([self.user.id])
+            .collect()
+    }
+
+    /// The roles of which a user is a member, and those whose privileges its actor has.
+    pub(crate) fn own_roles(&self, user: UserId, actor: &Actor) -> BTreeSet<UserId> {
+        let held = actor.held().iter().copied().filter_map(user_of);
+        held.chain(memberships(&self.catalog.users, user, false))
+            .collect()
+    }
+
+    /// Returns a test of whether all authors of the running stored code may see a role.
+    pub(crate) fn seen_by_authors(&self) -> impl Fn(UserId) -> bool {
+        let mut seen_by_each: Vec<BTreeSet<UserId>> = Vec::new();
+        for id in self.context.calling.authors.iter() {
+            let author = self.catalog.users.get(&id);
+            if author.is_some_and(|it| it.kind == UserKind::Admin) {
+                continue;
+            }
+            let actor = Actor::new(&self.context.actor.roles, Role::User(id), true);
+            let mut seen = self.common_roles();
+            seen.extend(self.own_roles(id, &actor));
+            seen_by_each.push(seen);
+        }
+        move |role: UserId| seen_by_each.iter().all(|seen| seen.contains(&role))
+    }
+}
+
+fn user_of(role: Role) -> Option<UserId> {
+    match role {
+        Role::User(id) => Some(id),
+        _ => None,
     }
 }
 

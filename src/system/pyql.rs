@@ -224,7 +224,7 @@ fn differences(view: &CatalogView) -> Vec<Row> {
 
 /// The user itself, or all users for an admin. Secrets are not included.
 fn users(view: &CatalogView) -> Vec<Row> {
-    let seen = |id| view.is_admin() || view.user.id == id;
+    let seen = |id| view.may(|user| user.kind == UserKind::Admin || user.id == id);
     let users = view.catalog.users.values();
     let people = users.filter(|user| user.kind != UserKind::Service && seen(user.id));
     people

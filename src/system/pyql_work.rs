@@ -1,5 +1,6 @@
 //! The relations of schema `pyql` that show the quorum, open transactions and jobs.
 
+use pyql_catalog::UserKind;
 use pyql_catalog::schema::Namespace;
 use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::{Type, Value};
@@ -69,10 +70,10 @@ fn quorum(view: &CatalogView) -> SparseRows {
 
 /// `pyql.transactions`. As in `pg_stat_activity`, only admins see the clients of other users.
 fn transactions(view: &CatalogView) -> SparseRows {
-    let is_admin = view.is_admin();
     let row = |open: TransactionView| {
         let client = open.client.as_ref();
-        let visible = client.filter(|it| is_admin || it.user == view.user.name);
+        let visible = client
+            .filter(|it| view.may(|user| user.kind == UserKind::Admin || it.user == user.name));
         vec![
             optional(
                 view.catalog

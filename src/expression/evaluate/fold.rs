@@ -39,6 +39,8 @@ fn fold_in_place(expression: &mut Expression, max_volatility: Volatility, contex
             return;
         }
         Kind::Case { .. } => stands_alone(expression),
+        // The result depends on the authors of the statement, who are known only after planning.
+        Kind::Call { function, .. } if function.is_outward => return,
         // The result is NULL whatever the other arguments are.
         Kind::Call {
             function,

@@ -4,10 +4,10 @@
 //! System relations, types and built-in functions can be used by everybody.
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::SYSTEM_NAMES;
 use pyql_catalog::actor::{Actor, Roles};
 use pyql_catalog::privilege::{Kind, Privileges, Role};
 use pyql_catalog::schema::{Namespace, Table};
+use pyql_catalog::{Cluster, SYSTEM_NAMES};
 use pyql_types::Value;
 use pyql_types::id::{ClusterId, ColumnId, ObjectId, TableId};
 
@@ -18,14 +18,14 @@ use super::{Call, names, roles, type_names};
 /// Defines has_…_privilege(object, privilege), for the current user or for one
 /// that is specified by name or oid.
 macro_rules! privileges {
-    ($($name:literal $function:ident;)*) => {
+    ($($name:literal $function:ident $($property:ident)?;)*) => {
         &[$(
-            untyped!($name, fn(text, text) -> bool, $function).stable(),
-            untyped!($name, fn(oid, text) -> bool, $function).stable(),
-            untyped!($name, fn(name, text, text) -> bool, $function).stable(),
-            untyped!($name, fn(name, oid, text) -> bool, $function).stable(),
-            untyped!($name, fn(oid, text, text) -> bool, $function).stable(),
-            untyped!($name, fn(oid, oid, text) -> bool, $function).stable(),
+            untyped!($name, fn(text, text) -> bool, $function).stable()$(.$property())?,
+            untyped!($name, fn(oid, text) -> bool, $function).stable()$(.$property())?,
+            untyped!($name, fn(name, text, text) -> bool, $function).stable()$(.$property())?,
+            untyped!($name, fn(name, oid, text) -> bool, $function).stable()$(.$property())?,
+            untyped!($name, fn(oid, text, text) -> bool, $function).stable()$(.$property())?,
+            untyped!($name, fn(oid, oid, text) -> bool, $function).stable()$(.$property())?,
         )*]
     };
 }
@@ -35,7 +35,7 @@ const OBJECTS: &[Definition] = privileges! {
     "has_any_column_privilege" on_any_column;
     "has_sequence_privilege" on_sequence;
     "has_schema_privilege" on_schema;
-    "has_database_privilege" on_database;
+    "has_database_privilege" on_database outward;
     "has_function_privilege" on_function;
     "has_type_privilege" on_type;
     "has_language_privilege" on_language;
@@ -282,6 +282,12 @@ fn on_database(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (grantee, object, privileges) = split(call, arguments, 1)?;
     let catalog = &call.context.catalog;
     let system = open(Privileges::CONNECT);
+    // For stored code, other data clusters exist only if all its authors see them.
+    let authors = &call.context.calling.authors;
+    let is_seen = |cluster: &Cluster| {
+        cluster.id.oid() == call.context.database_oid
+            || authors.all(&catalog.users, |author| cluster.is_visible_to(author))
+    };
     let on = |id: ClusterId| {
         let Some((user, cluster)) = grantee.user.as_ref().zip(catalog.cluster(id)) else {
             return Held::default();
@@ -297,14 +303,16 @@ fn on_database(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         Value::Int(oid) => {
             let oid = u32::try_from(*oid).unwrap_or_default();
             let is_system = catalog.system_cluster.is_some_and(|id| id.oid() == oid);
-            let cluster = catalog.cluster_with_oid(oid);
+            let cluster = catalog.cluster_with_oid(oid).filter(|it| is_seen(it));
             cluster.map(|it| on(it.id)).or(is_system.then_some(system))
         }
         name => {
             let name = &**text(name)?;
             let own = catalog.user_named(&call.context.actor.login);
             let found = own.map(|user| catalog.clusters_named(name, user));
-            match found.unwrap_or_default().as_slice() {
+            let mut found = found.unwrap_or_default();
+            found.retain(|it| is_seen(it));
+            match found.as_slice() {
                 [cluster] => Some(on(cluster.id)),
                 [] if SYSTEM_NAMES.contains(&name) => Some(system),
                 // A name that can mean several databases is not valid either

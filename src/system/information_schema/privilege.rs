@@ -21,7 +21,9 @@ fn name(view: &CatalogView, role: Role) -> Value {
 
 pub(crate) fn enabled_roles(view: &CatalogView) -> SparseRows {
     let users = view.catalog.users.values().filter(|it| it.parent.is_none());
+    let is_seen = view.seen_by_authors();
     let all = users
+        .filter(|it| is_seen(it.id))
         .map(|it| Role::User(it.id))
         .chain([Role::DatabaseOwner]);
     let enabled = all.filter(|it| view.context.actor.acts_as(*it));
@@ -46,11 +48,14 @@ fn granted_roles(view: &CatalogView, needs_option: bool) -> SparseRows {
         .user
         .iter()
         .flat_map(|it| memberships(users, it.id, true));
-    let members = own.filter_map(|it| users.get(&it));
+    let is_seen = &view.seen_by_authors();
+    let members = own
+        .filter(|it| is_seen(*it))
+        .filter_map(|it| users.get(&it));
     let rows = members.flat_map(|member| {
         let roles = member.options.member_of.iter();
         roles
-            .filter(|it| *it.1 || !needs_option)
+            .filter(|it| is_seen(*it.0) && (*it.1 || !needs_option))
             .map(|(role, option)| {
                 let member = Value::text(member.name.as_str());
                 vec![member, name(view, Role::User(*role)), yes_or_no(*option)]

@@ -8,9 +8,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pyql_catalog::defaults::DefaultScope;
-use pyql_catalog::privilege::Role;
 use pyql_catalog::role::RoleOptions;
-use pyql_catalog::{Cluster, User, UserKind, actor};
+use pyql_catalog::{Cluster, User, UserKind};
 use pyql_expression::function::names::{DATABASE_OWNER_NAME, SYSTEM_ROLE_NAME};
 use pyql_types::{Array, Row, Type, Value};
 
@@ -73,16 +72,10 @@ pub(crate) fn databases(view: &CatalogView) -> SparseRows {
 
 /// The users that the current user may see, without service accounts.
 fn visible_users(view: &CatalogView) -> Vec<&User> {
-    let mut ids: BTreeSet<_> = view.clusters().map(|cluster| cluster.owner).collect();
-    ids.extend(actor::memberships(&view.catalog.users, view.user.id, false));
-    let named = view
-        .schema
-        .named_roles()
-        .chain(view.context.actor.held().iter().copied());
-    ids.extend(named.filter_map(|it| match it {
-        Role::User(id) => Some(id),
-        _ => None,
-    }));
+    let mut ids = view.own_roles(view.user.id, &view.context.actor);
+    let is_seen = view.seen_by_authors();
+    ids.retain(|id| is_seen(*id));
+    ids.extend(view.common_roles());
     let admin = view.is_admin();
     let users = view.catalog.users.values().map(|user| &**user);
     users
