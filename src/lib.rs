@@ -3,45 +3,67 @@
 //!
 //! # The path of a statement
 //!
-//! `UPDATE stocks SET qty = qty + 1 WHERE order_num = 2` from psql:
+//! psql is connected to a follower. Paths begin with the crate's directory in `src`.
 //!
-//! 1. `frontend-pg` decodes the message and passes the text to its
-//!    `session`.
-//! 2. `parser::parse` builds a syntax tree. `planner::bind` resolves names and
-//!    types against the schema of the data cluster. The result is a
-//!    `planner::Plan`, which is data without behaviour.
-//! 3. The session adds the values on which the result may depend
-//!    (`expression::context`: time, settings, random numbers) and passes the plan
-//!    to `dispatch`, where a single `match` selects how to execute it.
-//! 4. An update by the full primary key is a *point write*
-//!    (`dispatch::point`): expressions that do not depend on the row are
-//!    replaced by constants, and the key is locked in a mode that is
-//!    compatible with other point writes. Other writes are evaluated
-//!    (`dispatch::evaluate`): as a query on one replica, after which their
-//!    keys are locked, their constraints are checked, and their rows are kept
-//!    in the transaction until COMMIT.
-//! 5. The sequencer (`leader::sequencer`) combines waiting transactions into
-//!    one entry and proposes it to the `log`, with one fsync for the batch.
-//! 6. When the entry is committed, the replication sender of each replica
-//!    (`leader::replica::deliver`) sends it to the replica's `endpoint`. The
-//!    endpoint applies it through its engine, in one database transaction
-//!    together with the applied index, the running checksum and the outcomes. It has
-//!    usually *speculatively applied* the entry while the log was writing it, and then only
-//!    commits.
-//! 7. `leader::replica::results` compares the results of the replicas. When all
-//!    replicas in sync have applied the entry with the same result, the locks
-//!    are released and the client receives its answer.
+//! ## At the follower
 //!
-//! A SELECT is sent by `dispatch::read` to a replica that is in sync and has
-//! a lease. Its rows are returned once all other replicas in sync have applied
-//! the same changes to the tables that it reads. A replica in a PostgreSQL
-//! database runs no queries: the rows that they need are fetched, and the same
-//! code runs on these (`endpoint`).
+//! `frontend-pg::startup` reads the startup message and finds the leader (`find_leader`), which
+//! authenticates the client and has its session. The follower runs a `relay::Relay`, which first
+//! offers each request to `relay::reads::LocalReads::answer`. What is not answered there goes to
+//! the leader unchanged (`Relay::pass`), and the responses come back the same way. The relay keeps
+//! unanswered requests (`relay::journal`), to resend them if the leader is lost.
+//!
+//! ## A write
+//!
+//! `UPDATE stocks SET qty = qty + 1 WHERE order_num = 2` is relayed. At the leader:
+//!
+//! 1. `frontend-pg::connection` reads the message, and `frontend-pg::simple` splits its text into
+//!    statements.
+//! 2. `session::planning` finds a cached plan or makes one: `parser::parse::parse` builds a
+//!    syntax tree, and `planner::bind::plan` resolves names and types against the schema. The
+//!    result is a `planner::Plan`, which is data without behaviour.
+//! 3. `Session::execute` (`session::coordinator`) checks access and adds the values on which the
+//!    result may depend (`expression::context`: time, settings, random numbers). It calls
+//!    `Dispatch::run` (`dispatch::run`), where a single `match` selects how to execute the plan.
+//! 4. Outside a transaction block, an update by the full primary key is a *point write*
+//!    (`dispatch::point::run`): expressions that do not depend on the row are replaced by
+//!    constants, and the key is locked in a mode that is compatible with other point writes.
+//!    Other writes run as a query on one replica (`dispatch::evaluate`). Then their keys are
+//!    locked, their constraints are checked, and their rows stay in the write set until COMMIT.
+//! 5. `leader::submit::submit` passes the transaction to `leader::sequencer`, which combines
+//!    waiting transactions into one entry and calls `Log::propose`, with one fsync for the batch.
+//! 6. When Raft has committed the entry, the replication sender of each replica
+//!    (`leader::replica::deliver`) sends it to the replica's `endpoint`. To a follower it sends
+//!    only indexes, and that node's `host` reads the entries from its own log. The endpoint
+//!    applies the entry through its engine (`sqlite::apply`), in one database transaction with the
+//!    applied index, the running checksum and the outcomes. It has usually *speculatively applied*
+//!    the entry while the log was writing it, and then only commits.
+//! 7. `leader::replica::results` compares the results of the replicas. When all replicas in sync
+//!    have applied the entry with the same result, the locks are released and `submit` returns.
+//!    The front end encodes the session's `Reply`, and the relay passes it to psql.
+//!
+//! ## A read
+//!
+//! `SELECT qty FROM stocks` is a *plain read*, so the follower answers it itself:
+//!
+//! 1. `LocalReads` has a second session, which mirrors the one at the leader
+//!    (`Session::following`). It plans the statement as above.
+//! 2. `Session::read_now` answers a small query on the calling thread if it need not wait.
+//!    Otherwise `Dispatch::run` calls `dispatch::read::read`, which picks a replica that is in sync
+//!    and has a lease.
+//! 3. The `executor` renders the query as SQLite's SQL (`executor::dialect`) and runs it. The rows
+//!    are returned once all replicas in sync have applied the changes that it has seen.
+//!
+//! If this fails before a row was sent, the request is relayed, so most errors come from the
+//! leader. The leader also runs the reads in transaction blocks. A replica in a database server
+//! runs no queries: the rows that they need are fetched (`endpoint::fetching`), and the same
+//! executor runs on these.
 //!
 //! # Crates
 //!
-//! Each directory of `src` is a crate, `pyql-` and its name. A crate depends only on those in rows
-//! below its own, and on those to its right. Its `lib.rs` says what it is for and what it never knows.
+//! Each directory of `src` but `tidy` is a crate, such as `pyql-leader` in `src/leader`. A crate
+//! depends only on those in rows below its own, and on those to its right. Its `lib.rs` says what
+//! it is for and what it never knows.
 //!
 //! | | |
 //! |---|---|
@@ -76,22 +98,26 @@
 //!   numbered *parts* with checksums.
 //! - **batch**: a log entry with the writes of one or more transactions. An *apply batch* is
 //!   the run of entries that a replica applies in one call.
-//! - **channel**: a connection for short calls of the leader to an agent.
-//! - **chunk**: a part of a transaction that is too large for one log entry.
+//! - **channel**: a connection for short calls of the leader to an agent. In `leader::channels`,
+//!   a channel of LISTEN and NOTIFY.
+//! - **chunk**: a part of a transaction that is too large for one log entry. When replicas
+//!   are compared, a part of a table.
 //! - **constant folding**: evaluating the parts of an expression that refer to no column. For a
 //!   point write it includes volatile functions, so that all replicas receive the same values.
 //! - **data cluster**: a named set of tables of which each replica has a full
-//!   copy.
+//!   copy. SQL clients see it as a database.
 //! - **deparse**: to print as SQL. `expression::deparse` prints plans, and
 //!   `expression::function::deparse_stored` prints stored definitions as the catalogs show them.
-//! - **endpoint**: the component that owns the connection to one database and
-//!   serves it.
+//! - **embedded replica**: a replica in a SQLite file of a node's own process.
+//! - **endpoint**: the component that owns the connection to one database, and applies entries
+//!   and runs reads on it. Not a URL or a port.
 //! - **engine**: the kind of database behind an endpoint, such as SQLite.
 //! - **fault**: a failure of a single replica, such as a full disk. See
 //!   **outcome**.
 //! - **fencing entry**: the log entry with which a leader starts. Entries proposed under
 //!   an earlier one have no effect after it. The part of a Raft term under one fencing
 //!   entry is a *fenced term*.
+//! - **follower**: a node that does not lead. It answers plain reads and relays all else.
 //! - **group**: the nodes that agree through Raft. One of them leads.
 //! - **host**: the part of a node that serves the replicas in its process,
 //!   whoever leads.
@@ -99,10 +125,13 @@
 //!   transaction, so that a resent request is answered and not applied again.
 //! - **import**: the copying of a joining database's own tables into a data
 //!   cluster.
+//! - **in sync**: the state of a replica that may answer reads, and for which writes wait. Any
+//!   other is *out of sync*, and is repaired.
 //! - **incarnation**: a random number that an endpoint draws when it starts,
 //!   and again whenever its database may have returned to an older state.
-//! - **index**: a position in the log.
-//! - **leader**: the node that orders writes and runs statements.
+//! - **index**: the number of a log entry, unless an index of a table is meant.
+//! - **joined database**: a user's own database that has become a replica, through an agent.
+//! - **leader**: the node that orders writes and runs all statements but followers' reads.
 //! - **lease**: the permission of a replica to answer strong reads, valid for
 //!   half a second.
 //! - **location**: where a replica's endpoint runs. In the parser and planner, an offset in
@@ -114,14 +143,18 @@
 //! - **outcome**: the result of a transaction that is the same on every
 //!   replica: success, or an error caused by the data.
 //! - **peer**: another node of the group.
+//! - **plain read**: a query outside a transaction block that locks and changes nothing.
 //! - **plan**: a statement as data, with resolved names and types.
 //! - **point write**: a write by the full primary key that reads no other rows.
 //! - **position**: the number of an item in a list, such as a column in a row.
+//! - **provisional answer**: the responses that the leader sends to a relay before a commit, so
+//!   that the relay can answer its client if the leader is lost.
 //! - **pushdown**: the searches, derived from a query's conditions, that limit
 //!   which rows are fetched from a replica in another process.
 //! - **quarantined**: the state of a replica that diverged three times within an hour. It
 //!   stays out of sync until an operator starts a repair.
 //! - **relay**: the part of a node that passes a client's session on to the leader.
+//! - **repair**: bringing a replica back in sync, by replaying the log or copying another replica.
 //! - **replica**: the copy of one data cluster at one endpoint.
 //! - **replication sender**: the task that sends log entries to one replica.
 //! - **reservation**: memory that a session holds between statements, which counts
@@ -143,6 +176,7 @@
 //!   until the log entry is committed. It is not visible, and is rolled back if another
 //!   entry is committed.
 //! - **stable index**: the last index that all replicas in sync have applied.
+//! - **strong read**: a read that sees every acknowledged write.
 //! - **truncation index**: the index up to which all nodes may delete log entries.
 //! - **undo point**: a state of an open transaction to which a failed statement or
 //!   ROLLBACK TO SAVEPOINT returns.

@@ -1,4 +1,4 @@
-//! What every other crate uses: the one [`error`] type, the [`limits`] on memory and work,
+//! The foundation of all other crates: the one [`error`] type, the [`limits`] on memory and work,
 //! [`metrics`], [`msgpack`], [`tls`], and the [`runtime`] through which all code gets its clock,
 //! randomness, disk and tasks.
 //!

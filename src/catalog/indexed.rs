@@ -15,8 +15,8 @@ use super::shared_map::SharedMap;
 /// A key by which an [`Indexed`] finds objects.
 #[derive(Clone, Copy, Hash)]
 pub enum SearchKey<'a> {
-    /// The name of the object, or of one of its indexes or constraints, after the oid of its
-    /// namespace.
+    /// The oid of a namespace, and the name of the object or of one of its indexes or
+    /// constraints.
     Name(u32, &'a str),
     /// The object's flat name in lower case.
     FoldedName(&'a str),

@@ -55,7 +55,7 @@ impl ClientFlags {
     }
 }
 
-/// The signals SIGHUP that the process receives.
+/// The stream of SIGHUP signals that the process receives.
 pub(super) struct Hangups(Signal);
 
 impl Hangups {

@@ -1,4 +1,4 @@
-//! A replica in a database server: what is the same for PostgreSQL and MySQL.
+//! A replica in a database server: the code that PostgreSQL and MySQL share.
 //!
 //! No rule of the server decides an outcome. The rows that entries may touch are fetched
 //! into a [`Partial`](pyql_sqlite::apply::PartialReplica) database, on which the code of

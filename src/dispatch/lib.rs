@@ -9,6 +9,8 @@
 //!   or by a query that finds the rows;
 //! - [`read`] queries replicas.
 //!
+//! Every node has a [`Dispatch`]. A follower's runs only plain reads, on the node's own replicas.
+//!
 //! What outlasts a statement is in [`pyql_leader`], and nodes and replicas are managed by
 //! [`pyql_manager`].
 //!

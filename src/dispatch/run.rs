@@ -281,7 +281,7 @@ async fn autocommit(cluster: &Arc<DataCluster>, call: &PlanCall<'_>) -> Result<R
             return Ok(wrote(call, done.rows, done.returning));
         }
     }
-    // Point writes are not to carry this large future.
+    // Boxed, so that this large future does not enlarge that of a point write.
     Box::pin(write_and_commit(cluster, call)).await
 }
 

@@ -65,7 +65,7 @@ pub struct AgentReplica {
     tasks: TaskSet,
     /// Whether a data cluster has the database as a replica, as far as known.
     serves: AtomicBool,
-    /// Whether it was released since [`AgentReplica::take_release`] was last called.
+    /// Whether the replica was released since [`AgentReplica::take_release`] was last called.
     was_released: AtomicBool,
     import_server: ImportServer,
     /// Whether the database may join although it cannot refuse the writes of other programs.

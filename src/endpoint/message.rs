@@ -193,7 +193,7 @@ pub enum EntryContent {
 }
 
 impl EntryContent {
-    /// Whether it completes a large transaction.
+    /// Whether the entry completes a large transaction.
     fn has_chunks(&self) -> bool {
         match self {
             EntryContent::Batch(batch) => batch.chunks.is_some(),

@@ -83,7 +83,7 @@ pub struct Remote {
     /// Runs queries on rows fetched from the replica.
     fetching: RowFetcher,
     point_reads: PointReads,
-    /// Ends the reads that wait for the process when it is taken out of sync.
+    /// Ends the reads that wait for the remote process when its replica is taken out of sync.
     revoked: Notify,
     /// Where copies from the process are stored until another replica has read them.
     directory: PathBuf,

@@ -1,4 +1,5 @@
-//! `pyql_aggregate_rows`: evaluates any aggregate of the registry, with DISTINCT and ORDER BY if requested.
+//! `pyql_aggregate_rows`: evaluates any aggregate of the registry, with DISTINCT and ORDER BY if
+//! requested.
 
 use std::cmp::Ordering;
 use std::collections::HashSet;

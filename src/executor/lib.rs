@@ -1,6 +1,6 @@
 //! Runs typed queries on a SQLite connection.
 //!
-//! [`dialect`] renders a query as SQLite's SQL. What SQLite would compute otherwise than
+//! [`dialect`] renders a query as SQLite's SQL. What SQLite would compute differently from
 //! PostgreSQL, or slowly, is done by functions and virtual tables of this crate: expressions,
 //! aggregates, hash joins and windows. [`read`] keeps the connections and threads of one file.
 //! [`layout`] and [`values`] define how tables and values are stored.

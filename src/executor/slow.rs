@@ -117,7 +117,7 @@ struct Time {
     since: Instant,
     /// The time that it has computed in earlier slices.
     computed: Duration,
-    /// When it last offered its processor to other threads.
+    /// When the job last yielded its processor to other threads.
     yielded: Instant,
 }
 

@@ -2,8 +2,8 @@
 //!
 //! The engines read it (each in its module `existing`) into one
 //! plain form, from which the REST API describes tables, and [`Existing::ddl`]
-//! creates the same tables in a data cluster. What a data cluster cannot have
-//! is listed by [`Existing::refusals`].
+//! creates the same tables in a data cluster. [`Existing::refusals`] lists the features
+//! that a data cluster does not support.
 //!
 //! [`database`] is how `pyql rest` uses such a database directly. This crate knows no driver.
 

@@ -29,7 +29,8 @@ pub trait Effects: Send + Sync {
     /// this process id exists. Fails with 42501 if the user lacks the privilege.
     fn interrupt(&self, process: i32, how: Interrupt, authors: &Authors) -> Result<bool>;
     fn monitor(&self) -> &dyn Monitor;
-    /// The address of the client, and the one to which it has connected. A REST request has neither.
+    /// The address of the client, and the one to which it has connected. A REST request has
+    /// neither.
     fn addresses(&self) -> (Option<SocketAddr>, Option<SocketAddr>);
     /// The text of the client's statement that is running.
     fn statement(&self) -> Option<Arc<str>>;

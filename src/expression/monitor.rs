@@ -11,8 +11,8 @@ pub trait Monitor: Send + Sync {
     fn blockers(&self, process: i32) -> Vec<i32>;
     /// When this node began to lead, in microseconds since 2000-01-01 UTC.
     fn started_at(&self) -> i64;
-    /// The size in bytes on a replica of this node; `None` if it has none. Fails with 42501 for a data
-    /// cluster that the user may not see.
+    /// The size in bytes on a replica of this node; `None` if it has none. Fails with 42501 for a
+    /// data cluster that the user may not see.
     fn size(&self, of: Stored, authors: &Authors) -> Result<Option<u64>>;
     /// Resets statistics. Fails with 42501 unless the user administers the data cluster.
     fn reset(&self, counters: Counters, authors: &Authors) -> Result<()>;

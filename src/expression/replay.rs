@@ -326,7 +326,8 @@ mod tests {
         }
     }
 
-    /// Calls a routine with 100 numbers, of which 50 differ. Returns the numbers of rounds and runs.
+    /// Calls a routine with 100 numbers, of which 50 differ. Returns the numbers of rounds and
+    /// runs.
     fn work(collecting: Collecting, repetition: Repetition) -> (usize, usize) {
         let replay = Replay::new(collecting);
         let mut runs = 0;

@@ -9,7 +9,7 @@
 //! web console ([`console`]).
 //!
 //! The parts that do not depend on a node ([`server`], [`credentials`],
-//! [`body`], [`encode`], [`stream`], [`error`]) also serve the program `pyql rest`.
+//! [`body`], [`encode`], [`stream`], [`error`]) also serve the agent, `pyql rest`.
 //!
 //! Not handled: posting jobs, pausing tables, and access to the keys that sign
 //! tokens, which never leave a node.

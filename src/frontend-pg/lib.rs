@@ -6,6 +6,9 @@
 //! used, because it flushes after every message and keeps whole results in memory,
 //! and its decoders are not, because they panic on invalid messages ([`message`]).
 //!
+//! A follower does not run the loop for its clients' sessions: it answers plain reads itself and
+//! passes everything else on to the leader ([`relay`]).
+//!
 //! Not handled: GSSAPI encryption, TLS without an SSLRequest, replication
 //! connections, and function calls.
 //!

@@ -1,4 +1,4 @@
-//! The replicas in the process of this node, and the calls of the leader to
+//! Owns the replicas in the process of this node, and serves the leader's calls to
 //! them when another node leads.
 //!
 //! A replica is opened when it is first needed, and stays open whoever leads.

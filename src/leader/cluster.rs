@@ -236,8 +236,8 @@ impl DataCluster {
         Ok(definition)
     }
 
-    /// Fails if the triggers or privileges of a table are no longer those of a plan. A write that has
-    /// waited for the transaction that changed them must obey the new ones.
+    /// Fails if the triggers or privileges of a table are no longer those of a plan. A write that
+    /// has waited for the transaction that changed them must obey the new ones.
     pub fn check_planned(&self, planned: &Schema, table: TableId) -> Result<(), Refused> {
         let now = &self.definition()?.schema;
         let holds = now.version == planned.version

@@ -8,10 +8,13 @@
 //! - [`cluster`] is the state of one data cluster;
 //! - [`advisory`] has the advisory locks of its sessions, [`channels`] their notifications;
 //! - [`sequencer`] puts its writes into the log;
-//! - [`successor`] asks the next leader about those whose outcome is unknown;
-//! - [`replica`] delivers them, compares results and repairs replicas;
+//! - [`successor`] asks the next leader about writes whose outcome is unknown;
+//! - [`replica`] delivers log entries, compares results and repairs replicas;
 //! - [`order`], [`chunks`], [`deferral`], [`conversion`], [`lock`], [`sequence`],
 //!   [`chosen`] and [`refused`] use none of the above.
+//!
+//! Besides, [`temporary`] has the temporary objects of sessions, [`two_phase`] the prepared
+//! transactions, [`statistics`] the counters of `pg_stat`, and [`storage`] the disk quotas.
 //!
 //! Nothing here runs a client's statement.
 

@@ -30,7 +30,7 @@ pub struct CommitRequest {
 }
 
 impl CommitRequest {
-    /// Whether it is a COMMIT PREPARED or ROLLBACK PREPARED.
+    /// Whether this is a COMMIT PREPARED or ROLLBACK PREPARED.
     pub fn finishes_prepared(&self) -> bool {
         let phase = self
             .idempotency_record

@@ -92,7 +92,8 @@ pub enum Command {
     /// Begins an epoch in which all nodes but one are removed.
     Recover {
         survivor: NodeId,
-        /// The endpoints on the survivor that become the only replicas in sync of their data clusters.
+        /// The endpoints on the survivor that become the only replicas in sync of their data
+        /// clusters.
         sources: Vec<(ClusterId, uuid::Uuid)>,
     },
     SetTokenKey(TokenKey),

@@ -6,8 +6,8 @@
 //! Each proposal is one entry; the sequencer combines transactions into
 //! batches. Several proposals may be in progress at the same time.
 //!
-//! Entries remain readable until [`Log::compact`] raises the truncation index. The truncation index
-//! itself is set by a log entry, so that all nodes delete the same entries.
+//! Entries remain readable until [`Log::compact`] raises the truncation index, which
+//! is itself set by a log entry, so that all nodes delete the same entries.
 //!
 //! The state machine uses no endpoint, clock or random numbers, and never plans or runs a
 //! statement.

@@ -30,7 +30,8 @@ impl Log {
         self.liveness.isolation.subscribe()
     }
 
-    /// The token that is cancelled when this node learns of its removal. It is then cut off for good.
+    /// The token that is cancelled when this node learns of its removal. It is then cut off for
+    /// good.
     pub fn removed(&self) -> &CancellationToken {
         &self.liveness.removed
     }

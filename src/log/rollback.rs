@@ -15,7 +15,8 @@ const SAVE_EVERY: Duration = Duration::from_millis(200);
 const CONFIRM_RETRY: Duration = Duration::from_millis(10);
 
 impl Log {
-    /// Whether this node was started from an older copy of its directory, and is not readmitted yet.
+    /// Whether this node was started from an older copy of its directory, and is not readmitted
+    /// yet.
     pub fn is_rolled_back(&self) -> bool {
         self.witness.is_rolled_back()
     }

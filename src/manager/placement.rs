@@ -53,7 +53,7 @@ async fn reconcile(clusters: &OpenClusters, reconciled: &Mutex<Weak<Catalog>>) -
     Ok(())
 }
 
-/// The data cluster and node of each replica that has to be added.
+/// Returns the data cluster and node of each replica that has to be added.
 fn missing(catalog: &Catalog) -> Vec<(ClusterId, &Node)> {
     let lacks = |cluster: &Cluster, node: &Node| {
         if cluster.no_embedded || node.is_leaving {

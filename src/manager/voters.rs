@@ -54,8 +54,8 @@ impl NodeManager {
         Ok(None)
     }
 
-    /// Begins the removal of a node, unless it has begun. Fails with 42704 if there never was such a
-    /// node, and with 55000 if the group needs it.
+    /// Begins the removal of a node, unless it has begun. Fails with 42704 if there never was such
+    /// a node, and with 55000 if the group needs it.
     pub async fn dismiss(&self, id: NodeId) -> Result<()> {
         let _alone = self.admitting.lock().await;
         let catalog = self.group.catalog();

@@ -32,7 +32,7 @@ use crate::errors::storage_error;
 
 use failure::reported;
 
-/// The time limit for a connection that answers. Requests fail after it while the server is away.
+/// The time limit for getting a working connection. After it, the request fails.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 
 /// The settings of every connection. Backslashes escape, as for most programs. Otherwise MySQL

@@ -236,7 +236,7 @@ pub struct Call {
     pub star: bool,
     pub distinct: bool,
     pub variadic: bool,
-    /// Whether it was written with keywords, as in `TRIM(BOTH FROM a)`.
+    /// Whether the call was written with keywords, as in `TRIM(BOTH FROM a)`.
     pub has_keywords: bool,
     pub order_by: Vec<SortItem>,
     /// WITHIN GROUP (ORDER BY …).

@@ -137,7 +137,8 @@ impl Peers {
         }
     }
 
-    /// Passes an HTTP request on to a node. After an error of the kind `NotConnected` it was not sent.
+    /// Passes an HTTP request on to a node. After an error of the kind `NotConnected` it was not
+    /// sent.
     pub async fn forward(&self, node: NodeId, request: hyper::Request<Body>) -> io::Result<Answer> {
         client::forward(&self.client, node, request).await
     }

@@ -54,7 +54,8 @@ pub struct Plan {
     /// Whether a query in the statement, at any depth, has FOR UPDATE or a
     /// similar clause.
     pub locking: bool,
-    /// Whether it has WHERE CURRENT OF, so that [`positioned`](crate::cursor::positioned)
+    /// Whether the statement has WHERE CURRENT OF, so that
+    /// [`positioned`](crate::cursor::positioned)
     /// must complete it.
     pub uses_cursor: bool,
     /// Whether the statement may call routines that need the session, also by triggers.
@@ -185,7 +186,7 @@ impl Compound {
         &self.steps[self.main].plan.statement
     }
 
-    /// Whether it is a MERGE, with or without a WITH that writes.
+    /// Whether the statement is a MERGE, with or without a WITH that writes.
     pub fn is_merge(&self) -> bool {
         self.merge.is_some() || matches!(self.main(), Statement::Compound(it) if it.is_merge())
     }

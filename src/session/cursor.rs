@@ -75,9 +75,9 @@ struct Cursor {
     /// The positions of the tables' keys in each row, after the columns of `plan`.
     keys: Vec<LockedKey>,
     binary: bool,
-    /// Whether it was declared with SCROLL or NO SCROLL.
+    /// `Some(true)` for SCROLL, `Some(false)` for NO SCROLL, `None` if DECLARE had neither.
     scroll: Option<bool>,
-    /// When it was declared, in microseconds since 2000-01-01 UTC.
+    /// When the cursor was declared, in microseconds since 2000-01-01 UTC.
     declared_at: i64,
     /// Declared WITH HOLD: stays open after its transaction.
     hold: bool,

@@ -149,7 +149,8 @@ fn a_stale_leader_grants_no_lease() {
     });
 }
 
-/// The only replica applies a write, and its answers are lost until the leader gives the delivery up.
+/// The only replica applies a write, and its answers are lost until the leader gives the delivery
+/// up.
 async fn lose_the_only_answer(world: Arc<World>, restarts: bool) -> Verdict {
     world.found(3).await?;
     world.add_agent(false).await?;

@@ -381,8 +381,9 @@ impl World {
         Ok(())
     }
 
-    /// Ends all faults. The history must be linearizable, and the group must heal: take writes, have
-    /// all replicas in sync, and answer strong reads on each node that has one, with the same rows.
+    /// Ends all faults. The history must be linearizable, and the group must heal: take writes,
+    /// have all replicas in sync, and answer strong reads on each node that has one, with the same
+    /// rows.
     pub(super) async fn judge(self: &Arc<Self>) -> Verdict {
         self.calm().await;
         let deadline = self.runtime.now() + HEAL_MAX;

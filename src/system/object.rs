@@ -82,7 +82,7 @@ pub(crate) struct CatalogIndex<'a> {
     pub name: &'a str,
     pub primary: bool,
     pub unique: bool,
-    /// Whether it implements a constraint.
+    /// Whether the index implements a constraint.
     pub(crate) constraint: bool,
     pub nulls_not_distinct: bool,
     pub columns: Vec<IndexColumn>,

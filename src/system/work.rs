@@ -102,7 +102,7 @@ pub struct JobView {
     /// The name of its data cluster; `None` if it concerns the whole group.
     pub cluster: Option<String>,
     pub replica: Option<ReplicaId>,
-    /// What it works on: the uuid of an endpoint or a data cluster, or the name of a node.
+    /// The subject of the job: the uuid of an endpoint or a data cluster, or the name of a node.
     pub subject: Option<String>,
     /// `running`, `queued` if it will run by itself, or `waiting` for an operator.
     pub state: &'static str,
@@ -110,7 +110,7 @@ pub struct JobView {
     pub total: Option<u64>,
     pub unit: Option<&'static str>,
     pub seconds_left: Option<f64>,
-    /// When it was last completed, in microseconds since 1970.
+    /// When the job was last completed, in microseconds since 1970.
     pub finished: Option<i64>,
     pub note: Option<String>,
 }

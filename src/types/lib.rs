@@ -1,6 +1,6 @@
 //! Values, their types, and the encoding that all replicas and log entries use.
 //!
-//! It knows no schema, no statement and no engine.
+//! This crate knows no schema, no statement and no engine.
 
 pub mod array;
 pub mod binary;

@@ -46,7 +46,7 @@ impl LockKey {
         )
     }
 
-    /// Whether it belongs to a temporary table, for which no other session can compete.
+    /// Whether the key belongs to a temporary table, for which no other session can compete.
     pub fn is_temporary(self) -> bool {
         self.0 >> 127 == 1
     }

@@ -12,13 +12,13 @@ use super::write::Write;
 pub struct PreparedTransaction {
     /// The identifier that its client has chosen.
     pub name: String,
-    /// Its `txid_current()`.
+    /// The transaction's `txid_current()`.
     pub number: i64,
     pub user: UserId,
     /// In microseconds since 2000-01-01 UTC.
     pub prepared_at: i64,
     pub writes: Vec<Write>,
-    /// Its locks, with the bit of each mode.
+    /// The transaction's locks, with the bit of each mode.
     pub locks: Vec<(u128, u16)>,
     /// The approximate size of the prepared transaction in bytes.
     pub bytes: usize,

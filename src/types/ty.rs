@@ -79,7 +79,7 @@ pub struct Defined {
     /// The type's oid. Its array type has `oid + 1`, and its relation `oid + 2`.
     pub oid: u32,
     pub name: String,
-    /// Its name in stored expressions, quoted and qualified as necessary.
+    /// The type's name in stored expressions, quoted and qualified as necessary.
     pub stored_name: String,
     pub shape: Shape,
 }
@@ -108,7 +108,7 @@ pub struct Label {
     pub oid: u32,
     /// The bits of the float `pg_enum.enumsortorder`, which is only shown.
     pub sort_order: u32,
-    /// Its rank and text; see [`super::label`].
+    /// The label's rank and text; see [`super::label`].
     pub value: Arc<str>,
 }
 

@@ -33,7 +33,7 @@ pub fn lower(text: &str) -> String {
     text.chars().map(to_lower).collect()
 }
 
-/// Orders two texts as their lower case is ordered.
+/// Compares two strings by their lowercase forms.
 pub fn compare_ignoring_case(a: &str, b: &str) -> Ordering {
     a.chars().map(to_lower).cmp(b.chars().map(to_lower))
 }

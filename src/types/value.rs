@@ -163,7 +163,7 @@ impl PartialEq for Array {
 }
 
 impl Array {
-    /// Whether it has as many elements as its dimensions say.
+    /// Whether the array has as many elements as its dimensions say.
     fn is_complete(&self) -> bool {
         let multiply = |count: usize, (length, _): &(i32, i32)| {
             count.checked_mul(usize::try_from(*length).ok()?)

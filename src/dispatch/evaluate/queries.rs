@@ -14,8 +14,8 @@ use pyql_types::{Row, Type, Value};
 
 use super::evaluator::Evaluator;
 
-/// The relation ids in such queries: for a table, and for a table that it
-/// references.
+/// The relation id of a table in the queries of this module. [`PARENT`] is the id of a table that
+/// it references.
 pub(super) const CHILD: RelationId = RelationId(u32::MAX - 1);
 pub(super) const PARENT: RelationId = RelationId(u32::MAX - 2);
 

@@ -190,7 +190,7 @@ impl Definition {
         self
     }
 
-    /// Marks a function that can use rights outside the data cluster, or those of an admin.
+    /// Marks a function that can use privileges outside the data cluster, or an admin's.
     pub(super) const fn outward(mut self) -> Definition {
         self.is_outward = true;
         self

@@ -38,7 +38,7 @@ pub const CONVERTED: &str = "/* converted */ ";
 /// The printed form of a stored expression.
 pub struct DeparsedExpression {
     pub text: String,
-    /// Whether it looks like a function call, which needs no parentheses as an
+    /// Whether the expression looks like a function call, which needs no parentheses as an
     /// index key.
     pub is_call: bool,
 }

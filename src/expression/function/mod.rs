@@ -21,7 +21,7 @@
 //!
 //! A function is immutable and strict unless its row says otherwise, as with `.stable()`.
 //! `definition.rs` has these properties, and the macros for aggregates and set-returning functions.
-//! If PostgreSQL has the function, add its oid to `oids.txt`. Test it with a line in `cases/`.
+//! `CONTRIBUTING.md` has the remaining steps: the oid, and a test in `cases/`.
 
 pub mod acl;
 mod aggregate;
@@ -139,15 +139,16 @@ pub struct Function {
     pub volatility: Volatility,
     /// Whether the result is NULL, without a call, if an argument is NULL.
     pub strict: bool,
-    /// Whether it acts on its session or transaction.
+    /// Whether the function acts on its session or transaction.
     pub has_effects: bool,
-    /// Whether it can use rights outside the data cluster, or those of an admin.
+    /// Whether the function can use privileges outside the data cluster, or an admin's.
     pub is_outward: bool,
-    /// Whether it has side effects, like `nextval`, so that a call must not be repeated.
+    /// Whether the function has side effects, like `nextval`, so that no call may be repeated.
     pub changes_state: bool,
-    /// Whether all sessions compute the same result from strings and integers, although it is stable.
+    /// Whether all sessions compute the same result from strings and integers, although it is
+    /// stable.
     pub is_immutable_for_plain_types: bool,
-    /// Whether it is written as a keyword, such as `CURRENT_DATE`.
+    /// Whether the function is written as a keyword, such as `CURRENT_DATE`.
     pub is_keyword: bool,
     pub visibility: Visibility,
     pub intrinsic: Option<Intrinsic>,
@@ -165,9 +166,9 @@ pub enum Visibility {
     Unqualified,
     /// In any schema.
     Everywhere,
-    /// It only implements some syntax, so the catalogs do not list it.
+    /// Not listed in the catalogs, because the function only implements some syntax.
     Unlisted,
-    /// It is not listed, and only the binder may call it, since it skips a check of privileges.
+    /// Unlisted, and callable only by the binder, because the function skips a privilege check.
     Internal,
 }
 

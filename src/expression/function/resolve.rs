@@ -123,7 +123,7 @@ pub fn function_among(
 
 /// The routine that a call means.
 pub struct Chosen {
-    /// Its place among the candidates.
+    /// The function's position among the candidates.
     pub position: usize,
     /// The type for each argument of the call.
     pub arguments: Vec<Type>,

@@ -51,7 +51,7 @@ pub(super) trait Argument {
     fn get<'a>(call: &'a Call<'a>, values: &'a [Value], index: usize) -> Result<Self::Rust<'a>>;
 }
 
-/// A marker that can be a result.
+/// A marker type that can be the result type of a function's signature.
 pub(super) trait Returned {
     const RETURNS: fn() -> Returns;
 }

@@ -185,7 +185,8 @@ fn database(call: &Call<'_>) -> Result<Arc<str>> {
     Ok(Arc::clone(&call.context.database))
 }
 
-/// Whether an object of this extension, or of none, is found without its schema. NULL if there is no object.
+/// Whether an object of this extension, or of none, is found without its schema. NULL if there is
+/// no object.
 fn member_is_visible(call: &Call<'_>, extension: Option<Option<&str>>) -> Value {
     let prefix = extension.map(|it| names::extension_prefix(it, call.context));
     prefix.map_or(Value::Null, |it| Value::Bool(it.is_empty()))

@@ -453,7 +453,7 @@ mod tests {
         conversation.error(ended).map(|error| error.state())
     }
 
-    /// Receives messages in parts of this size. Returns what is for the client.
+    /// Receives messages in parts of `size` bytes. Returns the bytes to pass on to the client.
     fn receive(conversation: &mut Conversation, size: usize, messages: &[&[u8]]) -> Vec<u8> {
         let mut passed = Vec::new();
         for part in messages.concat().chunks(size) {

@@ -2,7 +2,7 @@
 //! on the node that leads.
 //!
 //! Each request is tried here if it may be a plain read outside of a transaction. If it
-//! is none, or this node cannot answer it, the leader gets it as if nothing had
+//! is not, or this node cannot answer it, the leader gets it as if nothing had
 //! happened. So errors also come from the leader, unless rows were already sent.
 
 use std::collections::HashMap;

@@ -187,7 +187,7 @@ pub(super) enum Poison {
     Everywhere,
     /// Only this replica fails: another has applied the transaction, or fails at a later one.
     Here,
-    /// It is not known yet, so the replica should try again.
+    /// Not decided yet, so the replica should try again.
     Unknown,
 }
 

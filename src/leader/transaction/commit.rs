@@ -99,8 +99,8 @@ impl OpenTransaction {
         decided.map(drop).map_err(Refused::into_error)
     }
 
-    /// Takes the rows for PREPARE TRANSACTION; `None` if they are not all in memory. Fails with 0A000 if
-    /// the locks alone would not ensure that they can be committed later.
+    /// Takes the rows for PREPARE TRANSACTION; `None` if they are not all in memory. Fails with
+    /// 0A000 if the locks alone would not ensure that they can be committed later.
     pub fn take_writes_to_prepare(&mut self) -> Result<Option<Vec<Write>>> {
         let refused = if !self.changes.is_empty() || !self.sequences.is_empty() {
             "has changed the schema or restarted a sequence"

@@ -418,7 +418,7 @@ impl WriteSet {
         Ok(())
     }
 
-    /// Records that all rows of a table were loaded.
+    /// Records that the write set has all rows of a table, so that the stored ones are ignored.
     pub fn is_all_of(&mut self, table: TableId) {
         if let Some(bulk) = &mut self.bulk {
             return bulk.is_all_of(table);

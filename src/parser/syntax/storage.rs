@@ -28,6 +28,6 @@ pub enum ColumnStorage {
     Statistics(i64),
     Storage(char),
     Compression(Option<char>),
-    /// SET (…), or RESET (…) if the flag is false.
+    /// The storage parameters of `SET (…)`, or of `RESET (…)` if the flag is false.
     Options(Parameters, bool),
 }

@@ -246,7 +246,8 @@ impl DdlPlanner<'_> {
     }
 }
 
-/// The check of a foreign key against these columns of its parent, or of a partition that is detached.
+/// The check of a foreign key against these columns of its parent, or of a partition that is
+/// detached.
 pub(super) fn parents_check(
     child: &Table,
     key: &ForeignKey,

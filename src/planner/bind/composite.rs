@@ -398,7 +398,8 @@ impl Binder<'_> {
     }
 
     /// Returns a system column of a stored table. Only `tableoid` is supported, `ctid` in a write,
-    /// `xmax` of an inserted row, and `xmin` of a catalog. They are null where an outer join found no row.
+    /// `xmax` of an inserted row, and `xmin` of a catalog. They are null where an outer join found
+    /// no row.
     pub(super) fn system_column(&self, item: &Item, name: &Name) -> Result<Option<ItemColumn>> {
         let (Some(table), Some(relation)) = (&item.table, item.relation) else {
             return Ok(None);

@@ -369,8 +369,8 @@ impl Binder<'_> {
         let Some(common) = common.filter(|ty| !ty.is_record()) else {
             return self.in_each(&value, items, list, negated, location);
         };
-        // The operator compares oids, but the literals are names. As in PostgreSQL, a single item is
-        // an operand of `=`.
+        // The operator compares oids, but the literals are names. As in PostgreSQL, a single item
+        // is an operand of `=`.
         if common.is_reg() && items.len() > 1 {
             let pairs = items.into_iter().zip(list);
             items = pairs

@@ -37,7 +37,7 @@ pub(super) struct Draft {
     pub(super) copied: Vec<pyql_catalog::schema::Index>,
     /// The primary key whose comment LIKE copies.
     pub(super) commented_key: Option<ObjectId>,
-    /// Whether it is a new table with PARTITION BY.
+    /// Whether the table is being created with PARTITION BY.
     pub(super) is_partitioned: bool,
 }
 

@@ -20,7 +20,7 @@ pub const NEW: RelationId = RelationId(1);
 
 const ROWS: [(RelationId, &str); 2] = [(OLD, "old"), (NEW, "new")];
 
-/// Binds a stored condition.
+/// Binds the stored WHEN condition of a trigger, over the rows OLD and NEW of `table`.
 pub fn trigger_condition(
     sql: &StoredSql,
     table: &Arc<Table>,

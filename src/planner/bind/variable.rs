@@ -14,7 +14,8 @@ use super::scope::{ItemColumn, Scope};
 use super::{Binder, Binding, dotted, plan};
 use crate::Plan;
 
-/// Plans a statement of a script. As in PostgreSQL, only queries, writes and CALL see its variables.
+/// Plans a statement of a script. As in PostgreSQL, only queries, writes and CALL see its
+/// variables.
 pub fn plan_in_script(
     parsed: &Parsed,
     binding: &Binding<'_>,

@@ -31,7 +31,7 @@ pub(crate) struct SqlPreparedStatement {
     pub(crate) declared: Vec<Type>,
     /// The types of the parameters at the time of PREPARE.
     pub(super) parameters: Vec<Type>,
-    /// When it was prepared, in microseconds since 2000-01-01 UTC.
+    /// When the statement was prepared, in microseconds since 2000-01-01 UTC.
     pub(super) prepared_at: i64,
     /// The result columns at the time of PREPARE.
     pub(super) columns: Vec<OutputColumn>,

@@ -12,7 +12,8 @@ use crate::object::SYSTEM_ROLE;
 use crate::relation::SparseRows;
 use crate::value::{letter, oid};
 
-/// One operator of a family per line: oid, family, left type, right type, strategy, operator, method.
+/// One operator of a family per line: oid, family, left type, right type, strategy, operator,
+/// method.
 const OPERATORS: &str = include_str!("../columns/amop.txt");
 
 /// One comparison function of a B-tree family per line: oid, family, left type, right type,

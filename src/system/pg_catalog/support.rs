@@ -36,7 +36,8 @@ pub(crate) fn access_methods(_: &CatalogView) -> SparseRows {
     )
 }
 
-/// The conversions from and to UTF8. A line of the list has the oid, the name and the two encodings.
+/// The conversions from and to UTF8. A line of the list has the oid, the name and the two
+/// encodings.
 pub(crate) fn conversions(_: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "oid",

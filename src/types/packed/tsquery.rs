@@ -144,7 +144,7 @@ impl Node {
         }
     }
 
-    /// Its lexemes from left to right.
+    /// Returns the lexemes of the query from left to right.
     pub fn words(&self) -> Vec<&Word> {
         match self {
             Node::Word(word) => vec![word],

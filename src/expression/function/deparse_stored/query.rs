@@ -84,7 +84,7 @@ pub fn stored_query(query: &Query, context: &Context) -> Result<String> {
     Printer::of(Form::Stored, context).finish(|it| it.query(query))
 }
 
-/// The same for an expression.
+/// Prints an expression in its stored form, as [`stored_query`] prints a query.
 pub fn stored_expression(expr: &Expr, context: &Context) -> Result<String> {
     Printer::of(Form::Stored, context).finish(|it| it.expression(expr))
 }

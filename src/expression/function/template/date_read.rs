@@ -508,7 +508,7 @@ impl Reading {
     }
 }
 
-/// The value of a field, or a default if it has none.
+/// Returns `value`, or `default` if it is 0, which stands for a field that was not set.
 fn or_else(value: i64, default: i64) -> i64 {
     if value == 0 { default } else { value }
 }

@@ -1,9 +1,9 @@
 //! Partitioned tables in statements and definitions.
 //!
-//! `key` and `bound` bind the clauses, and `attach` adds and removes partitions. `alter` repeats the
-//! actions of ALTER TABLE on columns for each partition. `inherit` and `index` give partitions the
-//! constraints, triggers and indexes of their parents, whichever statement has changed those, and
-//! `verify` refuses what would leave them different.
+//! `key` and `bound` bind the clauses, and `attach` adds and removes partitions. `alter` repeats
+//! the actions of ALTER TABLE on columns for each partition. `inherit` and `index` give partitions
+//! the constraints, triggers and indexes of their parents, whichever statement has changed those,
+//! and `verify` refuses what would leave them different.
 
 mod alter;
 mod attach;
