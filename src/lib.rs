@@ -47,7 +47,7 @@
 //! `SELECT qty FROM stocks` is a *plain read*, so the follower answers it itself:
 //!
 //! 1. `LocalReads` has a second session, which mirrors the one at the leader
-//!    (`Session::following`). It plans the statement as above.
+//!    (`Session::for_follower_reads`). It plans the statement as above.
 //! 2. `Session::read_now` answers a small query on the calling thread if it need not wait.
 //!    Otherwise `Dispatch::run` calls `dispatch::read::read`, which picks a replica that is in sync
 //!    and has a lease.

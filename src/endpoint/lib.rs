@@ -377,7 +377,7 @@ pub enum Fault {
     Incarnation(Incarnation),
     #[error("the leader of a later term has called it")]
     StaleTerm(Term),
-    #[error("the database was changed behind our back: {0}")]
+    #[error("the database was changed by another program: {0}")]
     Tampered(String),
     #[error("the database failed: {0}")]
     Failed(String),

@@ -112,7 +112,7 @@ impl MysqlDatabase {
 }
 
 impl Pool {
-    async fn soon<T>(
+    async fn with_connect_timeout<T>(
         &self,
         work: impl Future<Output = Result<T, StorageError>>,
     ) -> Result<T, StorageError> {
@@ -121,7 +121,7 @@ impl Pool {
     }
 
     async fn connect(&self) -> Result<Session, StorageError> {
-        self.soon(Session::connect(&self.config, &self.runtime))
+        self.with_connect_timeout(Session::connect(&self.config, &self.runtime))
             .await
     }
 
@@ -148,7 +148,7 @@ impl Pool {
     /// Returns a connection with a time zone. Setting it shows whether an idle one is still open.
     async fn acquire_connection(&self, zone: &str) -> Result<PooledSession> {
         let _slot = self.slots.take().await?;
-        let session = self.soon(async {
+        let session = self.with_connect_timeout(async {
             let idle = || self.idle.lock().pop();
             while let Some(mut session) = idle() {
                 if session.run(zone).await.is_ok() {
@@ -167,7 +167,8 @@ impl Pool {
 
     /// Ends a session whose statement is not waited for any more.
     async fn end(&self, name: SessionName) {
-        let ended = self.soon(async { self.connect().await?.end(name, None).await });
+        let ended =
+            self.with_connect_timeout(async { self.connect().await?.end(name, None).await });
         if let Err(error) = ended.await {
             tracing::warn!(%error, "an abandoned statement may still run");
         }
@@ -237,7 +238,7 @@ impl Database for MysqlDatabase {
 
     async fn existing(&self) -> Result<Existing> {
         let mut cached = self.schema.lock().await;
-        let session = self.pool.soon(async {
+        let session = self.pool.with_connect_timeout(async {
             if let Some(mut session) = cached.take()
                 && session.run("DO 0").await.is_ok()
             {

@@ -199,7 +199,7 @@ impl World {
         let read = process.run(async move {
             let mut session = match serving.dispatch() {
                 Some(dispatch) => session(&dispatch),
-                None => Session::following(serving.following(), &state)?,
+                None => Session::for_follower_reads(serving.following(), &state)?,
             };
             if may_be_stale {
                 sql(&mut session, "SET pyql.consistency = 'any'")

@@ -295,7 +295,7 @@ impl Evaluator<'_> {
                 .await
                 .map_err(Interrupted::into_refused)?;
         }
-        self.transaction.write_set.is_all_of(id);
+        self.transaction.write_set.mark_fully_loaded(id);
         Ok(())
     }
 

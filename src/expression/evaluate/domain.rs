@@ -31,7 +31,7 @@ impl Guard {
     }
 
     fn check_parts(&self, value: &Value, context: &Context) -> Result<()> {
-        let domain = || type_names::shown(&self.declared, context);
+        let domain = || type_names::display(&self.declared, context);
         for part in &self.parts {
             match (part, value) {
                 (GuardPart::NotNull, Value::Null) => {

@@ -14,12 +14,12 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         Ok(ones.sum::<i64>())
     }),
     scalar!("get_bit", fn(bytea, int8) -> int4, |source, position| {
-        let (byte, bit) = place(source.len(), position)?;
+        let (byte, bit) = bit_position(source.len(), position)?;
         Ok(i64::from(source[byte] >> bit & 1))
     }),
     scalar!("set_bit", fn(bytea, int8, int4) -> bytea, |changed, position, value| {
         let mut changed = changed.to_vec();
-        let (byte, bit) = place(changed.len(), position)?;
+        let (byte, bit) = bit_position(changed.len(), position)?;
         match value {
             0 => changed[byte] &= !(1 << bit),
             1 => changed[byte] |= 1 << bit,
@@ -44,7 +44,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
 
 /// Returns the byte that contains a bit, and the position of the bit in it. The
 /// lowest bit has position 0.
-fn place(length: usize, bit: i64) -> Result<(usize, u32)> {
+fn bit_position(length: usize, bit: i64) -> Result<(usize, u32)> {
     let byte = usize::try_from(bit / 8)
         .ok()
         .filter(|byte| bit >= 0 && *byte < length);
@@ -84,7 +84,7 @@ fn overlay(source: &[u8], new: &[u8], start: i64, length: Option<i64>) -> Result
             "negative substring length not allowed",
         ));
     }
-    let at = |place: i64| usize::try_from(place).unwrap_or(0).min(source.len());
+    let at = |bit_position: i64| usize::try_from(bit_position).unwrap_or(0).min(source.len());
     let mut out = source[..at(start - 1)].to_vec();
     out.extend_from_slice(new);
     out.extend_from_slice(&source[at(start - 1 + length)..]);

@@ -197,7 +197,7 @@ impl Definition {
     }
 
     /// Marks a function that acts on its session or transaction.
-    pub(super) const fn with_effects(mut self) -> Definition {
+    pub(super) const fn acts_on_session(mut self) -> Definition {
         self.has_effects = true;
         self.changes_state()
     }

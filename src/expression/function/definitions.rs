@@ -171,7 +171,7 @@ fn schemas<'a>(call: &Call<'a>) -> [&'a Schema; 2] {
 }
 
 /// An index or primary key, with the data needed to print it.
-struct Shown<'a> {
+struct IndexDefinition<'a> {
     table: &'a Table,
     is_partitioned: bool,
     name: &'a str,
@@ -198,7 +198,7 @@ fn names_of(table: &Table, ids: &[ColumnId]) -> String {
 
 /// Finds an index by its oid. `is_pretty` selects how its expressions are
 /// printed.
-fn find_index(context: &Context, oid: i64, is_pretty: bool) -> Option<Shown<'_>> {
+fn find_index(context: &Context, oid: i64, is_pretty: bool) -> Option<IndexDefinition<'_>> {
     let id = ObjectId(u32::try_from(oid).ok()?);
     let mut tables = context
         .schemas()
@@ -213,7 +213,7 @@ fn find_index(context: &Context, oid: i64, is_pretty: bool) -> Option<Shown<'_>>
         } = &table.key
             && *key == id
         {
-            return Some(Shown {
+            return Some(IndexDefinition {
                 table,
                 is_partitioned: context.schema.is_partitioned(table.id),
                 name,
@@ -235,15 +235,20 @@ fn find_index(context: &Context, oid: i64, is_pretty: bool) -> Option<Shown<'_>>
     })
 }
 
-fn show<'a>(table: &'a Table, index: &'a Index, context: &Context, is_pretty: bool) -> Shown<'a> {
+fn show<'a>(
+    table: &'a Table,
+    index: &'a Index,
+    context: &Context,
+    is_pretty: bool,
+) -> IndexDefinition<'a> {
     let printed =
         |sql: &StoredSql| deparse_stored::definition(sql, Some(table), context, is_pretty);
     let columns = index.columns.iter().map(|column| {
         let key = match &column.key {
             IndexKey::Column(id) => column_name(table, *id),
             IndexKey::Expression(text, _) => match printed(text) {
-                shown if shown.is_call => shown.text,
-                shown => format!("({})", shown.text),
+                definition if definition.is_call => definition.text,
+                definition => format!("({})", definition.text),
             },
         };
         let order = match (column.descending, column.nulls_first) {
@@ -280,7 +285,7 @@ fn show<'a>(table: &'a Table, index: &'a Index, context: &Context, is_pretty: bo
         let chosen = index.options.classes.get(at).and_then(Option::as_ref);
         collate.into_iter().chain(chosen.map(class)).collect()
     });
-    Shown {
+    IndexDefinition {
         method,
         classes: classes.collect(),
         parameters: context.schema.relation_properties(index.id.0).parameters,
@@ -327,7 +332,7 @@ fn index_definition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     Ok(Value::text(index.definition(bare)))
 }
 
-impl Shown<'_> {
+impl IndexDefinition<'_> {
     /// The columns with their classes and orders.
     fn complete_columns(&self) -> impl Iterator<Item = String> {
         self.columns.iter().enumerate().map(|(at, (key, order))| {
@@ -400,14 +405,16 @@ fn constraint_definition(
     let is_pretty = is_pretty.unwrap_or(false);
     for domain in call.context.schema.types.values() {
         if let Some(check) = domain.checks.iter().find(|it| i64::from(it.id.0) == oid) {
-            let shown = deparse_stored::definition(
+            let definition = deparse_stored::definition(
                 &check.expression,
                 Some(&domain.value_table()),
                 call.context,
                 is_pretty,
             );
             let validity = if check.not_valid { " NOT VALID" } else { "" };
-            return Ok(Some(format!("CHECK ({}){validity}", shown.text).into()));
+            return Ok(Some(
+                format!("CHECK ({}){validity}", definition.text).into(),
+            ));
         }
     }
     for schema in schemas(call) {
@@ -511,7 +518,7 @@ fn foreign_key(context: &Context, table: &Table, key: &ForeignKey) -> String {
     let parent = schemas.find_map(|schema| schema.table(key.parent));
     let (parent_name, parent_columns) = match parent {
         Some(parent) => (
-            names::shown_name(parent.namespace, &parent.name, context),
+            names::display_name(parent.namespace, &parent.name, context),
             names_of(parent, &key.parent_columns),
         ),
         None => ("?".to_owned(), "?".to_owned()),

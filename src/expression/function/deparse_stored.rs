@@ -375,7 +375,7 @@ impl Printer<'_> {
         column
             .declared()
             .is_domain()
-            .then(|| super::type_names::shown(&column.ty.without_modifier(), self.context))
+            .then(|| super::type_names::display(&column.ty.without_modifier(), self.context))
     }
 
     /// Returns the type of a column or cast.
@@ -469,7 +469,7 @@ impl Printer<'_> {
         }
         let named = match self.form {
             Form::Stored => named.to_string(),
-            _ => super::type_names::shown(&named, self.context),
+            _ => super::type_names::display(&named, self.context),
         };
         self.push(&format!("::{named}"));
     }

@@ -27,21 +27,21 @@ pub(super) const TABLES: &[&[Definition]] = &[
 const OTHERS: &[Definition] = &[
     scalar!("pg_advisory_unlock_all", fn(Call) -> void, |call| {
         call.effects()?.unlock_all().map(void)
-    }).with_effects(),
+    }).acts_on_session(),
     scalar!("pg_notify", fn(Call, raw<text>, raw<text>) -> void, |call, channel, payload| {
         let [channel, payload] = [channel, payload].map(|it| optional(it).unwrap_or_default());
         call.effects()?.notify(channel, payload).map(void)
-    }).non_strict().with_effects(),
+    }).non_strict().acts_on_session(),
     rows!("pg_listening_channels", fn(Call) -> text, |call| {
         let channels = call.effects()?.channels().into_iter();
         Ok(channels.map(|it| vec![Value::text(it)]).collect())
     }).volatile(),
     untyped!("set_config", fn(text, text, bool) -> text, set_config)
-        .non_strict().with_effects().outward().intrinsic(Intrinsic::SetConfig),
-    scalar!("txid_current", fn(Call) -> int8, number::<true>).with_effects(),
-    scalar!("txid_current_if_assigned", fn(Call) -> int8, number::<false>).with_effects(),
-    scalar!("pg_current_xact_id", fn(Call) -> int8, number::<true>).with_effects(),
-    scalar!("pg_current_xact_id_if_assigned", fn(Call) -> int8, number::<false>).with_effects(),
+        .non_strict().acts_on_session().outward().intrinsic(Intrinsic::SetConfig),
+    scalar!("txid_current", fn(Call) -> int8, number::<true>).acts_on_session(),
+    scalar!("txid_current_if_assigned", fn(Call) -> int8, number::<false>).acts_on_session(),
+    scalar!("pg_current_xact_id", fn(Call) -> int8, number::<true>).acts_on_session(),
+    scalar!("pg_current_xact_id_if_assigned", fn(Call) -> int8, number::<false>).acts_on_session(),
 ];
 
 /// The flags in which the functions for advisory locks differ.
@@ -63,7 +63,7 @@ const fn locking<const FLAGS: u8>(name: &'static str) -> [Definition; 2] {
             untyped!(name, fn(int4, int4) -> bool, body),
         ],
     };
-    [one.with_effects(), two.with_effects()]
+    [one.acts_on_session(), two.acts_on_session()]
 }
 
 fn lock(flags: u8, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {

@@ -273,13 +273,13 @@ fn assign(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 fn set(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let create = arguments.get(3).map_or(Ok(true), boolean)?;
-    place(arguments, Placement::Set { create })
+    set_at_path(arguments, Placement::Set { create })
 }
 
 /// Evaluates jsonb_set_lax, whose last argument specifies what a new value of
 /// NULL does.
 fn set_lax(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let has_null = |place: usize| arguments.get(place).is_some_and(Value::is_null);
+    let has_null = |set_at_path: usize| arguments.get(set_at_path).is_some_and(Value::is_null);
     if has_null(0) || has_null(1) || has_null(3) {
         return Ok(Value::Null);
     }
@@ -322,10 +322,10 @@ fn set_lax(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 fn insert(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let after = arguments.get(3).map_or(Ok(false), boolean)?;
-    place(arguments, Placement::Insert { after })
+    set_at_path(arguments, Placement::Insert { after })
 }
 
-fn place(arguments: &[Value], how: Placement) -> Result<Value> {
+fn set_at_path(arguments: &[Value], how: Placement) -> Result<Value> {
     let path = full_path(&arguments[1])?;
     let changed = parsed(&arguments[0])?.with_path(&path, parsed(&arguments[2])?, how)?;
     Ok(jsonb(&changed))

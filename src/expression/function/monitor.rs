@@ -22,9 +22,9 @@ pub(super) const TABLES: &[&[Definition]] = &[SESSIONS, CONNECTION, SIZES, LOG];
 const SESSIONS: &[Definition] = &[
     scalar!("pg_cancel_backend", fn(Call, int4) -> bool, |call, process| {
         interrupt(call, process, Interrupt::Cancel)
-    }).with_effects().outward(),
+    }).acts_on_session().outward(),
     scalar!("pg_terminate_backend", fn(Call, int4, optional<raw<int8>>) -> bool, terminate)
-        .with_effects().outward(),
+        .acts_on_session().outward(),
     scalar!("pg_blocking_pids", fn(Call, int4) -> [int4], |call, process| {
         let blockers = monitor(call)?.blockers(process as i32).into_iter();
         let blockers = blockers.map(|it| Value::Int(it.into()));

@@ -152,12 +152,12 @@ pub fn relation_name(oid: i64, context: &Context) -> String {
     }
     match relation_with(oid, context) {
         None => oid.to_string(),
-        Some(relation) => shown_name(*relation.namespace, relation.name, context),
+        Some(relation) => display_name(*relation.namespace, relation.name, context),
     }
 }
 
 /// Returns a name, qualified with its schema if that is not in the search path.
-pub fn shown_name(namespace: Namespace, name: &str, context: &Context) -> String {
+pub fn display_name(namespace: Namespace, name: &str, context: &Context) -> String {
     if is_visible(namespace, name, context) {
         quote_identifier(name)
     } else {

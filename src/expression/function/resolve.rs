@@ -263,8 +263,8 @@ fn choose<F>(mut candidates: Vec<Candidate<F>>, arguments: &[Type], assumed: &[T
             .zip(assumed)
             .all(|(parameter, argument)| parameter.is(argument))
     };
-    if let Some(place) = candidates.iter().position(exact) {
-        return Choice::One(candidates.swap_remove(place));
+    if let Some(position) = candidates.iter().position(exact) {
+        return Choice::One(candidates.swap_remove(position));
     }
     candidates.retain(|candidate| accepts(candidate, arguments));
     select(candidates, arguments)
@@ -344,7 +344,7 @@ fn keep_best<F>(candidates: &mut Vec<Candidate<F>>, score: impl Fn(&Candidate<F>
 /// category are preferred.
 fn guess_unknowns<F>(candidates: &mut Vec<Candidate<F>>, arguments: &[Type]) {
     let mut guesses = Vec::new();
-    for (place, argument) in arguments.iter().enumerate() {
+    for (position, argument) in arguments.iter().enumerate() {
         if *argument != Type::Unknown {
             guesses.push(None);
             continue;
@@ -353,7 +353,7 @@ fn guess_unknowns<F>(candidates: &mut Vec<Candidate<F>>, arguments: &[Type]) {
         let mut preferred = false;
         let mut conflict = false;
         for candidate in candidates.iter() {
-            let parameter = &candidate.parameters[place];
+            let parameter = &candidate.parameters[position];
             let here = parameter.category();
             let is_preferred = parameter.is_preferred();
             match category {
@@ -400,8 +400,8 @@ fn assume_known<F>(candidates: &mut Vec<Candidate<F>>, arguments: &[Type]) {
         .iter()
         .enumerate()
         .filter(|(_, candidate)| accepts(candidate, &assumed));
-    if let (Some((place, _)), None) = (fitting.next(), fitting.next()) {
-        let only = candidates.swap_remove(place);
+    if let (Some((position, _)), None) = (fitting.next(), fitting.next()) {
+        let only = candidates.swap_remove(position);
         *candidates = vec![only];
     }
 }

@@ -184,7 +184,7 @@ fn trigger_definition(
         trigger.timing(),
         events.collect::<Vec<_>>().join(" OR "),
         if is_pretty {
-            names::shown_name(table.namespace, &table.name, context)
+            names::display_name(table.namespace, &table.name, context)
         } else {
             names::full_name(table.namespace, &table.name)
         },

@@ -236,7 +236,7 @@ fn format_type(call: &Call<'_>, type_oid: &Value, modifier: &Value) -> Result<Op
         None => type_names::of_oid(oid, call.context),
         Some(modifier) => {
             let is_interval = matches!(ty.element(), Type::Interval(_));
-            let shown = type_names::shown(&names::with_modifier(ty, modifier), call.context);
+            let shown = type_names::display(&names::with_modifier(ty, modifier), call.context);
             match INTERVAL_FIELDS
                 .iter()
                 .find(|it| is_interval && it.1 == modifier >> 16)

@@ -27,7 +27,7 @@ pub(super) const TABLE: &[Definition] = &[
         call.effects()?
             .set("pg_trgm.similarity_threshold", Some(&value), false)?;
         Ok(x)
-    }).with_effects(),
+    }).acts_on_session(),
     scalar!("show_limit", fn(Call) -> float4, |call| Ok(f64::from(Whole.threshold(call) as f32)))
         .stable(),
     scalar!("similarity", fn(text, text) -> float4, |left, right| {

@@ -28,13 +28,13 @@ pub(super) fn is_visible(ty: &Type, context: &Context) -> bool {
 }
 
 /// Returns the name of a type with its modifier, and with its schema if it is not visible.
-pub fn shown(ty: &Type, context: &Context) -> String {
+pub fn display(ty: &Type, context: &Context) -> String {
     match (ty, context.schema.user_type(ty)) {
-        (Type::Array(element), _) => format!("{}[]", shown(element, context)),
+        (Type::Array(element), _) => format!("{}[]", display(element, context)),
         (_, Some(user)) if is_visible(ty, context) => quote_identifier(&user.defined.name),
         (_, Some(user)) => names::full_name(user.namespace, &user.defined.name),
         (_, None) => match context.schema.table_of_type(ty.oid()) {
-            Some(table) => names::shown_name(table.namespace, &table.name, context),
+            Some(table) => names::display_name(table.namespace, &table.name, context),
             None => ty.to_string(),
         },
     }
@@ -43,7 +43,7 @@ pub fn shown(ty: &Type, context: &Context) -> String {
 /// Returns the name of a type as regtype prints it.
 pub fn of_oid(oid: i64, context: &Context) -> String {
     match with_oid(oid, context) {
-        Some(ty) if ty.element().shape().is_some() => shown(&ty, context),
+        Some(ty) if ty.element().shape().is_some() => display(&ty, context),
         _ => names::type_name_of(oid),
     }
 }

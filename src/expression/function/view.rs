@@ -62,7 +62,7 @@ fn rule(call: &Call<'_>, oid: i64, is_pretty: Option<&Value>) -> Result<Option<S
     };
     let pretty = is_pretty == Some(&Value::Bool(true));
     let name = if pretty {
-        names::shown_name(heading.namespace, &heading.name, call.context)
+        names::display_name(heading.namespace, &heading.name, call.context)
     } else {
         names::full_name(heading.namespace, &heading.name)
     };

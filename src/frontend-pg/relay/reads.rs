@@ -127,7 +127,7 @@ impl LocalReads {
             return false;
         };
         let dispatch = self.server.serving.following();
-        let Some(session) = Session::following(dispatch, state) else {
+        let Some(session) = Session::for_follower_reads(dispatch, state) else {
             return false;
         };
         let client = self.client.clone();

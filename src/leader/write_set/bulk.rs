@@ -311,7 +311,7 @@ impl SpilledWrites {
         self.note_uniques(rules, key, row)
     }
 
-    pub fn is_all_of(&mut self, table: TableId) {
+    pub fn mark_fully_loaded(&mut self, table: TableId) {
         self.whole.insert(table);
     }
 

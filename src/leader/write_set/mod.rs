@@ -419,9 +419,9 @@ impl WriteSet {
     }
 
     /// Records that the write set has all rows of a table, so that the stored ones are ignored.
-    pub fn is_all_of(&mut self, table: TableId) {
+    pub fn mark_fully_loaded(&mut self, table: TableId) {
         if let Some(bulk) = &mut self.bulk {
-            return bulk.is_all_of(table);
+            return bulk.mark_fully_loaded(table);
         }
         self.inherits = true;
         let overlay = Arc::make_mut(&mut self.overlay);
@@ -557,7 +557,7 @@ impl WriteSet {
         // written earlier.
         for (table, written) in &tables {
             if written.truncated {
-                bulk.is_all_of(*table);
+                bulk.mark_fully_loaded(*table);
             }
             for OverlayRow { key, row } in written.rows.values() {
                 let rules = self.rules.get(table);

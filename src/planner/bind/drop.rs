@@ -352,7 +352,7 @@ impl DdlPlanner<'_> {
 
     /// The name of a relation in messages.
     pub(super) fn relation_display_name(&self, namespace: Namespace, name: &str) -> String {
-        names::shown_name(namespace, name, self.binding.context)
+        names::display_name(namespace, name, self.binding.context)
     }
 }
 

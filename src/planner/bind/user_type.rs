@@ -271,7 +271,7 @@ impl DdlPlanner<'_> {
 
     /// The name of a type in messages.
     pub(super) fn type_display_name(&self, ty: &Type) -> String {
-        type_names::shown(ty, self.binding.context)
+        type_names::display(ty, self.binding.context)
     }
 }
 

@@ -55,7 +55,7 @@ impl Session {
 
     /// Opens a session for follower reads that mirrors one at the leader. Returns `None` if this
     /// node has no replica of the data cluster, or the session needs the leader.
-    pub fn following(dispatch: &Arc<Dispatch>, state: &SessionState) -> Option<Session> {
+    pub fn for_follower_reads(dispatch: &Arc<Dispatch>, state: &SessionState) -> Option<Session> {
         if state.needs_leader() {
             return None;
         }

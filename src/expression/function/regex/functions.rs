@@ -262,16 +262,16 @@ fn replace_from(
 }
 
 fn replaced(source: &str, found: &[Match], with: &str) -> Result<String> {
-    let with = pieces(with);
+    let with = segments(with);
     let mut out = String::with_capacity(source.len());
     let mut done = 0;
     for found in found {
         let (start, end) = found.whole();
         append(&mut out, &source[done..start])?;
-        for piece in &with {
-            match piece {
-                Piece::Text(text) => append(&mut out, text)?,
-                Piece::Group(group) => {
+        for segment in &with {
+            match segment {
+                Segment::Text(text) => append(&mut out, text)?,
+                Segment::Group(group) => {
                     if let Some((start, end)) = found.0.get(*group).copied().flatten() {
                         append(&mut out, &source[start..end])?;
                     }
@@ -286,7 +286,7 @@ fn replaced(source: &str, found: &[Match], with: &str) -> Result<String> {
 }
 
 /// A part of the replacement for a match.
-enum Piece<'a> {
+enum Segment<'a> {
     Text(&'a str),
     /// The text of a group; 0 is the whole match.
     Group(usize),
@@ -295,23 +295,23 @@ enum Piece<'a> {
 /// Parses a replacement. `\1` to `\9` stand for groups, `\&` for the whole
 /// match and `\\` for a backslash. Before any other character, a backslash
 /// stands for itself.
-fn pieces(with: &str) -> Vec<Piece<'_>> {
-    let mut pieces = Vec::new();
+fn segments(with: &str) -> Vec<Segment<'_>> {
+    let mut segments = Vec::new();
     let mut rest = with;
     while let Some(at) = rest.find('\\') {
         let (before, escape) = rest.split_at(at);
-        pieces.push(Piece::Text(before));
-        let (piece, length) = match escape.as_bytes().get(1) {
-            Some(b'&') => (Piece::Group(0), 2),
-            Some(digit @ b'1'..=b'9') => (Piece::Group(usize::from(digit - b'0')), 2),
-            Some(b'\\') => (Piece::Text("\\"), 2),
-            _ => (Piece::Text("\\"), 1),
+        segments.push(Segment::Text(before));
+        let (segment, length) = match escape.as_bytes().get(1) {
+            Some(b'&') => (Segment::Group(0), 2),
+            Some(digit @ b'1'..=b'9') => (Segment::Group(usize::from(digit - b'0')), 2),
+            Some(b'\\') => (Segment::Text("\\"), 2),
+            _ => (Segment::Text("\\"), 1),
         };
-        pieces.push(piece);
+        segments.push(segment);
         rest = &escape[length..];
     }
-    pieces.push(Piece::Text(rest));
-    pieces
+    segments.push(Segment::Text(rest));
+    segments
 }
 
 fn not_negative(name: &str, value: i64) -> Result<usize> {

@@ -1,5 +1,5 @@
 //! Finds hosts, mail addresses, URLs and the paths of files in a text. Each function gets the
-//! place at which one may begin, and returns its end.
+//! offset at which one may begin, and returns its end.
 
 use pyql_types::unicode::is_space;
 

@@ -76,7 +76,7 @@ pub(super) struct Document {
     configuration: Configuration,
     vector: Vector,
     /// The last position.
-    place: usize,
+    position: usize,
 }
 
 impl Document {
@@ -84,7 +84,7 @@ impl Document {
         Document {
             configuration,
             vector: Vector::default(),
-            place: 0,
+            position: 0,
         }
     }
 
@@ -92,10 +92,10 @@ impl Document {
     pub(super) fn add(&mut self, text: &str) -> Result<bool> {
         let mut has_lexemes = false;
         each_lexeme(self.configuration, text, |lexeme| {
-            self.place += 1;
+            self.position += 1;
             has_lexemes |= lexeme.is_some();
             lexeme.map_or(Ok(()), |it| {
-                self.vector.add(&it, [Position::new(self.place, 0)])
+                self.vector.add(&it, [Position::new(self.position, 0)])
             })
         })?;
         Ok(has_lexemes)
@@ -104,7 +104,7 @@ impl Document {
     /// Appends a text whose last word is not to form a phrase with the next one.
     pub(super) fn add_apart(&mut self, text: &str) -> Result<()> {
         let has_lexemes = self.add(text)?;
-        self.place += usize::from(has_lexemes);
+        self.position += usize::from(has_lexemes);
         Ok(())
     }
 

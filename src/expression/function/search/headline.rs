@@ -1,4 +1,4 @@
-//! `ts_headline`: the pieces of a document that match a query, with the matches marked.
+//! `ts_headline`: the excerpts of a document that match a query, with the matches marked.
 
 use std::cmp::Reverse;
 
@@ -19,7 +19,7 @@ use super::tokens;
 struct Token<'a> {
     text: &'a str,
     class: Class,
-    place: u16,
+    position: u16,
     word: Option<&'a Word>,
     is_repeated: bool,
     is_shown: bool,
@@ -27,7 +27,7 @@ struct Token<'a> {
 
 /// The tokens from `first` to `last`, with the numbers of words and matches among them.
 #[derive(Clone, Copy, Default)]
-struct Piece {
+struct Excerpt {
     first: usize,
     last: usize,
     words: i64,
@@ -67,10 +67,10 @@ fn tokens_of<'a>(
 ) -> Result<Vec<Token<'a>>> {
     let words: Vec<&Word> = query.0.iter().flat_map(Node::words).collect();
     let mut tokens = Vec::new();
-    let mut place = 0;
+    let mut position = 0;
     tokens::split(text, |class, text| {
         spend(words.len())?;
-        place = POSITION_MAX.min(place + u16::from(is_counted(class)));
+        position = POSITION_MAX.min(position + u16::from(is_counted(class)));
         let lexeme = is_counted(class)
             .then(|| lexeme(configuration, class, text))
             .flatten();
@@ -83,7 +83,7 @@ fn tokens_of<'a>(
         let token = Token {
             text,
             class,
-            place,
+            position,
             word: fitting.next(),
             is_repeated: false,
             is_shown: false,
@@ -113,12 +113,12 @@ impl Token<'_> {
     }
 }
 
-impl Piece {
-    fn at(place: usize) -> Piece {
-        Piece {
-            first: place,
-            last: place,
-            ..Piece::default()
+impl Excerpt {
+    fn at(position: usize) -> Excerpt {
+        Excerpt {
+            first: position,
+            last: position,
+            ..Excerpt::default()
         }
     }
 
@@ -147,15 +147,15 @@ impl Headline<'_> {
                 .iter()
                 .take_while(|it| ((it.0 - first) as i64) < longest);
             for (more, (last, _)) in near.enumerate() {
-                let places = |word: &Word| {
+                let positions = |word: &Word| {
                     // The matching fails if the statement must end.
                     let _ = spend(more);
                     let own = found[start..=start + more]
                         .iter()
                         .filter(|it| it.1.word.is_some_and(|it| std::ptr::eq(it, word)));
-                    Some(own.map(|it| it.1.place.into()).collect())
+                    Some(own.map(|it| it.1.position.into()).collect())
                 };
-                if matches(node, &places)? {
+                if matches(node, &positions)? {
                     push(&mut covers, (*first, *last))?;
                     break;
                 }
@@ -171,20 +171,20 @@ impl Headline<'_> {
     }
 
     /// The start of a stretch, with at most the allowed number of words.
-    fn limited(&self, first: usize, last: usize) -> Piece {
-        let mut piece = Piece::at(first);
+    fn limited(&self, first: usize, last: usize) -> Excerpt {
+        let mut excerpt = Excerpt::at(first);
         for at in first..=last {
-            piece.count(&self.tokens[at], 1);
-            piece.last = at;
-            if piece.words >= self.options.most_words {
+            excerpt.count(&self.tokens[at], 1);
+            excerpt.last = at;
+            if excerpt.words >= self.options.most_words {
                 break;
             }
         }
-        piece
+        excerpt
     }
 
-    fn show(&mut self, piece: Piece) {
-        self.tokens[piece.first..=piece.last]
+    fn show(&mut self, excerpt: Excerpt) {
+        self.tokens[excerpt.first..=excerpt.last]
             .iter_mut()
             .for_each(|it| it.is_shown = true);
     }
@@ -197,109 +197,117 @@ impl Headline<'_> {
         }
     }
 
-    /// Prefers a piece that has all of its cover, then more matches, then a good end.
+    /// Prefers an excerpt that has all of its cover, then more matches, then a good end.
     fn show_best(&mut self, covers: &[(usize, usize)]) -> Result<()> {
         let mut best = None;
         for (first, last) in covers {
-            let piece = self.around(*first, *last);
-            spend(piece.last.max(*last) - piece.first)?;
+            let excerpt = self.around(*first, *last);
+            spend(excerpt.last.max(*last) - excerpt.first)?;
             let merit = (
-                piece.last >= *last,
-                piece.hits,
-                self.is_good_end(piece.last),
+                excerpt.last >= *last,
+                excerpt.hits,
+                self.is_good_end(excerpt.last),
             );
             if best.is_none_or(|(known, _)| merit > known) {
-                best = Some((merit, piece));
+                best = Some((merit, excerpt));
             }
         }
-        best.into_iter().for_each(|(_, piece)| self.show(piece));
+        best.into_iter().for_each(|(_, excerpt)| self.show(excerpt));
         Ok(())
     }
 
     /// Lengthens or shortens a cover until it has enough words and good ends.
-    fn around(&self, first: usize, last: usize) -> Piece {
+    fn around(&self, first: usize, last: usize) -> Excerpt {
         let Options {
             most_words,
             least_words,
             ..
         } = *self.options;
-        let mut piece = self.limited(first, last);
-        if piece.words >= most_words {
-            let mut at = last.min(piece.last + 1);
-            while piece.words > least_words && !self.is_good_end(at) {
-                piece.count(&self.tokens[at], -1);
+        let mut excerpt = self.limited(first, last);
+        if excerpt.words >= most_words {
+            let mut at = last.min(excerpt.last + 1);
+            while excerpt.words > least_words && !self.is_good_end(at) {
+                excerpt.count(&self.tokens[at], -1);
                 at -= 1;
-                piece.last = at;
+                excerpt.last = at;
             }
-            return piece;
+            return excerpt;
         }
-        let is_done = |piece: &Piece, end| {
-            piece.words >= most_words || (piece.words >= least_words && self.is_good_end(end))
+        let is_done = |excerpt: &Excerpt, end| {
+            excerpt.words >= most_words || (excerpt.words >= least_words && self.is_good_end(end))
         };
-        while piece.last + 1 < self.tokens.len() && !is_done(&piece, piece.last) {
-            piece.last += 1;
-            piece.count(&self.tokens[piece.last], 1);
+        while excerpt.last + 1 < self.tokens.len() && !is_done(&excerpt, excerpt.last) {
+            excerpt.last += 1;
+            excerpt.count(&self.tokens[excerpt.last], 1);
         }
-        let is_short = piece.words < least_words;
-        while is_short && piece.first > 0 && !is_done(&piece, piece.first) {
-            piece.first -= 1;
-            piece.count(&self.tokens[piece.first], 1);
+        let is_short = excerpt.words < least_words;
+        while is_short && excerpt.first > 0 && !is_done(&excerpt, excerpt.first) {
+            excerpt.first -= 1;
+            excerpt.count(&self.tokens[excerpt.first], 1);
         }
-        piece
+        excerpt
     }
 
-    /// Shows the pieces with the most matches and the fewest words that do not overlap.
+    /// Shows the excerpts with the most matches and the fewest words that do not overlap.
     fn show_fragments(&mut self, covers: &[(usize, usize)]) -> Result<()> {
-        let mut pieces = Vec::new();
+        let mut excerpts = Vec::new();
         for (mut first, last) in covers.iter().copied() {
             spend(last - first)?;
             while first <= last {
-                let piece = self.fragment(first, last);
-                push(&mut pieces, piece)?;
-                first = piece.last + 1;
+                let excerpt = self.fragment(first, last);
+                push(&mut excerpts, excerpt)?;
+                first = excerpt.last + 1;
             }
         }
         for _ in 0..self.options.most_fragments {
-            spend(pieces.len())?;
-            let Some(best) = pieces.iter().min_by_key(|it| (Reverse(it.hits), it.words)) else {
+            spend(excerpts.len())?;
+            let Some(best) = excerpts
+                .iter()
+                .min_by_key(|it| (Reverse(it.hits), it.words))
+            else {
                 break;
             };
-            let piece = self.widened(*best);
-            self.show(piece);
-            pieces.retain(|it| it.last < piece.first || it.first > piece.last);
+            let excerpt = self.widened(*best);
+            self.show(excerpt);
+            excerpts.retain(|it| it.last < excerpt.first || it.first > excerpt.last);
         }
         Ok(())
     }
 
-    /// The next piece of a cover, which begins and ends with a match.
-    fn fragment(&self, first: usize, last: usize) -> Piece {
+    /// The next excerpt of a cover, which begins and ends with a match.
+    fn fragment(&self, first: usize, last: usize) -> Excerpt {
         let first = (first..last)
             .find(|it| self.tokens[*it].is_hit())
             .unwrap_or(last);
-        let mut piece = self.limited(first, last);
-        if piece.last + 1 >= last {
-            return Piece { last, ..piece };
+        let mut excerpt = self.limited(first, last);
+        if excerpt.last + 1 >= last {
+            return Excerpt { last, ..excerpt };
         }
-        piece.last += 1;
-        while piece.last > first && !self.tokens[piece.last].is_hit() {
-            piece.count(&self.tokens[piece.last], -1);
-            piece.last -= 1;
+        excerpt.last += 1;
+        while excerpt.last > first && !self.tokens[excerpt.last].is_hit() {
+            excerpt.count(&self.tokens[excerpt.last], -1);
+            excerpt.last -= 1;
         }
-        piece
+        excerpt
     }
 
     /// Adds words on both sides, as far as they are not shown yet.
-    fn widened(&self, mut piece: Piece) -> Piece {
+    fn widened(&self, mut excerpt: Excerpt) -> Excerpt {
         let most = self.options.most_words;
-        let half = piece.words + (most - piece.words) / 2;
-        piece.first = self.extend(piece.first, (0..piece.first).rev(), half, &mut piece.words);
-        piece.last = self.extend(
-            piece.last,
-            piece.last + 1..self.tokens.len(),
-            most,
-            &mut piece.words,
+        let half = excerpt.words + (most - excerpt.words) / 2;
+        excerpt.first = self.extend(
+            excerpt.first,
+            (0..excerpt.first).rev(),
+            half,
+            &mut excerpt.words,
         );
-        piece
+        excerpt.last = self.extend(
+            excerpt.last,
+            excerpt.last + 1..self.tokens.len(),
+            most,
+            &mut excerpt.words,
+        );
+        excerpt
     }
 
     /// Moves an end over further tokens to the last good one that keeps `words` within `most`.

@@ -11,7 +11,7 @@ pub(super) struct Options {
     pub(super) least_words: i64,
     /// A headline should not begin or end with a word of at most so many bytes.
     pub(super) short_word: i64,
-    /// 0 asks for one piece of the document, which is chosen in another way.
+    /// 0 asks for one excerpt of the document, which is chosen in another way.
     pub(super) most_fragments: i64,
     pub(super) shows_all: bool,
     pub(super) before_match: String,

@@ -1,4 +1,4 @@
-//! Finds the tags, comments and entities of HTML in a text. Each function gets the place at
+//! Finds the tags, comments and entities of HTML in a text. Each function gets the offset at
 //! which one may begin, and returns its end.
 
 use pyql_types::unicode::{is_alphanumeric, is_space};

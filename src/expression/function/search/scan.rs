@@ -25,13 +25,13 @@ pub(super) enum Class {
 pub(super) struct Text<'a>(pub(super) &'a str);
 
 impl Text<'_> {
-    pub(super) fn at(self, place: usize) -> u8 {
-        self.0.as_bytes().get(place).copied().unwrap_or(0)
+    pub(super) fn at(self, offset: usize) -> u8 {
+        self.0.as_bytes().get(offset).copied().unwrap_or(0)
     }
 
-    /// The character that begins at a place.
-    pub(super) fn char_at(self, place: usize) -> char {
-        let first = self.0.get(place..).and_then(|rest| rest.chars().next());
+    /// The character that begins at an offset.
+    pub(super) fn char_at(self, offset: usize) -> char {
+        let first = self.0.get(offset..).and_then(|rest| rest.chars().next());
         first.unwrap_or_default()
     }
 
@@ -44,10 +44,10 @@ impl Text<'_> {
         from + count
     }
 
-    pub(super) fn has(self, place: usize, start: &str) -> bool {
+    pub(super) fn has(self, offset: usize, start: &str) -> bool {
         self.0
             .as_bytes()
-            .get(place..)
+            .get(offset..)
             .is_some_and(|it| it.starts_with(start.as_bytes()))
     }
 
@@ -69,12 +69,12 @@ impl Text<'_> {
         self.some(from, |it| it.is_ascii_digit())
     }
 
-    /// The place after a mark, if one of these is here.
-    pub(super) fn mark(self, place: usize, marks: &str) -> Option<usize> {
+    /// The offset after a mark, if one of these is here.
+    pub(super) fn mark(self, offset: usize, marks: &str) -> Option<usize> {
         marks
             .as_bytes()
-            .contains(&self.at(place))
-            .then_some(place + 1)
+            .contains(&self.at(offset))
+            .then_some(offset + 1)
     }
 }
 

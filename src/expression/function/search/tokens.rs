@@ -67,7 +67,7 @@ pub(super) fn split<'a>(
     Ok(())
 }
 
-/// What begins at a place, and its end.
+/// What begins at an offset, and its end.
 enum Found {
     Single(Class, usize),
     Host(usize),

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use pyql_base::error::Result;
 
-use super::Piece;
+use super::Segment;
 use crate::function::memo::Memo;
 
 /// The value that a field stands for.
@@ -199,7 +199,7 @@ fn field_at(text: &str) -> Option<(Field, usize)> {
 
 /// A parsed template.
 pub(super) struct Template {
-    pub(super) pieces: Vec<Piece<Field>>,
+    pub(super) segments: Vec<Segment<Field>>,
     /// Whether the template requires exact spaces (FX).
     pub(super) exact: bool,
 }
@@ -216,8 +216,8 @@ impl Template {
     fn parse(text: &str) -> Result<Template> {
         let exact = text.starts_with("FX") || text.starts_with("fx");
         let rest = if exact { &text[2..] } else { text };
-        let pieces = super::split(rest, field_at)?;
-        Ok(Template { pieces, exact })
+        let segments = super::split(rest, field_at)?;
+        Ok(Template { segments, exact })
     }
 }
 

@@ -13,7 +13,7 @@ use pyql_types::{Type, Value, datetime};
 
 use super::date_fields::{DAYS, Field, Kind, MONTHS, ROMAN_MONTHS, Template};
 use super::date_write::iso_year_start;
-use super::{PIECE_UNITS, Piece};
+use super::{PIECE_UNITS, Segment};
 use crate::function::definition::{Definition, scalar};
 
 #[rustfmt::skip]
@@ -261,17 +261,17 @@ impl Reading {
         let whole = source;
         let mut source = Source { rest: source };
         let mut extra = 0_i64;
-        for (index, piece) in template.pieces.iter().enumerate() {
+        for (index, segment) in template.segments.iter().enumerate() {
             if source.rest.is_empty() {
                 break;
             }
             spend(PIECE_UNITS)?;
-            let is_field = matches!(piece, Piece::Field(_));
+            let is_field = matches!(segment, Segment::Field(_));
             if !template.exact && (is_field || index == 0) {
                 extra += source.blanks() as i64;
             }
-            match piece {
-                Piece::Literal(c, quoted) => {
+            match segment {
+                Segment::Literal(c, quoted) => {
                     let loose = !quoted && (*c == ' ' || is_separator(*c));
                     if template.exact {
                         source.skip();
@@ -290,8 +290,9 @@ impl Reading {
                         source.skip();
                     }
                 }
-                Piece::Field(field) => {
-                    let open = field.fill || !digits_follow(field, template.pieces.get(index + 1));
+                Segment::Field(field) => {
+                    let open =
+                        field.fill || !digits_follow(field, template.segments.get(index + 1));
                     if field.kind == Kind::ZoneHours {
                         // A minus that was skipped beyond the template's separators is the sign.
                         let skipped = &whole[..whole.len() - source.rest.len()];
@@ -523,15 +524,15 @@ fn full_year((year, digits): (i64, usize), width: u32) -> i64 {
     }
 }
 
-/// Whether the next piece of the template starts with a digit. The field then
+/// Whether the next segment of the template starts with a digit. The field then
 /// has a fixed width.
-fn digits_follow(field: &Field, next: Option<&Piece<Field>>) -> bool {
+fn digits_follow(field: &Field, next: Option<&Segment<Field>>) -> bool {
     if field.ordinal.is_some() {
         return false;
     }
     match next {
-        Some(Piece::Field(next)) => next.kind.is_digits(),
-        Some(Piece::Literal(c, _)) => c.is_ascii_digit(),
+        Some(Segment::Field(next)) => next.kind.is_digits(),
+        Some(Segment::Literal(c, _)) => c.is_ascii_digit(),
         None => false,
     }
 }

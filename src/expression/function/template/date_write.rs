@@ -10,7 +10,7 @@ use pyql_types::datetime::{
 };
 
 use super::date_fields::{Case, DAYS, Field, Kind, MONTHS, ROMAN_MONTHS, Template};
-use super::{PIECE_UNITS, Piece, ordinal};
+use super::{PIECE_UNITS, Segment, ordinal};
 use crate::function::definition::{Definition, scalar};
 
 #[rustfmt::skip]
@@ -77,7 +77,7 @@ impl DateTimeParts {
 
     /// Returns the year for printing. 1 BC is stored as 0 and printed as 1. The
     /// years of an interval are unchanged.
-    fn shown_year(&self) -> i64 {
+    fn displayed_year(&self) -> i64 {
         if self.year <= 0 && !self.is_interval {
             1 - self.year
         } else {
@@ -163,11 +163,11 @@ fn print(parts: Option<DateTimeParts>, template: &str) -> Result<Option<String>>
         return Ok(None);
     };
     let mut out = String::new();
-    for piece in &Template::of(template)?.pieces {
+    for segment in &Template::of(template)?.segments {
         spend(PIECE_UNITS)?;
-        match piece {
-            Piece::Literal(c, _) => out.push(*c),
-            Piece::Field(field) => {
+        match segment {
+            Segment::Literal(c, _) => out.push(*c),
+            Segment::Field(field) => {
                 let start = out.len();
                 write(&parts, field, &mut out)?;
                 if let Some(upper) = field.ordinal
@@ -182,7 +182,7 @@ fn print(parts: Option<DateTimeParts>, template: &str) -> Result<Option<String>>
 }
 
 fn write(parts: &DateTimeParts, field: &Field, out: &mut String) -> Result<()> {
-    let year = parts.shown_year();
+    let year = parts.displayed_year();
     let last = |year: i64, digits: u32| match digits {
         4 => (year, 4),
         digits => (year % 10_i64.pow(digits), digits as usize),
@@ -290,7 +290,7 @@ fn write_text(parts: &DateTimeParts, field: &Field, out: &mut String) -> Result<
             named(name, field, 0, out);
         }
         Kind::CommaYear => {
-            let year = parts.shown_year();
+            let year = parts.displayed_year();
             out.push_str(&format!("{},{:03}", year / 1000, year % 1000));
         }
         _ => {

@@ -14,31 +14,31 @@ pub(super) mod printf;
 use pyql_base::error::Result;
 use pyql_base::limits::spend;
 
-/// A piece of a template. `F` is the type of its fields.
+/// A segment of a template. `F` is the type of its fields.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Piece<F> {
+pub(super) enum Segment<F> {
     Field(F),
     /// A literal character, and whether it was in quotes.
     Literal(char, bool),
 }
 
-/// The work that reading or applying one piece of a template counts as.
+/// The work that reading or applying one segment of a template counts as.
 const PIECE_UNITS: usize = 128;
 
-/// Splits a template into pieces. Text in quotes and characters after
+/// Splits a template into segments. Text in quotes and characters after
 /// backslashes are literals. For the rest, `field` returns the field at the
 /// start of a text and its length.
 pub(super) fn split<F>(
     template: &str,
     mut field: impl FnMut(&str) -> Option<(F, usize)>,
-) -> Result<Vec<Piece<F>>> {
-    let mut pieces = Vec::new();
+) -> Result<Vec<Segment<F>>> {
+    let mut segments = Vec::new();
     let mut rest = template;
     let mut quoted = false;
     while let Some(c) = rest.chars().next() {
         spend(PIECE_UNITS)?;
         if !quoted && let Some((found, length)) = field(rest) {
-            pieces.push(Piece::Field(found));
+            segments.push(Segment::Field(found));
             rest = &rest[length..];
             continue;
         }
@@ -47,14 +47,14 @@ pub(super) fn split<F>(
             '"' => quoted = !quoted,
             '\\' if quoted || rest.starts_with('"') => {
                 if let Some(escaped) = rest.chars().next() {
-                    pieces.push(Piece::Literal(escaped, true));
+                    segments.push(Segment::Literal(escaped, true));
                     rest = &rest[escaped.len_utf8()..];
                 }
             }
-            c => pieces.push(Piece::Literal(c, quoted)),
+            c => segments.push(Segment::Literal(c, quoted)),
         }
     }
-    Ok(pieces)
+    Ok(segments)
 }
 
 /// Returns the English ordinal suffix for a number.

@@ -6,7 +6,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
 use pyql_types::{Numeric, Type, Value};
 
-use super::{PIECE_UNITS, Piece, ordinal};
+use super::{PIECE_UNITS, Segment, ordinal};
 use crate::function::Call;
 use crate::function::definition::{Definition, scalar};
 use crate::function::memo::Memo;
@@ -77,7 +77,7 @@ pub(super) enum SignPlace {
 /// A parsed template, with the properties that apply to it as a whole.
 #[derive(Clone, Default)]
 pub(super) struct Template {
-    pub(super) pieces: Vec<Piece<Field>>,
+    pub(super) segments: Vec<Segment<Field>>,
     /// The number of digits before the decimal point. `after` and `shift` are
     /// those after it and after V.
     pub(super) before: usize,
@@ -115,7 +115,7 @@ impl Template {
     }
 
     fn parse(text: &str) -> Result<Template> {
-        let pieces = super::split(text, |rest| {
+        let segments = super::split(text, |rest| {
             let mut fields = FIELDS.iter();
             let exact = fields.find(|(name, _)| rest.starts_with(name));
             let found = exact.or_else(|| {
@@ -128,11 +128,11 @@ impl Template {
             found.map(|(name, field)| (*field, name.len())).or(shift)
         })?;
         let mut template = Template {
-            pieces,
+            segments,
             ..Template::default()
         };
-        for place in 0..template.pieces.len() {
-            if let Piece::Field(field) = template.pieces[place] {
+        for place in 0..template.segments.len() {
+            if let Segment::Field(field) = template.segments[place] {
                 template.add(field)?;
             }
         }
@@ -245,7 +245,7 @@ fn print(value: &Numeric, template: &str) -> Result<Value> {
 }
 
 fn print_with(value: &Numeric, mut template: Template, negative: bool) -> Result<Value> {
-    if template.pieces.is_empty() {
+    if template.segments.is_empty() {
         return Ok(Value::text(""));
     }
     if template.roman {
@@ -273,9 +273,9 @@ fn print_with(value: &Numeric, mut template: Template, negative: bool) -> Result
         digits.replace_range(template.before..=template.before, ".");
     }
     let mut writer = Writer::new(&template, digits.into_bytes(), negative, blanks);
-    for piece in &template.pieces {
+    for segment in &template.segments {
         spend(PIECE_UNITS)?;
-        writer.piece(piece);
+        writer.segment(segment);
     }
     Ok(Value::text(writer.out))
 }
@@ -352,10 +352,10 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn piece(&mut self, piece: &Piece<Field>) {
-        let field = match piece {
-            Piece::Literal(c, _) => return self.out.push(*c),
-            Piece::Field(field) => *field,
+    fn segment(&mut self, segment: &Segment<Field>) {
+        let field = match segment {
+            Segment::Literal(c, _) => return self.out.push(*c),
+            Segment::Field(field) => *field,
         };
         let fill = self.template.fill;
         match field {
@@ -521,11 +521,11 @@ fn roman(value: &Numeric, template: &Template) -> Result<Value> {
         numeral = "#".repeat(ROMAN_WIDTH);
     }
     let mut out = String::new();
-    for piece in &template.pieces {
+    for segment in &template.segments {
         spend(PIECE_UNITS)?;
-        match piece {
-            Piece::Literal(c, _) => out.push(*c),
-            Piece::Field(Field::Roman(upper)) => {
+        match segment {
+            Segment::Literal(c, _) => out.push(*c),
+            Segment::Field(Field::Roman(upper)) => {
                 let numeral = if *upper {
                     numeral.clone()
                 } else {
@@ -537,7 +537,7 @@ fn roman(value: &Numeric, template: &Template) -> Result<Value> {
                     out.push_str(&format!("{numeral:>ROMAN_WIDTH$}"))
                 }
             }
-            Piece::Field(_) => {}
+            Segment::Field(_) => {}
         }
     }
     Ok(Value::text(out))

@@ -5,7 +5,7 @@ use pyql_base::limits::spend;
 use pyql_types::Numeric;
 
 use super::number::{Field, Template};
-use super::{PIECE_UNITS, Piece};
+use super::{PIECE_UNITS, Segment};
 use crate::function::definition::{Definition, scalar};
 
 pub(in crate::function) const FUNCTIONS: &[Definition] =
@@ -19,41 +19,43 @@ fn read(source: &str, template: &str) -> Result<Option<Numeric>> {
     let mut rest = source;
     let mut negative = false;
     let mut digits = String::new();
-    for piece in &template.pieces {
+    for segment in &template.segments {
         let Some(c) = rest.chars().next() else { break };
         spend(PIECE_UNITS + digits.len() / 64)?;
         let mut skip = || rest = &rest[c.len_utf8()..];
-        match piece {
-            Piece::Field(Field::Nine | Field::Zero | Field::Point) => {
+        match segment {
+            Segment::Field(Field::Nine | Field::Zero | Field::Point) => {
                 rest = take_digit(rest, &template, &mut negative, &mut digits);
             }
-            Piece::Field(Field::Comma | Field::Group) => {
+            Segment::Field(Field::Comma | Field::Group) => {
                 if c == ',' {
                     skip();
                 }
             }
-            Piece::Field(Field::Sign | Field::Minus | Field::PlusMinus | Field::Plus) => match c {
-                '-' => {
-                    negative = true;
-                    skip();
+            Segment::Field(Field::Sign | Field::Minus | Field::PlusMinus | Field::Plus) => {
+                match c {
+                    '-' => {
+                        negative = true;
+                        skip();
+                    }
+                    '+' => skip(),
+                    _ => {}
                 }
-                '+' => skip(),
-                _ => {}
-            },
-            Piece::Field(Field::Brackets | Field::Fill) => {}
-            Piece::Field(Field::Currency) => {
+            }
+            Segment::Field(Field::Brackets | Field::Fill) => {}
+            Segment::Field(Field::Currency) => {
                 if !is_data(c) {
                     skip();
                 }
             }
-            Piece::Literal(_, quoted) => {
+            Segment::Literal(_, quoted) => {
                 if *quoted || !is_data(c) {
                     skip();
                 }
             }
-            Piece::Field(Field::Ordinal(_)) => {}
-            Piece::Field(Field::Shift) => {}
-            Piece::Field(_) => {
+            Segment::Field(Field::Ordinal(_)) => {}
+            Segment::Field(Field::Shift) => {}
+            Segment::Field(_) => {
                 return Err(Error::unsupported("this number template in to_number"));
             }
         }

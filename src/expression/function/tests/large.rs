@@ -95,12 +95,12 @@ fn run(function: FunctionRef, call: &Call<'_>, values: &[Value]) -> Result<()> {
 /// with their last ones, which are small.
 fn combinations(values: &[Vec<Value>]) -> Vec<Vec<Value>> {
     let mut combinations = Vec::new();
-    for (place, of_argument) in values.iter().enumerate() {
+    for (position, of_argument) in values.iter().enumerate() {
         for value in of_argument {
             for others in [<[Value]>::first, <[Value]>::last] {
                 let other = |all: &Vec<Value>| others(all).cloned().unwrap_or(Value::Null);
                 let mut row: Vec<Value> = values.iter().map(other).collect();
-                row[place] = value.clone();
+                row[position] = value.clone();
                 combinations.push(row);
             }
         }
