@@ -192,8 +192,13 @@ async fn absent_nodes_still_count() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn objects_match_those_of_postgresql() {
-    report(&endpoints::objects_match(seed()).await);
+async fn objects_match_those_of_postgresql_even() {
+    report(&endpoints::objects_match(0, seed()).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn objects_match_those_of_postgresql_odd() {
+    report(&endpoints::objects_match(1, seed()).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

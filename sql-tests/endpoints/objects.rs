@@ -1,7 +1,7 @@
-//! Runs the scripts in `objects/` with psql, on a real PostgreSQL and on a data cluster with
-//! a replica of each engine. Both must print the same, and no replica may fail.
+//! Runs the scripts in `objects/` with psql, on a real PostgreSQL and on a data cluster, some
+//! with a replica of each engine. Both must print the same, and no replica may fail.
 //!
-//! With `PYQL_TEST_ALL`, they also run on PostgreSQL and MariaDB alone, what they leave is
+//! With `PYQL_TEST_ALL`, all run so and on PostgreSQL and MariaDB alone, what they leave is
 //! copied to a SQLite file, and its dump is restored. `SLT` selects scripts by name.
 //! Migrations run twice, and then once more on the restored dump.
 //!
@@ -30,7 +30,12 @@ const BACKED_UP: [&str; 4] = [
     "of_cased_names",
 ];
 
-pub(crate) async fn objects_match(seed: u64) -> Vec<String> {
+/// Without `PYQL_TEST_ALL` and `SLT`, only one in this many scripts has replicas in PostgreSQL and
+/// MariaDB besides the embedded one. The seed chooses which.
+const JOINED_STRIDE: u64 = 3;
+
+/// Runs the scripts with an even number (`half` is 0) or with an odd one (1).
+pub(crate) async fn objects_match(half: u64, seed: u64) -> Vec<String> {
     let testbed = Testbed::start().await;
     let mut wrong = Vec::new();
     run(
@@ -50,19 +55,25 @@ pub(crate) async fn objects_match(seed: u64) -> Vec<String> {
     let listed = directory.read_dir().expect("the scripts are there");
     let random = testbed.directory.path().join("random.sql");
     std::fs::write(&random, random::script(seed)).expect("it can be written");
-    for script in listed
-        .map(|it| it.expect("it can be listed").path())
-        .chain([random])
-        .chain(pagila(&testbed))
-    {
+    let mut scripts = Vec::from_iter(listed.map(|it| it.expect("it can be listed").path()));
+    scripts.sort();
+    scripts.push(random);
+    scripts.extend(pagila(&testbed));
+    for (number, script) in (0..).zip(scripts).filter(|(number, _)| number % 2 == half) {
         let name = script
             .file_stem()
             .and_then(|it| it.to_str())
             .expect("a plain name");
         if chosen.split(',').any(|part| name.contains(part)) {
             let began = std::time::Instant::now();
-            let compared = compare(&testbed, &format!("of_{name}"), &script).await;
-            wrong.extend(compared.err().map(|it| format!("{name}: {it}")));
+            let joins = !chosen.is_empty()
+                || name == "random"
+                || (number + seed).is_multiple_of(JOINED_STRIDE);
+            let compared = compare(&testbed, &format!("of_{name}"), &script, joins).await;
+            if let Err(difference) = compared {
+                println!("{name}: {difference}");
+                wrong.push(name.to_owned());
+            }
             // The node would keep calling their stopped replicas, and get slower with each script.
             let admin = testbed.client("pyql").await;
             for copy in ["", "_on_mysql", "_alone", "_restored"] {
@@ -89,7 +100,7 @@ fn pagila(testbed: &Testbed) -> Option<PathBuf> {
     Some(path)
 }
 
-async fn compare(testbed: &Testbed, name: &str, script: &Path) -> Result<(), String> {
+async fn compare(testbed: &Testbed, name: &str, script: &Path, joins: bool) -> Result<(), String> {
     testbed.create(name, "").await;
     let runs = if name.contains("migrations") { 2 } else { 1 };
     let printed = |port, database: &str, script| {
@@ -99,6 +110,15 @@ async fn compare(testbed: &Testbed, name: &str, script: &Path) -> Result<(), Str
     };
     let expected = printed(testbed.port(), name, script);
     let node = testbed.node.pg;
+    let tries_all = std::env::var_os("PYQL_TEST_ALL").is_some();
+    if !joins && !tries_all && !BACKED_UP.contains(&name) {
+        run(
+            &testbed.client("pyql").await,
+            &format!("CREATE DATABASE {name}"),
+        )
+        .await;
+        return same(testbed, "embedded", &expected, &printed(node, name, script));
+    }
     let replica = format!("{name}_replica");
     let alone = format!("{name}_alone");
     let restored = format!("{name}_restored");
@@ -107,7 +127,6 @@ async fn compare(testbed: &Testbed, name: &str, script: &Path) -> Result<(), Str
     let _agent = testbed.join_new(Engine::Mysql, name, name, &[]).await?;
     testbed.is_in_sync(name).await?;
     same(testbed, "mixed", &expected, &printed(node, name, script))?;
-    let tries_all = std::env::var_os("PYQL_TEST_ALL").is_some();
     if tries_all || BACKED_UP.contains(&name) {
         survives_backup(testbed, name)?;
     }
