@@ -113,6 +113,8 @@ SELECT min(n), max(n), count(DISTINCT n), currval('counter') FROM numbered;
 CREATE MATERIALIZED VIEW renumbered AS SELECT nextval('counter') AS n FROM numbered;
 REFRESH MATERIALIZED VIEW renumbered;
 SELECT min(n), max(n), count(DISTINCT n) FROM renumbered;
+-- Restoring a dump would refresh it, and move the sequence on.
+DROP MATERIALIZED VIEW renumbered;
 SELECT min(n), max(n) FROM (SELECT nextval('counter') AS n FROM numbered) AS drawn;
 INSERT INTO numbered SELECT n FROM (SELECT nextval('counter') AS n FROM numbered) AS drawn WHERE n % 1000 = 0;
 UPDATE numbered SET n = nextval('counter') + (SELECT 0) WHERE n > 1000;
