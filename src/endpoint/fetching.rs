@@ -15,6 +15,7 @@
 
 mod contents;
 mod queue;
+mod required;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -29,7 +30,7 @@ use pyql_base::runtime::{Instant, Runtime};
 use pyql_catalog::schema::Schema;
 use pyql_executor::dialect;
 use pyql_executor::read::{Admit, Answer as Selected, HeldId, ReadFailure, ReadRequest, SlowReads};
-use pyql_planner::pushdown::{IndexedJoin, Pushdown, VALUES_MAX, required_rows};
+use pyql_planner::pushdown::{IndexedJoin, Pushdown, VALUES_MAX};
 use pyql_sqlite::StorageError;
 use pyql_sqlite::row_cache::RowCache;
 use pyql_sqlite::writer::PendingChange;
@@ -45,6 +46,7 @@ use super::{Fault, QueryRows, Read, ReadError, ReadLevel, SnapshotId};
 
 use contents::CachedTables;
 use queue::LookupQueue;
+use required::stored_rows;
 
 /// The time limit for the replica to return some rows.
 const FETCH_MAX: Duration = Duration::from_secs(60);
@@ -687,16 +689,6 @@ async fn keys(
     };
     keys.retain(|key| !key.iter().any(Value::is_null));
     Some(keys)
-}
-
-/// The rows that a query needs of the tables that the replica has.
-fn stored_rows(read: &ReadRequest) -> Pushdown {
-    let overlay = read.overlay.as_ref();
-    let is_hidden = |id: TableId| overlay.and_then(|it| it.table(id)) == Some(true);
-    let mut needed = required_rows(&read.query, &read.parameters, &read.context);
-    needed.rows.retain(|id, _| !is_hidden(*id));
-    needed.joined.retain(|joined| !is_hidden(joined.table));
-    needed
 }
 
 fn failed(error: StorageError) -> ReadError {

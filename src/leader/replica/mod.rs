@@ -21,6 +21,7 @@ pub(crate) mod repair;
 pub(crate) mod results;
 mod skip;
 mod speculative;
+mod status;
 pub mod truncation;
 mod verify;
 mod warnings;
@@ -35,7 +36,7 @@ use pyql_base::metrics::Metrics;
 use pyql_base::runtime::{Instant, Runtime, TaskSet};
 use pyql_catalog::{Cluster, Replica, ReplicaState, SequenceValues, Settled};
 use pyql_endpoint::shared_index::SharedIndex;
-use pyql_endpoint::{Endpoint, QueryMode, ReplicaPosition, Stamp};
+use pyql_endpoint::{Endpoint, QueryMode};
 use pyql_log::Log;
 use pyql_log::command::Command;
 use pyql_types::id::{ClusterId, Incarnation, Index, ReplicaId, TransactionId};
@@ -50,6 +51,7 @@ use lease::LeadershipProof;
 pub use outcome::{StoredOutcome, TransactionEffect};
 pub use progress::{RepairPace, RepairProgress};
 use results::{Reporter, ResultComparison};
+pub use status::{Leaving, ReplicaStatus, RowCheck};
 
 /// All replicas of one data cluster, on the node that leads.
 pub struct Replicas {
@@ -115,81 +117,6 @@ pub struct Member {
     /// Whether the leader is on another node, so that this node does not know the replica's
     /// status.
     is_followed: bool,
-}
-
-/// What this node knows of a replica.
-#[derive(Clone, Debug, Default)]
-pub struct ReplicaStatus {
-    /// The replica's position; `None` until it has reported one.
-    pub position: Option<ReplicaPosition>,
-    /// When the replica's applied index last changed.
-    pub progressed_at: Option<Instant>,
-    /// The replica's latest request for a lease.
-    pub lease_request: Option<Stamp>,
-    /// The time at which the last lease was granted.
-    pub lease_granted_at: Option<Instant>,
-    /// Set while the replica is being taken out of sync. Until that is done, it may still answer
-    /// reads.
-    pub leaving: Option<Leaving>,
-    /// Whether the replica must be copied, because its data may be wrong.
-    pub must_copy: bool,
-    /// Whether to store the replica's differing rows before it is copied, because its results
-    /// diverged.
-    pub save_differences: bool,
-    /// The progress of a repair, for status displays.
-    pub progress: Option<RepairProgress>,
-    /// The last applied index that the replica reported.
-    pub last_reported: Option<Index>,
-    /// The stable index of the last delivery.
-    pub told_stable: Index,
-    /// How far this node had applied the log when it granted the last lease that the
-    /// replica has received.
-    pub log_at_grant: Index,
-    /// The incarnation and the applied index up to which the replica has reported outcomes.
-    pub heard: Option<(Incarnation, Index)>,
-    /// The incarnation in which the replica was last in sync while this node led.
-    pub last_synced_incarnation: Option<Incarnation>,
-    /// The index of a copy in progress, which needs the log entries after it.
-    pub copying_after: Option<Index>,
-    /// A transaction that the replica cannot apply.
-    pub poisoned: Option<(Index, TransactionId)>,
-    /// The applied index at which the replica last refused a delivery, and how often.
-    pub refusals: (Index, u32),
-    /// Whether the replica has applied entries that the log does not contain.
-    pub ahead: bool,
-    /// Whether this is the last replica in sync and it lacks entries that were deleted from the
-    /// log.
-    pub lost: bool,
-    /// The source of the replica's last copy.
-    pub copied_from: Option<ReplicaId>,
-    /// The comparison of the replica's rows before it becomes in sync.
-    pub row_check: RowCheck,
-    /// The number of successive copies that failed or had wrong rows.
-    pub failed_copies: u32,
-}
-
-/// The comparison of a replica's rows with those of the replicas in sync.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum RowCheck {
-    /// No comparison is needed: the replica was in sync under this leader and has replayed the
-    /// log.
-    #[default]
-    Unneeded,
-    /// A comparison is needed: the replica was copied, or was not in sync under this leader.
-    Due,
-    UnderWay,
-    Equal,
-    /// The rows are wrong or cannot be compared, with the reason.
-    Different(String),
-}
-
-/// The lease of a replica that is being taken out of sync.
-#[derive(Clone, Copy, Debug)]
-pub enum Leaving {
-    /// The lease may still be valid, for an unknown time.
-    Held,
-    /// The lease has expired from this time on.
-    Until(Instant),
 }
 
 impl Member {
@@ -695,15 +622,6 @@ const STALLED_ANSWER_MAX: std::time::Duration = std::time::Duration::from_secs(1
 /// The number of divergences within an hour after which a replica is quarantined until an operator
 /// starts a repair.
 const DIVERGENCES_MAX: usize = 3;
-
-impl Leaving {
-    fn holds(self, now: Instant) -> bool {
-        match self {
-            Leaving::Held => true,
-            Leaving::Until(expiry) => expiry > now,
-        }
-    }
-}
 
 #[cfg(test)]
 mod tests;
