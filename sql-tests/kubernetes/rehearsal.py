@@ -36,7 +36,7 @@ def build_image(program, context):
 
 def rest(pod, user, path, body=None):
     login = base64.b64encode(f"{user}:{PASSWORD}".encode()).decode()
-    request = urllib.request.Request(f"http://{pod.address}:{pod.port('http')}{path}", body and json.dumps(body).encode(),
+    request = urllib.request.Request(f"http://{pod.address}:{pod.port('http')}{path}", None if body is None else json.dumps(body).encode(),
                                      {"Authentication": f"Basic {login}"})
     with HTTP.open(request, timeout=20) as answer:
         return json.load(answer)
@@ -109,7 +109,7 @@ class Rehearsal:
         self.cluster.erase("*")
         self.cluster.apply(load(K8S / "init"))
         rest(self.pod(0), "admin", "/auth/user/register", {"username": "aNewUser", "email": "new@example.com", "password": PASSWORD})
-        rest(self.pod(0), "aNewUser", "/cluster/data1/create", {"name": "data1"})
+        rest(self.pod(0), "aNewUser", "/cluster/data1/create", {})
         sql(self.pod(0), "CREATE TABLE written (id serial PRIMARY KEY, number int)")
         with self.step("from one pod to three"):
             token = rest(self.pod(0), "admin", "/auth/token/join")["join"]
