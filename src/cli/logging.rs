@@ -4,6 +4,7 @@
 mod otlp;
 
 use std::io::{IsTerminal, Write};
+use std::sync::OnceLock;
 
 use clap::ValueEnum;
 use pyql_auth::audit;
@@ -14,8 +15,17 @@ use tracing_subscriber::{EnvFilter, Layer, Registry, fmt};
 
 use super::original::variable;
 
-/// The target of what a command tells about its progress. Unless the log takes it, it is printed.
+/// The target under which a command logs its progress, if [`logs_progress`].
 pub(super) const PROGRESS: &str = "pyql::progress";
+
+/// The format of this process's log, once logging has started.
+static FORMAT: OnceLock<Format> = OnceLock::new();
+
+/// Whether progress is logged instead of printed. `tracing::event_enabled!` cannot tell: with the
+/// feature `otel`, it also reports events that the filter then drops.
+pub(super) fn logs_progress() -> bool {
+    FORMAT.get() == Some(&Format::Json)
+}
 
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
 pub(super) enum Format {
@@ -34,6 +44,7 @@ impl Logging {
     /// Starts the log. If the command `serves` clients, its traces are sent to the collector that
     /// the environment names.
     pub(super) fn start(format: Format, serves: bool) -> Logging {
+        FORMAT.get_or_init(|| format);
         let wants_traces = serves && wants_traces();
         let subscriber = Registry::default().with(lines(format));
         #[cfg(feature = "otel")]

@@ -9,14 +9,14 @@ use std::time::Duration;
 use indicatif::{HumanDuration, MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use pyql_base::runtime::{Instant, Runtime};
 
-use crate::logging::PROGRESS;
+use crate::logging::{PROGRESS, logs_progress};
 
 /// The interval between two lines where no bar is drawn.
 const LOG_EVERY: Duration = Duration::from_secs(5);
 
 /// The bars on standard error, which [`say`] must not write into. Hidden if that is no terminal.
 static BARS: LazyLock<MultiProgress> = LazyLock::new(|| {
-    if is_logged() {
+    if logs_progress() {
         MultiProgress::with_draw_target(ProgressDrawTarget::hidden())
     } else {
         MultiProgress::new()
@@ -87,13 +87,9 @@ fn line(bar: &ProgressBar, unit: &str) -> String {
     format!("{line}, about {} left", HumanDuration(left))
 }
 
-fn is_logged() -> bool {
-    tracing::event_enabled!(target: PROGRESS, tracing::Level::INFO)
-}
-
 /// Prints a line to standard error.
 pub(super) fn say(text: &str) {
-    if is_logged() {
+    if logs_progress() {
         tracing::info!(target: PROGRESS, "{}", plain(text))
     } else {
         BARS.suspend(|| drop(writeln!(std::io::stderr(), "{}", plain(text))))
