@@ -10,7 +10,8 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Namespace, PrimaryKey, Table};
 use pyql_catalog::{EngineKind, ReplicaLocation, UserKind};
 use pyql_endpoint::{
-    Apply, ApplyResult, CopyProgress, CopySource, DeliveryContent, Fault, HashRequest, TableHash,
+    Apply, ApplyResult, CopyProgress, CopySource, DeliveryContent, Fault, HashRequest,
+    ReplicaPosition, Stamp, TableHash,
 };
 use pyql_log::LogConfig;
 use pyql_log::command::{Batch, SchemaEntry};
