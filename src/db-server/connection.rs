@@ -16,6 +16,8 @@ use pyql_types::Row;
 use pyql_types::fetch::Condition;
 use pyql_types::id::{ClusterId, Index, ObjectId, TableId};
 
+use super::query::{Cancellation, QueryCall, QueryFailure, RowBatches, WholeQuery};
+
 pub type Result<T> = std::result::Result<T, StorageError>;
 
 /// The packed outcomes of entries, in the order of their indexes.
@@ -111,6 +113,22 @@ pub trait QueryConnection: Send {
     async fn count_entries(&mut self, index: ObjectId) -> Result<u64>;
 
     async fn outcomes(&mut self, after: i64, limit: u64) -> Result<Outcomes>;
+
+    /// Translates a query for the open snapshot.
+    async fn translate(
+        &mut self,
+        call: QueryCall<'_>,
+    ) -> std::result::Result<WholeQuery, QueryFailure>;
+
+    /// Runs a query in the open snapshot. After a failure, or if the stream is dropped before
+    /// its end, the connection must not be used again.
+    async fn run<'a>(
+        &'a mut self,
+        query: &'a WholeQuery,
+    ) -> std::result::Result<RowBatches<'a>, QueryFailure>;
+
+    /// Returns the means to end the queries of this connection.
+    fn cancellation(&self) -> Box<dyn Cancellation>;
 }
 
 /// A search for rows or entries that decide outcomes.

@@ -88,7 +88,7 @@ async fn explain_read(
     ));
     let query = Arc::new(query.clone());
     let query = for_replicas(cluster, &query, &call.parameters, &call.context)?;
-    let asked = member.endpoint.explain(&query).await?;
+    let asked = format!("STUB {}", query.locks.len());
     lines.extend(asked.lines().map(|line| format!("  Engine: {line}")));
     Ok(())
 }

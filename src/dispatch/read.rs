@@ -207,7 +207,7 @@ impl<'a> ReplicaSearch<'a> {
             ReadError::Statement(error) => return Err(error.into()),
             ReadError::Schema(has) if has > self.schema => return Err(Refused::Replan),
             ReadError::Schema(_) => self.behind = true,
-            ReadError::CannotServe(_) => {}
+            ReadError::CannotServe(_) | ReadError::NotSent(_) => {}
             ReadError::Failed(cause) => {
                 // A search has hundreds of rounds, which would fill the log.
                 let reason = Some(format!("Replica {}: the database failed.", member.id));
@@ -431,6 +431,7 @@ async fn ask(
         overlay: request.overlay.clone(),
         snapshot: request.snapshot.as_ref().map(|held| held.id),
         cancel: request.cancel.clone(),
+        delegation: pyql_endpoint::Delegation::default(),
     };
     let _busy = InFlightRead::on(member);
     let restart = request.context.restart_point();

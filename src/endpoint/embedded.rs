@@ -35,7 +35,6 @@ use pyql_executor::read::{Answer, HeldId, ReadFailure, ReadRequest, Reader, Slow
 use pyql_executor::sizes::SizeEstimate;
 use pyql_executor::{dialect, sizes};
 use pyql_expression::monitor::Stored;
-use pyql_expression::query::Query;
 use pyql_sqlite::background::{Background, Throttle};
 use pyql_sqlite::checkpoint::Checkpointer;
 use pyql_sqlite::file::beside;
@@ -332,8 +331,11 @@ impl Endpoint for Embedded {
         EngineKind::Sqlite
     }
 
-    async fn explain(&self, query: &Query) -> pyql_base::error::Result<String> {
-        Ok(dialect::render(query, &Overlaid::new())?.sql)
+    async fn explain(&self, request: Read) -> pyql_base::error::Result<crate::Explanation> {
+        Ok(crate::Explanation {
+            text: dialect::render(&request.query, &Overlaid::new())?.sql,
+            not_sent: None,
+        })
     }
 
     async fn renew(&self, grant: Option<LeaseGrant>) -> Result<Stamp, Fault> {
@@ -428,6 +430,7 @@ impl Endpoint for Embedded {
         let tables = || dialect::tables(&query);
         self.gate.leave(level, snapshot.applied, tables).await?;
         Ok(QueryRows {
+            is_fetched: false,
             index: snapshot.applied,
             stream: answer.into(),
         })

@@ -11,7 +11,6 @@ use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
 use pyql_executor::sizes::SizeEstimate;
 use pyql_expression::monitor::Stored;
-use pyql_expression::query::Query;
 use pyql_types::Row;
 use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::id::{Incarnation, Index, SchemaVersion, Term, UserId};
@@ -160,8 +159,8 @@ impl Endpoint for Fenced {
         self.replica.engine()
     }
 
-    async fn explain(&self, query: &Query) -> Result<String> {
-        self.replica.explain(query).await
+    async fn explain(&self, request: Read) -> Result<crate::Explanation> {
+        self.replica.explain(request).await
     }
 
     async fn table_hash(&self, request: HashRequest) -> Result<TableHash, Fault> {

@@ -248,6 +248,7 @@ impl RowFetcher {
         let tables = || dialect::tables(&query);
         self.gate.leave(level, index, tables).await?;
         Ok(QueryRows {
+            is_fetched: true,
             index,
             stream: answer.into(),
         })

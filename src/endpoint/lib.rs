@@ -198,8 +198,8 @@ pub trait Endpoint: Send + Sync {
     /// Returns the kind of database behind the endpoint.
     fn engine(&self) -> EngineKind;
 
-    /// The text of a query in the language of the engine.
-    async fn explain(&self, _query: &Query) -> Result<String> {
+    /// Describes how the replica would answer a read, without running it.
+    async fn explain(&self, _request: Read) -> Result<Explanation> {
         Err(Error::unsupported("a query on this replica"))
     }
 
@@ -443,6 +443,20 @@ pub struct Read {
     pub overlay: Option<Arc<Overlay>>,
     pub snapshot: Option<SnapshotId>,
     pub cancel: CancellationToken,
+    pub delegation: Delegation,
+}
+
+/// The terms on which a replica in another process answers a query.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Delegation {
+    /// Whether the query has row policies or a security barrier. It is then never sent whole:
+    /// another optimizer could evaluate a condition on a hidden row, and show it in an error.
+    pub is_guarded: bool,
+    /// Whether to fail with [`ReadError::NotSent`] where rows would have to be fetched.
+    pub only_whole: bool,
+    /// On a follower, the index of the last change of users or definitions that it knows. The
+    /// replica refuses a strong read if its lease names a later one. `None` on the leader.
+    pub catalog: Option<Index>,
 }
 
 /// A query on the newest snapshot that must be answered without waiting.
@@ -463,6 +477,16 @@ pub struct SnapshotId(pub u64);
 pub struct QueryRows {
     pub index: Index,
     pub stream: RowStream,
+    /// Whether the query ran on rows that were fetched, and not in the replica's database.
+    pub is_fetched: bool,
+}
+
+/// How a replica would answer a read.
+pub struct Explanation {
+    /// The query in the language of the engine that runs it, or the rows that are fetched for it.
+    pub text: String,
+    /// Why the query does not run in the replica's database. It completes the words "because of".
+    pub not_sent: Option<String>,
 }
 
 pub enum RowStream {
@@ -489,6 +513,9 @@ pub enum ReadError {
     /// The database failed.
     #[error("the database failed: {0}")]
     Failed(String),
+    /// The replica cannot run the query whole, see [`Delegation::only_whole`].
+    #[error("the query cannot be sent because of {0}")]
+    NotSent(String),
 }
 
 /// A request to hash rows of a table at one index of the log.

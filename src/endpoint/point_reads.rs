@@ -90,6 +90,7 @@ impl PointReads {
         }
         let row = row.map(|row| query.columns.iter().map(|it| row[*it].clone()).collect());
         let rows = QueryRows {
+            is_fetched: true,
             index: fetched.applied,
             stream: RowStream::Ready(Vec::from_iter(row)),
         };

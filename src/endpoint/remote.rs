@@ -17,7 +17,6 @@ use pyql_catalog::schema::Schema;
 use pyql_catalog::{Agent, EngineKind, SequenceValues};
 use pyql_executor::dialect::{Overlaid, render};
 use pyql_executor::read::cancelled;
-use pyql_expression::query::Query;
 use pyql_sqlite::transfer::CopyBounds;
 use pyql_sqlite::{copy, untrusted};
 use pyql_types::chunk;
@@ -584,8 +583,11 @@ impl Endpoint for Remote {
         }
     }
 
-    async fn explain(&self, query: &Query) -> Result<String> {
-        Ok(render(query, &Overlaid::new())?.sql)
+    async fn explain(&self, request: Read) -> Result<crate::Explanation> {
+        Ok(crate::Explanation {
+            text: render(&request.query, &Overlaid::new())?.sql,
+            not_sent: None,
+        })
     }
 
     async fn table_hash(&self, request: HashRequest) -> Result<TableHash, Fault> {

@@ -30,6 +30,28 @@ pub(super) struct PostgresReader {
 
 #[async_trait]
 impl QueryConnection for PostgresReader {
+    async fn translate(
+        &mut self,
+        _: pyql_db_server::query::QueryCall<'_>,
+    ) -> std::result::Result<pyql_db_server::query::WholeQuery, pyql_db_server::query::QueryFailure>
+    {
+        unreachable!("STUB")
+    }
+
+    async fn run<'a>(
+        &'a mut self,
+        _: &'a pyql_db_server::query::WholeQuery,
+    ) -> std::result::Result<
+        pyql_db_server::query::RowBatches<'a>,
+        pyql_db_server::query::QueryFailure,
+    > {
+        unreachable!("STUB")
+    }
+
+    fn cancellation(&self) -> Box<dyn pyql_db_server::query::Cancellation> {
+        unreachable!("STUB")
+    }
+
     fn is_closed(&self) -> bool {
         self.session.is_closed()
     }

@@ -76,6 +76,7 @@ impl AgentReplica {
             overlay: None,
             snapshot: None,
             cancel: CancellationToken::new(),
+            delegation: crate::Delegation::default(),
         };
         let rows = match engine {
             EngineKind::Sqlite => replica.read(read).await,

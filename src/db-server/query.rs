@@ -1,0 +1,77 @@
+//! Queries that a database server runs whole, with its own optimizer and indexes.
+//!
+//! An engine translates a query only if everything in it means there what it means in pyql.
+//! So rows, types and SQLSTATEs do not depend on where a query ran.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures::stream::BoxStream;
+use pyql_base::error::Error;
+use pyql_catalog::schema::Schema;
+use pyql_expression::context::Context;
+use pyql_expression::query::Query;
+use pyql_sqlite::StorageError;
+use pyql_types::{Row, Type, Value};
+
+/// A bound query with the values on which its result depends.
+#[derive(Clone, Copy)]
+pub struct QueryCall<'a> {
+    pub query: &'a Query,
+    pub parameters: &'a [Value],
+    /// The schema of the open snapshot.
+    pub schema: &'a Arc<Schema>,
+    /// Only the settings, the times and the limits are those of the client's statement.
+    pub context: &'a Context,
+}
+
+/// A query in the language of a server.
+#[derive(Clone, Debug)]
+pub struct WholeQuery {
+    pub text: String,
+    /// The values of the placeholders in `text`, in order.
+    pub parameters: Vec<(Type, Value)>,
+    /// The types of the result's columns.
+    pub columns: Vec<Type>,
+    /// The settings of the server's session on which the result depends, by name.
+    pub settings: Vec<(&'static str, String)>,
+}
+
+/// The part of a query that does not mean the same in the server, such as `function md5`. It
+/// completes the words "because of", and contains no values.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Untranslatable(pub String);
+
+/// The reason why a server did not run a query to its end.
+#[derive(Debug)]
+pub enum QueryFailure {
+    /// An error that the query has on any replica, such as a division by zero.
+    Statement(Error),
+    /// The server cannot give pyql's answer, so the rows must be fetched.
+    Untranslatable(Untranslatable),
+    /// The database failed, or has ended the query.
+    Database(StorageError),
+}
+
+/// The rows of a running query. An error ends the stream.
+pub type RowBatches<'a> = BoxStream<'a, Result<Vec<Row>, QueryFailure>>;
+
+/// Ends the query that a connection is running, from outside that connection.
+#[async_trait]
+pub trait Cancellation: Send + Sync {
+    /// Asks the server to end the query. The request may arrive late, so the connection must not
+    /// be used again.
+    async fn cancel(&self);
+}
+
+impl From<StorageError> for QueryFailure {
+    fn from(error: StorageError) -> QueryFailure {
+        QueryFailure::Database(error)
+    }
+}
+
+impl From<Untranslatable> for QueryFailure {
+    fn from(reason: Untranslatable) -> QueryFailure {
+        QueryFailure::Untranslatable(reason)
+    }
+}
