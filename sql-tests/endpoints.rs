@@ -21,6 +21,7 @@ mod network;
 mod objects;
 mod proxy;
 mod resume;
+mod spread;
 mod typed;
 
 use std::collections::HashMap;
@@ -50,6 +51,7 @@ pub(crate) use network::networks_lose_nothing;
 pub(crate) use objects::listings::{listings_match, pgadmin_works};
 pub(crate) use objects::objects_match;
 pub(crate) use resume::joins_resume;
+pub(crate) use spread::{followers_read_joined_databases, long_reads_spread};
 pub(crate) use typed::types_are_imported;
 
 /// The time limit for an agent to join, and for replicas to be repaired.

@@ -248,6 +248,16 @@ async fn nodes_before_a_joined_database_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn long_reads_spread_over_joined_databases() {
+    report(&endpoints::long_reads_spread().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn followers_read_joined_databases() {
+    report(&endpoints::followers_read_joined_databases().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interference_in_a_joined_database_is_repaired() {
     report(&endpoints::interference_is_repaired().await);
 }

@@ -3,10 +3,13 @@
 //! They are atomic counters, which cost the write path only nanoseconds. The
 //! HTTP front end reads them for `/metrics`.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dashmap::DashMap;
+use serde::{Deserialize, Serialize};
 
 /// The upper bounds of the buckets of histograms, in microseconds.
 const BOUNDS: [u64; 14] = [
@@ -54,6 +57,84 @@ impl Timing {
     }
 }
 
+/// Counts the reads that one replica answers for this node.
+#[derive(Debug, Default)]
+pub struct ReadCounter {
+    whole: AtomicU64,
+    fetched: AtomicU64,
+}
+
+impl ReadCounter {
+    pub fn count(&self, is_fetched: bool) {
+        let counter = if is_fetched {
+            &self.fetched
+        } else {
+            &self.whole
+        };
+        counter.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn get(&self) -> ReadCounts {
+        ReadCounts {
+            whole: self.whole.load(Ordering::Relaxed),
+            fetched: self.fetched.load(Ordering::Relaxed),
+        }
+    }
+}
+
+/// The numbers of reads that ran in a replica's database, and on rows fetched from it.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct ReadCounts {
+    pub whole: u64,
+    pub fetched: u64,
+}
+
+/// The reads of all replicas by their ids, since each node's start.
+#[derive(Debug, Default)]
+pub struct ReplicaReads {
+    own: DashMap<u64, Arc<ReadCounter>>,
+    /// What other nodes have last reported, by replica and node.
+    reported: DashMap<u64, BTreeMap<u64, ReadCounts>>,
+}
+
+impl ReplicaReads {
+    pub fn counter(&self, replica: u64) -> Arc<ReadCounter> {
+        self.own.entry(replica).or_default().clone()
+    }
+
+    pub fn of_this_node(&self) -> Vec<(u64, ReadCounts)> {
+        self.own.iter().map(|it| (*it.key(), it.get())).collect()
+    }
+
+    /// Stores the result of [`ReplicaReads::of_this_node`] on another node.
+    pub fn learn(&self, node: u64, reads: Vec<(u64, ReadCounts)>) {
+        for (replica, counts) in reads {
+            self.reported
+                .entry(replica)
+                .or_default()
+                .insert(node, counts);
+        }
+    }
+
+    pub fn of_all_nodes(&self, replica: u64) -> ReadCounts {
+        let mut sum = self
+            .own
+            .get(&replica)
+            .map(|it| it.get())
+            .unwrap_or_default();
+        for counts in self
+            .reported
+            .get(&replica)
+            .iter()
+            .flat_map(|it| it.values())
+        {
+            sum.whole += counts.whole;
+            sum.fetched += counts.fetched;
+        }
+        sum
+    }
+}
+
 /// The metrics of one node.
 #[derive(Debug, Default)]
 pub struct Metrics {
@@ -75,6 +156,7 @@ pub struct Metrics {
     pub comparison: Timing,
     /// The number of reads that this node has answered while another one led.
     pub follower_reads: AtomicU64,
+    pub reads: ReplicaReads,
     /// How often this node has taken a replica out of sync, by the replica's id.
     pub taken_out: DashMap<u64, u64>,
     /// 1 while this node leads, else 0.
@@ -105,6 +187,8 @@ impl Metrics {
     pub fn retain_replicas(&self, exists: impl Fn(u64) -> bool) {
         self.apply.retain(|replica, _| exists(*replica));
         self.taken_out.retain(|replica, _| exists(*replica));
+        self.reads.own.retain(|replica, _| exists(*replica));
+        self.reads.reported.retain(|replica, _| exists(*replica));
     }
 
     pub fn logged(&self, transactions: usize) {

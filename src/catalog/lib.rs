@@ -93,6 +93,9 @@ pub struct Catalog {
     pub names: Arc<Vec<NameBinding>>,
     /// The limits that admins have set.
     pub limits: Arc<Vec<budget::Setting>>,
+    /// The index of the last entry that has changed users, data clusters, replicas or a schema.
+    #[serde(default)]
+    pub defined_at: Index,
 }
 
 /// Binds the unqualified name of a data cluster to one owner's, for a set of users.
@@ -299,9 +302,21 @@ pub struct Replica {
     pub diverged_at: Vec<i64>,
     /// Why the replica is not in sync, as text for the operator.
     pub reason: Option<String>,
+    /// The replica's share of the reads, relative to equally fast replicas. With 0, it answers only
+    /// if no other can take its place.
+    #[serde(default = "Replica::default_weight")]
+    pub weight: u32,
 }
 
 impl Replica {
+    /// The highest weight.
+    pub const WEIGHT_MAX: u32 = 1000;
+
+    /// The weight of a new replica, unless its database has brought its own tables.
+    pub fn default_weight() -> u32 {
+        1
+    }
+
     /// The number of divergences in the hour before `now`, which is in microseconds since 1970.
     pub fn divergences(&self, now: i64) -> usize {
         const HOUR_MICROS: i64 = 3_600_000_000;

@@ -1,19 +1,23 @@
 //! EXPLAIN: describes how a plan would be executed.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use pyql_base::error::{Error, Result};
+use pyql_endpoint::ReadLevel;
 use pyql_expression::query::Query;
-use pyql_leader::chosen::ChosenReplica;
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::refused::Refused;
 use pyql_leader::transaction::OpenTransaction;
+use pyql_parser::command::Isolation;
 use pyql_planner::statement::{Compound, Statement};
 use pyql_planner::{Plan, evaluation};
+use pyql_types::id::Incarnation;
 
-use super::partitions::for_replicas;
-use super::run::{PlanCall, RunResult};
-use super::{Dispatch, point, read};
+use super::read::{self, ClusterReadRequest};
+use super::route::{Attempt, Routing};
+use super::run::{PlanCall, RunResult, query_rows, read_request};
+use super::{Dispatch, point};
 
 impl Dispatch {
     /// Describes how a plan would be executed: as which kind of statement, on
@@ -25,72 +29,167 @@ impl Dispatch {
         call: &PlanCall<'_>,
         plan: &Arc<Plan>,
         analyze: bool,
-        transaction: Option<&mut OpenTransaction>,
+        mut transaction: Option<&mut OpenTransaction>,
     ) -> Result<RunResult, Refused> {
+        let inner = PlanCall {
+            plan,
+            ..call.clone()
+        };
         let mut lines = Vec::new();
         match &plan.statement {
             Statement::Query(_) if cluster.is_read_in_memory(plan) => {
                 lines.push("System relations, in memory".to_owned())
             }
+            Statement::Query(query) if query.locks.is_empty() => {
+                lines.push("Read on one replica".to_owned());
+                let mut request = read_request(cluster, &inner, plan.shared_query(query)).await?;
+                let mut is_fixed = plan.uses_temporary();
+                if let Some(transaction) = transaction.as_deref_mut() {
+                    request.overlay = transaction.overlay()?;
+                    is_fixed |= transaction.isolation != Isolation::ReadCommitted;
+                }
+                if is_fixed {
+                    request.overlay.get_or_insert_default();
+                }
+                explain_read(cluster, &request, &mut lines).await?;
+            }
             Statement::Query(query) => {
-                lines.push(
-                    if query.locks.is_empty() {
-                        "Read on one replica"
-                    } else {
-                        "Evaluate and lock rows"
-                    }
-                    .to_owned(),
-                );
-                let chosen = call.replica.filter(|_| query.locks.is_empty());
-                explain_read((cluster, chosen), call, query, &mut lines).await?;
+                lines.push("Evaluate and lock rows".to_owned());
+                explain_evaluation(cluster, &inner, plan.shared_query(query), &mut lines).await?;
             }
             _ if plan.writes_only_temporary() => {
                 lines.push("Write to temporary tables, not logged".to_owned())
             }
-            statement => explain_write(cluster, call, statement, &mut lines).await?,
+            statement => explain_write(cluster, &inner, statement, &mut lines).await?,
         }
         if analyze {
-            let inner = PlanCall {
-                plan,
-                ..call.clone()
-            };
-            let began = cluster.runtime.now();
-            let rows = match Box::pin(self.run(cluster, &inner, transaction)).await? {
-                RunResult::Rows(stream) => read::count(stream).await? as u64,
-                RunResult::Wrote { rows, .. } => rows,
-                RunResult::Lines(_) => 0,
-            };
-            let took = cluster.runtime.now().since(began);
-            lines.push(format!("Rows: {rows}"));
-            lines.push(format!(
-                "Execution Time: {:.3} ms",
-                took.as_secs_f64() * 1e3
-            ));
+            self.analyze(cluster, &inner, transaction, &mut lines)
+                .await?;
         }
         Ok(RunResult::Lines(lines))
     }
+
+    async fn analyze(
+        &self,
+        cluster: &Arc<DataCluster>,
+        call: &PlanCall<'_>,
+        transaction: Option<&mut OpenTransaction>,
+        lines: &mut Vec<String>,
+    ) -> Result<(), Refused> {
+        let began = cluster.runtime.now();
+        let plan = call.plan;
+        let ran = match &plan.statement {
+            Statement::Query(query) if !plan.system && !plan.locking && !cluster.is_system() => {
+                let (replica, rows) =
+                    Box::pin(query_rows(cluster, call, query, transaction)).await?;
+                let definition = cluster.definition()?;
+                if definition
+                    .replicas
+                    .values()
+                    .any(|it| it.location.is_remote())
+                {
+                    let how = if rows.is_fetched { "fetched" } else { "whole" };
+                    lines.push(format!("Answered by: replica {replica}, {how}"));
+                }
+                RunResult::Rows(rows.stream)
+            }
+            _ => Box::pin(self.run(cluster, call, transaction)).await?,
+        };
+        let rows = match ran {
+            RunResult::Rows(stream) => read::count(stream).await? as u64,
+            RunResult::Wrote { rows, .. } => rows,
+            RunResult::Lines(_) => 0,
+        };
+        let took = cluster.runtime.now().since(began);
+        lines.push(format!("Rows: {rows}"));
+        lines.push(format!("Execution Time: {}", milliseconds(took)));
+        Ok(())
+    }
 }
 
-async fn explain_read(
-    (cluster, chosen): (&DataCluster, Option<ChosenReplica>),
+/// Describes the query that finds the rows of a write.
+async fn explain_evaluation(
+    cluster: &DataCluster,
     call: &PlanCall<'_>,
-    query: &Query,
+    query: Arc<Query>,
     lines: &mut Vec<String>,
 ) -> Result<()> {
-    let candidates = read::candidates(cluster, chosen)?;
-    let Some(member) = candidates.into_iter().next() else {
-        return Err(Error::unavailable("no replica is in sync"));
+    let call = PlanCall {
+        level: ReadLevel::Evaluate(cluster.replicas.evaluation_index()),
+        replica: None,
+        ..call.clone()
     };
-    lines.push(format!(
-        "  Replica: {} ({})",
-        member.id,
-        member.endpoint.engine().name()
-    ));
-    let query = Arc::new(query.clone());
-    let query = for_replicas(cluster, &query, &call.parameters, &call.context)?;
-    let asked = format!("STUB {}", query.locks.len());
-    lines.extend(asked.lines().map(|line| format!("  Engine: {line}")));
-    Ok(())
+    explain_read(cluster, &read_request(cluster, &call, query).await?, lines).await
+}
+
+/// Describes the replica that would most likely answer, and the others that compete with it.
+async fn explain_read(
+    cluster: &DataCluster,
+    request: &ClusterReadRequest,
+    lines: &mut Vec<String>,
+) -> Result<()> {
+    let routing = Routing {
+        is_drawn: false,
+        ..request.routing(cluster)
+    };
+    let route = routing.route()?;
+    let mut passed_over = Vec::new();
+    for attempt in &route.attempts {
+        let incarnation = attempt.incarnation.unwrap_or(Incarnation(0));
+        let read = request.for_replica(cluster, incarnation, false)?;
+        let explained = attempt.member.endpoint.explain(read).await;
+        let cause = match &explained {
+            Ok(explained) => explained.not_sent.clone(),
+            Err(error) => Some(format!("a failure: {}", error.message())),
+        };
+        if let Some(cause) = cause.filter(|_| attempt.only_whole) {
+            passed_over.push(format!(
+                "  Passed over: {}, because of {cause}",
+                name(attempt)
+            ));
+            continue;
+        }
+        let explained = explained?;
+        lines.push(format!("  Replica: {}", name(attempt)));
+        if passed_over.is_empty() {
+            lines.extend(route.reason.map(|reason| format!("  Reason: {reason}")));
+        }
+        lines.append(&mut passed_over);
+        let competing = route.attempts.iter();
+        let competing = competing.filter(|it| it.only_whole || it.expected.is_some());
+        lines.extend(competing.map(describe_candidate));
+        if !attempt.is_own() {
+            lines.push(match explained.not_sent {
+                None => "  Sent: whole".to_owned(),
+                Some(cause) => format!("  Sent: no, because of {cause}"),
+            });
+        }
+        let text = explained.text.lines();
+        lines.extend(text.map(|line| format!("  Engine: {line}")));
+        return Ok(());
+    }
+    Err(Error::unavailable("no replica is in sync"))
+}
+
+fn describe_candidate(attempt: &Attempt) -> String {
+    let time = attempt.expected.map_or("unknown".to_owned(), milliseconds);
+    let reads = attempt.member.reads.get();
+    format!(
+        "  Candidate: {}, weight {}, time {time}, in flight {}, reads {}",
+        name(attempt),
+        attempt.weight,
+        attempt.in_flight(),
+        reads.whole + reads.fetched
+    )
+}
+
+fn name(attempt: &Attempt) -> String {
+    let member = &attempt.member;
+    format!("{} ({})", member.id, member.endpoint.engine().name())
+}
+
+fn milliseconds(time: Duration) -> String {
+    format!("{:.3} ms", time.as_secs_f64() * 1e3)
 }
 
 async fn explain_write(
@@ -132,7 +231,7 @@ async fn explain_write(
         "Evaluated once, logged as rows, applied by {in_sync} replicas"
     ));
     if let Some(evaluation) = evaluation {
-        explain_read((cluster, None), call, &evaluation.query, lines).await?;
+        explain_evaluation(cluster, call, evaluation.query, lines).await?;
     }
     Ok(())
 }
@@ -164,7 +263,7 @@ async fn explain_steps(
         };
         lines.push(format!("{name} Step"));
         if let Some(query) = query {
-            explain_read((cluster, None), call, &query, lines).await?;
+            explain_evaluation(cluster, call, query, lines).await?;
         }
     }
     Ok(())

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use pyql_base::metrics::ReadCounts;
 use pyql_base::msgpack;
 use pyql_expression::monitor::Interrupt;
 use pyql_leader::lock::Owner;
@@ -39,6 +40,8 @@ struct FollowerReadReport {
     sessions: Vec<(i32, Activity)>,
     commits: Vec<(ClusterId, u64)>,
     statements: Vec<StatementCounts>,
+    /// The reads of each replica since the node's start, which are not reset.
+    replicas: Vec<(u64, ReadCounts)>,
 }
 
 impl Dispatch {
@@ -51,7 +54,11 @@ impl Dispatch {
         let nodes = catalog.nodes.keys();
         let reports = join_all(nodes.map(|it| self.ask_about_reads(*it, &request))).await;
         let mut sessions = HashMap::new();
-        for report in reports.into_iter().flatten() {
+        for (node, report) in catalog.nodes.keys().zip(reports) {
+            let Some(report) = report else { continue };
+            if *node != self.node() {
+                self.metrics().reads.learn(node.0, report.replicas);
+            }
             sessions.extend(report.sessions);
             for (id, commits) in report.commits {
                 if let Ok(cluster) = self.clusters.get(id) {
@@ -98,6 +105,7 @@ impl Dispatch {
                 }
             }
             FollowerRequest::Report(own) => {
+                report.replicas = self.metrics().reads.of_this_node();
                 report.sessions = self.registry.with_statements();
                 for cluster in self.clusters.all() {
                     let statistics = &cluster.statistics;

@@ -7,7 +7,7 @@
 //!   beside it;
 //! - `point` and [`evaluate`] are the two ways to write: by full primary key,
 //!   or by a query that finds the rows;
-//! - [`read`] queries replicas.
+//! - [`read`] queries replicas, in the order that `route` gives.
 //!
 //! Every node has a [`Dispatch`]. A follower's runs only plain reads, on the node's own replicas.
 //!
@@ -28,6 +28,7 @@ mod point;
 pub mod read;
 pub mod registry;
 mod relations;
+mod route;
 mod run;
 pub mod serving;
 pub mod transactions;

@@ -1,6 +1,6 @@
-//! Picks the replica that answers a read.
+//! Runs a query on one replica.
 //!
-//! In-sync replicas are tried in the order of their requests in flight. If a
+//! In-sync replicas are tried in the order of a [`Route`]. If a
 //! replica cannot answer now (because it has no lease or is behind), the next
 //! one is tried. If none can, all are tried again until a time limit. A replica
 //! with a newer or older schema answers as well if the tables of the query are the
@@ -20,7 +20,7 @@ use pyql_base::runtime::Instant;
 use pyql_catalog::Cluster;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::{
-    Overlay, QueryRows, Read, ReadError, ReadLevel, ReadNow, RowStream, SnapshotId,
+    Delegation, Overlay, QueryRows, Read, ReadError, ReadLevel, ReadNow, RowStream, SnapshotId,
 };
 use pyql_executor::dialect::tables;
 use pyql_expression::context::Context;
@@ -33,11 +33,12 @@ use pyql_leader::replica::lease::LEASE;
 use pyql_leader::replica::{Member, Replicas};
 use pyql_leader::transaction::{HeldSnapshot, OpenTransaction};
 use pyql_parser::command::Isolation;
-use pyql_types::id::{Index, SchemaVersion, TableId, UserId};
+use pyql_types::id::{Incarnation, Index, ReplicaId, SchemaVersion, TableId, UserId};
 use pyql_types::{Row, Value, row_bytes};
 use tokio_util::sync::CancellationToken;
 
 use super::partitions::for_replicas;
+use super::route::{Attempt, Route, Routing};
 
 /// The maximum time that a read waits for a replica that can answer.
 const READ_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -76,6 +77,47 @@ impl ClusterReadRequest {
         // The replicas do not know schema changes of an open transaction.
         then.version == self.schema && tables(&self.query).iter().all(same)
     }
+
+    pub(super) fn routing<'a>(&'a self, cluster: &'a DataCluster) -> Routing<'a> {
+        let is_movable = !self.is_guarded && self.overlay.is_none() && !self.is_evaluation();
+        Routing {
+            cluster,
+            chosen: self.replica,
+            movable: is_movable.then_some(&*self.query),
+            is_drawn: true,
+        }
+    }
+
+    /// Whether the query finds the rows of a write.
+    fn is_evaluation(&self) -> bool {
+        matches!(self.level, ReadLevel::Evaluate(_))
+    }
+
+    /// Returns the request for one replica.
+    pub(super) fn for_replica(
+        &self,
+        cluster: &DataCluster,
+        incarnation: Incarnation,
+        only_whole: bool,
+    ) -> Result<Read> {
+        let follows = !cluster.replicas.leads();
+        Ok(Read {
+            incarnation,
+            level: self.level,
+            schema: self.schema,
+            query: for_replicas(cluster, &self.query, &self.parameters, &self.context)?,
+            parameters: self.parameters.clone(),
+            context: self.context.clone(),
+            overlay: self.overlay.clone(),
+            snapshot: self.snapshot.as_ref().map(|held| held.id),
+            cancel: self.cancel.clone(),
+            delegation: Delegation {
+                is_guarded: self.is_guarded,
+                only_whole,
+                catalog: follows.then_some(self.context.catalog.defined_at),
+            },
+        })
+    }
 }
 
 /// Runs a query on the first replica that can answer it.
@@ -83,6 +125,14 @@ pub async fn read(
     cluster: &DataCluster,
     request: &ClusterReadRequest,
 ) -> Result<QueryRows, Refused> {
+    Ok(read_from_any(cluster, request).await?.1)
+}
+
+/// Like [`read`], but also returns the replica that has answered.
+pub(super) async fn read_from_any(
+    cluster: &DataCluster,
+    request: &ClusterReadRequest,
+) -> Result<(ReplicaId, QueryRows), Refused> {
     let repeatable = is_volatile_query(&request.query).then(|| {
         Box::new(ClusterReadRequest {
             context: Arc::new(request.context.repeatable()),
@@ -97,25 +147,40 @@ pub async fn read(
     }
 }
 
+async fn ask_snapshot(
+    cluster: &DataCluster,
+    request: &ClusterReadRequest,
+    member: &Member,
+) -> Result<QueryRows, Refused> {
+    let asked = async {
+        let read = request.for_replica(cluster, member.incarnation().ok_or(UNKNOWN)?, false)?;
+        let _busy = InFlightRead::on(member);
+        let restart = request.context.restart_point();
+        let read = member.endpoint.read(read).await;
+        finish(member, request, read, restart)
+    };
+    asked.await.map_err(|error| match error {
+        ReadError::Statement(error) => Refused::Error(error),
+        ReadError::Schema(_) => Refused::Replan,
+        ReadError::Failed(cause) => Refused::Error(Error::of_engine(
+            SqlState::SERIALIZATION_FAILURE,
+            "the transaction's snapshot is gone: the database failed",
+            cause,
+        )),
+        error => Refused::Error(Error::new(
+            SqlState::SERIALIZATION_FAILURE,
+            format!("the transaction's snapshot is gone: {error}"),
+        )),
+    })
+}
+
 async fn ask_in_turn(
     cluster: &DataCluster,
     request: &ClusterReadRequest,
-) -> Result<QueryRows, Refused> {
+) -> Result<(ReplicaId, QueryRows), Refused> {
     if let Some(held) = &request.snapshot {
-        return match ask(cluster, &held.member, request, request.schema).await {
-            Ok(rows) => Ok(rows),
-            Err(ReadError::Statement(error)) => Err(Refused::Error(error)),
-            Err(ReadError::Schema(_)) => Err(Refused::Replan),
-            Err(ReadError::Failed(cause)) => Err(Refused::Error(Error::of_engine(
-                SqlState::SERIALIZATION_FAILURE,
-                "the transaction's snapshot is gone: the database failed",
-                cause,
-            ))),
-            Err(error) => Err(Refused::Error(Error::new(
-                SqlState::SERIALIZATION_FAILURE,
-                format!("the transaction's snapshot is gone: {error}"),
-            ))),
-        };
+        let rows = ask_snapshot(cluster, request, &held.member).await?;
+        return Ok((held.member.id, rows));
     }
     let mut search = ReplicaSearch::of(cluster, request.schema);
     let mut by_quorum = None;
@@ -129,17 +194,19 @@ async fn ask_in_turn(
             }));
         }
         let request = by_quorum.as_deref().unwrap_or(request);
-        for member in candidates(cluster, request.replica)? {
-            match ask(cluster, &member, request, search.schema).await {
-                Ok(rows) => return Ok(rows),
+        let route = request.routing(cluster).route()?;
+        for attempt in &route.attempts {
+            let member = &attempt.member;
+            match ask(cluster, &route, attempt, request, search.schema).await {
+                Ok(rows) => return Ok((member.id, rows)),
                 Err(ReadError::Schema(has)) if has < search.schema => {
                     let earlier = cluster.earlier_schema(has);
                     if earlier.is_some_and(|earlier| request.holds_under(&earlier))
-                        && let Ok(rows) = ask(cluster, &member, request, has).await
+                        && let Ok(rows) = ask(cluster, &route, attempt, request, has).await
                     {
-                        return Ok(rows);
+                        return Ok((member.id, rows));
                     }
-                    search.record_failure(&member, ReadError::Schema(has))?;
+                    search.record_failure(member, ReadError::Schema(has))?;
                 }
                 Err(ReadError::Schema(has))
                     if has > search.schema && search.adopt_current_schema(request)? =>
@@ -148,7 +215,7 @@ async fn ask_in_turn(
                         continue 'rounds;
                     }
                 }
-                Err(error) => search.record_failure(&member, error)?,
+                Err(error) => search.record_failure(member, error)?,
             }
         }
         if request.cancel.is_cancelled() {
@@ -300,7 +367,9 @@ pub fn read_now(
         context: read.context,
     };
     let _busy = InFlightRead::on(&member);
-    member.endpoint.read_now(&request)
+    let rows = member.endpoint.read_now(&request)?;
+    member.reads.count(false);
+    Some(rows)
 }
 
 /// Runs a query and returns all rows at once.
@@ -358,37 +427,6 @@ pub async fn count(stream: RowStream) -> Result<usize> {
     }
 }
 
-/// Returns the in-sync replicas that answer queries, the least busy first. Replicas
-/// whose rows may be damaged come last. If one was chosen, returns only this one, or the
-/// error why it cannot answer.
-pub fn candidates(
-    cluster: &DataCluster,
-    chosen: Option<ChosenReplica>,
-) -> Result<Vec<Arc<Member>>> {
-    let Some(definition) = cluster.replicas.definition() else {
-        return Ok(Vec::new());
-    };
-    if let Some(chosen) = chosen {
-        let member = cluster.replicas.member(chosen.of(&definition)?.id);
-        let is_damaged = |member: &Arc<Member>| member.damaged.load(Ordering::Relaxed);
-        return if member.as_ref().is_some_and(is_damaged) {
-            Err(chosen.unusable("damaged"))
-        } else {
-            Ok(member.into_iter().collect())
-        };
-    }
-    let in_sync = definition.in_sync();
-    let mut members: Vec<Arc<Member>> = in_sync
-        .filter_map(|replica| cluster.replicas.member(replica.id))
-        .filter(|member| cluster.replicas.answers_queries(&definition, member))
-        .collect();
-    members.sort_by_key(|member| {
-        let damaged = member.damaged.load(Ordering::Relaxed);
-        (damaged, member.in_flight.load(Ordering::Relaxed))
-    });
-    Ok(members)
-}
-
 /// Returns the level at which a chosen replica is read. If other replicas answer the strong reads,
 /// the chosen one has no lease, so a majority of the voters is asked instead.
 pub async fn level_on(
@@ -410,34 +448,72 @@ pub async fn level_on(
 
 async fn ask(
     cluster: &DataCluster,
-    member: &Arc<Member>,
+    route: &Route,
+    attempt: &Attempt,
     request: &ClusterReadRequest,
     schema: SchemaVersion,
 ) -> Result<QueryRows, ReadError> {
-    let incarnation = member.incarnation().ok_or(UNKNOWN)?;
-    let query = for_replicas(
-        cluster,
-        &request.query,
-        &request.parameters,
-        &request.context,
-    );
+    let member = &*attempt.member;
+    let incarnation = attempt.incarnation.ok_or(UNKNOWN)?;
     let read = Read {
-        incarnation,
-        level: request.level,
         schema,
-        query: query.map_err(ReadError::Statement)?,
-        parameters: request.parameters.clone(),
-        context: request.context.clone(),
-        overlay: request.overlay.clone(),
-        snapshot: request.snapshot.as_ref().map(|held| held.id),
-        cancel: request.cancel.clone(),
-        delegation: pyql_endpoint::Delegation::default(),
+        ..request.for_replica(cluster, incarnation, attempt.only_whole)?
     };
     let _busy = InFlightRead::on(member);
     let restart = request.context.restart_point();
-    let read = member.endpoint.read(read).await;
-    if !matches!(read, Ok(_) | Err(ReadError::Statement(_))) {
-        restart();
+    let began = cluster.runtime.now();
+    let read = if attempt.only_whole {
+        Box::pin(ask_joined(cluster, attempt, read)).await
+    } else {
+        Some(member.endpoint.read(read).await)
+    };
+    let took = cluster.runtime.now().since(began);
+    route.record(cluster, attempt, read.as_ref(), took);
+    let read = match read {
+        None => Err(ReadError::CannotServe("it is slower than the node")),
+        // The error may be due to the database's limits, or to the order in which it evaluates.
+        Some(Err(ReadError::Statement(_)))
+            if attempt.patience.is_some() && !request.cancel.is_cancelled() =>
+        {
+            Err(ReadError::CannotServe("the query has failed there"))
+        }
+        Some(read) => read,
+    };
+    finish(member, request, read, restart)
+}
+
+/// Sends a query whole. Returns `None` if the patience of the attempt runs out.
+async fn ask_joined(
+    cluster: &DataCluster,
+    attempt: &Attempt,
+    read: Read,
+) -> Option<Result<QueryRows, ReadError>> {
+    let asked = async {
+        tokio::select! {
+            biased;
+            rows = attempt.member.endpoint.read(read) => rows,
+            () = cluster.replicas.out_of_sync(&attempt.member) => {
+                Err(ReadError::CannotServe("it is out of sync"))
+            }
+        }
+    };
+    match attempt.patience {
+        Some(patience) => cluster.runtime.timeout(patience, asked).await.ok(),
+        None => Some(asked.await),
+    }
+}
+
+/// Counts a read that was answered, and calls `restart` if the query may run again.
+fn finish(
+    member: &Member,
+    request: &ClusterReadRequest,
+    read: Result<QueryRows, ReadError>,
+    restart: impl FnOnce(),
+) -> Result<QueryRows, ReadError> {
+    match &read {
+        Ok(rows) if !request.is_evaluation() => member.reads.count(rows.is_fetched),
+        Ok(_) | Err(ReadError::Statement(_)) => {}
+        Err(_) => restart(),
     }
     read
 }
@@ -491,8 +567,14 @@ pub async fn hold_snapshot(
 ) -> Result<HeldSnapshot, Refused> {
     let mut level = level_on(cluster, chosen, level).await?;
     let mut search = ReplicaSearch::of(cluster, schema);
+    let routing = Routing {
+        cluster,
+        chosen,
+        movable: None,
+        is_drawn: true,
+    };
     loop {
-        for member in candidates(cluster, chosen)? {
+        for Attempt { member, .. } in routing.route()?.attempts {
             match open(&member, level, schema, user).await {
                 Ok((id, index)) => return Ok(HeldSnapshot { member, id, index }),
                 Err(error) => search.record_failure(&member, error)?,

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::User;
 use pyql_catalog::schema::Schema;
-use pyql_endpoint::{ReadLevel, RowStream};
+use pyql_endpoint::{QueryRows, ReadLevel, RowStream};
 use pyql_expression::context::Context;
 use pyql_expression::query::Query;
 use pyql_leader::chosen::ChosenReplica;
@@ -20,7 +20,7 @@ use pyql_parser::command::Isolation;
 use pyql_planner::Plan;
 use pyql_planner::statement::{Copy, CopyDirection, InsertSource, Statement};
 use pyql_system::SessionObjects;
-use pyql_types::id::Index;
+use pyql_types::id::{Index, ReplicaId};
 use pyql_types::idempotency::{IdempotencyRecord, Relayed, WriteResult};
 use pyql_types::overlay::Overlay;
 use pyql_types::{Row, Value};
@@ -123,6 +123,9 @@ impl Dispatch {
         call: &PlanCall<'_>,
         transaction: Option<&mut OpenTransaction>,
     ) -> Result<RunResult, Refused> {
+        if self.manager.is_none() {
+            self.clusters.follow_replicas(cluster);
+        }
         if !call.plan.system || call.plan.is_system_query() {
             return self.run_plan(cluster, call, transaction).await;
         }
@@ -215,6 +218,17 @@ async fn run_query(
     query: &Query,
     transaction: Option<&mut OpenTransaction>,
 ) -> Result<RunResult, Refused> {
+    let (_, rows) = query_rows(cluster, call, query, transaction).await?;
+    Ok(RunResult::Rows(rows.stream))
+}
+
+/// Runs a query that locks no rows, and returns the replica that has answered.
+pub(super) async fn query_rows(
+    cluster: &Arc<DataCluster>,
+    call: &PlanCall<'_>,
+    query: &Query,
+    transaction: Option<&mut OpenTransaction>,
+) -> Result<(ReplicaId, QueryRows), Refused> {
     let shared = call.plan.shared_query(query);
     let Some(transaction) = transaction else {
         let mut request = read_request(cluster, call, shared).await?;
@@ -225,8 +239,7 @@ async fn run_query(
                 ..Overlay::default()
             }));
         }
-        let rows = read::read(cluster, &request).await?;
-        return Ok(RunResult::Rows(rows.stream));
+        return read::read_from_any(cluster, &request).await;
     };
     if !transaction.conversions.is_empty() {
         let mut evaluator = evaluator(call, transaction);
@@ -238,8 +251,7 @@ async fn run_query(
     request.schema = transaction.read_version(&call.schema, &call.plan.tables)?;
     request.overlay = transaction.overlay()?;
     request.snapshot = snapshot;
-    let rows = read::read(cluster, &request).await?;
-    Ok(RunResult::Rows(rows.stream))
+    read::read_from_any(cluster, &request).await
 }
 
 /// Logs changes of sequences that were made without a write, so that their
@@ -459,7 +471,7 @@ fn evaluator<'a>(call: &PlanCall<'_>, transaction: &'a mut OpenTransaction) -> E
     }
 }
 
-async fn read_request(
+pub(super) async fn read_request(
     cluster: &DataCluster,
     call: &PlanCall<'_>,
     query: Arc<Query>,

@@ -54,5 +54,6 @@ pub fn concerns_followers(name: &str) -> bool {
             | "pg_stat_reset"
             | "pg_stat_statements"
             | "pg_stat_statements_reset"
+            | "replicas"
     )
 }

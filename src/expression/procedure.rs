@@ -22,6 +22,8 @@ pub enum Procedure {
     /// Sets the networks in which nodes may call endpoints.
     SetJoinNetworks,
     RevokeJoinToken,
+    /// Sets a replica's share of the reads.
+    SetReplicaWeight,
 }
 
 /// A parameter of a procedure.
@@ -36,7 +38,7 @@ pub struct Parameter {
 const FIRST_OID: u32 = 14_001;
 
 impl Procedure {
-    pub const ALL: [Procedure; 8] = [
+    pub const ALL: [Procedure; 9] = [
         Procedure::Join,
         Procedure::Remove,
         Procedure::SetEmbedded,
@@ -45,6 +47,7 @@ impl Procedure {
         Procedure::SetJoinUsers,
         Procedure::SetJoinNetworks,
         Procedure::RevokeJoinToken,
+        Procedure::SetReplicaWeight,
     ];
 
     pub fn name(self) -> &'static str {
@@ -57,6 +60,7 @@ impl Procedure {
             Procedure::SetJoinUsers => "set_join_users",
             Procedure::SetJoinNetworks => "set_join_networks",
             Procedure::RevokeJoinToken => "revoke_join_token",
+            Procedure::SetReplicaWeight => "set_replica_weight",
         }
     }
 
@@ -89,6 +93,10 @@ impl Procedure {
                 parameter("name", Type::Text, None),
                 parameter("value", Type::Int8, None),
                 parameter("owner", Type::Text, Some(Value::Null)),
+            ],
+            Procedure::SetReplicaWeight => vec![
+                parameter("id", Type::Int8, None),
+                parameter("weight", Type::Int4, None),
             ],
             Procedure::Remove => vec![parameter("endpoint", Type::Uuid, None)],
             Procedure::RemoveNode => vec![parameter("id", Type::Int8, None)],

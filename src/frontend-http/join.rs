@@ -12,7 +12,7 @@ use pyql_base::error::{Error, SqlState};
 use pyql_catalog::SYSTEM_CLUSTER;
 use pyql_catalog::group::Version;
 use pyql_leader::refused::dropped;
-use pyql_manager::joining::Applicant;
+use pyql_manager::joining::{Applicant, known_replica};
 use pyql_manager::members::NodeRecord;
 use pyql_planner::pyql::{Json, check_description};
 use pyql_session::joining;
@@ -44,6 +44,10 @@ pub(super) fn routes() -> Router<Arc<Http>> {
     Router::new()
         .route("/cluster/{cluster}/join", get(sample).post(join))
         .route("/cluster/{cluster}/endpoint/{endpoint}", delete(remove))
+        .route(
+            "/cluster/{cluster}/endpoint/{endpoint}/weight",
+            post(set_weight),
+        )
         .route("/cluster/{cluster}/embedded", post(set_embedded))
         .route("/cluster/{cluster}/node/{node}", delete(remove_node))
 }
@@ -89,10 +93,7 @@ async fn remove(
     caller: RestCaller,
     Path((name, endpoint)): Path<(String, String)>,
 ) -> Result<Response, Failure> {
-    let missing = || {
-        let text = format!("endpoint {endpoint} was not found in cluster {name}");
-        Failure::error(StatusCode::NOT_FOUND, text)
-    };
+    let missing = || no_endpoint(&endpoint, &name);
     let NamedCluster::Data(cluster) = changed_cluster(&http, &caller, &name)? else {
         return Err(missing());
     };
@@ -104,6 +105,37 @@ async fn remove(
     })?;
     let message = format!("endpoint {endpoint} removed from cluster {name}");
     Ok(ok(&json!({ "message": note.unwrap_or(&message) })))
+}
+
+/// Sets the share of the reads of the replica at an endpoint.
+async fn set_weight(
+    State(http): State<Arc<Http>>,
+    caller: RestCaller,
+    Path((name, endpoint)): Path<(String, String)>,
+    body: Body,
+) -> Result<Response, Failure> {
+    let missing = || no_endpoint(&endpoint, &name);
+    let NamedCluster::Data(cluster) = changed_cluster(&http, &caller, &name)? else {
+        return Err(missing());
+    };
+    let uuid = uuid::Uuid::parse_str(&endpoint).map_err(|_| missing())?;
+    let replica = known_replica(&cluster, uuid).ok_or_else(missing)?;
+    let weight = match body.json_of(&["weight"])?.get("weight") {
+        Some(Json::Number(number)) => number.as_i64(),
+        _ => None,
+    };
+    let wrong = || Failure::error(StatusCode::BAD_REQUEST, "weight must be an integer");
+    let weight = weight.ok_or_else(wrong)?;
+    let joins = &http.manager()?.joins;
+    let set = joins.set_weight(&cluster, replica.id, weight).await;
+    set.map_err(|error| Failure::request(&error))?;
+    let message = format!("endpoint {endpoint} has the weight {weight}");
+    Ok(ok(&json!({ "message": message })))
+}
+
+fn no_endpoint(endpoint: &str, cluster: &str) -> Failure {
+    let text = format!("endpoint {endpoint} was not found in cluster {cluster}");
+    Failure::error(StatusCode::NOT_FOUND, text)
 }
 
 /// Finds a data cluster whose replicas a user changes. Every write waits for these, so

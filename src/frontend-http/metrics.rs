@@ -180,6 +180,18 @@ fn replicas(page: &mut MetricsPage, dispatch: &Dispatch) {
     let failures = failures.map(|entry| (label("replica", entry.key()), *entry));
     let help = "How often this node took it out of sync";
     page.counters("replica_failures", help, failures);
+
+    let reads = dispatch.metrics().reads.of_this_node().into_iter();
+    let reads = reads.flat_map(|(replica, reads)| {
+        [("whole", reads.whole), ("fetched", reads.fetched)].map(|(kind, count)| {
+            (
+                [label("replica", replica), label("kind", kind)].concat(),
+                count,
+            )
+        })
+    });
+    let help = "Reads that a replica has answered for this node";
+    page.counters("replica_reads", help, reads);
 }
 
 fn lag(page: &mut MetricsPage, dispatch: &Dispatch, manager: &Manager) {

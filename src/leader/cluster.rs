@@ -25,6 +25,7 @@ use super::advisory::AdvisoryLocks;
 use super::channels::Channels;
 use super::lock::LockManager;
 use super::prepared::PreparedOwners;
+use super::read_times::ReadTimes;
 use super::refused::{Refused, dropped};
 use super::sequence::SequenceAllocator;
 use super::sequencer::Sequencer;
@@ -57,6 +58,7 @@ pub struct DataCluster {
     pub channels: Channels,
     pub prepared: PreparedOwners,
     pub statistics: Statistics,
+    pub read_times: ReadTimes,
     /// The next value of `txid_current()`.
     transaction_number: AtomicU64,
     pub allocator: Arc<SequenceAllocator>,
@@ -136,6 +138,7 @@ impl DataCluster {
         let cluster = DataCluster {
             id,
             statistics: Statistics::new(runtime.unix_micros() + UNIX_EPOCH),
+            read_times: ReadTimes::default(),
             runtime,
             log,
             replicas,

@@ -30,6 +30,7 @@ pub mod lock;
 pub mod logged_locks;
 pub mod order;
 mod prepared;
+pub mod read_times;
 pub mod recurring;
 pub mod refused;
 pub mod replica;

@@ -247,6 +247,7 @@ mod tests {
                 incarnation: None,
                 since: Index(since),
                 diverged_at: Vec::new(),
+                weight: 1,
                 reason: None,
             };
             let seen = measured(5, 0, 0).is_outdated(Index(last_write), [&replica].into_iter());

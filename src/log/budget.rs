@@ -94,6 +94,7 @@ impl SchemaSizes {
                 cluster,
                 endpoint,
                 location,
+                ..
             } if location.is_remote() => {
                 let replicas = catalog
                     .cluster(*cluster)

@@ -142,6 +142,15 @@ pub enum Command {
         cluster: ClusterId,
         endpoint: uuid::Uuid,
         location: ReplicaLocation,
+        /// Whether the database has brought its own tables, so that a new replica gets the weight 0.
+        #[serde(default)]
+        is_imported: bool,
+    },
+    /// Sets a replica's share of the reads.
+    SetWeight {
+        cluster: ClusterId,
+        replica: ReplicaId,
+        weight: u32,
     },
     /// Removes a replica that is not the last in sync. Its tables stay.
     RemoveReplica {

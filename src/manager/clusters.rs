@@ -17,10 +17,10 @@ use pyql_leader::replica::lease::LEASE_MAX;
 use pyql_leader::storage::StorageAllowance;
 use pyql_leader::{logged_locks, two_phase};
 use pyql_log::command::Command;
-use pyql_types::id::ClusterId;
+use pyql_types::id::{ClusterId, ReplicaId};
 use pyql_types::idempotency::Relayed;
 
-use super::endpoints::open_endpoint;
+use super::endpoints::{followed_endpoint, open_endpoint};
 use super::group::GroupHandle;
 
 /// The interval between checks whether all nodes have applied a change of privileges.
@@ -85,7 +85,8 @@ impl OpenClusters {
         }
     }
 
-    /// Returns a data cluster for reads on a follower, if this node has a replica of it.
+    /// Returns a data cluster for reads on a follower, if this node has a replica of it or a
+    /// database has joined it.
     ///
     /// The leader delivers to these replicas and grants them leases. While they have one, they
     /// contain all acknowledged writes.
@@ -93,21 +94,37 @@ impl OpenClusters {
         let catalog = self.group.catalog();
         let definition = catalog.cluster(id)?;
         let here = ReplicaLocation::Embedded(self.group.node);
-        let host = &self.group.parts.host;
-        let mut own = { definition.replicas.values() }
-            .filter(|replica| replica.location == here)
-            .filter_map(|replica| host.replica(replica.id).map(|it| (replica.id, it)))
-            .peekable();
-        own.peek()?;
+        let mut locations = definition.replicas.values().map(|it| &it.location);
+        if !locations.any(|it| *it == here || it.is_remote()) {
+            return None;
+        }
         let open = || self.data_cluster(definition, self.replicas(id));
         let cluster = self.by_id.entry(id).or_insert_with(open).clone();
         self.by_id.retain(|id, _| catalog.clusters.contains_key(id));
-        for (id, replica) in own {
-            if cluster.replicas.member(id).is_none() {
-                cluster.replicas.follow(id, replica);
-            }
-        }
+        self.follow_replicas(&cluster);
         Some(cluster)
+    }
+
+    /// On a follower, opens the endpoints of new replicas and closes those of removed ones.
+    pub fn follow_replicas(&self, cluster: &DataCluster) {
+        let open = |replica: &Replica| followed_endpoint(&self.group, cluster.id, replica);
+        cluster.replicas.follow(open);
+    }
+
+    /// Removes a replica from its data cluster. Its lease ends first, because writes no longer
+    /// wait for it, and a node that has not heard of the removal may still read it.
+    pub(super) async fn remove_replica(
+        &self,
+        cluster: ClusterId,
+        replica: ReplicaId,
+    ) -> Result<()> {
+        let replicas = self.get(cluster).ok().map(|it| it.replicas.clone());
+        let _withheld = match replicas {
+            Some(replicas) => replicas.withhold_lease(replica).await,
+            None => None,
+        };
+        let command = Command::RemoveReplica { cluster, replica };
+        self.group.agree(command).await
     }
 
     /// Opens new data clusters and replicas, and closes dropped data clusters. If

@@ -70,6 +70,26 @@ pub(super) async fn open_endpoint(
     }
 }
 
+/// Returns the endpoint through which a follower reads a replica. `None` if it belongs to another
+/// node, or cannot be used yet.
+pub(super) fn followed_endpoint(
+    group: &GroupHandle,
+    cluster: ClusterId,
+    replica: &Replica,
+) -> Option<Arc<dyn Endpoint>> {
+    match &replica.location {
+        ReplicaLocation::Embedded(node) if *node == group.node => {
+            Some(group.parts.host.replica(replica.id)?)
+        }
+        ReplicaLocation::Embedded(_) => None,
+        ReplicaLocation::Remote(agent) => {
+            let id = (cluster, replica.id);
+            let remote = to_agent(group, agent.clone(), Some(replica.endpoint), id);
+            Some(Arc::new(remote.ok()?))
+        }
+    }
+}
+
 /// Asks an agent to describe its database.
 pub async fn ask_agent(
     group: &GroupHandle,
@@ -127,8 +147,8 @@ fn remote(
 ) -> Remote {
     let space = &group.parts.space;
     let space = (space.directory.clone(), &space.limits);
-    // A database that is no replica yet may know the terms of another group.
-    let term = (id.1 != NO_REPLICA).then(|| group.log.own_term());
+    // A follower only reads. A database that is no replica yet may know the terms of another group.
+    let term = (id.1 != NO_REPLICA && group.leadership.is_some()).then(|| group.log.own_term());
     Remote::new(transport, engine, &group.runtime, id, term, space)
 }
 

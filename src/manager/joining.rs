@@ -11,7 +11,7 @@ use pyql_endpoint::message::DatabaseDescription;
 use pyql_endpoint::transport::{CONNECT_MAX, is_address};
 use pyql_endpoint::{Endpoint, Fault};
 use pyql_log::command::Command;
-use pyql_types::id::{ClusterId, UserId};
+use pyql_types::id::{ClusterId, ReplicaId, UserId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::clusters::OpenClusters;
@@ -111,6 +111,7 @@ impl JoinManager {
                 cluster: cluster.id,
                 endpoint: found.database,
                 location: ReplicaLocation::Remote(agent),
+                is_imported: cluster.schema.imports.contains_key(&found.database),
             })
             .await?;
         self.clusters.refresh().await
@@ -308,11 +309,30 @@ impl JoinManager {
             let message = format!("node {node} keeps this replica itself");
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
-        let cluster = cluster.id;
-        let replica = replica.id;
-        self.group
-            .agree(Command::RemoveReplica { cluster, replica })
-            .await
+        self.clusters.remove_replica(cluster.id, replica.id).await
+    }
+
+    /// Sets a replica's share of the reads. Fails with 22023 if the weight is out of range, and
+    /// with 42704 if the data cluster has no such replica.
+    pub async fn set_weight(
+        &self,
+        cluster: &Cluster,
+        replica: ReplicaId,
+        weight: i64,
+    ) -> Result<()> {
+        let weight = u32::try_from(weight).ok();
+        let weight = weight
+            .filter(|it| *it <= Replica::WEIGHT_MAX)
+            .ok_or_else(|| {
+                let message = format!("a weight is between 0 and {}", Replica::WEIGHT_MAX);
+                Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+            })?;
+        let command = Command::SetWeight {
+            cluster: cluster.id,
+            replica,
+            weight,
+        };
+        self.clusters.agree_everywhere(command, None).await
     }
 }
 

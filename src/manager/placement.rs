@@ -40,13 +40,12 @@ async fn reconcile(clusters: &OpenClusters, reconciled: &Mutex<Weak<Catalog>>) -
                 cluster,
                 endpoint,
                 location,
+                is_imported: false,
             })
             .await?;
     }
     for (cluster, replica) in surplus(&catalog, group.node) {
-        group
-            .agree(Command::RemoveReplica { cluster, replica })
-            .await?;
+        clusters.remove_replica(cluster, replica).await?;
     }
     clusters.refresh().await?;
     *reconciled.lock() = Arc::downgrade(&catalog);

@@ -59,7 +59,11 @@ impl Manager {
         let pace = pace.unwrap_or_default();
         let granted = status.lease_granted_at;
         let lease = granted.and_then(|at| LEASE.checked_sub(self.group.runtime.now().since(at)));
+        let reads = self.group.parts.metrics.reads.of_all_nodes(replica.id.0);
         ReplicaView {
+            weight: Some(replica.weight),
+            reads: reads.whole + reads.fetched,
+            whole_reads: reads.whole,
             id: Some(replica.id),
             cluster: definition.name.clone(),
             endpoint: replica.endpoint,

@@ -340,6 +340,7 @@ impl World {
                 cluster,
                 endpoint: DATABASE,
                 location,
+                is_imported: false,
             })
             .await
             .unwrap();

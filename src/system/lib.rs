@@ -286,6 +286,10 @@ pub struct ReplicaView {
     pub address: String,
     /// The remaining time of the replica's lease for strong reads.
     pub lease_seconds: Option<f64>,
+    pub weight: Option<u32>,
+    /// The reads that it has answered for all nodes, and those of them that ran in its database.
+    pub reads: u64,
+    pub whole_reads: u64,
 }
 
 /// An advisory lock as `pg_locks` shows it.

@@ -13,7 +13,7 @@ use super::value::{int, list, oid, optional};
 use super::{CatalogView, object};
 
 /// The columns of `pyql.replicas`.
-const REPLICAS: [(&str, Type); 17] = [
+const REPLICAS: [(&str, Type); 20] = [
     ("id", Type::Int8),
     ("endpoint", Type::Uuid),
     ("engine", Type::Text),
@@ -31,6 +31,9 @@ const REPLICAS: [(&str, Type); 17] = [
     ("cluster", Type::Text),
     ("address", Type::Text),
     ("lease_seconds", Type::Float8),
+    ("weight", Type::Int4),
+    ("reads", Type::Int8),
+    ("whole_reads", Type::Int8),
 ];
 
 /// The relations of schema `pyql`.
@@ -202,6 +205,9 @@ fn replicas(view: &CatalogView) -> Vec<Row> {
             Value::text(&*replica.cluster),
             Value::text(&*replica.address),
             replica.lease_seconds.map_or(Value::Null, Value::Float),
+            replica.weight.map_or(Value::Null, |it| int(it.into())),
+            int(replica.reads),
+            int(replica.whole_reads),
         ]
     };
     view.live.replicas().iter().map(row).collect()

@@ -16,6 +16,15 @@ use super::{Member, Replicas};
 /// The time that a replica has to confirm that it has given up its lease.
 const REVOKE_WAIT: Duration = Duration::from_millis(50);
 
+/// Keeps a replica from getting a lease until it is dropped.
+pub struct WithheldLease(Arc<Member>);
+
+impl Drop for WithheldLease {
+    fn drop(&mut self) {
+        self.0.update(|status| status.leases_withheld -= 1);
+    }
+}
+
 impl Replicas {
     /// The index of this leader's fencing entry; `None` on a follower.
     pub(super) fn fencing_index(&self) -> Option<Index> {
@@ -67,12 +76,14 @@ impl Replicas {
         if damaged && definition.in_sync().count() > 1 {
             return None;
         }
+        let log = self.log_to_know(member, log);
         member.update(|status| {
             let position = status.position.as_ref()?;
             let entitled = replica.state == ReplicaState::InSync
                 && replica.incarnation == Some(position.incarnation)
                 && position.applied >= fencing_index.max(replica.since)
-                && status.leaving.is_none();
+                && status.leaving.is_none()
+                && status.leases_withheld == 0;
             let asked = status.lease_request.filter(|_| entitled)?;
             status.lease_granted_at = Some(self.runtime.now());
             Some(LeaseGrant {
@@ -108,6 +119,19 @@ impl Replicas {
             Some(granted) => (granted + LEASE_MAX).max(proven + AFTER_PROOF_MAX),
             None => proven + AFTER_PROOF_MAX,
         }
+    }
+
+    /// Grants a replica no more leases, and waits until its last one has ended.
+    pub async fn withhold_lease(&self, id: ReplicaId) -> Option<WithheldLease> {
+        let member = self.member(id)?;
+        member.update(|status| status.leases_withheld += 1);
+        let withheld = WithheldLease(member);
+        let expiry = self.lease_expiry(&withheld.0).await;
+        let now = self.runtime.now();
+        if expiry > now {
+            self.runtime.sleep(expiry.since(now)).await;
+        }
+        Some(withheld)
     }
 
     /// Begins to take out a replica of a node that leaves. Returns whether it is out and has no

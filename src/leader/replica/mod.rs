@@ -17,6 +17,7 @@ pub mod lease;
 mod operator;
 mod outcome;
 mod progress;
+mod readers;
 pub(crate) mod repair;
 pub(crate) mod results;
 mod skip;
@@ -32,11 +33,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use pyql_base::metrics::Metrics;
+use pyql_base::metrics::{Metrics, ReadCounter};
 use pyql_base::runtime::{Instant, Runtime, TaskSet};
 use pyql_catalog::{Cluster, Replica, ReplicaState, SequenceValues, Settled};
+use pyql_endpoint::Endpoint;
 use pyql_endpoint::shared_index::SharedIndex;
-use pyql_endpoint::{Endpoint, QueryMode};
 use pyql_log::Log;
 use pyql_log::command::Command;
 use pyql_types::id::{ClusterId, Incarnation, Index, ReplicaId, TransactionId};
@@ -47,6 +48,7 @@ use tokio_util::sync::CancellationToken;
 use super::recurring::RecurringJob;
 
 use agreed::AgreedHashes;
+pub use grant::WithheldLease;
 use lease::LeadershipProof;
 pub use outcome::{StoredOutcome, TransactionEffect};
 pub use progress::{RepairPace, RepairProgress};
@@ -66,6 +68,8 @@ pub struct Replicas {
     /// The replicas by id. The map is replaced as a whole when one is added, since every read uses
     /// it.
     members: ArcSwap<BTreeMap<ReplicaId, Arc<Member>>>,
+    /// On a follower, the `defined_at` of the catalog that `members` reflects.
+    followed_at: Mutex<Option<Index>>,
     results: Mutex<ResultComparison>,
     waiters: Mutex<HashMap<TransactionId, OutcomeWaiter>>,
     stable: SharedIndex,
@@ -106,6 +110,7 @@ pub struct Member {
     pub endpoint: Arc<dyn Endpoint>,
     /// The number of reads in progress, used to find the least busy replica.
     pub in_flight: AtomicUsize,
+    pub reads: Arc<ReadCounter>,
     /// Whether the replica's rows are damaged. It will be taken out of sync, and reads use other
     /// replicas.
     pub damaged: AtomicBool,
@@ -168,6 +173,7 @@ impl Replicas {
             leadership,
             metrics,
             members: ArcSwap::default(),
+            followed_at: Mutex::default(),
             results: Mutex::default(),
             waiters: Mutex::default(),
             stable: SharedIndex::new(Index(0)),
@@ -192,37 +198,6 @@ impl Replicas {
             .spawn("deliver", async move { replicas.serve(member).await });
     }
 
-    /// Adds a replica of this node, to which the leader delivers from another node. It
-    /// only answers reads.
-    pub fn follow(&self, id: ReplicaId, endpoint: Arc<dyn Endpoint>) {
-        self.insert(id, endpoint, true);
-    }
-
-    /// Whether some node may answer reads of its clients without knowing this entry of
-    /// the log.
-    pub fn may_read_without(&self, index: Index) -> bool {
-        let members = self.members.load();
-        let now = self.runtime.now();
-        members.values().any(|member| {
-            let status = member.status.lock();
-            let granted = status.lease_granted_at;
-            let has_lease = granted.is_some_and(|at| now.since(at) <= lease::LEASE_MAX)
-                || self.may_have_earlier_lease(now);
-            has_lease
-                && status.log_at_grant < index
-                && member.endpoint.queries() == QueryMode::OnItsNode
-        })
-    }
-
-    /// Whether this node has applied the log as far as the leader had when it last granted leases
-    /// to the local replicas.
-    pub fn is_informed(&self) -> bool {
-        let applied = self.log.with_state(|state| state.applied);
-        let members = self.members.load();
-        let mut granted = members.values().map(|it| it.endpoint.log_at_grant());
-        granted.all(|log| log <= applied)
-    }
-
     /// Whether this node leads. Otherwise it only reads, on its own replicas.
     pub fn leads(&self) -> bool {
         self.leadership.is_some()
@@ -233,6 +208,7 @@ impl Replicas {
             id,
             endpoint,
             in_flight: AtomicUsize::new(0),
+            reads: self.metrics.reads.counter(id.0),
             damaged: AtomicBool::new(false),
             status: Mutex::default(),
             warnings: warnings::Warnings::default(),
@@ -253,32 +229,6 @@ impl Replicas {
 
     pub fn member(&self, id: ReplicaId) -> Option<Arc<Member>> {
         self.members.load().get(&id).cloned()
-    }
-
-    /// Whether queries are sent to this replica when it is in sync.
-    pub fn answers_queries(&self, definition: &Cluster, member: &Member) -> bool {
-        let runs = |id: ReplicaId| {
-            let members = self.members.load();
-            let other = members.get(&id);
-            other.is_some_and(|other| other.endpoint.queries() == QueryMode::Run)
-        };
-        match member.endpoint.queries() {
-            QueryMode::Run => true,
-            QueryMode::FetchRows => !definition.in_sync().any(|replica| runs(replica.id)),
-            QueryMode::OnItsNode | QueryMode::Refuse => false,
-        }
-    }
-
-    /// The in-sync replica that runs queries and has the fewest reads in flight. The first one
-    /// wins a tie.
-    pub fn least_busy(&self, definition: &Cluster) -> Option<Arc<Member>> {
-        let members = self.members.load();
-        let in_sync = definition.in_sync();
-        let served = in_sync.filter_map(|replica| members.get(&replica.id));
-        served
-            .filter(|member| member.endpoint.queries() == QueryMode::Run)
-            .min_by_key(|member| member.in_flight.load(Ordering::Relaxed))
-            .cloned()
     }
 
     /// The current definition of the data cluster in the log; `None` if it was

@@ -17,6 +17,8 @@ pub struct ReplicaStatus {
     pub lease_request: Option<Stamp>,
     /// The time at which the last lease was granted.
     pub lease_granted_at: Option<Instant>,
+    /// The number of removals of the replica that are under way. It gets no lease meanwhile.
+    pub leases_withheld: u32,
     /// Set while the replica is being taken out of sync. Until that is done, it may still answer
     /// reads.
     pub leaving: Option<Leaving>,

@@ -117,6 +117,7 @@ mod tests {
             incarnation: Some(Incarnation(1)),
             since: Index(1),
             diverged_at: Vec::new(),
+            weight: 1,
             reason: None,
         };
         let status = ReplicaStatus {

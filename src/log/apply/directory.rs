@@ -19,6 +19,23 @@ const DIVERGENCES_STORED: usize = 8;
 
 impl CommandMachine {
     pub(super) fn directory(&mut self, index: Index, command: &Command) -> Result<Answer> {
+        self.change_directory(index, command)?;
+        self.note_definition(index);
+        if !matches!(command, Command::Replica { .. }) {
+            self.admit_guests();
+            let catalog = Arc::make_mut(&mut self.catalog);
+            catalog.forget_defaults();
+            catalog.bind_names();
+        }
+        Ok(Answer::default())
+    }
+
+    /// Records that an entry has changed more of the catalog than the positions of writes.
+    pub(super) fn note_definition(&mut self, index: Index) {
+        Arc::make_mut(&mut self.catalog).defined_at = index;
+    }
+
+    fn change_directory(&mut self, index: Index, command: &Command) -> Result<()> {
         match command {
             Command::Replica { .. } => self.replica(index, command)?,
             Command::AddNode { .. } => self.add_node(index, command)?,
@@ -29,7 +46,13 @@ impl CommandMachine {
                 cluster,
                 endpoint,
                 location,
-            } => self.add_replica(index, *cluster, *endpoint, location)?,
+                is_imported,
+            } => self.add_replica(index, *cluster, *endpoint, location, *is_imported)?,
+            Command::SetWeight {
+                cluster,
+                replica,
+                weight,
+            } => self.set_weight(*cluster, *replica, *weight)?,
             Command::RemoveReplica { cluster, replica } => {
                 self.remove_replica(*cluster, *replica)?;
             }
@@ -74,13 +97,7 @@ impl CommandMachine {
                 return Err(Error::internal(message));
             }
         }
-        if !matches!(command, Command::Replica { .. }) {
-            self.admit_guests();
-            let catalog = Arc::make_mut(&mut self.catalog);
-            catalog.forget_defaults();
-            catalog.bind_names();
-        }
-        Ok(Answer::default())
+        Ok(())
     }
 
     fn joins_mut(&mut self) -> &mut Joins {
@@ -140,6 +157,7 @@ impl CommandMachine {
         cluster: ClusterId,
         endpoint: uuid::Uuid,
         location: &ReplicaLocation,
+        is_imported: bool,
     ) -> Result<()> {
         self.check_stays(location)?;
         let known = |it: &Replica| it.endpoint == endpoint;
@@ -162,13 +180,21 @@ impl CommandMachine {
         let catalog = Arc::make_mut(&mut self.catalog);
         let id = ReplicaId(catalog.next_replica);
         catalog.next_replica += 1;
-        let replica = Replica {
-            state: ReplicaState::New,
-            ..empty_replica(id, endpoint, location, index)
-        };
+        let mut replica = empty_replica(id, endpoint, location, index);
+        replica.state = ReplicaState::New;
+        if is_imported {
+            replica.weight = 0;
+        }
         if let Some(cluster) = self.cluster_mut(cluster) {
             cluster.replicas.insert(id, replica);
         }
+        Ok(())
+    }
+
+    fn set_weight(&mut self, cluster: ClusterId, id: ReplicaId, weight: u32) -> Result<()> {
+        let cluster = self.cluster_mut(cluster).ok_or_else(no_cluster)?;
+        let replica = cluster.replicas.get_mut(&id);
+        replica.ok_or_else(|| no_replica(id))?.weight = weight;
         Ok(())
     }
 
@@ -433,6 +459,7 @@ fn empty_replica(
         since: index,
         diverged_at: Vec::new(),
         reason: None,
+        weight: Replica::default_weight(),
     }
 }
 

@@ -131,7 +131,10 @@ impl CommandMachine {
                 self.parts.remove(of);
                 Ok(Answer::default())
             }
-            Some(Command::Schema(entry)) => Ok(self.schema(index, entry)),
+            Some(Command::Schema(entry)) => {
+                self.note_definition(index);
+                Ok(self.schema(index, entry))
+            }
             Some(Command::Fence { node, boot }) => {
                 self.fence(FencingEntry {
                     node: *node,

@@ -131,6 +131,7 @@ impl CommandMachine {
                 *cluster,
                 *endpoint,
                 &ReplicaLocation::Embedded(survivor),
+                false,
             )?;
         }
         for cluster in Arc::make_mut(&mut self.catalog)

@@ -13,7 +13,7 @@ use pyql_expression::procedure::Procedure;
 use pyql_manager::joining::Applicant;
 use pyql_planner::statement::ProcedureCall;
 use pyql_types::Value;
-use pyql_types::id::NodeId;
+use pyql_types::id::{NodeId, ReplicaId};
 
 use super::Administration;
 use super::ownership::not_owner;
@@ -81,12 +81,14 @@ impl Administration<'_> {
                 }
             }
             (Procedure::SetEmbedded, [Value::Bool(embedded)]) => {
-                self.env
-                    .dispatch
-                    .manager()?
-                    .joins
-                    .set_embedded(&cluster, *embedded)
-                    .await?;
+                let joins = &self.env.dispatch.manager()?.joins;
+                joins.set_embedded(&cluster, *embedded).await?;
+            }
+            (Procedure::SetReplicaWeight, [Value::Int(id), Value::Int(weight)]) => {
+                let joins = &self.env.dispatch.manager()?.joins;
+                // No replica has the id 0.
+                let replica = ReplicaId(u64::try_from(*id).unwrap_or(0));
+                joins.set_weight(&cluster, replica, *weight).await?;
             }
             _ => return Err(null_argument()),
         }

@@ -299,6 +299,7 @@ impl Bench {
             cluster: CLUSTER,
             endpoint: uuid::Uuid::from_u128(50),
             location: ReplicaLocation::Embedded(NodeId(1)),
+            is_imported: false,
         };
         let added = self.replicas.log.propose(command).await;
         added

@@ -4,7 +4,7 @@ import { h, patch } from "../lib/dom.js";
 import { count, duration, number, sentence, words } from "../lib/format.js";
 import { clusters, lagOf, live, watch } from "../lib/live.js";
 import { badge, button, card, empty, heading, progress, stateBadge, table } from "../lib/widgets.js";
-import { addEndpoint, addNode, createCluster, removeEndpoint, removeNode } from "./members.js";
+import { addEndpoint, addNode, createCluster, removeEndpoint, removeNode, setWeight } from "./members.js";
 import { nodesPicture, replicaTile } from "./picture.js";
 
 export function clusterPage(_, signal) {
@@ -78,7 +78,8 @@ function dataCluster(cluster) {
     badge(`${inSync} of ${replicas.length} in sync`, tone),
     mayChange && button("Add endpoint", () => addEndpoint(cluster), { icon: "add" }),
   ];
-  const tiles = replicas.map((it) => replicaTile(it, isLed(), mayChange && (() => removeEndpoint(cluster, it))));
+  const changes = (it) => ({ weigh: () => setWeight(cluster, it), remove: () => removeEndpoint(cluster, it) });
+  const tiles = replicas.map((it) => replicaTile(it, isLed(), mayChange && changes(it)));
   const hint = cluster.may_manage && !cluster.may_connect ? ". Share it with yourself to change its endpoints." : "";
   return card({ title: name, note: `Data cluster of ${owner}${hint}`, actions }, h("ul.replicas", tiles));
 }

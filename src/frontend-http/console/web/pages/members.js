@@ -87,6 +87,19 @@ function tokenIn(text) {
   return /^\s*\{.*:\s*"([^"]+)"\s*\}\s*$/.exec(text)?.[1] ?? text.trim();
 }
 
+export function setWeight({ name }, { id, weight: before }) {
+  ask({
+    title: `Weight of replica ${id}`,
+    text: "Equally fast replicas share long reads by their weights. With 0, it answers only if no other can.",
+    fields: textField("Weight", "weight", "From 0 to 1000.", { value: String(before), pattern: "[0-9]+" }),
+    action: "Set weight",
+    act: async ({ weight }, signal) => {
+      const result = await sql(name, "CALL pyql.set_replica_weight($1, $2)", [String(id), weight], signal);
+      return outcome(`Replica ${id} has the weight ${weight}.`, result);
+    },
+  });
+}
+
 export function removeEndpoint({ name }, replica) {
   ask({
     title: `Remove this endpoint from ${name}?`,

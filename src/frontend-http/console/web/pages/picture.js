@@ -45,8 +45,8 @@ function position(index, total) {
   return { x: WIDTH / 2 + 95 * Math.sin(angle), y: 48 + (104 * (1 - Math.cos(angle))) / (1 + lowest) };
 }
 
-/** Shows a replica. Unless `isCurrent`, its state is only the last known. `remove` may be false. */
-export function replicaTile(replica, isCurrent, remove) {
+/** Shows a replica. Unless `isCurrent`, its state is only the last known. `changes` may be false. */
+export function replicaTile(replica, isCurrent, changes) {
   const { id, state, address, reason } = replica;
   const [node, behind] = [nodeOf(replica), lagOf(replica)];
   const lag = behind > 0 ? `${count(behind, "entry", "entries")} behind` : behind === 0 && "No lag";
@@ -57,16 +57,27 @@ export function replicaTile(replica, isCurrent, remove) {
       "div.top",
       h("span.symbol", icon("database")),
       h("div.name", h("strong", engine(replica.engine)), h("span.muted", node ? `on node ${node.id}` : address)),
-      remove && !node && button(`Remove endpoint ${address}`, remove, { icon: "remove", kind: "bare" }),
+      changes && id !== null && button(`Weight of replica ${id}`, changes.weigh, { icon: "charts", kind: "bare" }),
+      changes && !node && button(`Remove endpoint ${address}`, changes.remove, { icon: "remove", kind: "bare" }),
     ),
     h(
       "div.facts",
       isCurrent ? stateBadge(state) : badge(`Was ${state.replaceAll("_", " ")}`),
       h("span.muted", [id !== null && `Replica ${id}`, lag].filter(Boolean).join(" · ")),
     ),
+    isCurrent && id !== null && reads(replica),
     replica.phase && repair(replica),
     reason && h("p.reason", sentence(reason)),
   );
+}
+
+function reads({ weight, reads, whole_reads }) {
+  const parts = [
+    count(reads, "read"),
+    reads > whole_reads && `${number(reads - whole_reads)} on fetched rows`,
+    `Weight ${weight}`,
+  ];
+  return h("div.facts", h("span.muted", parts.filter(Boolean).join(" · ")));
 }
 
 function repair({ phase, rows_done, rows_total, seconds_left }) {

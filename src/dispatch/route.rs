@@ -1,0 +1,373 @@
+//! Orders the replicas that a node asks for a read.
+//!
+//! Short queries stay on the node's own replicas. A long one goes to these or to a joined database,
+//! whichever is expected to answer first. The choice is drawn at random, so that replicas of similar
+//! speed share the reads by their weights, and nodes do not all choose the same one.
+//!
+//! Rows are fetched from a joined database only by a leader that has no replica in sync, or for a
+//! session that has chosen it. A replica of weight 0 answers only if no other can take its place.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use pyql_base::error::Result;
+use pyql_catalog::{Cluster, Replica};
+use pyql_endpoint::{QueryMode, QueryRows, ReadError};
+use pyql_executor::dialect::tables;
+use pyql_expression::query::Query;
+use pyql_expression::{ExpressionKind, visit};
+use pyql_leader::chosen::ChosenReplica;
+use pyql_leader::cluster::DataCluster;
+use pyql_leader::read_times::{Expected, Shape};
+use pyql_leader::replica::Member;
+use pyql_types::id::Incarnation;
+
+/// A database that has not run a query yet is expected to take this share of the best known time,
+/// so that it is tried soon.
+const UNKNOWN_SHARE: f64 = 0.9;
+
+/// The least expected time. Smaller differences are noise.
+const EXPECTED_MIN: Duration = Duration::from_millis(2);
+
+/// A replica that is expected to take twice as long gets this power of two fewer reads.
+const PREFERENCE: i32 = 3;
+
+/// A read that the node could run itself is taken back from a joined database after this multiple
+/// of the node's time, plus [`PATIENCE_MIN`].
+const PATIENCE_FACTOR: u32 = 4;
+const PATIENCE_MIN: Duration = Duration::from_secs(1);
+
+/// The replicas to ask, in order. It is empty if this node cannot answer.
+pub(super) struct Route {
+    pub(super) attempts: Vec<Attempt>,
+    /// Why the first replica is asked first; `None` if the node has only its own replicas.
+    pub(super) reason: Option<&'static str>,
+    /// The key under which times are recorded, if they can affect a route.
+    shape: Option<Shape>,
+}
+
+/// A replica to ask, and the terms.
+#[derive(Clone)]
+pub(super) struct Attempt {
+    pub(super) member: Arc<Member>,
+    pub(super) incarnation: Option<Incarnation>,
+    pub(super) weight: u32,
+    /// The time that a read is expected to take while the replica has no other.
+    pub(super) expected: Option<Duration>,
+    /// Whether to pass on to the next attempt instead of fetching rows.
+    pub(super) only_whole: bool,
+    /// The time after which the node's own replica is asked instead. It is also asked after any
+    /// error.
+    pub(super) patience: Option<Duration>,
+}
+
+/// What a route depends on.
+#[derive(Clone, Copy)]
+pub(super) struct Routing<'a> {
+    pub(super) cluster: &'a DataCluster,
+    pub(super) chosen: Option<ChosenReplica>,
+    /// The query, if it may be sent whole to any replica.
+    pub(super) movable: Option<&'a Query>,
+    /// Whether the order is drawn at random. Otherwise it is the most likely one.
+    pub(super) is_drawn: bool,
+}
+
+impl Routing<'_> {
+    /// Fails if the session has chosen a replica that cannot answer.
+    pub(super) fn route(&self) -> Result<Route> {
+        let Some(definition) = self.cluster.replicas.definition() else {
+            return Ok(Route::fixed(Vec::new(), None));
+        };
+        if let Some(chosen) = self.chosen {
+            let attempt = self.attempt(chosen.of(&definition)?);
+            if attempt.as_ref().is_some_and(Attempt::is_damaged) {
+                return Err(chosen.unusable("damaged"));
+            }
+            let reason = Some("the session has chosen it");
+            return Ok(Route::fixed(Vec::from_iter(attempt), reason));
+        }
+        let mut own = self.in_sync(&definition, QueryMode::Run);
+        own.sort_by_cached_key(|it| it.member.load(it.weight));
+        let joined = self.in_sync(&definition, QueryMode::FetchRows);
+        let mut route = if self.cluster.replicas.leads() {
+            self.at_leader(own, joined)
+        } else {
+            self.at_follower(&definition, own, joined)
+        };
+        route.attempts.sort_by_cached_key(Attempt::is_damaged);
+        Ok(route)
+    }
+
+    fn at_leader(&self, own: Vec<Attempt>, mut joined: Vec<Attempt>) -> Route {
+        if !own.is_empty() {
+            return self.beside_own(own, joined);
+        }
+        keep_weighted_if_any(&mut joined);
+        // The same replica always comes first, so that its fetched rows are used again.
+        let now = self.cluster.runtime.now();
+        let times = &self.cluster.read_times;
+        joined.sort_by_cached_key(|it| times.is_resting(it.member.id, now));
+        let mut route = match joined.len() {
+            0 | 1 => Route::fixed(Vec::new(), Some("the node has no replica in sync")),
+            _ => self.among_joined(joined.clone()),
+        };
+        route.attempts.append(&mut joined);
+        route
+    }
+
+    /// The leader answers what a follower cannot.
+    fn at_follower(
+        &self,
+        definition: &Cluster,
+        mut own: Vec<Attempt>,
+        mut joined: Vec<Attempt>,
+    ) -> Route {
+        own.retain(|it| it.weight > 0);
+        if !own.is_empty() {
+            return self.beside_own(own, joined);
+        }
+        let embedded = definition.in_sync().filter(|it| !it.location.is_remote());
+        match embedded.map(|it| it.weight).max() {
+            None => keep_weighted_if_any(&mut joined),
+            Some(0) => joined.retain(|it| it.weight > 0),
+            // A node's replica answers most reads sooner than a joined database.
+            Some(_) => joined.clear(),
+        }
+        self.among_joined(joined)
+    }
+
+    /// Routes a read on a node that has replicas in sync.
+    fn beside_own(&self, mut own: Vec<Attempt>, mut joined: Vec<Attempt>) -> Route {
+        if joined.is_empty() {
+            return Route::fixed(own, None);
+        }
+        joined.retain(|it| it.weight > 0);
+        if joined.is_empty() {
+            return Route::fixed(own, Some("the joined databases have the weight 0"));
+        }
+        let Some(query) = self.movable else {
+            return Route::fixed(own, Some("this read stays on the node"));
+        };
+        if own.iter().all(|it| it.weight == 0) {
+            let mut route = self.among_joined(joined);
+            route.attempts.append(&mut own);
+            return route;
+        }
+        let shape = shape_of(query);
+        let now = self.cluster.runtime.now();
+        let Some(time) = self.cluster.read_times.long_on_node(shape, now) else {
+            return Route {
+                attempts: own,
+                reason: Some("the query is not known to be long"),
+                shape: Some(shape),
+            };
+        };
+        let mut attempts = self.able(joined, shape);
+        for attempt in &mut attempts {
+            attempt.patience = Some(time * PATIENCE_FACTOR + PATIENCE_MIN);
+        }
+        // The node's replicas share its processors, so they compete as one.
+        let in_flight = own.iter().map(Attempt::in_flight).sum();
+        let mut first = own.remove(0);
+        first.expected = Some(time);
+        let first_id = first.member.id;
+        attempts.push(first);
+        self.order(&mut attempts, |it| {
+            if it.member.id == first_id {
+                in_flight
+            } else {
+                it.in_flight()
+            }
+        });
+        attempts.append(&mut own);
+        Route::by_time(attempts, shape)
+    }
+
+    /// Routes a read to those joined databases that may run it whole.
+    fn among_joined(&self, joined: Vec<Attempt>) -> Route {
+        let Some(query) = self.movable else {
+            return Route::fixed(Vec::new(), Some("this read does not move between replicas"));
+        };
+        let shape = shape_of(query);
+        let mut attempts = self.able(joined, shape);
+        self.order(&mut attempts, Attempt::in_flight);
+        Route::by_time(attempts, shape)
+    }
+
+    /// Returns the attempts to send a query whole to those databases that have neither refused it
+    /// nor failed recently.
+    fn able(&self, mut joined: Vec<Attempt>, shape: Shape) -> Vec<Attempt> {
+        let now = self.cluster.runtime.now();
+        let times = &self.cluster.read_times;
+        joined.retain_mut(|attempt| {
+            attempt.only_whole = true;
+            attempt.expected = match times.on_joined(shape, attempt.member.id, now) {
+                Expected::Refusal => return false,
+                Expected::Unknown => None,
+                Expected::Time(time) => Some(time),
+            };
+            !times.is_resting(attempt.member.id, now)
+        });
+        joined
+    }
+
+    /// Sorts the attempts by a weighted random sample without replacement (Efraimidis and Spirakis,
+    /// "Weighted random sampling with a reservoir", 2006).
+    fn order(&self, attempts: &mut [Attempt], in_flight: impl Fn(&Attempt) -> usize) {
+        let best = attempts.iter().filter_map(|it| it.expected).min();
+        let unknown = best.unwrap_or_default().mul_f64(UNKNOWN_SHARE);
+        attempts.sort_by_cached_key(|it| {
+            let share = share(it.expected.unwrap_or(unknown), it.weight, in_flight(it));
+            let exponential = if self.is_drawn {
+                let uniform = (self.cluster.runtime.random_u64() as f64 + 1.0) / u64::MAX as f64;
+                uniform.ln().abs()
+            } else {
+                1.0
+            };
+            // Numbers that are not negative have the order of their bits.
+            (exponential / share).to_bits()
+        });
+    }
+
+    fn in_sync(&self, definition: &Cluster, mode: QueryMode) -> Vec<Attempt> {
+        let attempts = definition.in_sync().filter_map(|it| self.attempt(it));
+        attempts
+            .filter(|it| it.member.endpoint.queries() == mode)
+            .collect()
+    }
+
+    fn attempt(&self, replica: &Replica) -> Option<Attempt> {
+        let replicas = &self.cluster.replicas;
+        let member = replicas.member(replica.id)?;
+        // Only the leader hears from agents. An agent refuses any incarnation but its own.
+        let incarnation = if replica.location.is_remote() && !replicas.leads() {
+            replica.incarnation
+        } else {
+            member.incarnation()
+        };
+        Some(Attempt {
+            member,
+            incarnation,
+            weight: replica.weight,
+            expected: None,
+            only_whole: false,
+            patience: None,
+        })
+    }
+}
+
+impl Route {
+    fn fixed(attempts: Vec<Attempt>, reason: Option<&'static str>) -> Route {
+        Route {
+            attempts,
+            reason,
+            shape: None,
+        }
+    }
+
+    fn by_time(attempts: Vec<Attempt>, shape: Shape) -> Route {
+        Route {
+            attempts,
+            reason: Some("it is expected to answer first"),
+            shape: Some(shape),
+        }
+    }
+
+    /// Records the result of an attempt for later routes. It is `None` if the patience has run out.
+    pub(super) fn record(
+        &self,
+        cluster: &DataCluster,
+        attempt: &Attempt,
+        result: Option<&Result<QueryRows, ReadError>>,
+        took: Duration,
+    ) {
+        let (times, id) = (&cluster.read_times, attempt.member.id);
+        match (result, self.shape) {
+            (Some(Err(ReadError::Failed(_))), _) => {
+                times.record_failure(id, took, cluster.runtime.now());
+            }
+            (Some(Ok(_)), Some(shape)) if attempt.is_own() => {
+                times.record_on_node(shape, took, cluster.runtime.now());
+            }
+            (Some(Ok(_)) | None, Some(shape)) if attempt.only_whole => {
+                times.record_on_joined(shape, id, Some(took), cluster.runtime.now());
+            }
+            // A refusal may be due to the constants, and fetching instead can cost much more than
+            // asking again. So it is only remembered if the node can run the query itself.
+            (Some(Err(ReadError::NotSent(_))), Some(shape)) if attempt.patience.is_some() => {
+                times.record_on_joined(shape, id, None, cluster.runtime.now());
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Attempt {
+    /// Whether the replica is in this process.
+    pub(super) fn is_own(&self) -> bool {
+        self.member.endpoint.queries() == QueryMode::Run
+    }
+
+    pub(super) fn in_flight(&self) -> usize {
+        self.member.in_flight.load(Ordering::Relaxed)
+    }
+
+    fn is_damaged(&self) -> bool {
+        self.member.damaged.load(Ordering::Relaxed)
+    }
+}
+
+fn keep_weighted_if_any(attempts: &mut Vec<Attempt>) {
+    if attempts.iter().any(|it| it.weight > 0) {
+        attempts.retain(|it| it.weight > 0);
+    }
+}
+
+/// Returns a number in proportion to which a replica is asked first.
+fn share(expected: Duration, weight: u32, in_flight: usize) -> f64 {
+    let weight = f64::from(weight.max(1));
+    let time = expected.max(EXPECTED_MIN).as_secs_f64() * (1.0 + in_flight as f64 / weight);
+    weight / time.powi(PREFERENCE)
+}
+
+/// Hashes the tables, columns and calls of a query. Queries with the same hash only share their
+/// estimates.
+fn shape_of(query: &Query) -> Shape {
+    let mut hasher = DefaultHasher::new();
+    (tables(query), query.order_by.len(), query.limit.is_some()).hash(&mut hasher);
+    visit::any_within(query, &mut |part| {
+        match &part.kind {
+            ExpressionKind::Constant(_) | ExpressionKind::Parameter(_) => {}
+            ExpressionKind::Column { relation, column } => (relation, column).hash(&mut hasher),
+            ExpressionKind::Call { function, .. } => function.name.hash(&mut hasher),
+            other => std::mem::discriminant(other).hash(&mut hasher),
+        }
+        false
+    });
+    Shape(hasher.finish())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ratio(first: (u64, u32, usize), second: (u64, u32, usize)) -> f64 {
+        let of = |(millis, weight, busy)| share(Duration::from_millis(millis), weight, busy);
+        (of(first) / of(second) * 1000.0).round() / 1000.0
+    }
+
+    #[test]
+    fn equally_fast_replicas_share_by_weight() {
+        assert_eq!(ratio((50, 3, 0), (50, 1, 0)), 3.0);
+        assert_eq!(ratio((50, 3, 6), (50, 1, 2)), 3.0);
+        assert_eq!(ratio((0, 1, 0), (1, 1, 0)), 1.0);
+    }
+
+    #[test]
+    fn a_slow_replica_competes_with_a_busy_one() {
+        assert_eq!(ratio((50, 1, 0), (100, 1, 0)), 8.0);
+        assert_eq!(ratio((50, 1, 1), (100, 1, 0)), 1.0);
+    }
+}

@@ -1,0 +1,134 @@
+//! Which replicas answer reads, and what the nodes that read them must know.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use pyql_catalog::{Cluster, Replica, ReplicaLocation, ReplicaState};
+use pyql_endpoint::{Endpoint, QueryMode};
+use pyql_types::id::Index;
+
+use super::lease::LEASE_MAX;
+use super::{Member, Replicas};
+
+impl Member {
+    /// Returns a number by which a node's own replicas are ordered, the least busy first.
+    pub fn load(&self, weight: u32) -> usize {
+        let waiting = self.in_flight.load(Ordering::Relaxed) + 1;
+        let scaled = waiting * Replica::WEIGHT_MAX as usize;
+        scaled.checked_div(weight as usize).unwrap_or(usize::MAX)
+    }
+}
+
+impl Replicas {
+    /// On a follower, makes the members match the catalog. They only answer reads, since the leader
+    /// delivers to them. `open` returns the endpoint of a replica if this node can read it.
+    pub fn follow(&self, open: impl Fn(&Replica) -> Option<Arc<dyn Endpoint>>) {
+        let mut followed_at = self.followed_at.lock();
+        let catalog = self.log.with_state(|state| state.catalog.clone());
+        let is_known = *followed_at == Some(catalog.defined_at);
+        let Some(definition) = catalog.cluster(self.cluster).filter(|_| !is_known) else {
+            return;
+        };
+        self.members.rcu(|members| {
+            let mut members = BTreeMap::clone(members);
+            members.retain(|id, _| definition.replicas.contains_key(id));
+            members
+        });
+        let here = ReplicaLocation::Embedded(self.log.node());
+        let mut is_complete = true;
+        for replica in definition.replicas.values() {
+            match (self.member(replica.id), &replica.location) {
+                (Some(known), ReplicaLocation::Remote(agent)) => known.endpoint.moved_to(agent),
+                (Some(_), ReplicaLocation::Embedded(_)) => {}
+                (None, location) => match open(replica) {
+                    Some(endpoint) => drop(self.insert(replica.id, endpoint, true)),
+                    // The node opens its replicas when the leader first calls them.
+                    None => is_complete &= *location != here,
+                },
+            }
+        }
+        *followed_at = is_complete.then_some(catalog.defined_at);
+    }
+
+    /// Whether some node may answer reads of its clients without knowing this entry of
+    /// the log.
+    pub fn may_read_without(&self, index: Index) -> bool {
+        let members = self.members.load();
+        let now = self.runtime.now();
+        members.values().any(|member| {
+            if !self.is_read_by_followers(member) {
+                return false;
+            }
+            let needed = self.log_to_know(member, index);
+            let status = member.status.lock();
+            let granted = status.lease_granted_at;
+            let has_lease = granted.is_some_and(|at| now.since(at) <= LEASE_MAX)
+                || self.may_have_earlier_lease(now);
+            has_lease && status.log_at_grant < needed
+        })
+    }
+
+    /// Whether nodes other than the leader may read a replica.
+    pub(super) fn is_read_by_followers(&self, member: &Member) -> bool {
+        match member.endpoint.queries() {
+            QueryMode::OnItsNode => true,
+            QueryMode::FetchRows => self.log.with_state(|it| it.catalog.nodes.len() > 1),
+            QueryMode::Run | QueryMode::Refuse => false,
+        }
+    }
+
+    /// Returns the index that a follower must have applied to read a replica, when the leader has
+    /// applied `applied`. Writes do not count for a joined database, which may get them before the
+    /// follower does.
+    pub(super) fn log_to_know(&self, member: &Member, applied: Index) -> Index {
+        match member.endpoint.queries() {
+            QueryMode::FetchRows => self.log.with_state(|it| it.catalog.defined_at).min(applied),
+            _ => applied,
+        }
+    }
+
+    /// Whether this node has applied the log as far as the leader had when it last granted leases
+    /// to the local replicas.
+    pub fn is_informed(&self) -> bool {
+        let applied = self.log.with_state(|state| state.applied);
+        let members = self.members.load();
+        let mut granted = members.values().map(|it| it.endpoint.log_at_grant());
+        granted.all(|log| log <= applied)
+    }
+
+    /// Whether the leader may send queries to this replica when it is in sync.
+    pub fn answers_queries(&self, definition: &Cluster, member: &Member) -> bool {
+        let runs = |replica: &Replica| {
+            let members = self.members.load();
+            let other = members.get(&replica.id);
+            other.is_some_and(|other| other.endpoint.queries() == QueryMode::Run)
+        };
+        let replica = definition.replicas.get(&member.id);
+        match member.endpoint.queries() {
+            QueryMode::Run => true,
+            QueryMode::FetchRows => {
+                replica.is_some_and(|it| it.weight > 0) || !definition.in_sync().any(runs)
+            }
+            QueryMode::OnItsNode | QueryMode::Refuse => false,
+        }
+    }
+
+    /// The least busy of this node's in-sync replicas that have a weight. The first one wins a tie.
+    pub fn least_busy(&self, definition: &Cluster) -> Option<Arc<Member>> {
+        let members = self.members.load();
+        let weighted = definition.in_sync().filter(|replica| replica.weight > 0);
+        let served = weighted.filter_map(|it| Some((members.get(&it.id)?, it.weight)));
+        served
+            .filter(|(member, _)| member.endpoint.queries() == QueryMode::Run)
+            .min_by_key(|(member, weight)| member.load(*weight))
+            .map(|(member, _)| member.clone())
+    }
+
+    /// Completes when the catalog no longer has a replica in sync.
+    pub async fn out_of_sync(&self, member: &Member) {
+        let mut applied = self.log.applied();
+        let is_in_sync = |it: Replica| it.state == ReplicaState::InSync;
+        while self.replica(member.id).is_some_and(is_in_sync) && applied.changed().await.is_ok() {}
+    }
+}
