@@ -20,6 +20,7 @@ POST /cluster/pyql/join {"name": "a", "path": "127.0.0.1:1", "token": "x", "data
 POST /cluster/sales/join {"name": "a", "path": "127.0.0.1:1", "token": "x", "database": {"name": "a", "uuid": "{id}"}}
 POST /cluster/sales/embedded {"embedded": false}
 DELETE /cluster/sales/endpoint/{id}
+POST /cluster/sales/endpoint/{id}/weight {"weight": 0}
 POST /cluster/{id}/table/t/state/{id} {"in_sync": false}
 GET /cluster/{id}/tablelogs/t/{id}/getAll
 POST /cluster/jobqueue/job
@@ -33,6 +34,7 @@ const OF_THE_OWNER: &str = r#"
 POST /cluster/shop/join {"name": "a", "path": "127.0.0.1:1", "token": "x", "database": {"name": "a", "uuid": "{id}"}}
 POST /cluster/shop/embedded {"embedded": false}
 DELETE /cluster/shop/endpoint/{id}
+POST /cluster/shop/endpoint/{id}/weight {"weight": 0}
 "#;
 
 /// What a user may do, but no token for joining.
