@@ -31,7 +31,7 @@ fn run(command: &str, urls: &str, (user, password): (&str, &str)) -> (bool, Stri
 }
 
 /// Runs the doctor until it prints these texts. The disk of the test's machine may add a finding.
-fn reports(urls: &str, expected: &[&str]) {
+pub(crate) fn reports(urls: &str, expected: &[&str]) {
     let deadline = Instant::now() + REPORT_MAX;
     loop {
         let (is_fine, told) = run("doctor", urls, ("admin", PASSWORD));

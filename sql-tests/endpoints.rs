@@ -3,6 +3,7 @@
 //!
 //! Rows are compared between clients of the data cluster and the database itself.
 
+mod absent;
 mod again;
 mod alone;
 mod called;
@@ -19,6 +20,7 @@ mod mixed;
 pub(crate) mod mysql;
 mod network;
 mod objects;
+mod pooled;
 mod proxy;
 mod resume;
 mod spread;

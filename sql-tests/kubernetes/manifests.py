@@ -62,6 +62,12 @@ def generated(program, directory):
     assert base64.b64decode(secret["data"]["DB_PASSWORD"]).decode() == SEED["dbpassword"]
     assert all(it["kind"] != "Secret" for it in written) and all(it["kind"] != "StatefulSet" for it in applied)
     assert (len(applied), len(os.listdir(directory))) == (8, 8)
+    # The nodes may read the StatefulSet of the replicas, and not that of the seed.
+    [role], [binding] = ([it for it in written if it["kind"] == kind] for kind in ["Role", "RoleBinding"])
+    [annotated] = [it["metadata"]["name"] for it in written if it["metadata"].get("annotations") == {"pyql/remove-on-scale-down": "true"}]
+    assert annotated == "pyql-rest-replica-ss-cluster-data1"
+    assert role["rules"] == [{"apiGroups": ["apps"], "resources": ["statefulsets"], "resourceNames": [annotated], "verbs": ["get"]}]
+    assert binding["subjects"] == [{"kind": "ServiceAccount", "name": "pyql-cluster", "namespace": "default"}]
     # Values that look like numbers must remain texts.
     applied += seed(dbtype="sqlite3", clusterid="1", clustername="2")
     return applied + load(directory) + run("pyql-rest/generate_pvs.py", "1") + run("join_config/create_secret_join_token.sh", "a")

@@ -4,6 +4,7 @@ volumes, users, capabilities, probes and hooks. Each start of a pod has a new IP
 Not handled: scheduling, NetworkPolicies and disruption budgets. The name of any Service leads to all
 of its pods, ready or not."""
 import base64
+import collections
 import http.server
 import itertools
 import json
@@ -35,13 +36,15 @@ def within(what, holds):
 
 
 class Api(http.server.BaseHTTPRequestHandler):
-    """Answers the reads that the applied Role allows."""
+    """Answers the reads that the applied Roles allow to the nodes."""
 
     def do_GET(self):
         cluster = self.server.cluster
         group, resource, name = re.fullmatch(r"/apis?/(\w*?)/?v1/namespaces/default/(\w+)/?(.*)", self.path).groups()
+        roles = [cluster.objects["Role", it["roleRef"]["name"]] for (kind, _), it in list(cluster.objects.items())
+                 if kind == "RoleBinding" and any(subject["name"] == "pyql-cluster" for subject in it["subjects"])]
         allowed = any(group in it["apiGroups"] and resource in it["resources"] and name in it.get("resourceNames", [name])
-                      and ("get" if name else "list") in it["verbs"] for it in cluster.objects["Role", "pyql-cluster"]["rules"])
+                      and ("get" if name else "list") in it["verbs"] for role in roles for it in role["rules"])
         if not allowed or self.headers["Authorization"] != f"Bearer {TOKEN}":
             return self.send_error(403)
         claims = {"items": [{"metadata": {"name": it.name}} for it in cluster.claims.iterdir()]}
@@ -50,6 +53,7 @@ class Api(http.server.BaseHTTPRequestHandler):
         self.send_header("Content-Length", len(body))
         self.end_headers()
         self.wfile.write(body)
+        cluster.reads[name] += 1
 
     def log_message(self, *_):
         pass
@@ -132,6 +136,8 @@ class Pod:
 class Cluster:
     def __init__(self, directory):
         self.objects, self.pods, self.addresses = {}, {}, itertools.count(10)
+        # How often the API has answered for each name.
+        self.reads = collections.Counter()
         self.claims, self.account = directory / "claims", directory / "account"
         self.claims.mkdir()
         self.account.mkdir()

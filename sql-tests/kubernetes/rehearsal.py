@@ -20,6 +20,7 @@ from manifests import K8S, ROOT, SEED, generate, load
 from pods import HTTP, NETWORK, Cluster, docker, within
 
 SET, PASSWORD = "pyql-cluster", "aVerySecretAdminPassword"
+REPLICAS = "pyql-rest-replica-ss-cluster-data1"
 
 
 def build_image(program, context):
@@ -187,6 +188,34 @@ class Rehearsal:
             found = docker("exec", container, "mariadb", f"-u{user}", f"-p{PASSWORD}", "-Ne", query, name)
             assert found.split() == sql(self.pod(0), query), found
 
+    def scaling_of_replicas(self):
+        def ids():
+            return sql(self.pod(0), "SELECT id FROM pyql.replicas ORDER BY id")
+
+        before, template = ids(), copy.deepcopy(self.cluster.pods[f"{REPLICAS}-0"].template)
+        template["spec"]["containers"][0]["image"] = "pyql:next"
+        with self.step("a replica is evicted, and all are upgraded", databases=3):
+            self.cluster.pods[f"{REPLICAS}-1"].delete()
+            reads = self.cluster.reads[REPLICAS]
+            within("the leader asks twice", lambda: self.cluster.reads[REPLICAS] >= reads + 2)
+            self.cluster.reconcile(REPLICAS, template=template)
+        assert ids() == before, "a restart removes no replica"
+        with self.step("to three replicas", databases=4):
+            self.cluster.reconcile(REPLICAS, replicas=3)
+        with self.step("to one replica, while another is dead", databases=2):
+            self.cluster.pods[f"{REPLICAS}-2"].delete(graceful=False)
+            self.cluster.reconcile(REPLICAS, replicas=1)
+        assert set(ids()) < set(before)
+        with self.step("to no replica", databases=1):
+            self.cluster.reconcile(REPLICAS, replicas=0)
+        with self.step("to two replicas with their old volumes", databases=3):
+            self.cluster.reconcile(REPLICAS, replicas=2)
+        query = "SELECT count(*) FROM written"
+        for pod in self.cluster.pods_of(REPLICAS):
+            found = docker("exec", pod.containers[1][1], "mariadb", "-upyql", f"-p{PASSWORD}", "-Ne",
+                           f"{query}; SHOW TABLES LIKE '%kept%'", "pyql_rest_data1_replica")
+            assert found.split() == sql(self.pod(0), query), found
+
 
 def main(program):
     if not shutil.which("docker") or subprocess.run(["docker", "info"], capture_output=True).returncode:
@@ -199,6 +228,7 @@ def main(program):
             rehearsal.restarts()
             rehearsal.scaling()
             rehearsal.endpoints()
+            rehearsal.scaling_of_replicas()
         except BaseException:
             print(*(pod.logs() for pod in rehearsal.cluster.pods.values()), sep="\n")
             raise

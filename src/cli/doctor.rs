@@ -81,6 +81,7 @@ async fn examine_database(url: &str, free: Option<u64>, runtime: &Runtime) -> Re
             format!("the database cannot be examined: {error}"),
         )
     };
+    database.refuse_pooler(runtime).await.map_err(unread)?;
     let replica = database.replica_schema(runtime).await.map_err(unread)?;
     let known = replica.map_or_else(|| Schema::empty().into(), |(_, schema)| schema);
     let own: Vec<String> = known

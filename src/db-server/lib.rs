@@ -14,6 +14,7 @@ mod copy;
 mod groups;
 mod hash;
 pub mod pages;
+pub mod pooler;
 pub mod query;
 pub mod recent;
 pub mod snapshot;

@@ -38,6 +38,12 @@ pub trait UserDatabase: Send + Sync {
     /// programs. Changes nothing.
     async fn describe(&self, runtime: &Runtime) -> Result<DatabaseContents, StorageError>;
 
+    /// Fails if a pooler lets connections share the sessions of the server, in which all other
+    /// methods would leave their settings.
+    async fn refuse_pooler(&self, _: &Runtime) -> Result<(), StorageError> {
+        Ok(())
+    }
+
     /// Estimates the bytes of the tables with these names, without reading them.
     async fn sizes(&self, names: &[String], runtime: &Runtime) -> Result<Sizes, StorageError>;
 

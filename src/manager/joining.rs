@@ -334,6 +334,22 @@ impl JoinManager {
         };
         self.clusters.agree_everywhere(command, None).await
     }
+
+    /// Removes a replica without telling its agent, which may start again at any time. Its tables
+    /// are then still known as a copy, and do not keep it from joining again.
+    pub async fn remove_keeping_tables(
+        &self,
+        cluster: ClusterId,
+        replica: ReplicaId,
+    ) -> Result<()> {
+        let member = self.clusters.get(cluster)?.replicas.member(replica);
+        let member = member.ok_or_else(|| Error::unavailable("the replica is not served"))?;
+        member.update(|status| status.keeps_tables = true);
+        let command = Command::RemoveReplica { cluster, replica };
+        let removed = self.group.agree(command).await;
+        member.update(|status| status.keeps_tables = removed.is_ok());
+        removed
+    }
 }
 
 /// The error for an agent that has not described its database. Only admins learn why nothing

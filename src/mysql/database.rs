@@ -27,7 +27,7 @@ use uuid::Uuid;
 use super::config::{Config, SessionName};
 use super::errors::error_number;
 use super::session::Session;
-use super::{existing, release};
+use super::{existing, pooler, release};
 use crate::errors::storage_error;
 
 use failure::reported;
@@ -132,15 +132,16 @@ impl Pool {
     }
 
     /// Connects for the first time, and removes what a killed agent has left. Unlike later
-    /// errors, those of this login are for the operator.
+    /// errors, those of this login are for the operator. Fails with 0A000 if connections share the
+    /// sessions of the server.
     async fn prepare(&self) -> Result<()> {
-        let mut session = self
-            .connect()
-            .await
-            .map_err(|error| match error_number(&error) {
-                Some(_) => reported(error),
-                None => Error::unavailable(format!("the database cannot be reached: {error}")),
-            })?;
+        let not_connected = |error: StorageError| match error_number(&error) {
+            Some(_) => reported(error),
+            None => Error::unavailable(format!("the database cannot be reached: {error}")),
+        };
+        let probed = pooler::probe(&self.config, &self.runtime).await;
+        probed.map_err(not_connected)?.check_at_start()?;
+        let mut session = self.connect().await.map_err(not_connected)?;
         release::finish(&mut session).await;
         Ok(())
     }

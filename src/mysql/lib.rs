@@ -27,6 +27,7 @@ mod layout;
 mod names;
 mod native;
 mod ordinary;
+mod pooler;
 mod position;
 mod reading;
 mod release;
@@ -49,6 +50,7 @@ use pyql_types::id::Index;
 
 pub use config::Config;
 pub use edits::set_write_to;
+pub use pooler::refuse_pooler;
 pub use requirements::can_guard;
 
 #[async_trait::async_trait]

@@ -11,6 +11,7 @@
 mod client_limits;
 mod config;
 mod directory;
+pub mod endpoint_pods;
 mod group;
 mod group_file;
 mod kubernetes;

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use futures::future::join;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
@@ -21,7 +22,8 @@ use pyql_peer::joining::plain_client;
 use serde_json::{Value as Json, json};
 use tokio::net::TcpListener;
 
-use super::kubernetes::{claiming_pods, wanted_pods};
+use super::endpoint_pods;
+use super::kubernetes::{claiming_pods, split_pod_address, wanted_pods};
 
 /// The path at which a pod tells whether it has never been a member. The probe for liveness uses
 /// it too.
@@ -50,16 +52,9 @@ pub(super) struct Pod {
     runtime: Runtime,
 }
 
-/// Splits an address such as `pyql-2.pyql.default.svc:80`.
-fn split(address: &str) -> Option<(&str, u64, &str)> {
-    let (name, domain) = address.split_once('.')?;
-    let (set, ordinal) = name.rsplit_once('-')?;
-    Some((set, ordinal.parse().ok()?, domain))
-}
-
 impl Pod {
     pub(super) fn new(host: Option<&str>, port: u16, runtime: &Runtime) -> Result<Pod> {
-        let (set, ordinal, domain) = host.and_then(split).ok_or_else(|| {
+        let (set, ordinal, domain) = host.and_then(split_pod_address).ok_or_else(|| {
             let message = "--stateful-set needs --advertise with the pod's name in its Service";
             Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
                 .hint("For example: pyql-cluster-0.pyql-cluster")
@@ -188,14 +183,26 @@ impl Pod {
         false
     }
 
-    /// Removes the surplus pods that could not leave by themselves. Never returns.
+    /// While this pod leads, removes the surplus nodes that could not leave by themselves, and
+    /// the replicas of surplus agents. Never returns.
     pub(super) async fn watch_others(&self, serving: &Serving) {
-        loop {
-            self.runtime.sleep(POLL_PERIOD).await;
-            if let Err(error) = self.remove_surplus(serving).await {
-                tracing::warn!(%error, "surplus pods are not removed");
+        let nodes = async {
+            loop {
+                self.runtime.sleep(POLL_PERIOD).await;
+                if let Err(error) = self.remove_surplus(serving).await {
+                    tracing::warn!(%error, "surplus pods are not removed");
+                }
             }
-        }
+        };
+        let agents = async {
+            loop {
+                self.runtime.sleep(POLL_PERIOD).await;
+                if let Some(dispatch) = serving.dispatch() {
+                    endpoint_pods::remove_surplus(&dispatch).await;
+                }
+            }
+        };
+        join(nodes, agents).await;
     }
 
     async fn remove_surplus(&self, serving: &Serving) -> Result<()> {
@@ -206,7 +213,7 @@ impl Pod {
         let wanted = wanted_pods(&self.runtime, &self.set).await?;
         let catalog = dispatch.catalog();
         for node in catalog.nodes.values() {
-            if let Some((set, ordinal, domain)) = split(&node.address)
+            if let Some((set, ordinal, domain)) = split_pod_address(&node.address)
                 && set == self.set
                 && domain == self.domain
                 && missing.contains_key(&node.id)

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
+use pyql_db_server::pooler::{PROBE_MAX, PROBE_TIMED_OUT};
 use pyql_existing::Existing;
 use pyql_existing::database::{
     BATCHES, Database, RowBatch, STATEMENT_LIMIT, Selected, StatementSlots, outcome_unknown,
@@ -24,7 +25,7 @@ use pyql_planner::pyql::Translation;
 use pyql_sqlite::StorageError;
 use pyql_types::settings::{Io, Settings};
 use pyql_types::{Row, Type, Value, text};
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, mpsc};
 use tokio_postgres::types::{Format, IsNull, ToSql, Type as ServerType, to_sql_checked};
 use tokio_postgres::{Client, RowStream, Statement};
 use uuid::Uuid;
@@ -32,6 +33,7 @@ use uuid::Uuid;
 use super::config::Config;
 use super::connection::Connection;
 use super::existing::{self, with_modifier};
+use super::pooler;
 use super::session::Session;
 use super::values::receive;
 use crate::errors::storage_error;
@@ -74,6 +76,8 @@ pub struct PostgresDatabase {
     idle: Arc<Mutex<Vec<Connection>>>,
     /// The connection that reads the schema, with different settings than the others.
     schema: tokio::sync::Mutex<Option<Session>>,
+    /// Set once connections are known to keep their sessions.
+    probed: OnceCell<()>,
 }
 
 /// A connection that a request uses.
@@ -98,8 +102,17 @@ impl PostgresDatabase {
             slots: StatementSlots::new(runtime),
             idle: Arc::default(),
             schema: tokio::sync::Mutex::default(),
+            probed: OnceCell::new(),
         };
         Ok((database, name))
+    }
+
+    /// Fails with 0A000 if connections share the sessions of the server.
+    async fn refuse_pooler(&self) -> Result<()> {
+        let probing = pooler::probe(&self.config, &self.runtime);
+        let probed = self.runtime.timeout(PROBE_MAX, probing).await;
+        let probed = probed.map_err(|_| Error::unavailable(PROBE_TIMED_OUT))?;
+        probed.map_err(not_connected)?.check_at_start()
     }
 
     /// Returns an idle connection, or opens one.
@@ -121,17 +134,7 @@ impl PostgresDatabase {
 
     async fn connect(&self) -> Result<Connection> {
         let connected = Connection::open(&self.config, &self.runtime).await;
-        let connection = connected.map_err(|error| match error.as_db_error() {
-            Some(_) => reported(error),
-            None if super::tls::is_mismatch(&error) => Error::new(
-                SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
-                format!("cannot connect to the database: {}", storage_error(error)),
-            ),
-            None => {
-                tracing::warn!(error = %storage_error(error), "cannot connect to the database");
-                Error::unavailable("the database cannot be reached")
-            }
-        })?;
+        let connection = connected.map_err(not_connected)?;
         let client = &connection.client;
         let limit = STATEMENT_LIMIT.as_millis();
         let settings = format!("{SETTINGS} SET statement_timeout = {limit}");
@@ -177,6 +180,7 @@ impl PostgresDatabase {
 #[async_trait]
 impl Database for PostgresDatabase {
     async fn identify(&self, new: Uuid) -> Result<Uuid> {
+        self.probed.get_or_try_init(|| self.refuse_pooler()).await?;
         let lent = self.acquire_connection().await?;
         let client = &lent.connection.client;
         let found = async {
@@ -267,6 +271,21 @@ impl Database for PostgresDatabase {
                 self.release(lent);
                 Err(reported(error))
             }
+        }
+    }
+}
+
+/// The error for a connection that could not be opened.
+fn not_connected(error: tokio_postgres::Error) -> Error {
+    match error.as_db_error() {
+        Some(_) => reported(error),
+        None if super::tls::is_mismatch(&error) => Error::new(
+            SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+            format!("cannot connect to the database: {}", storage_error(error)),
+        ),
+        None => {
+            tracing::warn!(error = %storage_error(error), "cannot connect to the database");
+            Error::unavailable("the database cannot be reached")
         }
     }
 }

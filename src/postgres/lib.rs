@@ -22,6 +22,7 @@ pub mod existing;
 mod fetch;
 pub mod import;
 mod locks;
+mod pooler;
 mod position;
 mod privileges;
 mod reading;
@@ -49,6 +50,7 @@ use pyql_types::id::Index;
 
 pub use config::Config;
 pub use edits::set_write_to;
+pub use pooler::refuse_pooler;
 pub use room::describe;
 use session::Session;
 

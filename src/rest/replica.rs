@@ -189,7 +189,7 @@ pub(super) async fn join(
         Err(error)
             if error.state() == SqlState::INVALID_PASSWORD && served.replica.has_joined().await =>
         {
-            tracing::warn!(%error, "the replica is served, but a new address needs a new token");
+            tracing::warn!(%error, "the replica is served, but a new address, or a return after its removal, needs a new token");
             Ok(false)
         }
         asked => asked.map(|_| true),

@@ -49,7 +49,7 @@ pub(super) async fn examine(
     };
     match of_leader {
         Ok(status) => checks.extend([
-            ("replicas", replicas::replicas(&status)),
+            ("replicas", replicas::replicas(&status, &checkup.agents)),
             ("transactions", replicas::transactions(&status)),
         ]),
         Err(error) => {

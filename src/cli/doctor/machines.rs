@@ -99,8 +99,8 @@ fn node(node: &ExaminedNode, has_leader: bool) -> Option<Finding> {
 
 /// Checks that each `pyql rest` answers and reaches its database.
 pub(super) fn endpoints(checkup: &Checkup) -> Vec<Finding> {
-    const ADVICE: &str =
-        "Start it, or its database. Until then its clock, disk and version are not checked.";
+    const ADVICE: &str = "If it is still wanted, start it or its database; otherwise remove its replica. Until then \
+         its clock, disk and version are not checked.";
     let findings = checkup.agents.iter().filter_map(|it| {
         let text = format!("{}: {}", name_of(it), it.failure.as_ref()?);
         Some(Finding::warning(text, ADVICE))

@@ -1,5 +1,6 @@
 //! The checks of what the leader knows: the replicas and the open transactions.
 
+use pyql_frontend_http::checkup::ExaminedAgent;
 use serde::Deserialize;
 
 use super::findings::{Finding, or_ok};
@@ -19,6 +20,7 @@ struct ReplicaReport {
     /// `None` while the tables of its database are being imported.
     id: Option<u64>,
     cluster: String,
+    endpoint: String,
     address: String,
     state: String,
     phase: Option<String>,
@@ -35,13 +37,13 @@ struct TransactionReport {
     seconds: Option<f64>,
 }
 
-pub(super) fn replicas(status: &StatusReport) -> Vec<Finding> {
+pub(super) fn replicas(status: &StatusReport, agents: &[ExaminedAgent]) -> Vec<Finding> {
     let count = status.replicas.len();
-    let findings = status.replicas.iter().filter_map(replica).collect();
-    or_ok(findings, format!("{count} of {count} in sync"))
+    let findings = status.replicas.iter().filter_map(|it| replica(it, agents));
+    or_ok(findings.collect(), format!("{count} of {count} in sync"))
 }
 
-fn replica(replica: &ReplicaReport) -> Option<Finding> {
+fn replica(replica: &ReplicaReport, agents: &[ExaminedAgent]) -> Option<Finding> {
     const WAIT: &str = "Nothing to do but wait; `pyql status --watch` shows the progress.";
     let cluster = &replica.cluster;
     let address = &replica.address;
@@ -59,6 +61,7 @@ fn replica(replica: &ReplicaReport) -> Option<Finding> {
     {
         text = format!("{text}, {note}");
     }
+    let agent = agents.iter().find(|it| it.address == *address);
     Some(match (replica.id, replica.state.as_str()) {
         (_, "in_sync") => return None,
         (None, _) if replica.rows_done.is_none() => Finding::problem(
@@ -74,10 +77,23 @@ fn replica(replica: &ReplicaReport) -> Option<Finding> {
             text,
             "Put back the file of a replica, or drop the database; see docs/replicas.md.",
         ),
-        (_, "out_of_sync") => Finding::warning(
-            text,
-            "It is repaired once its node, or its `pyql rest` and its database, run and have room.",
-        ),
+        // A pod may also end before its replica was filled.
+        (Some(_), state)
+            if agent.is_some_and(|it| it.failure.is_some() || state == "out_of_sync") =>
+        {
+            Finding::warning(
+                text,
+                format!(
+                    "If it is gone for good, as after a scale-down, run in the database {cluster}: \
+                 CALL pyql.remove('{}'). Otherwise it is repaired once its `pyql rest` and its \
+                 database run and have room.",
+                    replica.endpoint
+                ),
+            )
+        }
+        (_, "out_of_sync") => {
+            Finding::warning(text, "It is repaired once its node runs and has room.")
+        }
         _ => Finding::warning(text, WAIT),
     })
 }
@@ -106,9 +122,13 @@ mod tests {
     #[test]
     fn findings_say_what_to_do() {
         let status = r#"{"replicas": [
-            {"id": 0, "cluster": "a", "address": "n1", "state": "in_sync"},
-            {"id": 1, "cluster": "a", "address": "n2", "state": "copying", "seconds_left": 6.2},
-            {"id": 2, "cluster": "a\n", "address": "n3", "state": "lost", "reason": "no file"}],
+            {"id": 0, "cluster": "a", "endpoint": "e0", "address": "n1", "state": "in_sync"},
+            {"id": 1, "cluster": "a", "endpoint": "e1", "address": "n2", "state": "copying",
+                "seconds_left": 6.2},
+            {"id": 2, "cluster": "a\n", "endpoint": "e2", "address": "n3", "state": "lost",
+                "reason": "no file"},
+            {"id": 3, "cluster": "a", "endpoint": "e3", "address": "n4", "state": "out_of_sync"},
+            {"id": 4, "cluster": "a", "endpoint": "e4", "address": "pod:80", "state": "new"}],
             "transactions": [
             {"cluster": "a", "pid": 7, "state": "idle in transaction", "seconds": 400.2},
             {"cluster": "a", "pid": 8, "state": "active", "seconds": 2}]}"#;
@@ -118,11 +138,22 @@ WARNING  replicas      replica 1 of a at n2 is copying, 6 s left
                        -> Nothing to do but wait; `pyql status --watch` shows the progress.
 PROBLEM  replicas      replica 2 of a  at n3 is lost, no file
                        -> Put back the file of a replica, or drop the database; see docs/replicas.md.
+WARNING  replicas      replica 3 of a at n4 is out_of_sync
+                       -> It is repaired once its node runs and has room.
+WARNING  replicas      replica 4 of a at pod:80 is new
+                       -> If it is gone for good, as after a scale-down, run in the database a: \
+CALL pyql.remove('e4'). Otherwise it is repaired once its `pyql rest` and its database run and have room.
 WARNING  transactions  one in a is open for 400 s (idle in transaction)
                        -> If it is forgotten: SELECT pg_terminate_backend(7).
 ";
+        let gone = ExaminedAgent {
+            address: "pod:80".to_owned(),
+            failure: Some("no answer".to_owned()),
+            machine: None,
+            clock: None,
+        };
         let checks = [
-            ("replicas", replicas(&status)),
+            ("replicas", replicas(&status, &[gone])),
             ("transactions", transactions(&status)),
         ];
         assert_eq!(report(&checks), expected);

@@ -101,6 +101,15 @@ fn label(text: &str, signs: &str) -> Result<String, String> {
     }
 }
 
+/// The namespace in the address of a Service, such as `pyql-cluster-lb.default.svc:80`.
+fn namespace_of(address: &str) -> Option<&str> {
+    let host = address.rsplit("://").next()?.split([':', '/']).next()?;
+    match host.split('.').collect::<Vec<_>>()[..] {
+        [_, namespace, "svc", ..] => Some(namespace),
+        _ => None,
+    }
+}
+
 impl Endpoints {
     pub(super) fn manifests(&self) -> Result<Vec<Manifest>> {
         if self.databases.contains(',') {
@@ -228,7 +237,7 @@ impl Endpoints {
         ])
     }
 
-    /// A StatefulSet with its Service and its NetworkPolicy.
+    /// A StatefulSet with the objects that belong to it.
     fn stateful_set(&self, set: PodSet<'_>) -> Result<Manifest> {
         let name = set.name;
         if name.len() > SET_NAME_MAX {
@@ -242,6 +251,7 @@ impl Endpoints {
             cluster_name: &self.clustername,
             image: &self.image,
             port: self.port,
+            node_namespace: namespace_of(&self.pyqlclustersvc),
         };
         Ok(Manifest {
             objects: workload.objects(),

@@ -1,5 +1,7 @@
-//! The StatefulSet that runs `pyql rest`, with its Service and its NetworkPolicy.
+//! The StatefulSet that runs `pyql rest`, with its Service and its NetworkPolicy, and for
+//! replicas the nodes' permission to read it.
 
+use pyql_node::endpoint_pods::REMOVE_ON_SCALE_DOWN;
 use serde_json::{Value as Json, json};
 
 use super::objects::{ENDPOINTS, NODES, VOLUME_SIZE};
@@ -19,7 +21,8 @@ pub(super) struct PodSet<'a> {
     /// The name of the volume claim, and its storage class.
     pub(super) claim: &'a str,
     pub(super) class: &'a str,
-    /// Whether each pod runs a MariaDB of its own.
+    /// Whether each pod runs a MariaDB of its own. Only such pods leave their data cluster when
+    /// they are scaled away.
     pub(super) has_sidecar: bool,
 }
 
@@ -30,6 +33,8 @@ pub(super) struct Workload<'a> {
     pub(super) cluster_name: &'a str,
     pub(super) image: &'a str,
     pub(super) port: u16,
+    /// The namespace of the nodes; `None` if it is that of the StatefulSet.
+    pub(super) node_namespace: Option<&'a str>,
 }
 
 impl Workload<'_> {
@@ -42,7 +47,7 @@ impl Workload<'_> {
         let mut labels = selector.clone();
         labels["pyql-rest-cluster-id"] = self.cluster_id.into();
         labels["pyql-rest-cluster-name"] = self.cluster_name.into();
-        let stateful_set = json!({
+        let mut stateful_set = json!({
             "apiVersion": "apps/v1",
             "kind": "StatefulSet",
             "metadata": metadata,
@@ -84,7 +89,40 @@ impl Workload<'_> {
                 "ingress": [{"ports": [{"port": "http"}], "from": [nodes]}],
             },
         });
-        vec![stateful_set, service, policy]
+        let mut permission = Vec::new();
+        if self.set.has_sidecar {
+            stateful_set["metadata"]["annotations"] = json!({REMOVE_ON_SCALE_DOWN: "true"});
+            permission.extend(self.permission(&metadata));
+        }
+        [vec![stateful_set, service, policy], permission].concat()
+    }
+
+    /// The Role and the RoleBinding with which the nodes read this StatefulSet, and no other.
+    fn permission(&self, metadata: &Json) -> [Json; 2] {
+        let name = self.set.name;
+        let role = json!({
+            "apiVersion": "rbac.authorization.k8s.io/v1",
+            "kind": "Role",
+            "metadata": metadata,
+            "rules": [{
+                "apiGroups": ["apps"],
+                "resources": ["statefulsets"],
+                "resourceNames": [name],
+                "verbs": ["get"],
+            }],
+        });
+        let mut nodes = json!({"kind": "ServiceAccount", "name": NODES});
+        if let Some(namespace) = self.node_namespace {
+            nodes["namespace"] = namespace.into();
+        }
+        let binding = json!({
+            "apiVersion": "rbac.authorization.k8s.io/v1",
+            "kind": "RoleBinding",
+            "metadata": metadata,
+            "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": name},
+            "subjects": [nodes],
+        });
+        [role, binding]
     }
 
     fn pod(&self) -> Json {

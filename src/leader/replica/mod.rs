@@ -343,7 +343,9 @@ impl Replicas {
         self.with_results(|results| results.forget(member.id));
         // Writes no longer wait for it.
         self.compare_results();
-        member.endpoint.release(sequence_values).await;
+        if !member.status().keeps_tables {
+            member.endpoint.release(sequence_values).await;
+        }
     }
 
     /// Ends all waiting requests, because the data cluster was dropped.

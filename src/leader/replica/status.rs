@@ -48,6 +48,8 @@ pub struct ReplicaStatus {
     pub refusals: (Index, u32),
     /// Whether the replica has applied entries that the log does not contain.
     pub ahead: bool,
+    /// Whether its database is not told of its removal, so that the tables stay a replica's.
+    pub keeps_tables: bool,
     /// Whether this is the last replica in sync and it lacks entries that were deleted from the
     /// log.
     pub lost: bool,

@@ -42,6 +42,10 @@ impl UserDatabase for MysqlServer {
         room::describe(&self.0, runtime).await
     }
 
+    async fn refuse_pooler(&self, runtime: &Runtime) -> Result<(), StorageError> {
+        pyql_mysql::refuse_pooler(&self.0, runtime).await
+    }
+
     async fn sizes(&self, names: &[String], runtime: &Runtime) -> Result<Sizes, StorageError> {
         room::sizes(&mut Session::connect(&self.0, runtime).await?, names).await
     }

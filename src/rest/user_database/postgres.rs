@@ -45,6 +45,10 @@ impl UserDatabase for PostgresServer {
         pyql_postgres::describe(&self.0, runtime).await
     }
 
+    async fn refuse_pooler(&self, runtime: &Runtime) -> Result<(), StorageError> {
+        pyql_postgres::refuse_pooler(&self.0, runtime).await
+    }
+
     async fn sizes(&self, names: &[String], runtime: &Runtime) -> Result<Sizes, StorageError> {
         room::sizes(&mut Session::connect(&self.0, runtime).await?, names).await
     }

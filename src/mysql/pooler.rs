@@ -1,0 +1,38 @@
+//! Asks MySQL which sessions two connections get; see [`pyql_db_server::pooler`].
+
+use mysql_async::prelude::Queryable;
+use pyql_base::runtime::Runtime;
+use pyql_db_server::connection::Result;
+use pyql_db_server::pooler::{PROBE_MAX, PROBE_TIMED_OUT, SessionsSeen, turns};
+use pyql_sqlite::StorageError;
+
+use super::config::Config;
+use super::errors::storage_error;
+
+/// Names the session. ProxySQL would answer a bare `SELECT connection_id()` itself.
+const SESSION: &str = "SELECT concat('session ', connection_id())";
+
+/// Fails if connections share the sessions of the server.
+pub async fn refuse_pooler(config: &Config, runtime: &Runtime) -> Result<()> {
+    probe(config, runtime).await?.check()
+}
+
+pub(super) async fn probe(config: &Config, runtime: &Runtime) -> Result<SessionsSeen> {
+    let probing = Box::pin(async {
+        let mut connections = [config.connect().await?, config.connect().await?];
+        let mut seen = SessionsSeen::default();
+        for turn in turns() {
+            let row: Option<mysql_async::Row> = connections[turn].query_first(SESSION).await?;
+            let session = row.and_then(|it| it.get_opt::<String, _>(0)?.ok());
+            seen.add(turn, session.unwrap_or_default());
+        }
+        for connection in connections {
+            // The server would log a connection that just ends.
+            let _ = connection.disconnect().await;
+        }
+        mysql_async::Result::Ok(seen)
+    });
+    let probed = runtime.timeout(PROBE_MAX, probing).await;
+    let probed = probed.map_err(|_| StorageError::failed(PROBE_TIMED_OUT))?;
+    probed.map_err(storage_error)
+}
