@@ -345,8 +345,7 @@ impl JoinManager {
         let member = self.clusters.get(cluster)?.replicas.member(replica);
         let member = member.ok_or_else(|| Error::unavailable("the replica is not served"))?;
         member.update(|status| status.keeps_tables = true);
-        let command = Command::RemoveReplica { cluster, replica };
-        let removed = self.group.agree(command).await;
+        let removed = self.clusters.remove_replica(cluster, replica).await;
         member.update(|status| status.keeps_tables = removed.is_ok());
         removed
     }
