@@ -83,6 +83,11 @@ impl Range {
     }
 }
 
+/// The names of the databases that [`run`] uses. It creates those that do not exist.
+pub(crate) fn databases() -> impl Iterator<Item = String> {
+    (0..WORKERS).map(|number| format!("differential_{number}"))
+}
+
 /// Runs the cases and returns the unknown differences.
 pub(crate) async fn run(ours: Address, theirs: Address, range: Range) -> Vec<String> {
     let seeds: Vec<u64> = kept()
@@ -91,8 +96,7 @@ pub(crate) async fn run(ours: Address, theirs: Address, range: Range) -> Vec<Str
     let seeds = Arc::new(seeds);
     let next = Arc::new(AtomicUsize::new(0));
     let mut workers = tokio::task::JoinSet::new();
-    for number in 0..WORKERS {
-        let name = format!("differential_{number}");
+    for name in databases() {
         let ours = prepare(&ours, &name)
             .await
             .expect("the sandbox takes the tables");

@@ -8,6 +8,7 @@ mod again;
 mod alone;
 mod called;
 mod contract;
+pub(crate) mod delegated;
 mod doctor;
 mod encrypted;
 mod faults;
@@ -40,7 +41,7 @@ use crate::mysql::Mysql;
 use crate::nodes::{PASSWORD, join_token};
 
 pub(crate) use again::databases_join_again;
-pub(crate) use alone::{alone_behind_nodes, databases_alone, scripts_alone};
+pub(crate) use alone::{Joined, alone_behind_nodes, databases_alone, scripts_alone};
 pub(crate) use called::databases_join_over_sql;
 pub(crate) use contract::faults_of_the_original;
 pub(crate) use faults::{faults_lose_nothing, interference_is_repaired};

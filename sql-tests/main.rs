@@ -49,7 +49,7 @@ mod verify;
 mod wire;
 
 use cluster::Sandbox;
-use endpoints::Engine;
+use endpoints::{Engine, Joined};
 use isolation::postgres::Postgres;
 use nodes::Group;
 use scripts::Protocol;
@@ -229,7 +229,7 @@ async fn databases_serve_data_clusters_alone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scripts_on_a_joined_database_alone() {
-    report(&endpoints::scripts_alone(Engine::Postgres).await);
+    report(&endpoints::scripts_alone(Joined::Server(Engine::Postgres)).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -282,13 +282,65 @@ async fn many_clients_of_mixed_data_clusters() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scripts_on_mysql_alone() {
-    report(&endpoints::scripts_alone(Engine::Mysql).await);
+    report(&endpoints::scripts_alone(Joined::Server(Engine::Mysql)).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; runs with ./test all"]
 async fn quick_restarts_leave_no_client_waiting() {
     report(&endpoints::mysql::quick_restarts().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn queries_are_sent_whole_to_postgresql() {
+    report(&endpoints::delegated::queries_are_sent(Joined::Server(Engine::Postgres)).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn queries_are_sent_whole_to_mysql() {
+    report(&endpoints::delegated::queries_are_sent(Joined::Server(Engine::Mysql)).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn queries_are_sent_whole_to_a_file() {
+    report(&endpoints::delegated::queries_are_sent(Joined::File).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn queries_sent_whole_are_bounded() {
+    endpoints::delegated::queries_are_bounded().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn queries_sent_whole_lose_their_agent_or_node() {
+    endpoints::delegated::processes_are_lost().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long; runs with ./test all"]
+async fn scripts_on_a_file_alone() {
+    report(&endpoints::scripts_alone(Joined::File).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long; runs with ./test all"]
+async fn random_statements_on_postgresql_alone() {
+    let joined = Joined::Server(Engine::Postgres);
+    report(&endpoints::delegated::random_statements_alone(joined, seed()).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long; runs with ./test all"]
+async fn random_statements_on_mysql_alone() {
+    let joined = Joined::Server(Engine::Mysql);
+    report(&endpoints::delegated::random_statements_alone(joined, seed()).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long; runs with ./test all"]
+async fn random_statements_on_a_file_alone() {
+    let joined = Joined::File;
+    report(&endpoints::delegated::random_statements_alone(joined, seed()).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

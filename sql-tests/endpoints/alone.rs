@@ -7,7 +7,7 @@ use serde_json::json;
 use sqllogictest::AsyncDB;
 use tokio_postgres::Client;
 
-use super::{Agent, Engine, LOOK_EVERY, REACH_MAX, Testbed, answer, becomes, check, run};
+use super::{Agent, Engine, Testbed, answer, becomes, check, run};
 use crate::cluster;
 use crate::isolation::postgres::Postgres;
 use crate::nodes::{self, Group, PASSWORD, join_token};
@@ -70,6 +70,65 @@ const STATEMENTS: &[&str] = &[
 /// The flags with which a database founds a data cluster without others.
 const FOUNDS: [&str; 3] = ["--action", "init", "--no-embedded"];
 
+/// A kind of joined database.
+#[derive(Clone, Copy)]
+pub(crate) enum Joined {
+    Server(Engine),
+    File,
+}
+
+impl Joined {
+    /// Its name in `pyql.replicas`.
+    pub(super) fn engine(self) -> &'static str {
+        match self {
+            Joined::Server(engine) => engine.name(),
+            Joined::File => "sqlite",
+        }
+    }
+
+    /// Creates a data cluster, which an empty database of the same name joins. With
+    /// `--no-embedded`, waits until that is the only replica.
+    pub(super) async fn join(self, testbed: &Testbed, name: &str, extra: &[&str]) -> Agent {
+        run(
+            &testbed.client("pyql").await,
+            &format!("CREATE DATABASE {name}"),
+        )
+        .await;
+        let client = testbed.client(name).await;
+        let own = answer(&client, "SELECT id FROM pyql.replicas").await;
+        let agent = match self {
+            Joined::Server(engine) => testbed.join_new(engine, name, name, extra).await,
+            Joined::File => {
+                testbed.create_file(name, "");
+                let url = format!("sqlite:{}", testbed.file(name).display());
+                testbed.join_at(&url, name, name, extra).await
+            }
+        };
+        let agent = agent.unwrap_or_else(|report| panic!("{report}"));
+        if extra.contains(&"--no-embedded") {
+            let others = format!("SELECT id > {own}, state FROM pyql.replicas");
+            becomes(&client, &others, "t in_sync").await;
+        }
+        agent
+    }
+}
+
+/// The number of reads that the replicas have answered, and of those that ran whole.
+pub(super) async fn counted_reads(client: &Client) -> (i64, i64) {
+    let sums = "SELECT sum(reads)::int8, sum(whole_reads)::int8 FROM pyql.replicas";
+    let row = client
+        .query_one(sums, &[])
+        .await
+        .expect("reads are counted");
+    (row.get(0), row.get(1))
+}
+
+pub(super) async fn print_share(client: &Client) {
+    let (all, whole) = counted_reads(client).await;
+    let percent = 100 * whole / all.max(1);
+    println!("{whole} of {all} reads were sent whole: {percent} %");
+}
+
 pub(crate) async fn databases_alone() -> Vec<String> {
     let testbed = Testbed::start().await;
     testbed.create("solo", TABLES).await;
@@ -112,26 +171,12 @@ pub(crate) async fn databases_alone() -> Vec<String> {
 /// A data cluster that lives on a SQLite file alone gives the same answers, too.
 async fn on_a_file(testbed: &Testbed) -> Vec<String> {
     let admin = testbed.client("pyql").await;
-    run(&admin, "CREATE DATABASE filed").await;
     run(&admin, "CREATE DATABASE unfiled").await;
+    let _agent = Joined::File
+        .join(testbed, "filed", &["--no-embedded"])
+        .await;
     let alone = testbed.client("filed").await;
     let embedded = testbed.client("unfiled").await;
-    let own = answer(&alone, "SELECT id FROM pyql.replicas").await;
-    testbed.create_file("filed", "");
-    let url = format!("sqlite:{}", testbed.file("filed").display());
-    let joined = testbed.join_at(&url, "filed", "filed", &["--no-embedded"]);
-    let _agent = match joined.await {
-        Ok(agent) => agent,
-        Err(report) => return vec![report],
-    };
-    let others = format!("SELECT id > {own}, state FROM pyql.replicas");
-    let began = Instant::now();
-    while answer(&alone, &others).await != "t in_sync" {
-        if began.elapsed() > REACH_MAX {
-            return vec!["the node keeps its replica".to_owned()];
-        }
-        tokio::time::sleep(LOOK_EVERY).await;
-    }
     for client in [&alone, &embedded] {
         run(client, TABLES).await;
     }
@@ -317,24 +362,18 @@ const ALWAYS: [&str; 9] = [
 ];
 
 /// Runs the scripts of all other tests in a data cluster that lives on one database.
-pub(crate) async fn scripts_alone(engine: Engine) -> Vec<String> {
+pub(crate) async fn scripts_alone(joined: Joined) -> Vec<String> {
     let testbed = Testbed::start().await;
     let admin = testbed.client("pyql").await;
     run(&admin, "CREATE USER demo PASSWORD 'demo1234'").await;
-    run(&admin, "CREATE DATABASE scripts").await;
-    let _agent = match testbed
-        .join_new(engine, "scripts", "scripts", &["--no-embedded"])
-        .await
-    {
-        Ok(agent) => agent,
-        Err(report) => return vec![report],
-    };
+    let _agent = joined.join(&testbed, "scripts", &["--no-embedded"]).await;
     run(&admin, "ALTER DATABASE scripts OWNER TO demo").await;
     let login = || async { testbed.node.client_as("demo", "demo1234", "scripts").await };
     let client = login().await.expect("the user can log in");
-    consists_of(&client, &format!("{} in_sync", engine.name())).await;
     let connect = || async { Ok(Connection::new(login().await?, Protocol::Extended)) };
-    run_scripts(&client, &ALWAYS, connect).await
+    let wrong = run_scripts(&client, &ALWAYS, connect).await;
+    print_share(&client).await;
+    wrong
 }
 
 /// Runs the selected scripts one after another in a data cluster, and returns the

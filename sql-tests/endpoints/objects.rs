@@ -14,7 +14,7 @@ mod random;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::alone::consists_of;
+use super::alone::{consists_of, print_share};
 use super::{Engine, Testbed, answer, run};
 use crate::backup::Tool;
 use crate::nodes::PASSWORD;
@@ -139,6 +139,7 @@ async fn compare(testbed: &Testbed, name: &str, script: &Path, joins: bool) -> R
     let _agent = testbed.join(&alone, &["--no-embedded"]).await?;
     consists_of(&testbed.client(&alone).await, "postgres in_sync").await;
     same(testbed, "alone", &expected, &printed(node, &alone, script))?;
+    print_share(&testbed.client(&alone).await).await;
     survives_backup(testbed, &alone)?;
     testbed.create_file(name, "");
     let file = format!("sqlite:{}", testbed.file(name).display());
@@ -183,6 +184,7 @@ async fn on_mysql(
         .await?;
     consists_of(&testbed.client(&name).await, "mysql in_sync").await;
     same(testbed, "on MySQL", expected, &printed(&name))?;
+    print_share(&testbed.client(&name).await).await;
     survives_backup(testbed, &name)
 }
 

@@ -111,6 +111,11 @@ impl IdleReader {
 }
 
 impl ServerSnapshot {
+    /// The connection, to run a query in the snapshot.
+    pub fn connection(&mut self) -> &mut dyn QueryConnection {
+        &mut *self.session
+    }
+
     /// Ends the snapshot, so that the connection can open another one.
     pub async fn end(mut self) -> Result<IdleReader, StorageError> {
         self.session.close_snapshot().await?;

@@ -33,6 +33,7 @@ impl Dispatch {
         Ok(Plan {
             statement,
             system: false,
+            is_guarded: true,
             derived: Derived::default(),
             ..plan.clone()
         })

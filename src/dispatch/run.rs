@@ -467,6 +467,8 @@ fn evaluator<'a>(call: &PlanCall<'_>, transaction: &'a mut OpenTransaction) -> E
         parameters: call.parameters.clone(),
         tables: call.plan.tables.clone(),
         locking: call.plan.locking,
+        // The queries of a schema change may have been bound apart from its plan.
+        is_guarded: call.plan.is_guarded || matches!(call.plan.statement, Statement::Schema(_)),
         ..Evaluator::new(transaction, schema, context, call.wait_limits.clone())
     }
 }
@@ -485,6 +487,7 @@ pub(super) async fn read_request(
         replica: call.replica,
         overlay: None,
         snapshot: None,
+        is_guarded: call.plan.is_guarded,
         cancel: call.wait_limits.cancel.clone(),
     })
 }

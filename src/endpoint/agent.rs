@@ -41,6 +41,9 @@ use import::ImportServer;
 /// and gives up waiting when the database does not respond.
 const CALLS_MAX: usize = 64;
 
+/// The maximum number of look-ups of followers that run or wait. Each follower has four at a time.
+const LOOK_UPS_MAX: usize = 32;
+
 /// Calls larger than this are handled on a separate thread.
 const SHORT_CALL_BYTES: usize = 64 << 10;
 
@@ -62,6 +65,7 @@ pub struct AgentReplica {
     /// The row cache for queries that the agent runs itself.
     fetching: Mutex<Option<Arc<RowFetcher>>>,
     calls: Arc<Semaphore>,
+    look_ups: Semaphore,
     tasks: TaskSet,
     /// Whether a data cluster has the database as a replica, as far as known.
     serves: AtomicBool,
@@ -102,6 +106,7 @@ impl AgentReplica {
             open: Mutex::new(None),
             fetching: Mutex::new(None),
             calls: Arc::new(Semaphore::new(CALLS_MAX)),
+            look_ups: Semaphore::new(LOOK_UPS_MAX),
             tasks: TaskSet::new(runtime),
             serves: AtomicBool::new(is_replica),
             was_released: AtomicBool::new(false),
@@ -141,6 +146,10 @@ impl AgentReplica {
         let call: EndpointCall = message::decode(bytes)
             .inspect_err(|error| tracing::warn!(%error, "a call of the leader"))
             .ok()?;
+        if let EndpointRequest::Query(..) | EndpointRequest::LookUp(..) = call.request {
+            // They have their own bounds, and must not keep deliveries out.
+            return message::encode(&self.serve_read(call).await).ok();
+        }
         let outcome: CallResult = match self.calls.clone().try_acquire_owned() {
             Err(_) => Err(Fault::Unreachable("too many calls wait".to_owned())),
             Ok(_permit) if matches!(call.request, EndpointRequest::Fetch(_)) => {
@@ -168,11 +177,43 @@ impl AgentReplica {
         message::encode(&outcome).ok()
     }
 
-    async fn serve(&self, call: EndpointCall) -> CallResult {
+    fn check_database(&self, call: &EndpointCall) -> Result<(), Fault> {
         if call.database.is_some_and(|expected| expected != self.uuid) {
             let reason = "the agent at its address serves another database";
             return Err(Fault::Unreachable(reason.to_owned()));
         }
+        Ok(())
+    }
+
+    /// Answers a call that any node may send. It never opens the replica, since a follower may
+    /// not know yet that the database has left.
+    async fn serve_read(&self, call: EndpointCall) -> CallResult {
+        self.check_database(&call)?;
+        let open = self.open.lock().await.clone();
+        let Some((_, open)) = open.filter(|(cluster, _)| *cluster == call.cluster) else {
+            return Err(Fault::Unreachable("the replica is not open".to_owned()));
+        };
+        if let Some(term) = call.term {
+            open.replica.admit(term)?;
+        }
+        match call.request {
+            EndpointRequest::Query(id, step) => Ok(open.queries.answer(id, step).await),
+            EndpointRequest::LookUp(fetch, catalog) => {
+                let busy = |_| Fault::Unreachable("too many look-ups wait".to_owned());
+                let _permit = self.look_ups.try_acquire().map_err(busy)?;
+                match open.reads.answer(EndpointRequest::Fetch(fetch)).await? {
+                    EndpointAnswer::Fetched(fetched) => Ok(EndpointAnswer::Fetched(
+                        open.queries.release(fetched, catalog).await,
+                    )),
+                    other => Ok(other),
+                }
+            }
+            _ => Err(Fault::Failed("a request that is no read".to_owned())),
+        }
+    }
+
+    async fn serve(&self, call: EndpointCall) -> CallResult {
+        self.check_database(&call)?;
         if let EndpointRequest::Progress(call) = call.request {
             return Ok(self.running.progress(call));
         }
@@ -189,12 +230,17 @@ impl AgentReplica {
                 .map(|()| EndpointAnswer::Done)
                 .map_err(|error| Fault::Failed(error.to_string()));
         }
-        let OpenReplica { replica, reads } = self.replica(call.cluster).await?;
+        let OpenReplica {
+            replica,
+            reads,
+            queries,
+        } = self.replica(call.cluster).await?;
         if let Some(term) = call.term {
             replica.admit(term)?;
         }
         match call.request {
             EndpointRequest::Release(sequence_values) => {
+                queries.close().await;
                 self.end(&*replica, sequence_values).await;
                 Ok(EndpointAnswer::Done)
             }
@@ -206,6 +252,8 @@ impl AgentReplica {
             }
             EndpointRequest::Deliver(order, contents) => {
                 self.expect_leader();
+                // Reads need not wait until the delivery is applied.
+                replica.stable_at(order.stable);
                 self.import_server.make_room_for(&contents, self.uuid).await;
                 let apply = self.delivered(call.cluster, order, contents)?;
                 let stored: Vec<(Index, usize)> = apply.entries.iter().filter_map(stored).collect();
@@ -306,6 +354,7 @@ impl AgentReplica {
             return Ok(known.clone());
         }
         if let Some((_, other)) = open.take() {
+            other.queries.close().await;
             other.replica.close().await;
         }
         let copies = copies(&self.directory);
@@ -375,6 +424,7 @@ impl AgentReplica {
         self.import_server.close().await;
         *self.fetching.lock().await = None;
         if let Some((_, opened)) = self.open.lock().await.take() {
+            opened.queries.close().await;
             opened.replica.close().await;
         }
     }

@@ -16,7 +16,7 @@ use super::{CopyProgress, Fault};
 const PROGRESS_EVERY: Duration = Duration::from_millis(250);
 
 /// The round-trip time allowed for a short call.
-const TRANSIT_MAX: Duration = Duration::from_secs(2);
+pub(super) const TRANSIT_MAX: Duration = Duration::from_secs(2);
 
 /// A call is abandoned if the process answers no progress request for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
@@ -82,14 +82,23 @@ impl ReplicaClient {
 
     /// Sends a short request that changes nothing. `None` unless it succeeds soon.
     pub(super) async fn exchange(&self, request: EndpointRequest) -> Option<EndpointAnswer> {
-        let exchanged = self.transport.exchange(self.encode(request, None).ok()?);
-        let answer = self
-            .runtime
-            .timeout(TRANSIT_MAX, exchanged)
-            .await
-            .ok()?
-            .ok()?;
-        self.transport.decode(&answer).ok()
+        self.exchange_within(TRANSIT_MAX, request).await.ok()
+    }
+
+    /// Sends a request that has a short answer, and that may arrive twice.
+    pub(super) async fn exchange_within(
+        &self,
+        limit: Duration,
+        request: EndpointRequest,
+    ) -> CallResult {
+        let exchanged = self.transport.exchange(self.encode(request, None)?);
+        let answer = self.runtime.timeout(limit, exchanged).await;
+        self.transport.decode(&answer.map_err(|_| self.silent())??)
+    }
+
+    /// Whether the calls are those of a leader, which alone knows the stable index of each replica.
+    pub(super) fn is_leader(&self) -> bool {
+        self.term.is_some()
     }
 
     /// Completes when a call or its answer must have been lost. `transfer` is the time allowed for

@@ -14,6 +14,7 @@ mod config;
 pub mod found;
 mod idle;
 mod job;
+mod query;
 mod source;
 mod writer_thread;
 
@@ -384,13 +385,7 @@ impl Endpoint for Embedded {
     }
 
     fn stable_at(&self, stable: Index) {
-        // If the others have passed it, it is not in sync, and its last entries may be skipped.
-        let counts = stable <= self.gate.applied();
-        #[cfg(any(test, feature = "testing"))]
-        let counts = counts || pyql_base::runtime::Rule::Passed.is_off();
-        if counts {
-            self.gate.stable_at(stable);
-        }
+        self.gate.hear_stable(stable);
     }
 
     fn incarnation(&self) -> Option<Incarnation> {

@@ -211,6 +211,17 @@ impl Gate {
         self.stable.update(|known| known.max(stable));
     }
 
+    /// Like [`Gate::stable_at`], for an index that does not come with an applied delivery.
+    pub(super) fn hear_stable(&self, stable: Index) {
+        // If the others have passed it, it is not in sync, and its last entries may be skipped.
+        let counts = stable <= self.applied();
+        #[cfg(any(test, feature = "testing"))]
+        let counts = counts || pyql_base::runtime::Rule::Passed.is_off();
+        if counts {
+            self.stable_at(stable);
+        }
+    }
+
     /// Accepts a lease that was granted to this incarnation.
     pub(super) fn take_grant(&self, grant: &LeaseGrant, applied: Index) {
         let for_time = u64::try_from(grant.for_time.as_nanos()).unwrap_or(0);
@@ -272,6 +283,15 @@ impl Gate {
             until if now < until => Ok(()),
             _ => Err(ReadFailure::CannotServe("its lease has run out")),
         }
+    }
+
+    /// Fails if the lease names a later change of the catalog than the one that a follower knows.
+    /// Must follow the check of the lease, whose grant may have named it.
+    pub(super) fn check_catalog(&self, known: Option<Index>) -> Result<(), ReadFailure> {
+        if known.is_some_and(|known| known < self.log_at_grant()) {
+            return Err(ReadFailure::CannotServe("the node's catalog is too old"));
+        }
+        Ok(())
     }
 
     fn check_incarnation(&self, incarnation: Incarnation) -> Result<(), ReadFailure> {
@@ -403,7 +423,7 @@ impl Gate {
 
     /// The index of the last change of these tables that a snapshot at `index`
     /// can contain.
-    fn last_change(&self, index: Index, tables: &[TableId]) -> Index {
+    pub(super) fn last_change(&self, index: Index, tables: &[TableId]) -> Index {
         let changes = self.changes.read();
         let last = |table| *changes.tables.get(table).unwrap_or(&changes.baseline);
         let changed = tables.iter().map(last).max().unwrap_or(Index(0));

@@ -26,6 +26,7 @@ mod server;
 pub mod shared_index;
 pub mod transport;
 pub mod user_database;
+mod whole;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -225,7 +226,7 @@ pub trait Endpoint: Send + Sync {
 pub enum QueryMode {
     /// Queries run in the replica's file.
     Run,
-    /// The rows that a query reads are fetched first. Such a replica is used while no in-sync
+    /// Queries are sent to the replica's agent, or else their rows are fetched. Such a replica is used while no in-sync
     /// replica can run queries, and by sessions that have chosen it.
     FetchRows,
     /// Queries run on the replica's own node, for that node's clients. For other sessions that

@@ -25,6 +25,7 @@ use reqwest::header::HeaderValue;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::whole::message::{QueryAnswer, QueryId, QueryStep};
 use super::{
     Apply, ApplyResult, Delivery, DeliveryAttempt, Fault, HashRequest, LeaseGrant, ReadLevel,
     ReplicaPosition, SnapshotId, Stamp, TableHash,
@@ -60,7 +61,8 @@ pub struct EndpointCall {
     pub request: EndpointRequest,
     /// Set if the leader may ask for its [`EndpointRequest::Progress`].
     pub id: Option<CallId>,
-    /// The term of the leader. `None` for a database that is no replica of the caller's group.
+    /// The term of the leader. `None` from a follower, and for a database that is no replica of the
+    /// caller's group.
     pub term: Option<Term>,
 }
 
@@ -96,6 +98,11 @@ pub enum EndpointRequest {
     FetchMore(SnapshotId),
     /// Closes a snapshot that [`EndpointRequest::Fetch`] left open.
     CloseFetch(SnapshotId),
+    /// Like [`EndpointRequest::Fetch`], for a follower's strong reads by key. The agent holds the
+    /// rows back until they are stable. The index is [`super::Delegation::catalog`].
+    LookUp(Fetch, Option<Index>),
+    /// A step of a query that the agent runs whole.
+    Query(QueryId, QueryStep),
     SavedRows,
     RestoreDeleted,
     /// Makes a copy of the replica, which the leader then reads in parts.
@@ -369,6 +376,7 @@ pub enum EndpointAnswer {
     Hash(TableHash),
     Fetched(Fetched),
     FetchedMore(FetchedMore),
+    Query(QueryAnswer),
     /// All rows that the replica has saved, and how many of them the request added.
     SavedRows {
         rows: Vec<Difference>,

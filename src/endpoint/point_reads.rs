@@ -39,6 +39,7 @@ struct PointReadGroup {
     incarnation: Incarnation,
     schema: SchemaVersion,
     table: TableId,
+    catalog: Option<Index>,
 }
 
 struct PendingPointRead {
@@ -62,10 +63,10 @@ impl PointReads {
     }
 
     /// Returns the rows, and the entry that must be stable before they are shown. `None` if
-    /// it is another kind of read or has failed: then the query must run on fetched rows,
+    /// it is another kind of read or has failed: then the query must run in another way,
     /// which also returns the errors.
     pub(super) async fn read(&self, read: &Read) -> Option<(QueryRows, Index)> {
-        if read.level != ReadLevel::Strong || read.overlay.is_some() || read.snapshot.is_some() {
+        if !is_plain(read) {
             return None;
         }
         let query = by_key(&read.query, &read.parameters, &read.context)?;
@@ -74,6 +75,7 @@ impl PointReads {
             incarnation: read.incarnation,
             schema: read.schema,
             table: query.table.id,
+            catalog: read.delegation.catalog,
         };
         let fetched = self.look_up(target, &positions, query.key.clone()).await?;
         let columns = &query.table.columns;
@@ -170,11 +172,25 @@ impl PointReads {
             }],
             is_new: false,
         };
-        match self.calls.exchange(EndpointRequest::Fetch(request)).await? {
+        let request = if self.calls.is_leader() {
+            EndpointRequest::Fetch(request)
+        } else {
+            EndpointRequest::LookUp(request, target.catalog)
+        };
+        match self.calls.exchange(request).await? {
             EndpointAnswer::Fetched(Fetched::Snapshot(fetched)) if fetched.more.is_none() => {
                 Some(fetched)
             }
             _ => None,
         }
     }
+}
+
+/// Whether [`PointReads::read`] takes a read.
+pub(super) fn is_point_read(read: &Read) -> bool {
+    is_plain(read) && by_key(&read.query, &read.parameters, &read.context).is_some()
+}
+
+fn is_plain(read: &Read) -> bool {
+    read.level == ReadLevel::Strong && read.overlay.is_none() && read.snapshot.is_none()
 }

@@ -1,8 +1,8 @@
 //! The endpoint of a replica in another process: that of another node, or the
 //! agent beside a database.
 //!
-//! The replica takes part in every write. Queries run here, on rows that are fetched
-//! from it. Replicas of other nodes answer the clients of their nodes themselves.
+//! The replica takes part in every write. An agent runs the queries that can be sent whole. All
+//! others run here, on rows that are fetched. Replicas of other nodes answer the clients of their nodes themselves.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,12 +33,13 @@ use super::message::{
     CallResult, CopyHead, CopyId, DatabaseDescription, DeliveryHeader, EndpointAnswer,
     EndpointRequest, EntryChunk, EntryContent, ImportId, ImportRequest, OrderedEntry, PART_BYTES,
 };
-use super::point_reads::PointReads;
+use super::point_reads::{PointReads, is_point_read};
 use super::transport::Transport;
+use super::whole::client::WholeReads;
 use super::{
-    Apply, ApplyResult, CopyProgress, CopySource, DeliveryContent, Endpoint, Fault, HashRequest,
-    LeaseGrant, QueryMode, QueryRows, Read, ReadError, ReadLevel, ReplicaPosition, SnapshotId,
-    Stamp, TableHash,
+    Apply, ApplyResult, CopyProgress, CopySource, DeliveryContent, Endpoint, Explanation, Fault,
+    HashRequest, LeaseGrant, QueryMode, QueryRows, Read, ReadError, ReadLevel, ReplicaPosition,
+    SnapshotId, Stamp, TableHash,
 };
 
 /// The time limit for calls that the replica answers from memory.
@@ -82,6 +83,7 @@ pub struct Remote {
     /// Runs queries on rows fetched from the replica.
     fetching: RowFetcher,
     point_reads: PointReads,
+    whole: WholeReads,
     /// Ends the reads that wait for the remote process when its replica is taken out of sync.
     revoked: Notify,
     /// Where copies from the process are stored until another replica has read them.
@@ -114,6 +116,7 @@ impl Remote {
             expectation: None,
             fetching: RowFetcher::new(&calls, directory.clone(), limits),
             point_reads: PointReads::new(&calls),
+            whole: WholeReads::new(&calls),
             revoked: Notify::new(),
             calls,
             engine,
@@ -160,6 +163,32 @@ impl Remote {
 
     async fn ask_within(&self, limit: Duration, request: EndpointRequest) -> CallResult {
         self.calls.ask_within(limit, request).await
+    }
+
+    /// Answers a read by its key, else by sending it whole, else on fetched rows.
+    async fn answer(&self, request: Read) -> Result<QueryRows, ReadError> {
+        let is_leader = self.calls.is_leader();
+        let by_key = if self.engine == EngineKind::Sqlite {
+            // The agent beside a file would open a snapshot for each request.
+            None
+        } else {
+            self.point_reads.read(&request).await
+        };
+        let (rows, changed) = match by_key {
+            Some(found) => found,
+            None => match Box::pin(self.whole.read(&request)).await {
+                // A follower could not tell when fetched rows are stable.
+                Err(ReadError::NotSent(_)) if is_leader && !request.delegation.only_whole => {
+                    return Box::pin(self.fetching.read(request)).await;
+                }
+                sent => sent?,
+            },
+        };
+        // For a follower, the agent has waited.
+        if is_leader && matches!(request.level, ReadLevel::Strong | ReadLevel::Quorum(_)) {
+            self.fetching.gate.wait_for_stable(changed).await?;
+        }
+        Ok(rows)
     }
 
     /// Sends a call that another node has encoded.
@@ -427,20 +456,10 @@ impl Endpoint for Remote {
 
     async fn read(&self, request: Read) -> Result<QueryRows, ReadError> {
         let cancel = request.cancel.clone();
-        let answered = async {
-            // The agent beside a file would open a snapshot for each request.
-            if self.engine != EngineKind::Sqlite
-                && let Some((rows, changed)) = self.point_reads.read(&request).await
-            {
-                self.fetching.gate.wait_for_stable(changed).await?;
-                return Ok(rows);
-            }
-            Box::pin(self.fetching.read(request)).await
-        };
         tokio::select! {
             biased;
             () = cancel.cancelled() => Err(cancelled().into()),
-            rows = answered => rows,
+            rows = self.answer(request) => rows,
             () = self.revoked.notified() => Err(ReadError::CannotServe("it is out of sync")),
         }
     }
@@ -583,11 +602,17 @@ impl Endpoint for Remote {
         }
     }
 
-    async fn explain(&self, request: Read) -> Result<crate::Explanation> {
-        Ok(crate::Explanation {
-            text: render(&request.query, &Overlaid::new())?.sql,
-            not_sent: None,
-        })
+    async fn explain(&self, request: Read) -> Result<Explanation> {
+        let sent = if self.engine != EngineKind::Sqlite && is_point_read(&request) {
+            Err("a look-up by primary key, which is faster".to_owned())
+        } else {
+            self.whole.explain(&request).await
+        };
+        let (text, not_sent) = match sent {
+            Ok(text) => (text, None),
+            Err(reason) => (render(&request.query, &Overlaid::new())?.sql, Some(reason)),
+        };
+        Ok(Explanation { text, not_sent })
     }
 
     async fn table_hash(&self, request: HashRequest) -> Result<TableHash, Fault> {

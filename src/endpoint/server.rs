@@ -5,9 +5,10 @@
 //! because the server lost its last commits or a backup was restored, the replica
 //! begins a new incarnation.
 //!
-//! Queries do not run here. The leader fetches rows and runs them itself; see
-//! [`reads`](super::reads).
+//! The server runs the queries that mean the same there ([`query`]). For all others, the leader
+//! fetches rows; see [`reads`](super::reads).
 
+mod query;
 mod source;
 
 use std::path::PathBuf;
@@ -33,6 +34,7 @@ use super::apply_batch::{Suspect, batch_of, failed};
 use super::gate::Gate;
 use super::reads::ReadService;
 use super::saved_rows::SavedRows;
+use super::whole::service::QueryService;
 use super::{
     Apply, ApplyResult, CopyProgress, CopySource, Endpoint, Fault, HashRequest, HashSubject,
     LeaseGrant, ReplicaPosition, Stamp, TableHash,
@@ -126,6 +128,12 @@ impl ServerEndpoint {
             }),
             heartbeat: Mutex::new(None),
         }
+    }
+
+    /// Creates the service that runs the queries of nodes.
+    pub(crate) fn query_service(&self) -> QueryService {
+        let readers = Box::new(self.readers.clone());
+        QueryService::new(readers, &self.gate, &self.copies, &self.runtime)
     }
 
     /// Waits for a connection as long as the leader waits for a short call.
@@ -381,6 +389,7 @@ impl Endpoint for ServerEndpoint {
         state.reached = state.writer.as_ref().map(Writer::log_position);
         let position = self.position_in(state).await?;
         self.gate.applied_to(position.applied);
+        self.gate.stable_at(request.stable);
         if let Some(grant) = &request.grant {
             self.gate.take_grant(grant, position.applied);
         }
@@ -390,6 +399,10 @@ impl Endpoint for ServerEndpoint {
             asks: self.gate.now(),
             is_unread: self.gate.take_unread(),
         })
+    }
+
+    fn stable_at(&self, stable: Index) {
+        self.gate.hear_stable(stable);
     }
 
     async fn copy_out(&self, copy_progress: Arc<CopyProgress>) -> Result<CopySource, Fault> {

@@ -16,6 +16,7 @@ use super::message::{self, CallResult, EndpointAnswer, EndpointCall, EndpointReq
 use super::reads::ReadService;
 
 pub use agent::{AgentTransport, CONNECT_MAX, is_address};
+pub(crate) use bounds::shortened;
 pub use route::{AgentRoute, INDIRECT, IndirectCall};
 
 /// The connection to the process that serves a replica.
@@ -71,6 +72,10 @@ impl Transport {
 
     /// Like [`Transport::call`], but faster for a short call that changes nothing.
     pub(super) async fn exchange(&self, bytes: Vec<u8>) -> Result<Vec<u8>, Fault> {
+        #[cfg(any(test, feature = "testing"))]
+        if pyql_base::runtime::scheduler::carrier().is_some() {
+            return Box::pin(self.call(bytes)).await;
+        }
         match self {
             Transport::Agent(transport, route) if !route.is_indirect() => {
                 transport.exchange(bytes).await

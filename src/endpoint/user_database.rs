@@ -18,6 +18,7 @@ use pyql_types::id::{ClusterId, Index};
 use super::embedded::{Embedded, EmbeddedConfig};
 use super::reads::ReadService;
 use super::server::ServerEndpoint;
+use super::whole::service::QueryService;
 use super::{Endpoint, Fault};
 
 /// A database of a user, which may have tables that are not the replica's.
@@ -90,6 +91,8 @@ pub struct OpenReplica {
     pub replica: Arc<dyn Endpoint>,
     /// Returns rows to the leader, which runs queries on them.
     pub reads: Arc<ReadService>,
+    /// Runs the queries that nodes send whole.
+    pub queries: Arc<QueryService>,
 }
 
 impl OpenReplica {
@@ -103,6 +106,7 @@ impl OpenReplica {
         let replica = ServerEndpoint::new(server, cluster, copies, runtime);
         OpenReplica {
             reads: replica.reads.clone(),
+            queries: Arc::new(replica.query_service()),
             replica: Arc::new(replica),
         }
     }
@@ -183,11 +187,12 @@ impl UserDatabase for SqliteFile {
             path: self.path.clone(),
             cluster,
             born: Index(0),
-            user_copies: Some(copies),
+            user_copies: Some(copies.clone()),
         };
         let replica = Embedded::open(config, runtime).await?;
         Ok(OpenReplica {
             reads: replica.reads().clone(),
+            queries: Arc::new(replica.query_service(&copies)),
             replica: Arc::new(replica),
         })
     }

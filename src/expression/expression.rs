@@ -1,5 +1,8 @@
 //! Typed expressions, in which each operator and function is resolved to one
 //! definition.
+//!
+//! Queries can be serialized for a replica in another process. Functions and tables are written as
+//! their ids, so the tables of a deserialized query are empty until the receiver replaces them.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -7,17 +10,18 @@ use std::sync::Arc;
 use pyql_catalog::schema::Table;
 use pyql_parser::keywords::{Exclusion, FrameUnits, JoinKind, LockStrength, LockWait, SetOperator};
 use pyql_types::{Type, Value};
+use serde::{Deserialize, Serialize};
 
 use super::function::{FunctionRef, TypedArguments};
 
 /// An expression and its type.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Expression {
     pub kind: ExpressionKind,
     pub ty: Type,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ExpressionKind {
     Constant(Value),
     /// `$1` is parameter 0.
@@ -45,6 +49,7 @@ pub enum ExpressionKind {
         explicit: bool,
     },
     /// The operand, after it has passed the constraints of the domains in a type.
+    #[serde(skip)]
     Checked {
         operand: Box<Expression>,
         guard: Arc<Guard>,
@@ -138,7 +143,7 @@ pub enum ExpressionKind {
     },
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Aggregate {
     pub function: FunctionRef,
     /// Empty for `count(*)`.
@@ -151,7 +156,7 @@ pub struct Aggregate {
     pub order_by: Vec<(Expression, bool, bool)>,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Window {
     pub function: FunctionRef,
     pub arguments: Vec<Expression>,
@@ -163,7 +168,7 @@ pub struct Window {
     pub frame: Option<Frame>,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Frame {
     pub units: FrameUnits,
     pub start: FrameBound,
@@ -171,7 +176,7 @@ pub struct Frame {
     pub exclusion: Exclusion,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum FrameBound {
     UnboundedPreceding,
     Preceding(Expression),
@@ -283,10 +288,10 @@ impl Expression {
 
 /// The number of a FROM item. It is unique within a plan, so that column
 /// references need no scoping rules.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RelationId(pub u32);
 
-#[derive(Debug, PartialEq)]
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub struct Query {
     pub with: Vec<CommonTable>,
     pub body: Body,
@@ -340,7 +345,7 @@ impl Clone for Query {
 }
 
 /// A result column, as the Describe message reports it.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct OutputColumn {
     pub name: String,
     pub ty: Type,
@@ -351,7 +356,7 @@ pub struct OutputColumn {
 }
 
 /// WITH name AS \[NOT\] \[MATERIALIZED\] (query).
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CommonTable {
     pub id: CommonTableId,
     pub name: String,
@@ -361,10 +366,10 @@ pub struct CommonTable {
 }
 
 /// The number of a CTE, unique within a plan.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct CommonTableId(pub u32);
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Body {
     Select(Box<Select>),
     /// Rows of equal length. Their types are those of the query's columns.
@@ -377,7 +382,7 @@ pub enum Body {
     },
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Select {
     pub distinct: Distinct,
     /// One expression for each column of the query, followed by those that only
@@ -393,19 +398,20 @@ pub struct Select {
     pub having: Option<Expression>,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Distinct {
     No,
     Rows,
     On(Vec<Expression>),
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum From {
     /// A stored or system relation. Column numbers are positions in the table's
     /// row.
     Table {
         relation: RelationId,
+        #[serde(with = "table_id")]
         table: Arc<Table>,
         alias: String,
     },
@@ -442,21 +448,21 @@ pub enum From {
     },
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SortKey {
     pub by: SortBy,
     pub descending: bool,
     pub nulls_first: bool,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum SortBy {
     /// A position in the projection.
     Column(usize),
     Expression(Expression),
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RowLock {
     pub strength: LockStrength,
     /// The relations of FROM whose rows are locked.
@@ -477,5 +483,32 @@ impl Query {
             || self.offset.is_some()
             || !self.order_by.is_empty();
         (!has_clauses).then_some(&select.projection)
+    }
+}
+
+/// Writes a table as its id, and reads it as a table that has nothing but this id.
+mod table_id {
+    use std::sync::Arc;
+
+    use pyql_catalog::schema::{Namespace, PrimaryKey, Table};
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(table: &Arc<Table>, to: S) -> Result<S::Ok, S::Error> {
+        table.id.serialize(to)
+    }
+
+    pub(super) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Arc<Table>, D::Error> {
+        Ok(Arc::new(Table {
+            id: Deserialize::deserialize(from)?,
+            namespace: Namespace::Public,
+            name: String::new(),
+            columns: Vec::new(),
+            next_column: 0,
+            key: PrimaryKey::None,
+            indexes: Vec::new(),
+            foreign_keys: Vec::new(),
+            checks: Vec::new(),
+            is_stored_by_id: false,
+        }))
     }
 }

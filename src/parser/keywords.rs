@@ -1,13 +1,15 @@
 //! Choices between keywords, which mean the same in the syntax tree and in the plan.
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SetOperator {
     Union,
     Intersect,
     Except,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JoinKind {
     Cross,
     Inner,
@@ -16,7 +18,7 @@ pub enum JoinKind {
     Full,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum LockStrength {
     KeyShare,
     Share,
@@ -24,7 +26,7 @@ pub enum LockStrength {
     Update,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockWait {
     Wait,
     NoWait,
@@ -32,7 +34,7 @@ pub enum LockWait {
 }
 
 /// The rows around the current one that a window frame excludes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Exclusion {
     NoOthers,
     CurrentRow,
@@ -40,7 +42,7 @@ pub enum Exclusion {
     Ties,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FrameUnits {
     Rows,
     Range,

@@ -72,6 +72,7 @@ impl Plan {
             system: false,
             concerns_followers: false,
             locking: false,
+            is_guarded: false,
             uses_cursor: false,
             needs_session: false,
             calls_writer: false,

@@ -54,6 +54,9 @@ pub struct Plan {
     /// Whether a query in the statement, at any depth, has FOR UPDATE or a
     /// similar clause.
     pub locking: bool,
+    /// Whether the statement hides rows by policies or security barriers, at any depth, or contains
+    /// rows of system relations. Its queries must then not leave the nodes.
+    pub is_guarded: bool,
     /// Whether the statement has WHERE CURRENT OF, so that
     /// [`positioned`](crate::cursor::positioned)
     /// must complete it.

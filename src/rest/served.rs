@@ -30,8 +30,9 @@ const FAILURE_AGE: Duration = Duration::from_millis(500);
 /// How long the schema is cached when a requested table is missing from it.
 const SCHEMA_AGE_MISSING: Duration = Duration::from_millis(50);
 
-/// The maximum number of channels. A leader uses few, but may leave some behind.
-const CHANNELS_MAX: usize = 32;
+/// The maximum number of channels. A node uses one for each read that is under way, and may leave
+/// some behind.
+const CHANNELS_MAX: usize = 128;
 
 pub(super) struct ServedDatabase {
     pub(super) database: Arc<dyn Database>,

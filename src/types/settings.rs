@@ -1,10 +1,12 @@
 //! Session settings that affect how values are read and printed.
 
+use serde::{Deserialize, Serialize};
+
 use super::encoding::Encoding;
 use super::packed::configuration::Configuration;
 
 /// Session settings that affect how values are read and printed.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Settings {
     /// An IANA name, `UTC`, or a POSIX form such as `<+02>-02`; as in PostgreSQL a
     /// bare `+02` counts west (see `datetime::zone`).
@@ -16,6 +18,7 @@ pub struct Settings {
     pub extra_float_digits: i8,
     pub bytea_hex: bool,
     /// `client_encoding`, which only the front end applies.
+    #[serde(skip, default = "utf8")]
     pub encoding: Encoding,
     /// The schemas in which unqualified names are looked up.
     pub search_path: Vec<String>,
@@ -23,13 +26,13 @@ pub struct Settings {
     pub text_search: Configuration,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DateStyle {
     pub format: DateFormat,
     pub order: DateOrder,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum DateFormat {
     Iso,
     Sql,
@@ -37,19 +40,23 @@ pub enum DateFormat {
     German,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum DateOrder {
     Mdy,
     Dmy,
     Ymd,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum IntervalStyle {
     Postgres,
     PostgresVerbose,
     SqlStandard,
     Iso8601,
+}
+
+fn utf8() -> Encoding {
+    Encoding::UTF8
 }
 
 impl Default for Settings {

@@ -262,6 +262,11 @@ impl Limits {
         self.statement_bytes.load(Ordering::Relaxed)
     }
 
+    /// The size that the session's temporary files may have, in bytes.
+    pub fn temporary_bytes(&self) -> u64 {
+        self.temporary_bytes.load(Ordering::Relaxed)
+    }
+
     /// Fails if rows that a statement has collected in memory exceed its memory limit.
     pub fn check_collected(&self, bytes: usize) -> Result<()> {
         self.check_memory(bytes, 0)

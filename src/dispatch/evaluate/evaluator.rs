@@ -38,6 +38,8 @@ pub struct Evaluator<'a> {
     pub tables: Vec<TableId>,
     /// Whether the statement contains a query that locks rows.
     pub locking: bool,
+    /// See [`pyql_planner::Plan::is_guarded`]. It is set unless a plan says otherwise.
+    pub is_guarded: bool,
     /// The foreign keys to be checked when the statement ends.
     pub pending: PendingChecks,
     /// The snapshot that all parts of the statement read, if they must read the
@@ -131,6 +133,7 @@ impl<'a> Evaluator<'a> {
             wait_limits,
             tables: Vec::new(),
             locking: false,
+            is_guarded: true,
             pending: PendingChecks::default(),
             snapshot: None,
             caller: None,
@@ -202,6 +205,7 @@ impl Evaluator<'_> {
             replica: None,
             overlay,
             snapshot,
+            is_guarded: self.is_guarded,
             cancel: self.wait_limits.cancel.clone(),
         })
     }
@@ -250,6 +254,8 @@ impl Evaluator<'_> {
             replica: None,
             overlay: None,
             snapshot: None,
+            // These queries are not the plan's, and look-ups are faster on fetched rows.
+            is_guarded: true,
             cancel: self.wait_limits.cancel.clone(),
         }
     }

@@ -323,6 +323,7 @@ impl Evaluator<'_> {
             level,
             replica: None,
             overlay: None,
+            is_guarded: self.is_guarded,
             snapshot,
             cancel: self.wait_limits.cancel.clone(),
         };

@@ -63,7 +63,8 @@ impl AgentReplica {
             return Err(Error::internal("a request to read is no query"));
         };
         let replica = self.replica(cluster).await;
-        let OpenReplica { replica, reads } = replica.map_err(|fault: Fault| unavailable(&fault))?;
+        let OpenReplica { replica, reads, .. } =
+            replica.map_err(|fault: Fault| unavailable(&fault))?;
         let position = replica.position().await;
         let position = position.map_err(|fault| unavailable(&fault))?;
         let read = Read {

@@ -19,8 +19,9 @@ use crate::Fault;
 use crate::apply_batch::failed;
 use crate::reads::{SnapshotSource, SourceSnapshot};
 
-/// The maximum number of idle connections.
-const IDLE_MAX: usize = 4;
+/// The maximum number of idle connections: enough for the queries that run at once, and those
+/// that are ending their snapshots.
+const IDLE_MAX: usize = 12;
 
 /// The connections for reading.
 #[derive(Clone)]
@@ -65,7 +66,7 @@ impl Readers {
         }
     }
 
-    async fn snapshot(&self) -> Result<snapshot::ServerSnapshot, Fault> {
+    pub(super) async fn snapshot(&self) -> Result<snapshot::ServerSnapshot, Fault> {
         loop {
             let idle = self.idle.lock().pop();
             let Some(idle) = idle else { break };

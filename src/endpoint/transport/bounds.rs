@@ -31,6 +31,8 @@ pub(super) fn answer_max(call: &[u8], limits: &NodeLimits) -> usize {
         Ok(
             EndpointRequest::Fetch(_)
             | EndpointRequest::FetchMore(_)
+            | EndpointRequest::LookUp(..)
+            | EndpointRequest::Query(..)
             | EndpointRequest::Import(_, ImportRequest::Read)
             | EndpointRequest::CopyOut(_)
             | EndpointRequest::SavedRows
@@ -68,6 +70,6 @@ pub(super) fn decode(bytes: &[u8], limits: &NodeLimits) -> Result<CallResult, Ms
 }
 
 /// The beginning of a text from an agent, without NUL, which would end it in a client's protocol.
-pub(super) fn shortened(text: &str) -> String {
+pub(crate) fn shortened(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].replace('\0', " ")
 }

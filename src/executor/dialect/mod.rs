@@ -347,7 +347,7 @@ pub fn tables(query: &Query) -> Vec<TableId> {
 }
 
 /// The definitions of the tables that a query reads, including those in subqueries.
-pub(super) fn stored_tables(query: &Query) -> BTreeMap<TableId, Arc<Table>> {
+pub fn stored_tables(query: &Query) -> BTreeMap<TableId, Arc<Table>> {
     let mut found = BTreeMap::new();
     walk::each_table(query, &mut |it| drop(found.insert(it.id, it.clone())));
     found

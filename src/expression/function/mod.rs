@@ -70,6 +70,7 @@ pub mod partition_hash;
 pub mod partition_text;
 pub mod parts;
 mod point;
+pub mod portable;
 mod privilege;
 mod quote;
 mod range;

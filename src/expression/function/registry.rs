@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
 use super::{Function, FunctionRef, topics};
 
 static REGISTRY: LazyLock<Registry> = LazyLock::new(Registry::new);
@@ -39,6 +41,19 @@ pub fn spreads_operator(function: &Function) -> bool {
 
 pub fn by_sql_id(sql_id: &str) -> Option<FunctionRef> {
     pick(REGISTRY.by_sql_id.get(sql_id).map(std::slice::from_ref)).next()
+}
+
+impl Serialize for FunctionRef {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        self.sql_id.serialize(to)
+    }
+}
+
+impl<'a> Deserialize<'a> for FunctionRef {
+    fn deserialize<D: Deserializer<'a>>(from: D) -> Result<FunctionRef, D::Error> {
+        let found = by_sql_id(&String::deserialize(from)?);
+        found.ok_or_else(|| serde::de::Error::custom("an unknown function"))
+    }
 }
 
 fn pick<'a>(

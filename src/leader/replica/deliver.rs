@@ -28,7 +28,7 @@ const TICK: Duration = Duration::from_millis(100);
 /// The initial interval at which the replicas of an idle data cluster are checked.
 const IDLE_CLUSTER_TICK: Duration = Duration::from_secs(2);
 
-/// The delay before the stable index is sent to an idle replica on another node. It combines
+/// The delay before the stable index is sent to an idle replica in another process. It combines
 /// successive updates, and under load the next delivery comes sooner.
 const NEWS_WAIT: Duration = Duration::from_millis(3);
 
@@ -102,10 +102,20 @@ impl Replicas {
         }
     }
 
-    /// Completes soon after the stable index has advanced beyond what a replica on another node
-    /// knows. Reads on that node wait for the update.
+    /// Completes soon after the stable index has advanced beyond what a replica in another process
+    /// knows. The reads of followers wait for the update.
     async fn news(&self, member: &Member) {
-        if member.endpoint.queries() != QueryMode::OnItsNode {
+        let has_followers = || self.log.with_state(|state| state.catalog.nodes.len() > 1);
+        let is_in_sync = || {
+            self.replica(member.id)
+                .is_some_and(|it| it.state == ReplicaState::InSync)
+        };
+        let is_needed = match member.endpoint.queries() {
+            QueryMode::OnItsNode => true,
+            QueryMode::FetchRows => has_followers() && is_in_sync(),
+            QueryMode::Run | QueryMode::Refuse => false,
+        };
+        if !is_needed {
             return std::future::pending().await;
         }
         let told = member.status().told_stable;

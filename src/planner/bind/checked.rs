@@ -1,6 +1,6 @@
 //! The state with which the binder checks the privileges of a statement.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -21,6 +21,8 @@ pub(super) struct PrivilegeChecks {
     pub(super) has_closed_columns: bool,
     /// The relation inside each barrier, and the owner of its table or view.
     pub(super) barriers: Vec<(RelationId, Option<Role>)>,
+    /// Whether policies apply to any table of the statement, or it names a security barrier.
+    pub(super) is_guarded: Cell<bool>,
     /// The policies that the statement uses, each with whether it is being bound.
     pub(super) policies: Vec<(ObjectId, bool)>,
     /// The targets of writes whose privileges are limited and have not been applied yet.
@@ -52,6 +54,7 @@ impl PrivilegeChecks {
             opened: Vec::new(),
             has_closed_columns: false,
             barriers: Vec::new(),
+            is_guarded: Cell::new(false),
             policies: Vec::new(),
             unsecured: Vec::new(),
             code: RefCell::default(),

@@ -248,6 +248,7 @@ impl Binder<'_> {
                 columns,
                 tables: self.tables.clone(),
                 locking: self.locking,
+                is_guarded: self.checked.is_guarded.get(),
                 schema_version: self.binding.schema.planning_version(),
                 search_path: self.binding.context.settings.search_path.clone(),
                 ..Plan::empty()

@@ -43,6 +43,7 @@ impl<'a> Binder<'a> {
             );
             return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
         }
+        self.checked.is_guarded.update(|it| it || applies);
         Ok(applies)
     }
 

@@ -42,6 +42,7 @@ impl Binder<'_> {
             partitions: self.partitions.clone(),
             system: self.system,
             locking: self.locking,
+            is_guarded: self.checked.is_guarded.get(),
             schema_version: self.binding.schema.planning_version(),
             search_path: self.binding.context.settings.search_path.clone(),
             ..Plan::empty()

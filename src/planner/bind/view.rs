@@ -102,7 +102,9 @@ impl<'a> Binder<'a> {
     ) -> Result<(From, Vec<Type>)> {
         let mut query = Box::new(self.view_query(view)?);
         let types: Vec<Type> = query.columns.iter().map(|it| it.ty.clone()).collect();
-        let is_barrier = view.has_option("security_barrier") && !barrier::seal_computed(&mut query);
+        let is_guarded = view.has_option("security_barrier");
+        *self.checked.is_guarded.get_mut() |= is_guarded;
+        let is_barrier = is_guarded && !barrier::seal_computed(&mut query);
         let inner = if is_barrier {
             self.behind_barrier(heading)
         } else {

@@ -1,6 +1,7 @@
 //! The configurations of text search, which are the values of `regconfig`.
 
 use pyql_base::error::{Error, Result, SqlState};
+use serde::{Deserialize, Serialize};
 
 /// The other configurations that PostgreSQL 15 has.
 const UNBUILT: &str = "arabic armenian basque catalan danish dutch finnish french german greek \
@@ -8,7 +9,7 @@ const UNBUILT: &str = "arabic armenian basque catalan danish dutch finnish frenc
     russian serbian spanish swedish tamil turkish yiddish";
 
 /// How the words of a text become lexemes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Configuration {
     /// Words are converted to lower case.
     Simple,

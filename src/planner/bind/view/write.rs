@@ -112,6 +112,7 @@ impl Binder<'_> {
             let barrier = view
                 .has_option("security_barrier")
                 .then_some(written.conditions.len());
+            *self.checked.is_guarded.get_mut() |= barrier.is_some();
             written
                 .levels
                 .push(self.level(view.id, &written.item, barrier));

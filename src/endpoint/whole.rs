@@ -1,0 +1,13 @@
+//! Queries that an agent runs whole, in its database.
+//!
+//! A node encodes a bound query ([`codec`]) and sends it ([`client`]). The agent runs it in a task
+//! of its own ([`service`], [`job`]), whose answers the node takes one call after another
+//! ([`message`]). A short query takes one call.
+//!
+//! Not handled: queries that must see an overlay or a held snapshot. Their rows are fetched.
+
+pub(crate) mod client;
+mod codec;
+pub(crate) mod job;
+pub(crate) mod message;
+pub(crate) mod service;

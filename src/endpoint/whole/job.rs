@@ -1,0 +1,256 @@
+//! One query at an agent: the checks of its snapshot, and the way of its rows to the node.
+//!
+//! Rows are collected in parts. So nothing has left the agent when a query with a small result
+//! fails, and the node can still run it in another way.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use pyql_base::limits::NodeLimits;
+use pyql_catalog::group::Format;
+use pyql_catalog::schema::Schema;
+use pyql_executor::read::{Admit, ReadFailure};
+use pyql_expression::context::Context;
+use pyql_expression::query::Query;
+use pyql_types::id::{Index, SchemaVersion};
+use pyql_types::{Row, row_bytes};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+use tokio_util::sync::CancellationToken;
+
+use super::codec;
+use super::message::{QueryAnswer, QueryRequest, ResultPart, UNANNOUNCED_BYTES_MAX};
+use crate::gate::Gate;
+use crate::{Fault, ReadLevel};
+
+/// The maximum number of queries that the database works on at once, so that it has time left for
+/// applying the log. Queries that wait for their clients do not count.
+const RUNNING_MAX: usize = 8;
+
+/// The size in bytes from which collected rows are sent.
+const PART_BYTES: usize = 1 << 20;
+
+/// The size of the encoded queries, in bytes, at which all decoded ones are forgotten.
+const DECODED_BYTES_MAX: usize = 8 << 20;
+
+/// The database of a replica, in which queries run.
+#[async_trait]
+pub(crate) trait QuerySource: Send + Sync {
+    /// Runs or explains a query in a snapshot that `admit` accepts, and passes the result to the
+    /// job. An error is the job's last answer. Returns soon after the job was cancelled.
+    async fn run(&self, job: &mut QueryJob<'_>, admit: Admit) -> Result<(), QueryAnswer>;
+}
+
+/// What the queries of one replica share.
+pub(super) struct QueryRunner {
+    pub(super) gate: Arc<Gate>,
+    source: Box<dyn QuerySource>,
+    limits: Arc<NodeLimits>,
+    turns: Semaphore,
+    decoded: Mutex<DecodedQueries>,
+}
+
+/// Recent queries by their encodings. The executor recognises a query by its address.
+#[derive(Default)]
+struct DecodedQueries {
+    schema: SchemaVersion,
+    queries: HashMap<Vec<u8>, Arc<Query>>,
+    bytes: usize,
+}
+
+/// A query that is running.
+pub(crate) struct QueryJob<'a> {
+    pub(crate) request: &'a QueryRequest,
+    /// Cancelled when the result is no longer wanted.
+    pub(crate) cancel: &'a CancellationToken,
+    runner: &'a QueryRunner,
+    answers: &'a mpsc::Sender<QueryAnswer>,
+    turn: Option<SemaphorePermit<'a>>,
+    /// See [`ResultPart`].
+    applied: Index,
+    changed: Index,
+    rows: Vec<Row>,
+    bytes: usize,
+}
+
+impl QueryRunner {
+    pub(super) fn new(
+        source: Box<dyn QuerySource>,
+        gate: &Arc<Gate>,
+        limits: NodeLimits,
+    ) -> QueryRunner {
+        QueryRunner {
+            gate: gate.clone(),
+            source,
+            limits: Arc::new(limits),
+            turns: Semaphore::new(RUNNING_MAX),
+            decoded: Mutex::default(),
+        }
+    }
+
+    /// Runs a query, and sends its answers up to the last one, unless it is cancelled.
+    pub(super) async fn run(
+        &self,
+        request: &QueryRequest,
+        answers: &mpsc::Sender<QueryAnswer>,
+        cancel: &CancellationToken,
+    ) {
+        let mut job = QueryJob {
+            request,
+            cancel,
+            runner: self,
+            answers,
+            turn: None,
+            applied: Index(0),
+            changed: Index(0),
+            rows: Vec::new(),
+            bytes: 0,
+        };
+        if let Err(answer) = job.run().await {
+            // This fails only if nobody waits for it.
+            let _ = job.send(answer).await;
+        }
+    }
+}
+
+impl QueryJob<'_> {
+    async fn run(&mut self) -> Result<(), QueryAnswer> {
+        let (request, runner) = (self.request, self.runner);
+        if request.format != Format::own() {
+            let reason = "an agent of another release";
+            return Err(QueryAnswer::Refused(reason.to_owned()));
+        }
+        if request.may_wait {
+            self.wait_for_turn().await?;
+        } else if !request.explains {
+            self.turn = Some(runner.turns.try_acquire().map_err(|_| QueryAnswer::Busy)?);
+        }
+        let (level, incarnation) = (request.level, request.incarnation);
+        runner.gate.enter(level, incarnation).await?;
+        let gate = runner.gate.clone();
+        let admit = gate.admit(level, incarnation, request.schema, false);
+        let catalog = request.catalog.filter(|_| level == ReadLevel::Strong);
+        let admit: Admit = Arc::new(move |snapshot| {
+            admit(snapshot)?;
+            gate.check_catalog(catalog)
+        });
+        runner.source.run(self, admit).await
+    }
+
+    /// Waits until fewer than [`RUNNING_MAX`] other queries run. The node bounds the wait.
+    async fn wait_for_turn(&mut self) -> Result<(), QueryAnswer> {
+        let turn = self.cancel.run_until_cancelled(self.runner.turns.acquire());
+        self.turn = Some(turn.await.and_then(Result::ok).ok_or_else(ended)?);
+        Ok(())
+    }
+
+    /// Returns the query and its context, for the schema whose version the request names.
+    pub(crate) fn bind(&self, schema: &Arc<Schema>) -> Result<(Arc<Query>, Context), QueryAnswer> {
+        let QueryJob {
+            request, runner, ..
+        } = self;
+        let context = request.context.restore(schema, &runner.limits, self.cancel);
+        let known = runner.decoded.lock().get(schema.version, &request.query);
+        if let Some(query) = known {
+            return Ok((query, context));
+        }
+        let query = codec::decode(&request.query, schema).map_err(QueryAnswer::Refused)?;
+        let query = Arc::new(query);
+        let mut decoded = runner.decoded.lock();
+        decoded.insert(schema.version, &request.query, &query);
+        Ok((query, context))
+    }
+
+    /// Records the applied index of the snapshot, and the last entry that may have changed the
+    /// query's tables. Must be called before rows are added.
+    pub(crate) fn set_snapshot(&mut self, applied: Index, changed: Index) {
+        (self.applied, self.changed) = (applied, changed.min(applied));
+    }
+
+    /// Adds rows of the result. Waits while the node has not taken earlier ones.
+    pub(crate) async fn add(&mut self, rows: Vec<Row>) -> Result<(), QueryAnswer> {
+        for row in rows {
+            self.bytes += size_of::<Row>() + row_bytes(&row);
+            self.rows.push(row);
+            if self.bytes >= PART_BYTES {
+                self.send_rows(false).await?;
+                if self.turn.is_none() {
+                    self.wait_for_turn().await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the last rows.
+    pub(crate) async fn finish(&mut self) -> Result<(), QueryAnswer> {
+        self.turn = None;
+        self.send_rows(true).await
+    }
+
+    async fn send_rows(&mut self, is_last: bool) -> Result<(), QueryAnswer> {
+        let is_gated = matches!(self.request.level, ReadLevel::Strong | ReadLevel::Quorum(_));
+        if is_gated && !self.request.knows_stable {
+            self.runner.gate.wait_for_stable(self.changed).await?;
+        }
+        let bytes = std::mem::take(&mut self.bytes);
+        if bytes > UNANNOUNCED_BYTES_MAX {
+            self.send(QueryAnswer::Announced(bytes as u64)).await?;
+        }
+        let part = ResultPart {
+            applied: self.applied,
+            changed: self.changed,
+            rows: std::mem::take(&mut self.rows),
+            is_last,
+        };
+        self.send(QueryAnswer::Rows(part)).await
+    }
+
+    /// Queues an answer. If it must wait for the node, another query gets its turn.
+    pub(crate) async fn send(&mut self, answer: QueryAnswer) -> Result<(), QueryAnswer> {
+        if self.answers.capacity() == 0 {
+            self.turn = None;
+        }
+        let sent = self.cancel.run_until_cancelled(self.answers.send(answer));
+        sent.await.and_then(Result::ok).ok_or_else(ended)
+    }
+}
+
+impl DecodedQueries {
+    fn get(&self, schema: SchemaVersion, bytes: &[u8]) -> Option<Arc<Query>> {
+        let found = self.queries.get(bytes).filter(|_| self.schema == schema);
+        found.cloned()
+    }
+
+    fn insert(&mut self, schema: SchemaVersion, bytes: &[u8], query: &Arc<Query>) {
+        if self.schema != schema || self.bytes >= DECODED_BYTES_MAX {
+            *self = DecodedQueries::default();
+        }
+        self.schema = schema;
+        self.bytes += bytes.len();
+        self.queries.insert(bytes.to_vec(), query.clone());
+    }
+}
+
+/// The last answer of a query that was cancelled, or that the agent does not know.
+pub(crate) fn ended() -> QueryAnswer {
+    QueryAnswer::Failed("the query was ended".to_owned())
+}
+
+impl From<ReadFailure> for QueryAnswer {
+    fn from(failure: ReadFailure) -> QueryAnswer {
+        match failure {
+            ReadFailure::Statement(error) => error.into(),
+            ReadFailure::CannotServe(reason) => QueryAnswer::CannotServe(reason.to_owned()),
+            ReadFailure::Schema(version) => QueryAnswer::Schema(version),
+            ReadFailure::Database(cause) => QueryAnswer::Failed(cause),
+        }
+    }
+}
+
+impl From<Fault> for QueryAnswer {
+    fn from(fault: Fault) -> QueryAnswer {
+        QueryAnswer::Failed(fault.to_string())
+    }
+}
