@@ -30,6 +30,9 @@ const BACKED_UP: [&str; 4] = [
     "of_cased_names",
 ];
 
+/// The data clusters whose scripts print sizes, which are known only with an embedded replica.
+const MEASURED: [&str; 3] = ["of_describe", "of_statistics", "of_tools"];
+
 /// Without `PYQL_TEST_ALL` and `SLT`, only one in this many scripts has replicas in PostgreSQL and
 /// MariaDB besides the embedded one. The seed chooses which.
 const JOINED_STRIDE: u64 = 3;
@@ -120,7 +123,6 @@ async fn compare(testbed: &Testbed, name: &str, script: &Path, joins: bool) -> R
         return same(testbed, "embedded", &expected, &printed(node, name, script));
     }
     let replica = format!("{name}_replica");
-    let alone = format!("{name}_alone");
     let restored = format!("{name}_restored");
     testbed.create(&replica, "").await;
     let _agent = testbed.join_as(&replica, name, &[]).await?;
@@ -134,17 +136,12 @@ async fn compare(testbed: &Testbed, name: &str, script: &Path, joins: bool) -> R
     if !tries_all {
         return Ok(());
     }
-    on_mysql(testbed, name, &expected, |it| printed(node, it, script)).await?;
-    testbed.create(&alone, "").await;
-    let _agent = testbed.join(&alone, &["--no-embedded"]).await?;
-    consists_of(&testbed.client(&alone).await, "postgres in_sync").await;
-    same(testbed, "alone", &expected, &printed(node, &alone, script))?;
-    print_share(&testbed.client(&alone).await).await;
-    survives_backup(testbed, &alone)?;
-    testbed.create_file(name, "");
-    let file = format!("sqlite:{}", testbed.file(name).display());
-    let _agent = testbed.join_at(&file, name, &alone, &[]).await?;
-    testbed.is_in_sync(&alone).await?;
+    if !MEASURED.contains(&name) {
+        // An error may repeat a statement with the name of its database.
+        let printed = |it: &str| printed(node, it, script).replace(it, name);
+        on_mysql(testbed, name, &expected, printed).await?;
+        on_postgres(testbed, name, &expected, printed).await?;
+    }
     let dumped = dump(node, name);
     let path = testbed.directory.path().join("dump.sql");
     std::fs::write(&path, format!("\\set ECHO errors\n{dumped}")).expect("it can be written");
@@ -169,6 +166,27 @@ async fn compare(testbed: &Testbed, name: &str, script: &Path, joins: bool) -> R
         &psql(testbed.port(), name, script),
         &psql(node, &restored, script),
     )
+}
+
+/// Compares what a script prints on a data cluster that lives on PostgreSQL alone, and copies what
+/// it leaves to a SQLite file.
+async fn on_postgres(
+    testbed: &Testbed,
+    name: &str,
+    expected: &str,
+    printed: impl Fn(&str) -> String,
+) -> Result<(), String> {
+    let alone = format!("{name}_alone");
+    testbed.create(&alone, "").await;
+    let _agent = testbed.join(&alone, &["--no-embedded"]).await?;
+    consists_of(&testbed.client(&alone).await, "postgres in_sync").await;
+    same(testbed, "alone", expected, &printed(&alone))?;
+    print_share(&testbed.client(&alone).await).await;
+    survives_backup(testbed, &alone)?;
+    testbed.create_file(name, "");
+    let file = format!("sqlite:{}", testbed.file(name).display());
+    let _agent = testbed.join_at(&file, name, &alone, &[]).await?;
+    testbed.is_in_sync(&alone).await.map(drop)
 }
 
 /// Compares what a script prints on a data cluster that lives on MySQL alone.

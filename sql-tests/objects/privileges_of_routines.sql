@@ -41,3 +41,5 @@ CREATE TRIGGER a BEFORE DELETE ON whole FOR EACH ROW EXECUTE FUNCTION tell();
 SET ROLE or_ben;
 DELETE FROM parent;
 RESET ROLE;
+-- Their dump could be restored only with the settings.
+DROP MATERIALIZED VIEW running, setting;

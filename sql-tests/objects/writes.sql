@@ -82,3 +82,5 @@ UPDATE timely SET due = '2020-01-01' WHERE id = 1;
 SET app.tenant = 'b';
 UPDATE timely SET made = NULL WHERE id = 1;
 SELECT id, due FROM timely;
+-- Its dump could be restored only with the setting.
+DROP TABLE timely;
