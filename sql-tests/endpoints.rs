@@ -25,6 +25,7 @@ mod pooled;
 mod proxy;
 mod resume;
 mod spread;
+mod tpch;
 mod typed;
 
 use std::collections::HashMap;
@@ -55,6 +56,7 @@ pub(crate) use objects::listings::{listings_match, pgadmin_works};
 pub(crate) use objects::objects_match;
 pub(crate) use resume::joins_resume;
 pub(crate) use spread::{followers_read_joined_databases, long_reads_spread};
+pub(crate) use tpch::postgres_runs_whole_queries;
 pub(crate) use typed::types_are_imported;
 
 /// The time limit for an agent to join, and for replicas to be repaired.

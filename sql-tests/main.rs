@@ -169,6 +169,12 @@ async fn interrupted_joins_resume() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn postgres_runs_whole_queries() {
+    let wrong = endpoints::postgres_runs_whole_queries().await;
+    report(&wrong.unwrap_or_else(|error| vec![error]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn types_are_imported() {
     let wrong = endpoints::types_are_imported().await;
     report(&wrong.unwrap_or_else(|error| vec![error]));

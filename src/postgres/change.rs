@@ -25,7 +25,7 @@ use super::schema::{
 };
 use super::session::Session;
 use super::write::insert_entries;
-use super::{edits, failed, privileges, stored};
+use super::{edits, failed, privileges, statistics, stored};
 
 /// The temporary name of a table whose rows are being converted.
 const REBUILT: &str = "_pyql_rebuilt";
@@ -64,13 +64,15 @@ async fn create(
     finish(session, schema, table).await
 }
 
-/// Adds the primary key, the indexes, the trigger and earlier privileges to a table that
-/// may have rows.
+/// Adds statistics, the primary key, the indexes, the trigger and earlier privileges to a table
+/// that may have rows.
 pub(super) async fn finish(
     session: &mut Session,
     schema: &Arc<Schema>,
     table: &Arc<Table>,
 ) -> Result<(), StorageError> {
+    // This comes first, since building an index records the table's size without statistics.
+    statistics::refresh(session, table).await?;
     if let Some(sql) = add_primary_key(table) {
         make_room(session, table.namespace, &key_name(table)).await?;
         session.run(&sql).await?;

@@ -6,10 +6,13 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use pyql_base::limits::network::transfer_max;
 use pyql_base::runtime::{Runtime, Task};
+use pyql_db_server::query::Cancellation;
+use pyql_db_server::tls::ClientTls;
 use pyql_sqlite::StorageError;
-use tokio_postgres::Client;
+use tokio_postgres::{CancelToken, Client};
 
 use super::config::Config;
 use super::tls;
@@ -98,6 +101,14 @@ impl WatchedConnection {
         &self.connection.client
     }
 
+    pub(super) fn cancellation(&self) -> Box<dyn Cancellation> {
+        Box::new(CancelRequest {
+            token: self.client().cancel_token(),
+            tls: self.config.tls.clone(),
+            runtime: self.runtime.clone(),
+        })
+    }
+
     /// Waits for the answer to a request of the given size. Ends the connection if no answer will
     /// come.
     pub(super) async fn wait<T>(
@@ -145,5 +156,22 @@ impl WatchedConnection {
             .query_opt(&sql, &[&self.process, &time.as_secs_f64(), &is_overdue])
             .await?;
         found.map_or(Ok(true), |row| row.try_get(0))
+    }
+}
+
+/// The protocol's request to cancel the query of a connection.
+struct CancelRequest {
+    token: CancelToken,
+    tls: ClientTls,
+    runtime: Runtime,
+}
+
+#[async_trait]
+impl Cancellation for CancelRequest {
+    async fn cancel(&self) {
+        let sent = tls::cancel(&self.token, &self.tls);
+        if !matches!(self.runtime.timeout(TRANSIT_MAX, sent).await, Ok(Ok(()))) {
+            tracing::warn!("a request to cancel a query did not reach PostgreSQL");
+        }
     }
 }

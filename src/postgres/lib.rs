@@ -3,7 +3,8 @@
 //! The tables are in schemas of the same names, with native types, and can be read
 //! by other programs. pyql's own data are in the schema `pyql`.
 //!
-//! Entries are applied as on all [servers](pyql_db_server).
+//! Entries are applied as on all [servers](pyql_db_server). Queries that mean the same in
+//! PostgreSQL as in pyql are translated, and run there whole.
 //!
 //! Tables of other programs are left alone unless they have the name of one of
 //! pyql's; see [`room`].
@@ -31,14 +32,17 @@ mod release_partitions;
 mod release_types;
 pub mod room;
 mod rows;
+mod running;
 mod schema;
 pub mod session;
+mod statistics;
 mod stored;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod translate;
 mod values;
 mod write;
 mod writing;
@@ -72,7 +76,8 @@ impl Server for Config {
     }
 
     async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn QueryConnection>> {
-        let session = Session::connect(self, runtime).await?;
+        let mut session = Session::connect(self, runtime).await?;
+        session.end_queries_with_connection().await;
         Ok(Box::new(reading::PostgresReader {
             session,
             cursor: None,

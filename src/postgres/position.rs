@@ -89,7 +89,7 @@ pub(super) async fn prepare(session: &mut Session, born: Index) -> Result<(), St
     session.run(edits::CREATE_GUARD).await?;
     session.run(edits::CREATE).await?;
     session.run(privileges::CREATE).await?;
-    session.run(&super::stored::CREATE_FOLD_CASE).await?;
+    session.run(&super::stored::CREATE_CASE_FUNCTIONS).await?;
     let position = format!(
         "INSERT INTO pyql.position VALUES (0, {LAYOUT}, $1, 0, $2, 0, NULL) ON CONFLICT DO NOTHING"
     );

@@ -8,6 +8,7 @@ use futures::StreamExt;
 use futures::stream::{BoxStream, Fuse, try_unfold};
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{LookUp, Outcomes, QueryConnection, Result, SMALL_BYTES};
+use pyql_db_server::query::{Cancellation, QueryCall, QueryFailure, RowBatches, WholeQuery};
 use pyql_sqlite::position::LogPosition;
 use pyql_sqlite::transfer::READ_BYTES;
 use pyql_types::fetch::Condition;
@@ -19,7 +20,7 @@ use super::fetch::{self, RowsWhere};
 use super::schema::side_table;
 use super::session::Session;
 use super::values::{Parameter, receive_row};
-use super::{edits, position, rows};
+use super::{edits, position, rows, running, translate};
 use crate::errors::{RowFields, storage_error};
 
 pub(super) struct PostgresReader {
@@ -32,24 +33,20 @@ pub(super) struct PostgresReader {
 impl QueryConnection for PostgresReader {
     async fn translate(
         &mut self,
-        _: pyql_db_server::query::QueryCall<'_>,
-    ) -> std::result::Result<pyql_db_server::query::WholeQuery, pyql_db_server::query::QueryFailure>
-    {
-        unreachable!("STUB")
+        call: QueryCall<'_>,
+    ) -> std::result::Result<WholeQuery, QueryFailure> {
+        Ok(translate::translate(call, self.session.version())?)
     }
 
     async fn run<'a>(
         &'a mut self,
-        _: &'a pyql_db_server::query::WholeQuery,
-    ) -> std::result::Result<
-        pyql_db_server::query::RowBatches<'a>,
-        pyql_db_server::query::QueryFailure,
-    > {
-        unreachable!("STUB")
+        query: &'a WholeQuery,
+    ) -> std::result::Result<RowBatches<'a>, QueryFailure> {
+        running::run(&mut self.session, query).await
     }
 
-    fn cancellation(&self) -> Box<dyn pyql_db_server::query::Cancellation> {
-        unreachable!("STUB")
+    fn cancellation(&self) -> Box<dyn Cancellation> {
+        self.session.cancellation()
     }
 
     fn is_closed(&self) -> bool {

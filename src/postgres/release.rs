@@ -65,10 +65,12 @@ pub(super) async fn release(
             session.run("ROLLBACK TO completion").await?;
         }
     }
-    // The function stays if an index over it could not be replaced.
-    let drop = "SAVEPOINT completion; DROP FUNCTION IF EXISTS pyql.fold_case";
-    if session.run(drop).await.is_err() {
-        session.run("ROLLBACK TO completion").await?;
+    for function in ["fold_case", "upper_case"] {
+        // A function stays if an index over it could not be replaced.
+        let drop = format!("SAVEPOINT completion; DROP FUNCTION IF EXISTS pyql.{function}");
+        if session.run(&drop).await.is_err() {
+            session.run("ROLLBACK TO completion").await?;
+        }
     }
     session
         .run("DROP TABLE pyql.position, pyql.schema, pyql.outcomes, pyql.privileges; COMMIT")

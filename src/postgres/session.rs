@@ -12,9 +12,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use futures::future::{FutureExt, maybe_done};
+use futures::future::{FutureExt, maybe_done, try_join3};
 use pyql_base::runtime::Runtime;
+use pyql_db_server::query::Cancellation;
 use pyql_sqlite::StorageError;
+use tokio_postgres::types::Type;
 use tokio_postgres::{Client, CopyInSink, Row, RowStream, Statement};
 
 use super::config::Config;
@@ -33,8 +35,12 @@ const LOCK_CLASS: i32 = i32::from_be_bytes(*b"pyql");
 const WRITER_LOCK: i32 = 1;
 const SNAPSHOT_LOCK: i32 = 2;
 
-/// Settings of every session. Rows are always looked up by index, and plans must
-/// not depend on statistics, which new tables lack.
+/// The time for which a change of tables waits for the sessions that it has ended, and the number
+/// of times that it ends those that have opened a snapshot in the meantime.
+const EXCLUSION_WAIT: &str = "100ms";
+const EXCLUSION_ATTEMPTS: u32 = 20;
+
+/// Settings of every session. Translated queries rely on them.
 const SETTINGS: &str = "
 SET timezone = 'UTC';
 SET datestyle = 'ISO, MDY';
@@ -44,12 +50,24 @@ SET standard_conforming_strings = on;
 SET search_path = pg_catalog;
 SET client_min_messages = warning;
 SET statement_timeout = 0;
-SET idle_in_transaction_session_timeout = 0;
+SET idle_in_transaction_session_timeout = 0;";
+
+/// Settings of the optimizer for all but translated queries. Rows are always looked up by index,
+/// and plans must not depend on statistics, which new tables lack.
+const LOOK_UP_PLANS: &str = "
 SET plan_cache_mode = force_generic_plan;
 SET enable_seqscan = off;
 SET enable_hashjoin = off;
 SET enable_mergejoin = off;
 SET jit = off;";
+
+/// Settings of the optimizer for a translated query: the server's own, and a plan for the values.
+const OPTIMIZED_PLANS: &str = "
+SET LOCAL plan_cache_mode = force_custom_plan;
+SET LOCAL enable_seqscan TO DEFAULT;
+SET LOCAL enable_hashjoin TO DEFAULT;
+SET LOCAL enable_mergejoin TO DEFAULT;
+SET LOCAL jit TO DEFAULT;";
 
 /// Settings of the session that writes. A power loss may undo its last commits,
 /// which are then delivered again.
@@ -75,6 +93,8 @@ const SOCKET_BYTES: usize = 1 << 20;
 /// A connection with its prepared and queued statements.
 pub struct Session {
     connection: WatchedConnection,
+    /// The server's major version.
+    version: i32,
     statements: HashMap<String, Statement>,
     queue: Vec<QueuedStatement>,
 }
@@ -95,10 +115,13 @@ impl Session {
         let mut session = Session {
             connection: opened
                 .map_err(|_| StorageError::failed("PostgreSQL does not answer"))??,
+            version: 0,
             statements: HashMap::new(),
             queue: Vec::new(),
         };
-        session.run(&format!("{SETTINGS}{KEEP_ALIVE}")).await?;
+        session
+            .run(&format!("{SETTINGS}{LOOK_UP_PLANS}{KEEP_ALIVE}"))
+            .await?;
         let sql = "SELECT current_setting('server_version_num')::int, \
                    current_setting('server_encoding')";
         let found = session.fetch(sql, Vec::new()).await?;
@@ -110,7 +133,29 @@ impl Session {
                  with {encoding}"
             )));
         }
+        session.version = version / 10_000;
         Ok(session)
+    }
+
+    /// The server's major version.
+    pub(super) fn version(&self) -> i32 {
+        self.version
+    }
+
+    /// Makes the server end a running query when the connection closes. Versions before 14 and
+    /// some operating systems notice that only when they send rows.
+    pub(super) async fn end_queries_with_connection(&mut self) {
+        let sql = "SET client_connection_check_interval = '1s'";
+        if self.version >= 14
+            && let Err(error) = self.run(sql).await
+        {
+            tracing::debug!(%error, "PostgreSQL cannot watch the connection during a query");
+        }
+    }
+
+    /// Returns the means to end the running query from outside.
+    pub(super) fn cancellation(&self) -> Box<dyn Cancellation> {
+        self.connection.cancellation()
     }
 
     /// Connects for writing. Fails if another session of pyql writes to the
@@ -162,17 +207,24 @@ impl Session {
         self.statements.retain(|sql, _| lasting(sql));
     }
 
-    /// Ends the sessions that have snapshots, and prevents others until the end
-    /// of the transaction.
+    /// Ends the sessions that have snapshots, with their running queries, and prevents others
+    /// until the end of the transaction.
     pub(super) async fn exclude_snapshots(&mut self) -> Result<(), StorageError> {
         let class = LOCK_CLASS;
         let object = SNAPSHOT_LOCK;
+        // A session may open a snapshot between the two steps, and start a long query.
         self.run(&format!(
-            "SELECT pg_terminate_backend(pid) FROM pg_locks \
+            "DO $$ DECLARE usual text := current_setting('lock_timeout'); BEGIN \
+             SET LOCAL lock_timeout = '{EXCLUSION_WAIT}'; \
+             FOR attempt IN 1..{EXCLUSION_ATTEMPTS} LOOP BEGIN \
+             PERFORM pg_terminate_backend(pid) FROM pg_locks \
              WHERE locktype = 'advisory' AND classid = {class}::oid AND objid = {object}::oid \
              AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
              AND pid <> pg_backend_pid(); \
-             SELECT pg_advisory_xact_lock({class}, {object})"
+             PERFORM pg_advisory_xact_lock({class}, {object}); EXIT; \
+             EXCEPTION WHEN lock_not_available THEN \
+             IF attempt = {EXCLUSION_ATTEMPTS} THEN RAISE; END IF; END; END LOOP; \
+             PERFORM set_config('lock_timeout', usual, true); END $$"
         ))
         .await
     }
@@ -265,6 +317,30 @@ impl Session {
         self.send().await?;
         self.ask(sql, |client| client.query_raw(sql, parameters))
             .await
+    }
+
+    /// Like [`Session::stream`], for a query that the server's optimizer plans freely. It takes one
+    /// round trip, and a transaction must be open. The inner error is that of the query.
+    pub(super) async fn stream_optimized(
+        &mut self,
+        sql: &str,
+        parameters: Vec<(Parameter, Type)>,
+    ) -> Result<Result<RowStream, tokio_postgres::Error>, StorageError> {
+        self.send().await?;
+        let bytes = sql.len() + parameters.iter().map(|it| it.0.size()).sum::<usize>();
+        let client = self.connection.client();
+        // Each statement is sent when it is first polled. The answer to the last follows all rows,
+        // so it is not awaited. If it fails, so does the transaction.
+        let started = try_join3(
+            client.batch_execute(OPTIMIZED_PLANS),
+            client.query_typed_raw(sql, parameters),
+            async {
+                let sent = client.batch_execute(LOOK_UP_PLANS).now_or_never();
+                sent.unwrap_or(Ok(()))
+            },
+        );
+        let started = self.connection.wait(bytes, started).await?;
+        Ok(started.map(|((), rows, ())| rows))
     }
 
     /// Waits for rows to be received or sent, unless the connection falls silent.

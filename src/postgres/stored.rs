@@ -3,7 +3,7 @@
 //! Arrays are native. Defined types are stored as text: the server's own enums could not use a
 //! label in the transaction that adds it, and would have other oids in each database.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use pyql_base::error::Result;
 use pyql_catalog::schema::Table;
@@ -11,12 +11,12 @@ use pyql_expression::function::string::quote_literal;
 use pyql_types::name::quote;
 use pyql_types::settings::Io;
 use pyql_types::ty::Shape;
-use pyql_types::{Array, Type, Value, binary, cast, label, text};
+use pyql_types::{Array, Type, Value, binary, cast, label, text, unicode};
 
 /// The type that the server has for a type, without a modifier.
 pub(super) fn server_type(ty: &Type) -> Type {
     match ty {
-        Type::Defined(_) => Type::Text,
+        Type::Defined(_) | Type::Unknown => Type::Text,
         Type::Array(element) => Type::Array(Box::new(server_type(element))),
         other => other.without_modifier(),
     }
@@ -96,19 +96,26 @@ pub(super) fn compared(value: &str, ty: &Type) -> String {
     }
 }
 
-/// Creates the function by which citext is compared. The server's own `lower` depends on its
-/// locale, so the function lists all letters that pyql puts in lower case.
-pub(super) static CREATE_FOLD_CASE: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
-    // No later plane of Unicode has letters with case.
-    let pairs = ('A'..='\u{1ffff}').map(|c| (c, pyql_types::unicode::to_lower(c)));
-    let (upper, lower): (String, String) = pairs.filter(|(c, lower)| c != lower).unzip();
-    format!(
-        "CREATE OR REPLACE FUNCTION pyql.fold_case(text) RETURNS text \
-         LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE AS $$ BEGIN RETURN \
-         CASE WHEN octet_length($1) = length($1) THEN lower($1 COLLATE \"C\") \
-         ELSE translate($1, '{upper}', '{lower}') END; END $$"
-    )
+/// Creates pyql's `lower`, by which citext is compared, and its `upper`.
+pub(super) static CREATE_CASE_FUNCTIONS: LazyLock<String> = LazyLock::new(|| {
+    let lower = create_case_function("fold_case", "lower", unicode::to_lower);
+    let upper = create_case_function("upper_case", "upper", unicode::to_upper);
+    format!("{lower}; {upper}")
 });
+
+/// The server's own function depends on its locale, so it is used only for ASCII. For other texts
+/// the new one lists all letters that pyql changes.
+fn create_case_function(name: &str, built_in: &str, change: fn(char) -> char) -> String {
+    // No later plane of Unicode has letters with case.
+    let pairs = ('A'..='\u{1ffff}').map(|c| (c, change(c)));
+    let (from, to): (String, String) = pairs.filter(|(c, changed)| c != changed).unzip();
+    format!(
+        "CREATE OR REPLACE FUNCTION pyql.{name}(text) RETURNS text \
+         LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE AS $$ BEGIN RETURN \
+         CASE WHEN octet_length($1) = length($1) THEN {built_in}($1 COLLATE \"C\") \
+         ELSE translate($1, '{from}', '{to}') END; END $$"
+    )
+}
 
 /// The condition that a column of `t` equals the value from a list.
 pub(super) fn equals_listed(quoted: &str, number: usize, ty: &Type) -> String {

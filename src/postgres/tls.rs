@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream};
-use tokio_postgres::{Client, Config, Connection, Error, Socket};
+use tokio_postgres::{CancelToken, Client, Config, Connection, Error, Socket};
 use tokio_rustls::{TlsConnector, client};
 use x509_certificate::{DigestAlgorithm, X509Certificate};
 
@@ -34,11 +34,7 @@ pub(super) async fn connect(mut config: Config, tls: &ClientTls) -> Result<Conne
             config.host(address.to_string());
         }
     }
-    let connector = Connector {
-        verification: tls.verification.clone(),
-        host: String::new(),
-        has_begun: Arc::default(),
-    };
+    let connector = Connector::new(tls);
     config.ssl_mode(match tls.encryption {
         Encryption::Disabled | Encryption::Allowed => SslMode::Disable,
         Encryption::Preferred => SslMode::Prefer,
@@ -64,6 +60,11 @@ pub(super) async fn connect(mut config: Config, tls: &ClientTls) -> Result<Conne
     }
 }
 
+/// Sends a request to cancel a query, in the TLS mode that the query's connection has.
+pub(super) async fn cancel(token: &CancelToken, tls: &ClientTls) -> Result<(), Error> {
+    token.cancel_query(Connector::new(tls)).await
+}
+
 /// Whether `pg_hba.conf` does not admit this kind of connection.
 fn is_not_admitted(error: &Error) -> bool {
     error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION)
@@ -84,6 +85,16 @@ struct Connector {
     host: String,
     /// Whether the server has agreed to a handshake.
     has_begun: Arc<AtomicBool>,
+}
+
+impl Connector {
+    fn new(tls: &ClientTls) -> Connector {
+        Connector {
+            verification: tls.verification.clone(),
+            host: String::new(),
+            has_begun: Arc::default(),
+        }
+    }
 }
 
 impl MakeTlsConnect<Socket> for Connector {

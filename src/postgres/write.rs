@@ -15,8 +15,8 @@ use super::bulk::BulkCopy;
 use super::rows::insert;
 use super::schema::{array_type, names, side_table};
 use super::session::Session;
-use super::stored;
 use super::values::Parameter;
+use super::{statistics, stored};
 
 /// The number of rows from which COPY is used. It takes three more round trips than INSERT.
 const BULK_ROWS: usize = 1000;
@@ -56,7 +56,8 @@ async fn copy(
     for rows in batches(rows) {
         bulk.add(rows).await?;
     }
-    bulk.finish().await
+    bulk.finish().await?;
+    statistics::refresh(session, table).await
 }
 
 /// Queues statements that delete the rows with these keys.
