@@ -1,6 +1,6 @@
 //! The address of a database, and the state that an agent's connections to it share.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -54,6 +54,9 @@ pub(super) struct SessionDirectory {
     pub(super) writer: Mutex<Option<SessionName>>,
     /// The sessions that have snapshots, and with them locks on the definitions of tables.
     pub(super) snapshots: Mutex<BTreeSet<SessionName>>,
+    /// The readers that were last dropped during a statement. The server may not notice that before
+    /// it has a row to send, and keeps their locks until then.
+    pub(super) abandoned: Mutex<VecDeque<SessionName>>,
     /// Shared while a snapshot is opened, and exclusive while tables are changed.
     pub(super) tables: RwLock<()>,
     /// Whether the log already says that triggers cannot be created.

@@ -3,7 +3,8 @@
 //! Besides the native columns there are invisible ones:
 //!
 //! - `_pyql_exact` has the values that their columns cannot hold, and those of columns for which
-//!   the server's rows have no room. It is nearly always NULL.
+//!   the server's rows have no room. It is nearly always NULL. If a native column may need
+//!   it, an index of the same name shows at once whether any row uses it.
 //! - `_pyql_order` is the primary key if the server could not index or sort the declared one;
 //!   see [`ordered`](pyql_types::ordered).
 //! - `_pyql_hash_N` stands for column N in indexes if equal values may have different texts,
@@ -79,7 +80,7 @@ pub(super) struct StoredColumn {
 
 #[derive(Clone, PartialEq)]
 pub(super) struct StoredIndex {
-    /// The id of the index, or of the table for its declared key.
+    /// The id of the index, of the table for its declared key, or 0 for the index of [`EXACT`].
     pub(super) id: u32,
     pub(super) name: String,
     /// The columns, each with the length of its prefix if it is not indexed as a whole.
@@ -122,6 +123,18 @@ impl Layout {
             .into_iter()
             .filter_map(|it| layout.fit_index(it))
             .collect();
+        let mut columns = layout.columns.iter().zip(&table.columns);
+        if columns.any(|(it, column)| {
+            it.as_ref()
+                .is_some_and(|it| !it.native.holds_all(&column.ty))
+        }) && layout.indexes.len() < INDEXES_MAX
+        {
+            layout.indexes.push(StoredIndex {
+                id: 0,
+                name: EXACT.to_owned(),
+                parts: Vec::new(),
+            });
+        }
         layout
     }
 
@@ -241,6 +254,12 @@ impl Layout {
         self.stored().find(|it| it.id == id)
     }
 
+    /// Whether the column at a position is in the key or in an index.
+    pub(super) fn is_indexed(&self, position: usize) -> bool {
+        let mut parts = self.indexes.iter().flat_map(|it| &it.parts);
+        self.key.contains(&position) || parts.any(|(id, _)| *id == self.table.columns[position].id)
+    }
+
     pub(super) fn key_ids(&self) -> impl Iterator<Item = ColumnId> {
         self.key
             .iter()
@@ -277,6 +296,9 @@ impl Layout {
     }
 
     pub(super) fn index_definition(&self, index: &StoredIndex) -> String {
+        if index.name == EXACT {
+            return format!("INDEX {EXACT} ({EXACT}(1))");
+        }
         let parts = index.parts.iter().filter_map(|(id, prefix)| {
             let name = self.column(*id)?.indexed();
             Some(

@@ -8,6 +8,8 @@
 //! they are prepared beside the tables ([`stage`]), committed with a list of the statements
 //! that are left, and then finished ([`switch`]), after a crash by the next connection.
 //!
+//! Queries run whole in the server if all that they use is exact there ([`query`]).
+//!
 //! Tables of other programs are left alone unless they have the name of one of pyql's; see
 //! [`room`].
 //!
@@ -29,6 +31,7 @@ mod native;
 mod ordinary;
 mod pooler;
 mod position;
+mod query;
 mod reading;
 mod release;
 mod requirements;

@@ -123,6 +123,17 @@ impl Native {
         )
     }
 
+    /// Whether the column holds every value of its type, so that none is in the invisible one.
+    pub(super) fn holds_all(self, ty: &Type) -> bool {
+        let is_always_stored = is_plain_text(ty)
+            || ty.is_citext()
+            || matches!(
+                ty,
+                Type::Json | Type::Jsonb | Type::Numeric(_) | Type::Interval(_)
+            );
+        !self.approximates() && (self != Native::Text || is_always_stored)
+    }
+
     /// The nearest value that the column can hold, and whether it is the value itself.
     pub(super) fn nearest<'a>(self, value: &'a Value, ty: &Type) -> (Literal<'a>, bool) {
         let printed =

@@ -11,6 +11,7 @@ use pyql_db_server::connection::{
     LOOK_UP_ROWS_MAX, LookUp, Outcomes, QueryConnection, Result, SMALL_BYTES,
 };
 use pyql_db_server::pages::Pages;
+use pyql_db_server::query::{Cancellation, QueryCall, QueryFailure, RowBatches, WholeQuery};
 use pyql_sqlite::StorageError;
 use pyql_sqlite::position::LogPosition;
 use pyql_types::Row;
@@ -24,11 +25,18 @@ use super::fetch::{ALL, Matching};
 use super::layout::{Layout, Layouts};
 use super::native::Literal;
 use super::position::{self, PositionRow, STATE};
+use super::query::{self, Reception, SessionKiller};
 use super::session::Session;
 
 /// The maximum number of rows of a small table, checked because the server's statistics may be
 /// stale.
 const SMALL_ROWS: u64 = 8192;
+
+/// The time limit in seconds for the next rows of a query to be asked for.
+const SETTINGS: &str = "SET net_write_timeout = 600";
+
+/// The number of abandoned sessions that are remembered. Older ones have most likely ended.
+const ABANDONED_MAX: usize = 64;
 
 pub(super) struct MysqlReader {
     session: Session,
@@ -37,20 +45,25 @@ pub(super) struct MysqlReader {
     version: SchemaVersion,
     /// How far the rows that satisfy conditions were read.
     pages: Option<Pages>,
+    /// What is needed to run the query that was translated last.
+    reception: Option<Reception>,
 }
 
 impl MysqlReader {
     pub(super) async fn connect(config: &Config, runtime: &Runtime) -> Result<MysqlReader> {
+        let mut session = Session::connect(config, runtime).await?;
+        session.run(SETTINGS).await?;
         Ok(MysqlReader {
-            session: Session::connect(config, runtime).await?,
+            session,
             layouts: Layouts::default(),
             version: SchemaVersion(0),
             pages: None,
+            reception: None,
         })
     }
 
     fn forget_snapshot(&mut self) {
-        self.pages = None;
+        (self.pages, self.reception) = (None, None);
         self.session
             .config
             .shared
@@ -62,34 +75,19 @@ impl MysqlReader {
 
 impl Drop for MysqlReader {
     fn drop(&mut self) {
+        if self.session.is_closed() {
+            let mut abandoned = self.session.config.shared.abandoned.lock();
+            if abandoned.len() == ABANDONED_MAX {
+                abandoned.pop_front();
+            }
+            abandoned.push_back(self.session.name);
+        }
         self.forget_snapshot();
     }
 }
 
 #[async_trait]
 impl QueryConnection for MysqlReader {
-    async fn translate(
-        &mut self,
-        _: pyql_db_server::query::QueryCall<'_>,
-    ) -> std::result::Result<pyql_db_server::query::WholeQuery, pyql_db_server::query::QueryFailure>
-    {
-        unreachable!("STUB")
-    }
-
-    async fn run<'a>(
-        &'a mut self,
-        _: &'a pyql_db_server::query::WholeQuery,
-    ) -> std::result::Result<
-        pyql_db_server::query::RowBatches<'a>,
-        pyql_db_server::query::QueryFailure,
-    > {
-        unreachable!("STUB")
-    }
-
-    fn cancellation(&self) -> Box<dyn pyql_db_server::query::Cancellation> {
-        unreachable!("STUB")
-    }
-
     fn is_closed(&self) -> bool {
         self.session.is_closed()
     }
@@ -253,6 +251,28 @@ impl QueryConnection for MysqlReader {
 
     async fn outcomes(&mut self, after: i64, limit: u64) -> Result<Outcomes> {
         position::load_outcomes(&mut self.session, after, limit).await
+    }
+
+    async fn translate(
+        &mut self,
+        call: QueryCall<'_>,
+    ) -> std::result::Result<WholeQuery, QueryFailure> {
+        self.reception = None;
+        let (query, reception) =
+            query::translate(&mut self.session, &mut self.layouts, call).await?;
+        self.reception = Some(reception);
+        Ok(query)
+    }
+
+    async fn run<'a>(
+        &'a mut self,
+        query: &'a WholeQuery,
+    ) -> std::result::Result<RowBatches<'a>, QueryFailure> {
+        query::run(&mut self.session, query, self.reception.take()).await
+    }
+
+    fn cancellation(&self) -> Box<dyn Cancellation> {
+        Box::new(SessionKiller::of(&self.session))
     }
 }
 

@@ -122,6 +122,16 @@ impl Session {
         self.connection.as_mut().ok_or_else(closed)
     }
 
+    /// Takes the connection for a statement whose rows are read in parts. The session counts as
+    /// closed until [`Session::take_back`].
+    pub(super) fn lend(&mut self) -> Result<Conn> {
+        self.connection.take().ok_or_else(closed)
+    }
+
+    pub(super) fn take_back(&mut self, connection: Conn) {
+        self.connection = Some(connection);
+    }
+
     /// Adds statements to those that are sent together.
     pub(super) async fn queue(&mut self, sql: &str) -> Result<()> {
         if self.queue.len() >= QUEUE_BYTES {
@@ -250,7 +260,7 @@ impl Session {
     }
 
     /// Waits for the answer to a request of the given size. Fails if no answer will come.
-    async fn wait<T>(&self, bytes: usize, answer: impl Future<Output = T>) -> Result<T> {
+    pub(super) async fn wait<T>(&self, bytes: usize, answer: impl Future<Output = T>) -> Result<T> {
         let travel = TRANSIT_MAX + transfer_max(bytes.max(SOCKET_BYTES));
         let lost = async {
             let mut unanswered = 0;

@@ -234,10 +234,11 @@ pub(super) async fn expect_unused(session: &mut Session, tables: &[String]) -> R
         .await
 }
 
-/// Ends the snapshots of this agent, for which DDL would wait.
+/// Ends the snapshots of this agent and the queries in them, for which DDL would wait.
 pub(super) async fn end_snapshots(session: &mut Session) -> Result<()> {
     let snapshots = session.config.shared.snapshots.lock().clone();
-    for name in snapshots {
+    let abandoned = std::mem::take(&mut *session.config.shared.abandoned.lock());
+    for name in snapshots.into_iter().chain(abandoned) {
         session.end(name, None).await?;
     }
     Ok(())

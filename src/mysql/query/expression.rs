@@ -1,0 +1,457 @@
+//! Translates expressions.
+
+use pyql_expression::coerce::is_relabel;
+use pyql_expression::expression::{Aggregate, Expression, ExpressionKind as Kind};
+use pyql_expression::function::{Function, FunctionRef, Intrinsic};
+use pyql_expression::visit;
+use pyql_types::name::joined;
+use pyql_types::{Type, Value};
+
+use super::digits::Digits;
+use super::exact::{Class, Name, Operation, fill};
+use super::local::is_fixed;
+use super::translator::{Result, Term, Translator, expect_short, refuse};
+
+const DISTINCT: &str = "DISTINCT ";
+
+impl Translator<'_> {
+    pub(super) fn term(&mut self, expression: &Expression) -> Result<Term> {
+        if is_fixed(expression) {
+            return self.value(self.evaluate(expression)?, &expression.ty);
+        }
+        // In HAVING the server finds only columns that are selected or are keys by themselves.
+        let is_own_column = matches!(expression.kind, Kind::Column { relation, .. }
+            if self.level.relations.contains(&relation));
+        let is_of_group = |keys: &mut Vec<Expression>| is_own_column || keys.contains(expression);
+        let keys = self.level.having_keys.take_if(is_of_group);
+        let mut term = self.nested(|it| it.variable(expression))?;
+        if keys.is_some() {
+            term.sql = format!("MIN({})", term.sql);
+            self.level.having_keys = keys;
+        }
+        expect_short(&term.sql)?;
+        Ok(term)
+    }
+
+    fn terms<'e>(&mut self, all: impl IntoIterator<Item = &'e Expression>) -> Result<Vec<Term>> {
+        all.into_iter().map(|it| self.term(it)).collect()
+    }
+
+    /// Translates an expression whose value depends on rows.
+    fn variable(&mut self, expression: &Expression) -> Result<Term> {
+        let ty = &expression.ty;
+        match &expression.kind {
+            Kind::Column { relation, column } => self.column(*relation, *column),
+            Kind::Call {
+                function,
+                arguments,
+            } => self.call(function, arguments, ty),
+            Kind::Aggregate(call) => self.aggregate(call, call.function.intrinsic, ty),
+            Kind::Cast { operand, .. } => self.cast(operand, ty),
+            Kind::Case {
+                operand,
+                branches,
+                otherwise,
+            } => self.case(operand.as_deref(), branches, otherwise.as_deref()),
+            Kind::CaseOperand => match self.case_operands.last() {
+                Some(operand) => Ok(operand.clone()),
+                None => refuse("a CASE of this form"),
+            },
+            Kind::Coalesce(all) => {
+                let all = self.terms(all)?;
+                let sql = format!("COALESCE({})", joined(all.iter().map(|it| it.sql.clone())));
+                let mut term = one_of(sql, &all)?;
+                term.is_nullable = all.iter().all(|it| it.is_nullable);
+                Ok(term)
+            }
+            Kind::NullIf { left, right, equal } => {
+                let both = self.terms([&**left, &**right])?;
+                let is_equal = self.operate(name_of(equal)?, &both, &Type::Bool)?;
+                let sql = format!("IF({}, NULL, {})", is_equal.sql, both[0].sql);
+                one_of(sql, &both[..1])
+            }
+            Kind::Scalar(query) => self.scalar(query),
+            Kind::Window(_) => refuse("a window function"),
+            Kind::Extreme { .. } => refuse("GREATEST or LEAST"),
+            Kind::Checked { .. } => refuse("a cast to a domain"),
+            _ => Ok(Term::new(self.predicate(expression)?, Class::Bool)),
+        }
+    }
+
+    fn predicate(&mut self, expression: &Expression) -> Result<String> {
+        let not = |negated: &bool| if *negated { "NOT " } else { "" };
+        Ok(match &expression.kind {
+            Kind::And(all) => self.connected(all, " AND ")?,
+            Kind::Or(all) => self.connected(all, " OR ")?,
+            Kind::Not(operand) => {
+                let term = self.term(operand)?;
+                // The server would move NOT inwards and arrive at NOT IN, see `among`.
+                if visit::any(operand, &mut is_list) {
+                    format!("({} = 0)", term.sql)
+                } else {
+                    format!("(NOT {})", term.sql)
+                }
+            }
+            // For a row, the test is about its fields.
+            Kind::IsNull { operand, negated } if !operand.ty.is_composite() => {
+                format!("({} IS {}NULL)", self.term(operand)?.sql, not(negated))
+            }
+            Kind::IsTruth {
+                operand,
+                value,
+                negated,
+            } => {
+                let value = value.map_or("NULL", |it| if it { "TRUE" } else { "FALSE" });
+                format!("({} IS {}{value})", self.term(operand)?.sql, not(negated))
+            }
+            Kind::IsDistinct {
+                left,
+                right,
+                negated,
+            } => {
+                let (mut left, right) = (self.term(left)?, self.term(right)?);
+                self.equate(&mut left, &right)?;
+                format!("({}({} <=> {}))", not(&!negated), left.sql, right.sql)
+            }
+            Kind::InList {
+                operand,
+                list,
+                equal,
+                negated,
+            } if equal.operator == Some("=") => {
+                let list = self.terms(list)?;
+                self.among(operand, &list, *negated)?
+            }
+            Kind::AnyArray {
+                operand,
+                array,
+                operator,
+                all,
+            } if is_membership(operator, *all) && is_fixed(array) => {
+                let list = self.elements(array)?;
+                self.among(operand, &list, *all)?
+            }
+            Kind::AnyQuery { .. } => self.membership(expression, false)?,
+            Kind::Exists { query, negated } => {
+                format!("({}EXISTS {})", not(negated), self.exists(query)?)
+            }
+            _ => return refuse("an expression over arrays or rows"),
+        })
+    }
+
+    /// Translates IN or NOT IN with a subquery. `is_filter` says that NULL counts as false.
+    pub(super) fn membership(&mut self, test: &Expression, is_filter: bool) -> Result<String> {
+        let Kind::AnyQuery {
+            operands,
+            query,
+            operators,
+            all,
+        } = &test.kind
+        else {
+            return refuse("a subquery of this form");
+        };
+        let mut operand = match (&operands[..], &operators[..]) {
+            ([operand], [operator]) if is_membership(operator, *all) => self.term(operand)?,
+            _ => return refuse("ANY or ALL of this form"),
+        };
+        let rows = self.set(query)?;
+        self.equate(&mut operand, &rows)?;
+        // MariaDB overlooks the NULLs for a value that does not fit the subquery's column.
+        if rows.is_nullable && (*all || !is_filter) {
+            return refuse("IN or NOT IN over a subquery that may return NULL");
+        }
+        let not = if *all { "NOT " } else { "" };
+        Ok(format!("({} {not}IN {})", operand.sql, rows.sql))
+    }
+
+    fn equate(&mut self, left: &mut Term, right: &Term) -> Result<()> {
+        if left.class != right.class || left.class == Class::Other {
+            return refuse("a comparison of these types");
+        }
+        self.meet(left, right);
+        Ok(())
+    }
+
+    fn connected(&mut self, all: &[Expression], word: &str) -> Result<String> {
+        let all: Vec<String> = self.terms(all)?.into_iter().map(|it| it.sql).collect();
+        Ok(format!("({})", all.join(word)))
+    }
+
+    fn elements(&mut self, array: &Expression) -> Result<Vec<Term>> {
+        let Value::Array(values) = self.evaluate(array)? else {
+            return refuse("ANY or ALL without an array");
+        };
+        let ty = array.ty.element().by_itself();
+        let values = values.values.iter();
+        values.map(|it| self.value(it.clone(), ty)).collect()
+    }
+
+    fn among(&mut self, operand: &Expression, list: &[Term], negated: bool) -> Result<String> {
+        let mut operand = self.term(operand)?;
+        list.iter()
+            .try_for_each(|it| self.equate(&mut operand, it))?;
+        if list.is_empty() {
+            return Ok(format!("(1 = {})", u8::from(negated)));
+        }
+        let list = joined(list.iter().map(|it| it.sql.clone()));
+        let is_among = format!("({} IN ({list}))", operand.sql);
+        // For NOT IN, MariaDB skips entries of an index if a value does not fit the column.
+        Ok(if negated {
+            format!("({is_among} = 0)")
+        } else {
+            is_among
+        })
+    }
+
+    fn call(&mut self, function: &Function, arguments: &[Expression], ty: &Type) -> Result<Term> {
+        let name = name_of(function)?;
+        let operands = match (name, arguments) {
+            (Name::Like { .. }, [text, pattern]) => {
+                if matches!(text.ty, Type::Char(_)) || !is_fixed(pattern) {
+                    return refuse("LIKE of this form");
+                }
+                let pattern = match self.evaluate(pattern)? {
+                    Value::Text(pattern) => Value::text(like_pattern(&pattern)?),
+                    other => other,
+                };
+                vec![self.term(text)?, self.value(pattern, &Type::Text)?]
+            }
+            (Name::Operator(_), [left, right]) if *ty == Type::Bool => {
+                let (mut one, other) = (self.compared(left, right)?, self.compared(right, left)?);
+                self.meet(&mut one, &other);
+                vec![one, other]
+            }
+            _ => self.terms(arguments)?,
+        };
+        self.operate(name, &operands, ty).or_else(|reason| {
+            let classes: Vec<Class> = operands.iter().map(|it| it.class).collect();
+            if Operation::find(name, &classes).is_some() {
+                return Err(reason);
+            }
+            let types = joined(arguments.iter().map(|it| it.ty.to_string()));
+            refuse(format!("{} for {types}", described(function)))
+        })
+    }
+
+    /// Translates an operand of a comparison. The server does not know the client's time zone, so
+    /// a value that is compared with an instant is converted here.
+    fn compared(&mut self, operand: &Expression, other: &Expression) -> Result<Term> {
+        let is_local_time = matches!(operand.ty, Type::Date | Type::Timestamp(_));
+        if is_local_time && matches!(other.ty, Type::Timestamptz(_)) && is_fixed(operand) {
+            let kind = Kind::Cast {
+                operand: Box::new(operand.clone()),
+                explicit: false,
+            };
+            let ty = Type::TIMESTAMPTZ;
+            return self.term(&Expression { kind, ty });
+        }
+        self.term(operand)
+    }
+
+    fn cast(&mut self, operand: &Expression, ty: &Type) -> Result<Term> {
+        let term = self.term(operand)?;
+        if term.class != Class::Other && is_relabel(&operand.ty, ty) {
+            return Ok(term);
+        }
+        let name = Name::Cast(Class::of(ty));
+        if ty.modifier() != -1 || Operation::find(name, &[term.class]).is_none() {
+            return refuse(format!("a cast from {} to {ty}", operand.ty));
+        }
+        self.operate(name, &[term], ty)
+    }
+
+    /// Applies a row of the table of operations.
+    fn operate(&mut self, name: Name, operands: &[Term], ty: &Type) -> Result<Term> {
+        let classes: Vec<Class> = operands.iter().map(|it| it.class).collect();
+        let class = Class::of(ty);
+        let found = Operation::find(name, &classes).filter(|_| class != Class::Other);
+        let Some(operation) = found else {
+            return refuse("an operation on these types");
+        };
+        let sql: Vec<&str> = operands.iter().map(|it| it.sql.as_str()).collect();
+        let mut term = Term::new(fill(operation.sql, &sql), class);
+        if class == Class::Decimal {
+            let digits: Vec<Digits> = operands.iter().map(|it| it.digits).collect();
+            term.digits = (operation.digits)(&digits).map_or_else(too_many_digits, Ok)?;
+        }
+        if operation.can_fail {
+            self.can_fail = true;
+            term.sql = within_range(term.sql, ty);
+        }
+        term.is_long &= operands.iter().any(|it| it.is_long);
+        term.is_nullable = operands.iter().any(|it| it.is_nullable);
+        Ok(term)
+    }
+
+    fn case(
+        &mut self,
+        operand: Option<&Expression>,
+        branches: &[(Expression, Expression)],
+        otherwise: Option<&Expression>,
+    ) -> Result<Term> {
+        let outer = self.case_operands.len();
+        let operand = self.terms(operand)?;
+        self.case_operands.extend(operand);
+        let conditions = self.terms(branches.iter().map(|it| &it.0))?;
+        self.case_operands.truncate(outer);
+        let results = self.terms(branches.iter().map(|it| &it.1).chain(otherwise))?;
+        let mut sql = "(CASE".to_owned();
+        for (at, result) in results.iter().enumerate() {
+            sql += &match conditions.get(at) {
+                Some(condition) => format!(" WHEN {} THEN {}", condition.sql, result.sql),
+                None => format!(" ELSE {}", result.sql),
+            };
+        }
+        one_of(sql + " END)", &results)
+    }
+
+    /// Translates the aggregate `intrinsic` over the rows of `call`, with a result of type `ty`.
+    pub(super) fn aggregate(
+        &mut self,
+        call: &Aggregate,
+        intrinsic: Option<Intrinsic>,
+        ty: &Type,
+    ) -> Result<Term> {
+        let mut is_own = true;
+        for part in call.arguments.iter().chain(&call.filter) {
+            visit::columns(part, &mut |it, _| {
+                is_own &= self.level.relations.contains(&it);
+            });
+        }
+        if !is_own {
+            return refuse("an aggregate over columns of another query");
+        }
+        let unknown = || {
+            let types = joined(call.arguments.iter().map(|it| it.ty.to_string()));
+            refuse(format!("aggregate {}({types})", call.function.name))
+        };
+        let is_plain = call.arguments.len() <= 1 && call.order_by.is_empty();
+        let Some(intrinsic) = intrinsic.filter(|_| is_plain) else {
+            return unknown();
+        };
+        let keys = self.level.having_keys.take();
+        let mut argument = self.nested(|it| it.aggregated(call))?;
+        self.level.having_keys = keys;
+        if intrinsic == Intrinsic::Count {
+            let mut count = Term::new(format!("COUNT({})", argument.sql), Class::Integer);
+            count.is_nullable = false;
+            if Class::of(ty) == Class::Decimal {
+                count = self.operate(Name::Cast(Class::Decimal), &[count], ty)?;
+            }
+            return Ok(count);
+        }
+        if Operation::find(Name::Aggregate(intrinsic), &[argument.class]).is_none() {
+            return unknown();
+        }
+        if self.has_wider_bound && matches!(intrinsic, Intrinsic::Min | Intrinsic::Max) {
+            // Otherwise one search of an index would give the result, see `meet`.
+            let value = argument.sql.trim_start_matches(DISTINCT);
+            argument.sql = format!("COALESCE({value})");
+        }
+        let mut term = self.operate(Name::Aggregate(intrinsic), &[argument], ty)?;
+        if intrinsic == Intrinsic::Sum && term.class == Class::Integer {
+            // The server's sums are decimals. It warns if this overflows.
+            term.sql = format!("CAST({} AS SIGNED)", term.sql);
+        }
+        term.is_nullable = true;
+        Ok(term)
+    }
+
+    /// What stands between the parentheses of an aggregate.
+    fn aggregated(&mut self, call: &Aggregate) -> Result<Term> {
+        let mut term = match (call.arguments.first(), &call.filter) {
+            (Some(argument), _) if call.distinct => {
+                let term = self.term(argument)?;
+                self.key(term, &argument.ty)?
+            }
+            (Some(argument), _) => self.term(argument)?,
+            (None, Some(_)) => Term::new("1".to_owned(), Class::Integer),
+            (None, None) => Term::new("*".to_owned(), Class::Other),
+        };
+        if let Some(filter) = &call.filter {
+            term.sql = format!("IF({}, {}, NULL)", self.term(filter)?.sql, term.sql);
+        }
+        if call.distinct {
+            term.sql.insert_str(0, DISTINCT);
+        }
+        Ok(term)
+    }
+}
+
+fn name_of(function: &Function) -> Result<Name> {
+    match (function.operator, function.intrinsic) {
+        (Some("~~"), _) => Ok(Name::Like { negated: false }),
+        (Some("!~~"), _) => Ok(Name::Like { negated: true }),
+        (Some(symbol), _) => Ok(Name::Operator(symbol)),
+        (None, Some(intrinsic)) if !function.calls_routine() => Ok(Name::Function(intrinsic)),
+        (None, _) => refuse(described(function)),
+    }
+}
+
+fn described(function: &Function) -> String {
+    match function.operator {
+        Some(symbol) => format!("operator {symbol}"),
+        None if function.calls_routine() => "a user's function".to_owned(),
+        None => format!("function {}", function.name),
+    }
+}
+
+fn is_list(expression: &Expression) -> bool {
+    matches!(expression.kind, Kind::InList { .. } | Kind::AnyArray { .. })
+}
+
+/// Whether ANY or ALL with this operator is IN or NOT IN.
+fn is_membership(operator: &FunctionRef, all: bool) -> bool {
+    operator.operator == Some(if all { "<>" } else { "=" })
+}
+
+/// The term for SQL that returns one of these values, or NULL.
+fn one_of(sql: String, all: &[Term]) -> Result<Term> {
+    let class = all.first().map_or(Class::Other, |it| it.class);
+    if class == Class::Other || all.iter().any(|it| it.class != class) {
+        return refuse("a choice among values of this type");
+    }
+    let mut term = Term::new(sql, class);
+    if class == Class::Decimal {
+        let digits: Vec<Digits> = all.iter().map(|it| it.digits).collect();
+        term.digits = Digits::either(&digits).map_or_else(too_many_digits, Ok)?;
+    }
+    term.is_long = all.iter().any(|it| it.is_long);
+    Ok(term)
+}
+
+fn too_many_digits() -> Result<Digits> {
+    refuse("a number that may have more digits than the server's")
+}
+
+/// Makes the statement fail if an integer is out of the range of its type. The server computes
+/// with 64 bits, which the product exceeds in exactly that case.
+fn within_range(sql: String, ty: &Type) -> String {
+    let factor: i64 = match ty {
+        Type::Int2 => 1 << 48,
+        Type::Int4 => 1 << 32,
+        _ => return sql,
+    };
+    format!("({sql} * {factor} DIV {factor})")
+}
+
+/// Rewrites a pattern for the escape character `!`. The driver would misread a backslash in the
+/// statement.
+fn like_pattern(pattern: &str) -> Result<String> {
+    let mut rewritten = String::new();
+    let mut characters = pattern.chars();
+    while let Some(mut next) = characters.next() {
+        let is_escaped = next == '\\';
+        if is_escaped {
+            let Some(escaped) = characters.next() else {
+                return refuse("an invalid pattern");
+            };
+            next = escaped;
+        }
+        if next == '!' || is_escaped && matches!(next, '%' | '_') {
+            rewritten.push('!');
+        }
+        rewritten.push(next);
+    }
+    Ok(rewritten)
+}
