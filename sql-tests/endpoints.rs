@@ -12,6 +12,7 @@ pub(crate) mod delegated;
 mod doctor;
 mod encrypted;
 mod faults;
+mod fetched;
 mod files;
 mod guarded;
 mod joining;
@@ -46,6 +47,7 @@ pub(crate) use alone::{Joined, alone_behind_nodes, databases_alone, scripts_alon
 pub(crate) use called::databases_join_over_sql;
 pub(crate) use contract::faults_of_the_original;
 pub(crate) use faults::{faults_lose_nothing, interference_is_repaired};
+pub(crate) use fetched::first_rows_are_fetched;
 pub(crate) use files::{faults_of_files, files_join};
 pub(crate) use joining::databases_join;
 pub(crate) use journey::the_original_journey;

@@ -234,6 +234,21 @@ async fn databases_serve_data_clusters_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn first_rows_are_fetched_from_postgres() {
+    report(&endpoints::first_rows_are_fetched(Some(Engine::Postgres), seed()).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn first_rows_are_fetched_from_mysql() {
+    report(&endpoints::first_rows_are_fetched(Some(Engine::Mysql), seed()).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn first_rows_are_fetched_from_a_file() {
+    report(&endpoints::first_rows_are_fetched(None, seed()).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scripts_on_a_joined_database_alone() {
     report(&endpoints::scripts_alone(Joined::Server(Engine::Postgres)).await);
 }

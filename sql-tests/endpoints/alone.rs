@@ -211,18 +211,18 @@ pub(super) async fn consists_of(client: &Client, expected: &str) {
 }
 
 /// Clients look up rows of a table that is too large to be fetched whole, by keys and by
-/// an index, while they change them.
+/// an index, while they change them. Queries of the barrier view are never sent whole.
 pub(super) async fn look_ups(testbed: &Testbed, client: &Client) -> Vec<String> {
     let table = "CREATE TABLE wide (id int PRIMARY KEY, part int, v int, filler text); CREATE INDEX ON wide (part);
+        CREATE VIEW fetched WITH (security_barrier) AS SELECT * FROM wide;
         INSERT INTO wide SELECT i, i % 2, i, repeat('x', 1000) FROM generate_series(1, 1200) AS i";
     run(client, table).await;
     let one = async |first: i32| {
         let client = testbed.client("solo").await;
         let mut wrong = Vec::new();
         for id in first..first + 15 {
-            // With more than a column, the query runs on a fetched row.
-            let value = if id % 2 == 0 { "v" } else { "v + 0" };
-            let select = |id| format!("SELECT {value} FROM wide WHERE id = {id}");
+            let from = if id % 2 == 0 { "wide" } else { "fetched" };
+            let select = |id| format!("SELECT v FROM {from} WHERE id = {id}");
             let update = format!("UPDATE wide SET v = 0 WHERE id = {id}");
             let found = select(id);
             let missing = select(-id);
@@ -240,13 +240,14 @@ pub(super) async fn look_ups(testbed: &Testbed, client: &Client) -> Vec<String> 
     let mut wrong = futures::future::join_all([1, 101, 201, 301].map(one))
         .await
         .concat();
-    let many = ("SELECT count(*) FROM wide WHERE part = 1", "600");
+    let many = ("SELECT count(*) FROM fetched WHERE part = 1", "600");
     check(
         client,
         &[
             many,
             ("SELECT v FROM wide WHERE id = 4294967297", ""),
-            ("DROP TABLE wide", ""),
+            ("SELECT v FROM fetched WHERE id = 4294967297", ""),
+            ("DROP TABLE wide CASCADE", ""),
         ],
         &mut wrong,
     )
@@ -327,20 +328,24 @@ async fn isolation(testbed: &Testbed) -> Vec<String> {
 
 /// Fetched rows may take no more room than temporary files.
 async fn limit(client: &Client) -> Vec<String> {
+    // Queries of a barrier view are never sent whole.
+    let view = "CREATE VIEW fetched WITH (security_barrier) AS SELECT * FROM children";
+    run(client, view).await;
     // The rows of a table are fetched again after such a change.
     run(
         client,
         "CREATE INDEX changes_the_table ON children (parent)",
     )
     .await;
-    let limited = "SET temp_file_limit = '32kB'; SELECT count(*) FROM children";
+    let limited = "SET temp_file_limit = '32kB'; SELECT count(*) FROM fetched";
     let found = answer(client, limited).await;
     run(
         client,
         "RESET temp_file_limit; DROP INDEX changes_the_table",
     )
     .await;
-    let after = answer(client, "SELECT count(*) > 0 FROM children").await;
+    let after = answer(client, "SELECT count(*) > 0 FROM fetched").await;
+    run(client, "DROP VIEW fetched").await;
     match (found.as_str(), after.as_str()) {
         ("53400", "t") => Vec::new(),
         _ => vec![format!("with a limit {found}, after that {after}")],

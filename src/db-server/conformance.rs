@@ -10,6 +10,7 @@ macro_rules! conformance_tests {
     ($server:ty) => {
         $crate::conformance_tests!($server:
             conditions::conditions_select_the_same_rows_everywhere,
+            conditions::nulls_and_nth_values_are_found,
             conditions::many_rows_are_read_in_parts,
             copies::hashes_are_those_of_an_embedded_replica,
             copies::replicas_are_copied_in_both_directions,

@@ -12,9 +12,9 @@ use pyql_sqlite::StorageError;
 use pyql_sqlite::apply::{DdlBatch, Search, TableChanges};
 use pyql_sqlite::position::LogPosition;
 use pyql_sqlite::transfer::TransferSource;
-use pyql_types::Row;
-use pyql_types::fetch::Condition;
+use pyql_types::fetch::{Condition, NthValue};
 use pyql_types::id::{ClusterId, Index, ObjectId, TableId};
+use pyql_types::{Row, Value};
 
 use super::query::{Cancellation, QueryCall, QueryFailure, RowBatches, WholeQuery};
 
@@ -87,6 +87,10 @@ pub trait QueryConnection: Send {
         table: &Arc<Table>,
         conditions: &[Condition],
     ) -> Result<Option<Vec<Row>>>;
+
+    /// Returns the value, or one near it. `None` if there are too few rows, or if the server
+    /// cannot sort by the column.
+    async fn nth_value(&mut self, table: &Arc<Table>, search: &NthValue) -> Result<Option<Value>>;
 
     /// Reads at most `limit` rows in the order of their keys, after the key `after`.
     async fn page(

@@ -7,9 +7,9 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_sqlite::StorageError;
 use pyql_sqlite::position::LogPosition;
 use pyql_types::compare::is_equal;
-use pyql_types::fetch::{Condition, FetchedRows, RowFilter, RowRequest};
+use pyql_types::fetch::{Condition, FetchedRows, NthValue, RowFilter, RowRequest};
 use pyql_types::id::{Index, TableId};
-use pyql_types::{Row, row_bytes};
+use pyql_types::{Row, Value, row_bytes};
 
 use super::connection::{LookUp, QueryConnection, Server, table_of};
 use super::pages::Pages;
@@ -167,6 +167,18 @@ impl ServerSnapshot {
         Ok(widened)
     }
 
+    /// See [`QueryConnection::nth_value`].
+    pub async fn nth_value(
+        &mut self,
+        table: TableId,
+        search: &NthValue,
+    ) -> Result<Option<Value>, StorageError> {
+        let table = self.table(table)?;
+        let positions = search.conditions.iter().map(|it| it.position);
+        check_columns(&table, positions.chain([search.position]))?;
+        self.session.nth_value(&table, search).await
+    }
+
     /// Reads some of the wanted rows. Also returns which are left.
     async fn find_some(
         &mut self,
@@ -209,12 +221,7 @@ impl ServerSnapshot {
                 Ok((rows, left))
             }
             RowFilter::Where(conditions) => {
-                if conditions
-                    .iter()
-                    .any(|it| it.position >= table.columns.len())
-                {
-                    return Err(no_such_column());
-                }
+                check_columns(&table, conditions.iter().map(|it| it.position))?;
                 let mut rows = Vec::new();
                 let mut bytes = 0;
                 while bytes < FOUND_BYTES {
@@ -226,6 +233,7 @@ impl ServerSnapshot {
                 }
                 Ok((rows, vec![RowFilter::Where(conditions)]))
             }
+            RowFilter::First(_) => Err(StorageError::failed("first rows without a boundary")),
         }
     }
 
@@ -251,6 +259,15 @@ fn look_up<'a>(
             values,
         })
         .ok_or_else(no_such_column)
+}
+
+/// Validates positions that came over the network.
+fn check_columns(
+    table: &Table,
+    mut positions: impl Iterator<Item = usize>,
+) -> Result<(), StorageError> {
+    let is_valid = positions.all(|position| position < table.columns.len());
+    is_valid.then_some(()).ok_or_else(no_such_column)
 }
 
 fn no_such_column() -> StorageError {

@@ -9,6 +9,7 @@
 pub mod agent;
 pub mod answer;
 pub mod apply_batch;
+mod boundary;
 mod calls;
 pub mod channel;
 pub mod directory;

@@ -265,6 +265,8 @@ pub struct FetchedSnapshot {
     pub found: Vec<FetchedRows>,
     /// The small tables of which all rows are returned although only some were asked for.
     pub widened: Vec<TableId>,
+    /// The requests that were answered in place of those for the first rows in an order.
+    pub ranges: Vec<RowRequest>,
     /// The snapshot, if it has more rows to return.
     pub more: Option<SnapshotId>,
 }

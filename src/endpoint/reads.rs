@@ -20,6 +20,7 @@ use pyql_types::fetch::{FetchedRows, OutdatedRows, RowFilter, RowRequest};
 use pyql_types::id::{Index, TableId};
 
 use super::apply_batch::failed;
+use super::boundary::{self, SortedValues};
 use super::gate::Gate;
 use super::message::{
     CallResult, EndpointAnswer, EndpointRequest, Fetch, Fetched, FetchedMore, FetchedSnapshot,
@@ -65,7 +66,7 @@ pub(super) trait SnapshotSource: Send + Sync {
 
 /// A snapshot of a database.
 #[async_trait]
-pub(super) trait SourceSnapshot: Send {
+pub(super) trait SourceSnapshot: SortedValues {
     fn reached(&self) -> SnapshotPosition;
 
     fn schema(&self) -> &Arc<Schema>;
@@ -274,6 +275,8 @@ impl ReadService {
         wanted.extend(request.wanted.into_iter().filter(is_stored));
         let schema = request.is_new.then(|| snapshot.schema().clone());
         let widened = snapshot.widen(&mut wanted).await.map_err(failed)?;
+        let ranges = boundary::resolve(&mut *snapshot, &mut wanted).await;
+        let ranges = ranges.map_err(failed)?;
         let found = snapshot.find(&mut wanted).await.map_err(failed)?;
         Ok(Fetched::Snapshot(FetchedSnapshot {
             applied: snapshot.reached().applied,
@@ -283,6 +286,7 @@ impl ReadService {
             forgotten: changes.forgotten,
             found,
             widened,
+            ranges,
             more: self.keep(snapshot, wanted).await,
         }))
     }
@@ -390,6 +394,7 @@ impl FetchedSnapshot {
             forgotten: Vec::new(),
             found: Vec::new(),
             widened: Vec::new(),
+            ranges: Vec::new(),
             more: None,
         }
     }

@@ -8,13 +8,13 @@ use std::collections::HashMap;
 use pyql_db_server::connection::Result;
 use pyql_db_server::pages::Pages;
 use pyql_types::encode::encode_key;
-use pyql_types::fetch::{Comparison, Condition};
+use pyql_types::fetch::{Among, Comparison, Condition, NthValue};
 use pyql_types::name::{joined, quote};
 use pyql_types::value::estimated_bytes;
 use pyql_types::{Row, Value, ordered};
 
-use super::layout::Layout;
-use super::native::Literal;
+use super::layout::{Layout, PREFIX_CHARACTERS};
+use super::native::{self, Literal};
 use super::rows::hash;
 use super::session::{Record, Session};
 
@@ -173,6 +173,7 @@ impl Layout {
             let stored = self.columns[it.position].as_ref()?;
             let ty = &self.table.columns[it.position].ty;
             let operator = match it.comparison {
+                _ if it.value.is_null() => return Some(format!("{} IS NULL", stored.indexed())),
                 Comparison::Equal => {
                     return Some(self.one_of(&[it.position], &[&vec![it.value.clone()]]));
                 }
@@ -185,6 +186,38 @@ impl Layout {
                 .then(|| format!("{} {operator} {nearest}", quote(&stored.name)))
         });
         terms.fold(ALL.to_owned(), |all, term| format!("{all} AND {term}"))
+    }
+
+    /// Returns about the value that a search asks for: conditions may select too many rows, and
+    /// the column has nearest values. `None` if there are too few rows, or if the server cannot
+    /// sort by the column.
+    pub(super) async fn nth_value(
+        &self,
+        session: &mut Session,
+        search: &NthValue,
+    ) -> Result<Option<Value>> {
+        let ty = &self.table.columns[search.position].ty;
+        let stored = self.columns[search.position].as_ref();
+        let Some(stored) = stored.filter(|it| it.native.keeps_order(ty)) else {
+            return Ok(None);
+        };
+        let mut column = quote(&stored.name);
+        if stored.native.bytes().is_none() && search.among != Among::Nulls {
+            // Long values may not fit into the server's sort buffer.
+            column = format!("LEFT({column}, {PREFIX_CHARACTERS})");
+        }
+        let sql = format!(
+            "SELECT {column} FROM {} WHERE {} AND {} LIMIT 1 OFFSET {}",
+            quote(&self.name),
+            self.all_of(&search.conditions),
+            search.among.clauses(&column),
+            search.offset
+        );
+        let found = session.fetch(&sql).await?;
+        Ok(found.first().and_then(|record| match record.bytes(0) {
+            Some(bytes) => native::read(bytes, ty),
+            None => Some(Value::Null),
+        }))
     }
 
     /// Reads the next rows that satisfy a condition. `None` at the end.

@@ -14,10 +14,10 @@ use pyql_db_server::pages::Pages;
 use pyql_db_server::query::{Cancellation, QueryCall, QueryFailure, RowBatches, WholeQuery};
 use pyql_sqlite::StorageError;
 use pyql_sqlite::position::LogPosition;
-use pyql_types::Row;
-use pyql_types::fetch::Condition;
+use pyql_types::fetch::{Condition, NthValue};
 use pyql_types::id::{Index, ObjectId, SchemaVersion};
 use pyql_types::name::quote;
+use pyql_types::{Row, Value};
 
 use super::config::Config;
 use super::entries;
@@ -184,6 +184,11 @@ impl QueryConnection for MysqlReader {
             self.pages = Some(pages);
         }
         Ok(page)
+    }
+
+    async fn nth_value(&mut self, table: &Arc<Table>, search: &NthValue) -> Result<Option<Value>> {
+        let layout = self.layouts.of(table);
+        layout.nth_value(&mut self.session, search).await
     }
 
     async fn page(

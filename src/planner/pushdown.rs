@@ -2,15 +2,21 @@
 //! are fetched from a replica in another process.
 //!
 //! Only terms are used that every needed row satisfies: those that are joined by AND
-//! in the WHERE or in an inner join of the SELECT that names the table. If an outer
+//! in the WHERE or in an inner join of the SELECT that names the table, or of one that has
+//! this SELECT in its FROM. If an outer
 //! join may replace the table's row by NULLs, only its own ON counts. Of these
 //! terms, those that compare columns with values that are known before the query
 //! runs: the equality of indexed columns, otherwise all comparisons. If there are none,
 //! the equality of an indexed column with a column of a table whose rows are known.
 //!
+//! ORDER BY with LIMIT, `min` and `max` need only the first of these rows; see [`LimitedScan`].
+//!
 //! Not handled: keys that come from subqueries, CTEs and outer queries.
 
 mod joined;
+mod limit;
+mod prefix;
+mod subquery;
 mod table_use;
 
 use std::collections::BTreeMap;
@@ -29,7 +35,9 @@ use pyql_types::{Row, Type, Value};
 use super::point::{self, comparison, equality, is_fixed, own_column};
 
 pub use joined::IndexedJoin;
-use table_use::{TableUse, indexes, may_order, may_search};
+use limit::Limit;
+pub use limit::LimitedScan;
+use table_use::{TableUse, indexes, is_unique, may_order, may_search};
 pub use table_use::{VALUES_MAX, is_ordered_alike};
 
 /// The searches that cover all rows that a query can read.
@@ -37,6 +45,8 @@ pub use table_use::{VALUES_MAX, is_ordered_alike};
 pub struct Pushdown {
     /// For each table one or more searches, or all rows.
     pub rows: BTreeMap<TableId, Vec<RowFilter>>,
+    /// Searches of which only the first rows in an order are needed.
+    pub limited: Vec<LimitedScan>,
     /// Further rows, whose keys are in the rows before them.
     pub joined: Vec<IndexedJoin>,
 }
@@ -48,7 +58,7 @@ pub fn required_rows(query: &Query, parameters: &[Value], context: &Context) -> 
         context,
         found: Pushdown::default(),
     };
-    analyzer.query(query);
+    analyzer.query(query, &[], None);
     analyzer.found
 }
 
@@ -92,49 +102,89 @@ struct Analyzer<'a> {
 }
 
 impl Analyzer<'_> {
-    fn query(&mut self, query: &Query) {
+    /// Visits a query of whose rows only those are needed that satisfy `passed`. `outer` is the
+    /// limit of a query that has this one in its FROM, at any depth.
+    fn query(&mut self, query: &Query, passed: &[Expression], outer: Option<&Limit<'_>>) {
         for common in &query.with {
-            self.query(&common.query);
+            self.query(&common.query, &[], None);
         }
         match &query.body {
-            Body::Select(select) => self.select(select),
+            Body::Select(select) => {
+                let own = Limit::of(query, select, &|it| self.value(it));
+                self.select(select, passed, own.as_ref().or(outer));
+            }
             Body::Values(_) => {}
             Body::SetOperation { left, right, .. } => {
-                self.query(left);
-                self.query(right);
+                self.query(left, &[], None);
+                self.query(right, &[], None);
             }
         }
         // The queries in FROM and WITH are visited above, those in expressions here.
         visit::own_expressions(query, &mut |expression| self.subqueries(expression));
     }
 
-    fn select(&mut self, select: &Select) {
+    fn select(&mut self, select: &Select, passed: &[Expression], limit: Option<&Limit<'_>>) {
         let mut terms = Vec::new();
         select
             .filter
             .iter()
             .for_each(|it| add_terms(it, &mut terms));
-        let mut uses = Vec::new();
-        for item in &select.from {
-            self.from(item, &terms, &mut uses);
-        }
-        let mut known = Vec::new();
-        let mut others = Vec::new();
-        for table_use in uses {
-            let rows = self.search(table_use.table, table_use.relation, &table_use.terms);
-            let rows = rows.or_else(|| self.conditions(&table_use));
-            match rows {
-                Some(rows) => {
-                    self.add(table_use.table, rows);
-                    known.push(table_use);
-                }
-                None => others.push(table_use),
+        for term in passed {
+            if !terms.contains(&term) {
+                terms.push(term);
             }
         }
-        self.found.joined.extend(joined::take(&mut others, known));
+        let mut others = Vec::new();
+        for item in &select.from {
+            self.from(item, &terms, limit, &mut others);
+        }
+        let mut known = Vec::new();
+        for is_last_resort in [false, true] {
+            let is_restricted = |it: &mut TableUse<'_>| self.restrict(it, limit, is_last_resort);
+            known.extend(others.extract_if(.., is_restricted));
+            let joined = joined::take(&mut others, &mut known);
+            self.found.joined.extend(joined);
+        }
         for table_use in others {
             self.add(table_use.table, RowFilter::All { after: None });
         }
+    }
+
+    /// Adds a search for some rows of a table, and returns whether there is one. A limit alone
+    /// and ranges of texts are a last resort, since the keys of a join usually select fewer rows.
+    fn restrict(
+        &mut self,
+        table_use: &TableUse<'_>,
+        limit: Option<&Limit<'_>>,
+        is_last_resort: bool,
+    ) -> bool {
+        let table = table_use.table;
+        let search = self.search(table, table_use.relation, &table_use.terms);
+        let mut conditions = self.conditions(table_use);
+        let is_text_range = |it: &Condition| {
+            it.comparison != Comparison::Equal && matches!(it.value, Value::Text(_))
+        };
+        if !is_last_resort && search.is_none() && conditions.iter().all(is_text_range) {
+            return false;
+        }
+        let mut limit = limit.filter(|it| it.applies_to(table));
+        if let Some(RowFilter::With { positions, values }) = &search {
+            match &values[..] {
+                [values] if limit.is_some() && !is_unique(table, positions) => {
+                    let equal = Condition::all_equal(positions, values);
+                    conditions.retain(|it| !equal.contains(it));
+                    conditions = [equal, conditions].concat();
+                }
+                _ => limit = None,
+            }
+        }
+        match (limit, search) {
+            (Some(limit), _) => self.found.limited.extend(limit.scans(&conditions)),
+            (None, Some(search)) => self.add(table, search),
+            (None, None) if conditions.is_empty() => return false,
+            (None, None) => self.add(table, RowFilter::Where(conditions)),
+        }
+        true
     }
 
     fn add(&mut self, table: &Table, rows: RowFilter) {
@@ -150,7 +200,13 @@ impl Analyzer<'_> {
 
     /// Visits an item of FROM, of which only rows are needed that satisfy the terms.
     /// Adds the tables in it to `uses`.
-    fn from<'a>(&mut self, item: &'a From, terms: &[&'a Expression], uses: &mut Vec<TableUse<'a>>) {
+    fn from<'a>(
+        &mut self,
+        item: &'a From,
+        terms: &[&'a Expression],
+        limit: Option<&Limit<'_>>,
+        uses: &mut Vec<TableUse<'a>>,
+    ) {
         match item {
             From::Table {
                 relation, table, ..
@@ -160,7 +216,13 @@ impl Analyzer<'_> {
                 terms: terms.to_vec(),
             }),
             From::Common { .. } | From::Function { .. } => {}
-            From::Subquery { query, .. } => self.query(query),
+            From::Subquery {
+                relation, query, ..
+            } => self.query(
+                query,
+                &subquery::passed_terms(query, *relation, terms),
+                limit,
+            ),
             From::Join {
                 kind,
                 left,
@@ -168,15 +230,15 @@ impl Analyzer<'_> {
                 on,
             } => {
                 let [of_left, of_right] = terms_of_sides(*kind, on.as_ref(), terms);
-                self.from(left, &of_left, uses);
-                self.from(right, &of_right, uses);
+                self.from(left, &of_left, limit, uses);
+                self.from(right, &of_right, limit, uses);
             }
         }
     }
 
     fn subqueries(&mut self, expression: &Expression) {
         if let Some(query) = visit::subquery(expression) {
-            self.query(query);
+            self.query(query, &[], None);
         }
         visit::children(expression, &mut |child| self.subqueries(child));
     }
@@ -276,9 +338,8 @@ impl Analyzer<'_> {
         (values.len() <= VALUES_MAX).then_some((position, values))
     }
 
-    /// Returns the conditions on columns without a suitable index. `None` if there are
-    /// none.
-    fn conditions(&self, table_use: &TableUse<'_>) -> Option<RowFilter> {
+    /// Returns the terms that databases can evaluate, as conditions.
+    fn conditions(&self, table_use: &TableUse<'_>) -> Vec<Condition> {
         let TableUse {
             relation,
             table,
@@ -297,8 +358,10 @@ impl Analyzer<'_> {
                 value,
             })
         });
-        let conditions: Vec<Condition> = conditions.collect();
-        (!conditions.is_empty()).then_some(RowFilter::Where(conditions))
+        let prefixes = terms
+            .iter()
+            .filter_map(|term| prefix::range(term, table_use, &|it| self.value(it)));
+        conditions.chain(prefixes.flatten()).collect()
     }
 
     /// Evaluates a value. Returns `None` on an error, which the query will report, and for
@@ -337,180 +400,4 @@ pub fn add_terms<'a>(condition: &'a Expression, terms: &mut Vec<&'a Expression>)
 }
 
 #[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use pyql_catalog::schema::Schema;
-    use pyql_parser::parse::parse;
-
-    use super::*;
-    use crate::bind::{Binding, plan};
-    use crate::statement::Statement;
-    use crate::testing::context;
-
-    const TABLES: &str = "
-        CREATE TABLE t (id int PRIMARY KEY, name text UNIQUE, kind int, x int);
-        CREATE INDEX ON t (kind, x);
-        CREATE TABLE u (a int, b int, PRIMARY KEY (a, b));";
-
-    /// The searches of a query: the columns and the values, or `all`.
-    fn searches(schema: &mut Arc<Schema>, sql: &str) -> String {
-        let context = context();
-        let system = Arc::new(Schema::empty());
-        let mut described = Vec::new();
-        for parsed in parse(sql).unwrap() {
-            let binding = Binding {
-                schema,
-                system: &system,
-                context: &context,
-            };
-            let statement = plan(&parsed, &binding, &[]).unwrap().statement;
-            match statement {
-                Statement::Schema(change) => {
-                    *schema = Arc::new(schema.apply(&change.changes).unwrap());
-                }
-                Statement::Query(query) => {
-                    let needed = required_rows(&query, &[], &context);
-                    let name = |id| &schema.table(id).unwrap().name;
-                    for (id, found) in needed.rows {
-                        let found: Vec<String> = found.iter().map(describe).collect();
-                        described.push(format!("{} {}", name(id), found.join(" ")));
-                    }
-                    for joined in needed.joined {
-                        let Body::Select(keys) = &joined.keys.body else {
-                            panic!("{:?}", joined.keys);
-                        };
-                        let From::Table { alias, .. } = &keys.from[0] else {
-                            panic!("{:?}", keys.from);
-                        };
-                        let of = name(joined.table);
-                        let position = joined.position;
-                        described.push(format!("{of} [{position}] from {alias}"));
-                    }
-                }
-                other => panic!("{other:?}"),
-            }
-        }
-        described.join(", ")
-    }
-
-    fn describe(rows: &RowFilter) -> String {
-        let text = |value: &Value| match value {
-            Value::Int(number) => number.to_string(),
-            Value::Text(text) => text.to_string(),
-            other => format!("{other:?}"),
-        };
-        let condition = |it: &Condition| {
-            let operator = it.comparison.operator();
-            format!("[{}]{operator}{}", it.position, text(&it.value))
-        };
-        let (positions, values) = match rows {
-            RowFilter::All { .. } => return "all".to_owned(),
-            RowFilter::With { positions, values } => (positions, values),
-            RowFilter::Where(conditions) => {
-                let conditions: Vec<String> = conditions.iter().map(condition).collect();
-                return conditions.join("&");
-            }
-        };
-        let row = |row: &Row| row.iter().map(text).collect::<Vec<_>>().join("+");
-        let values: Vec<String> = values.iter().map(row).collect();
-        format!("{positions:?}={}", values.join("|"))
-    }
-
-    /// Queries, and the rows that are fetched for them.
-    const SEARCHES: &[(&str, &str)] = &[
-        ("SELECT * FROM t", "t all"),
-        ("SELECT * FROM t WHERE id = 5 AND x > 1", "t [0]=5"),
-        ("SELECT * FROM t WHERE name = 'a' AND kind = 2", "t [1]=a"),
-        ("SELECT * FROM t WHERE kind = 2", "t [2]=2"),
-        ("SELECT * FROM t WHERE kind = 2 AND x = 3", "t [2, 3]=2+3"),
-        ("SELECT * FROM t WHERE x = 3", "t [3]=3"),
-        ("SELECT * FROM t WHERE x > 3 AND 7 >= x", "t [3]>3&[3]<=7"),
-        (
-            "SELECT * FROM t WHERE id BETWEEN 2 AND 5",
-            "t [0]>=2&[0]<=5",
-        ),
-        ("SELECT * FROM t WHERE x > 3 AND name > 'a'", "t [3]>3"),
-        ("SELECT * FROM t WHERE name > 'a'", "t all"),
-        ("SELECT * FROM t WHERE x > 3 OR x < 1", "t all"),
-        ("SELECT * FROM t WHERE x > id", "t all"),
-        ("SELECT * FROM t WHERE x > 1.5", "t all"),
-        ("SELECT * FROM t WHERE x > NULL::int", "t all"),
-        ("SELECT * FROM t WHERE id IN (1, 2, NULL)", "t [0]=1|2"),
-        ("SELECT * FROM t WHERE id = NULL::int", "t [0]="),
-        ("SELECT * FROM t WHERE id = 1 OR kind = 2", "t all"),
-        ("SELECT * FROM t WHERE id <> 1", "t all"),
-        ("SELECT * FROM t WHERE id NOT IN (1)", "t all"),
-        ("SELECT * FROM u WHERE b = 2 AND a = 1", "u [0, 1]=1+2"),
-        ("SELECT * FROM u WHERE b = 2", "u [1]=2"),
-        // The terms of another table say nothing, except in its own place.
-        (
-            "SELECT * FROM t JOIN u ON a = id WHERE id = 1",
-            "t [0]=1, u [0] from t",
-        ),
-        ("SELECT * FROM t JOIN u ON a = id", "t all, u all"),
-        (
-            "SELECT * FROM t, u WHERE b = id AND x = 1",
-            "t [3]=1, u all",
-        ),
-        (
-            "SELECT * FROM t LEFT JOIN u ON a = x AND b < 5 WHERE id = 1",
-            "t [0]=1, u [1]<5",
-        ),
-        (
-            "SELECT * FROM t LEFT JOIN u ON a = x WHERE id = 1",
-            "t [0]=1, u [0] from t",
-        ),
-        (
-            "SELECT * FROM t RIGHT JOIN u ON a = x WHERE id = 1",
-            "t all, u all",
-        ),
-        (
-            "SELECT * FROM t, u, t AS s WHERE t.id = 1 AND a = t.x AND s.id = b",
-            "t [0]=1, u [0] from t, t [0] from u",
-        ),
-        (
-            "SELECT * FROM t JOIN u ON a = 4 AND id = 3",
-            "t [0]=3, u [0]=4",
-        ),
-        // Rows that an ON excludes are still returned by an outer join.
-        (
-            "SELECT * FROM t LEFT JOIN u ON a = 4 AND id = 3",
-            "t all, u [0]=4",
-        ),
-        (
-            "SELECT * FROM t LEFT JOIN u ON a = id WHERE a = 4",
-            "t all, u all",
-        ),
-        (
-            "SELECT * FROM t RIGHT JOIN u ON id = 3 WHERE a = 4",
-            "t [0]=3, u [0]=4",
-        ),
-        (
-            "SELECT * FROM t FULL JOIN u ON a = id WHERE id = 3",
-            "t all, u all",
-        ),
-        // Each place where a table is named needs its own rows.
-        (
-            "SELECT * FROM t WHERE id = 1 AND EXISTS (SELECT FROM t AS s WHERE s.id = 2)",
-            "t [0]=1 [0]=2",
-        ),
-        (
-            "SELECT (SELECT count(*) FROM t) FROM t WHERE id = 1",
-            "t all",
-        ),
-        (
-            "WITH w AS (SELECT * FROM t WHERE id = 1) SELECT * FROM w UNION SELECT * FROM t WHERE id = 2",
-            "t [0]=1 [0]=2",
-        ),
-    ];
-
-    #[test]
-    fn too_few_rows_are_never_enough() {
-        let mut schema = Arc::new(Schema::empty());
-        searches(&mut schema, TABLES);
-        for (sql, expected) in SEARCHES {
-            assert_eq!(searches(&mut schema, sql), *expected, "{sql}");
-        }
-    }
-}
+mod tests;

@@ -3,12 +3,12 @@
 //! Each search is one statement for all its values, which looks them up one by
 //! one in an index.
 
-use pyql_catalog::schema::Table;
+use pyql_catalog::schema::{Column, IndexKey, Table};
 use pyql_db_server::connection::{LOOK_UP_ROWS_MAX, LookUp, TableSearch};
 use pyql_db_server::pages::{FIRST_ROWS, fitting};
 use pyql_sqlite::StorageError;
 use pyql_sqlite::apply::Search;
-use pyql_types::fetch::Condition;
+use pyql_types::fetch::{Among, Condition, NthValue};
 use pyql_types::id::Index;
 use pyql_types::name::{joined, quote};
 use pyql_types::{Row, Type, Value};
@@ -178,26 +178,7 @@ impl RowsWhere {
         table: &Table,
         conditions: &[Condition],
     ) -> Result<RowsWhere, StorageError> {
-        let mut terms = Vec::new();
-        let mut parameters = Vec::new();
-        for (condition, number) in conditions.iter().zip(1..) {
-            let column = table.columns.get(condition.position);
-            let column =
-                column.ok_or_else(|| StorageError::failed("a table without this column"))?;
-            // The value may be outside of the range of a smaller type.
-            let ty = if column.ty.is_integer() {
-                Type::Int8
-            } else {
-                column.ty.without_modifier()
-            };
-            let name = quote(&column.name);
-            let operator = condition.comparison.operator();
-            let value = format!("${number}::{}", stored::server_type(&ty));
-            let name = stored::compared(&name, &ty);
-            let value = stored::compared(&value, &ty);
-            terms.push(format!("{name} {operator} {value}"));
-            parameters.push(Parameter::value(&condition.value, &ty));
-        }
+        let (terms, parameters) = terms(table, conditions)?;
         // The name belongs to one table, because a prepared FETCH has fixed columns.
         let cursor = format!("pyql_rows_{}", table.id);
         let declare = format!(
@@ -238,6 +219,77 @@ impl RowsWhere {
         let close = format!("CLOSE {}", self.cursor);
         session.fetch(&close, Vec::new()).await.map(drop)
     }
+}
+
+/// Returns the value that a search asks for, if there are enough rows.
+pub(super) async fn nth_value(
+    session: &mut Session,
+    table: &Table,
+    search: &NthValue,
+) -> Result<Option<Value>, StorageError> {
+    let column = column_at(table, search.position)?;
+    let name = quote(&column.name);
+    let (mut terms, mut parameters) = terms(table, &search.conditions)?;
+    terms.push(search.among.clauses(&name));
+    // No NULL is sorted, but an index is only used if it has them at the same end.
+    let mut parts = table.built_indexes().flat_map(|it| &it.columns);
+    let part = parts.find(|it| it.key == IndexKey::Column(column.id));
+    let nulls = match (search.among, part) {
+        (Among::Values { descending }, Some(part)) => {
+            let is_first = part.nulls_first == (part.descending == descending);
+            if is_first {
+                "NULLS FIRST"
+            } else {
+                "NULLS LAST"
+            }
+        }
+        _ => "",
+    };
+    parameters.push(Parameter::integer(search.offset));
+    let sql = format!(
+        "SELECT {name} FROM {} WHERE {} {nulls} LIMIT 1 OFFSET ${}::int8",
+        table.qualified(),
+        terms.join(" AND "),
+        parameters.len()
+    );
+    let rows = session.fetch(&sql, parameters).await?;
+    let value = rows.first().map(|row| receive(row, 0, &column.ty));
+    value.transpose()
+}
+
+/// The terms of WHERE for conditions, and their parameters.
+fn terms(
+    table: &Table,
+    conditions: &[Condition],
+) -> Result<(Vec<String>, Vec<Parameter>), StorageError> {
+    let mut terms = Vec::new();
+    let mut parameters = Vec::new();
+    for condition in conditions {
+        let column = column_at(table, condition.position)?;
+        let name = quote(&column.name);
+        if condition.value.is_null() {
+            terms.push(format!("{name} IS NULL"));
+            continue;
+        }
+        // The value may be outside of the range of a smaller type.
+        let ty = if column.ty.is_integer() {
+            Type::Int8
+        } else {
+            column.ty.without_modifier()
+        };
+        parameters.push(Parameter::value(&condition.value, &ty));
+        let operator = condition.comparison.operator();
+        let value = format!("${}::{}", parameters.len(), stored::server_type(&ty));
+        let name = stored::compared(&name, &ty);
+        let value = stored::compared(&value, &ty);
+        terms.push(format!("{name} {operator} {value}"));
+    }
+    Ok((terms, parameters))
+}
+
+fn column_at(table: &Table, position: usize) -> Result<&Column, StorageError> {
+    let column = table.columns.get(position);
+    column.ok_or_else(|| StorageError::failed("a table without this column"))
 }
 
 /// The statement of a search and the types of its values. The first parameter

@@ -11,9 +11,9 @@ use pyql_db_server::connection::{LookUp, Outcomes, QueryConnection, Result, SMAL
 use pyql_db_server::query::{Cancellation, QueryCall, QueryFailure, RowBatches, WholeQuery};
 use pyql_sqlite::position::LogPosition;
 use pyql_sqlite::transfer::READ_BYTES;
-use pyql_types::fetch::Condition;
+use pyql_types::fetch::{Condition, NthValue};
 use pyql_types::id::{Index, ObjectId};
-use pyql_types::{Row, row_bytes};
+use pyql_types::{Row, Value, row_bytes};
 use tokio_postgres::RowStream;
 
 use super::fetch::{self, RowsWhere};
@@ -101,6 +101,10 @@ impl QueryConnection for PostgresReader {
         }
         self.cursor = Some(cursor);
         Ok(Some(rows))
+    }
+
+    async fn nth_value(&mut self, table: &Arc<Table>, search: &NthValue) -> Result<Option<Value>> {
+        fetch::nth_value(&mut self.session, table, search).await
     }
 
     async fn page(

@@ -1,18 +1,18 @@
 //! Reads rows of a replica's file that the leader fetches, on a snapshot of its own.
 //!
-//! Rows are read in the order of their keys, so that reading can continue after any of
-//! them.
+//! Rows that are not returned at once are read in the order of their keys, so that reading can
+//! continue after any of them.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::schema::{Column, Schema, Table};
 use pyql_executor::layout::{all_names, key_columns, names};
 use pyql_executor::values;
-use pyql_types::fetch::{Condition, FetchedRows, RowFilter, RowRequest};
+use pyql_types::fetch::{Condition, FetchedRows, NthValue, RowFilter, RowRequest};
 use pyql_types::id::TableId;
 use pyql_types::name::quote;
-use pyql_types::{Row, row_bytes};
+use pyql_types::{Row, Value, row_bytes};
 use rusqlite::{Connection, params_from_iter};
 
 use super::hash::key_of;
@@ -75,6 +75,34 @@ impl FileSnapshot {
         Ok(found)
     }
 
+    /// Returns the value that a search asks for, if there are enough rows.
+    pub fn nth_value(
+        &self,
+        table: TableId,
+        search: &NthValue,
+    ) -> Result<Option<Value>, StorageError> {
+        let table = self.table(table)?;
+        let column = column_at(&table, search.position)?;
+        let name = quote(&column.storage_name());
+        let mut terms = terms(&table, &search.conditions)?;
+        terms.push(search.among.clauses(&name));
+        let sql = format!(
+            "SELECT {name} FROM {} WHERE {} LIMIT 1 OFFSET {}",
+            quote(&table.storage_name()),
+            terms.join(" AND "),
+            search.offset
+        );
+        let mut select = self.connection.prepare(&sql)?;
+        let values = search.conditions.iter().map(|it| values::encode(&it.value));
+        let mut stored = select.query(params_from_iter(values))?;
+        let Some(row) = stored.next()? else {
+            return Ok(None);
+        };
+        let value = values::decode(row.get_ref(0)?, &column.ty);
+        let value = value.map_err(|error| StorageError::Unreadable(error.to_string()))?;
+        Ok(Some(value))
+    }
+
     /// Reads some of the wanted rows. Also returns whether none are left.
     fn find_some(
         &mut self,
@@ -86,6 +114,9 @@ impl FileSnapshot {
             // The snapshot knows better where it has stopped.
             RowFilter::All { .. } => self.read(table, &[], room)?,
             RowFilter::Where(conditions) => self.read(table, conditions, room)?,
+            RowFilter::First(_) => {
+                return Err(StorageError::failed("first rows without a boundary"));
+            }
             RowFilter::With { positions, values } => {
                 let Some(next) = values.last() else {
                     return Ok((Vec::new(), true));
@@ -109,10 +140,36 @@ impl FileSnapshot {
         room: &mut usize,
     ) -> Result<Vec<Row>, StorageError> {
         let after = self.last.take();
-        let sql = select(table, conditions, after.as_ref())?;
-        let mut select = self.connection.prepare_cached(&sql)?;
-        let values = conditions.iter().map(|it| &it.value);
-        let values = values.chain(after.iter().flatten()).map(values::encode);
+        let values = || conditions.iter().map(|it| &it.value);
+        let mut sql = select(table, conditions, after.as_ref())?;
+        if after.is_none() && !conditions.is_empty() {
+            // With ORDER BY, SQLite would rather read the whole table than a range of an index.
+            let mut left = *room;
+            let rows = self.rows(table, &sql, values(), &mut left)?;
+            if left > 0 {
+                *room = left;
+                return Ok(rows);
+            }
+        }
+        sql.push_str(" ORDER BY ");
+        sql.push_str(&names(table, &key_columns(table)));
+        let rows = self.rows(table, &sql, values().chain(after.iter().flatten()), room)?;
+        if *room == 0 {
+            self.last = rows.last().map(|row| key_of(table, row));
+        }
+        Ok(rows)
+    }
+
+    /// Reads the rows of a statement until there is no more room.
+    fn rows<'a>(
+        &self,
+        table: &Table,
+        sql: &str,
+        values: impl Iterator<Item = &'a Value>,
+        room: &mut usize,
+    ) -> Result<Vec<Row>, StorageError> {
+        let mut select = self.connection.prepare_cached(sql)?;
+        let values = values.map(values::encode);
         let mut stored = select.query(params_from_iter(values))?;
         let mut rows = Vec::new();
         while let Some(row) = stored.next()? {
@@ -121,7 +178,6 @@ impl FileSnapshot {
             *room = room.saturating_sub(row_bytes(&row));
             rows.push(row);
             if *room == 0 {
-                self.last = rows.last().map(|row| key_of(table, row));
                 break;
             }
         }
@@ -142,13 +198,7 @@ fn select(
     after: Option<&Row>,
 ) -> Result<String, StorageError> {
     let key = names(table, &key_columns(table));
-    let mut terms = Vec::with_capacity(conditions.len() + 1);
-    for condition in conditions {
-        let column = table.columns.get(condition.position);
-        let column = column.ok_or_else(|| StorageError::failed("a table without this column"))?;
-        let operator = condition.comparison.operator();
-        terms.push(format!("{} {operator} ?", quote(&column.storage_name())));
-    }
+    let mut terms = terms(table, conditions)?;
     if let Some(after) = after {
         let marks = vec!["?"; after.len()].join(", ");
         terms.push(format!("({key}) > ({marks})"));
@@ -160,7 +210,23 @@ fn select(
     };
     let columns = all_names(table);
     let name = quote(&table.storage_name());
-    Ok(format!(
-        "SELECT {columns} FROM {name} {filter} ORDER BY {key}"
-    ))
+    Ok(format!("SELECT {columns} FROM {name} {filter}"))
+}
+
+/// The terms of WHERE for conditions, each with a parameter for its value.
+fn terms(table: &Table, conditions: &[Condition]) -> Result<Vec<String>, StorageError> {
+    let terms = conditions.iter().map(|condition| {
+        let name = quote(&column_at(table, condition.position)?.storage_name());
+        let operator = match condition.value {
+            Value::Null => "IS",
+            _ => condition.comparison.operator(),
+        };
+        Ok(format!("{name} {operator} ?"))
+    });
+    terms.collect()
+}
+
+fn column_at(table: &Table, position: usize) -> Result<&Column, StorageError> {
+    let column = table.columns.get(position);
+    column.ok_or_else(|| StorageError::failed("a table without this column"))
 }

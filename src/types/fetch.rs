@@ -55,9 +55,121 @@ pub enum RowFilter {
     },
     /// The rows that satisfy all of these conditions.
     Where(Vec<Condition>),
+    /// About the first rows in an order. The replica replaces it by other filters, and
+    /// answers with these.
+    First(FirstRows),
 }
 
-/// A comparison of the column at a position with a value that is not NULL.
+/// The first rows in an order, of those that satisfy conditions.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct FirstRows {
+    pub conditions: Vec<Condition>,
+    pub order: Vec<SortColumn>,
+    pub count: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct SortColumn {
+    pub position: usize,
+    pub descending: bool,
+    pub nulls: Nulls,
+}
+
+/// Where the NULLs of a column are sorted.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Nulls {
+    /// The column has none.
+    Absent,
+    First,
+    Last,
+}
+
+impl FirstRows {
+    /// The filter for all rows that satisfy the conditions.
+    pub fn unlimited(&self) -> RowFilter {
+        let all = || self.conditions.iter();
+        if self.conditions.is_empty() {
+            RowFilter::All { after: None }
+        } else if all().all(|it| it.comparison == Comparison::Equal) {
+            RowFilter::With {
+                positions: all().map(|it| it.position).collect(),
+                values: vec![all().map(|it| it.value.clone()).collect()],
+            }
+        } else {
+            RowFilter::Where(self.conditions.clone())
+        }
+    }
+
+    /// The filters for all rows that are not sorted after a boundary, which has values for the
+    /// first sort columns. They include all rows that tie with it.
+    pub fn up_to(&self, boundary: &[Value]) -> Vec<RowFilter> {
+        // No value is sorted after a NULL that comes last.
+        let is_bound = |(column, value): &(&SortColumn, &Value)| {
+            !value.is_null() || column.nulls == Nulls::First
+        };
+        let bounds = self.order.iter().zip(boundary).take_while(is_bound);
+        let mut bounds = bounds.peekable();
+        let mut tied = self.conditions.clone();
+        let mut filters = Vec::new();
+        while let Some((column, value)) = bounds.next() {
+            let is_last = bounds.peek().is_none();
+            let mut add = |it| filters.push(RowFilter::Where([&tied[..], &[it]].concat()));
+            if column.nulls == Nulls::First && (is_last || !value.is_null()) {
+                add(Condition::same(column.position, Value::Null));
+            }
+            if !value.is_null() {
+                add(Condition {
+                    position: column.position,
+                    comparison: match (column.descending, is_last) {
+                        (false, false) => Comparison::Less,
+                        (false, true) => Comparison::LessOrEqual,
+                        (true, false) => Comparison::Greater,
+                        (true, true) => Comparison::GreaterOrEqual,
+                    },
+                    value: value.clone(),
+                });
+            }
+            tied.push(Condition::same(column.position, value.clone()));
+        }
+        if filters.is_empty() {
+            filters.push(self.unlimited());
+        }
+        filters
+    }
+}
+
+/// A search for the value of a column in one of the rows that satisfy conditions.
+#[derive(Clone, Debug)]
+pub struct NthValue {
+    pub conditions: Vec<Condition>,
+    pub position: usize,
+    pub among: Among,
+    /// The number of rows that are skipped.
+    pub offset: u64,
+}
+
+/// The rows that a search counts: those with NULL, or the others in the order of their values.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Among {
+    Nulls,
+    Values { descending: bool },
+}
+
+impl Among {
+    /// The last term of WHERE and the ORDER BY clause, in SQL that all engines understand.
+    pub fn clauses(self, column: &str) -> String {
+        match self {
+            Among::Nulls => format!("{column} IS NULL"),
+            Among::Values { descending } => {
+                let direction = if descending { "DESC" } else { "ASC" };
+                format!("{column} IS NOT NULL ORDER BY {column} {direction}")
+            }
+        }
+    }
+}
+
+/// A comparison of the column at a position with a value. With NULL, the comparison is
+/// [`Comparison::Equal`] and means IS NULL.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Condition {
     pub position: usize,
@@ -109,6 +221,9 @@ impl Comparison {
     }
 
     fn holds(self, left: &Value, right: &Value) -> bool {
+        if left.is_null() || right.is_null() {
+            return left.is_null() && right.is_null();
+        }
         let order = compare(left, right);
         match self {
             Comparison::Equal => order.is_eq(),
@@ -121,21 +236,25 @@ impl Comparison {
 }
 
 impl Condition {
+    /// The condition that the column at a position has this value, which may be NULL.
+    pub fn same(position: usize, value: Value) -> Condition {
+        Condition {
+            position,
+            comparison: Comparison::Equal,
+            value,
+        }
+    }
+
     /// The conditions that the columns at these positions have these values.
     pub fn all_equal(positions: &[usize], values: &[Value]) -> Vec<Condition> {
         let pairs = positions.iter().zip(values);
-        let equal = pairs.map(|(position, value)| Condition {
-            position: *position,
-            comparison: Comparison::Equal,
-            value: value.clone(),
-        });
+        let equal = pairs.map(|(position, value)| Condition::same(*position, value.clone()));
         equal.collect()
     }
 
     /// Whether a row satisfies the condition.
     pub fn holds(&self, row: &Row) -> bool {
-        let found = &row[self.position];
-        !found.is_null() && self.comparison.holds(found, &self.value)
+        self.comparison.holds(&row[self.position], &self.value)
     }
 
     /// Whether every row that satisfies the condition satisfies the other one, too.
@@ -184,7 +303,8 @@ mod tests {
         Comparison::GreaterOrEqual,
     ];
 
-    /// The conditions over the numbers 2, 4 and 6, tried with those from 1 to 7.
+    /// The conditions over the numbers 2, 4 and 6, and IS NULL, tried with those from 1 to 7
+    /// and NULL.
     #[test]
     fn a_condition_implies_another_if_no_row_contradicts() {
         let values = || [2, 4, 6].map(Value::Int);
@@ -195,10 +315,14 @@ mod tests {
                 value,
             })
         };
-        let conditions: Vec<Condition> = ALL.into_iter().flat_map(with).collect();
+        let mut conditions: Vec<Condition> = ALL.into_iter().flat_map(with).collect();
+        conditions.push(Condition::same(0, Value::Null));
         for one in &conditions {
             for other in &conditions {
-                let mut rows = (1..8).map(|number| vec![Value::Int(number)]);
+                let mut rows = (1..8)
+                    .map(Value::Int)
+                    .chain([Value::Null])
+                    .map(|it| vec![it]);
                 let follows = rows.all(|row| !one.holds(&row) || other.holds(&row));
                 assert_eq!(one.implies(other), follows, "{one:?} {other:?}");
             }

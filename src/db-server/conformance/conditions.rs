@@ -5,14 +5,14 @@ use pyql_expression::evaluate;
 use pyql_expression::function::resolve;
 use pyql_planner::pushdown::is_ordered_alike;
 use pyql_sqlite::fetch;
-use pyql_types::fetch::{Comparison, Condition, RowFilter, RowRequest};
+use pyql_types::fetch::{Among, Comparison, Condition, NthValue, RowFilter, RowRequest};
 
 use super::*;
 use crate::snapshot::IdleReader;
 
 /// Values of each type whose order is the same in all databases. They are compared with
 /// each other.
-const VALUES: [(&str, &[&str]); 13] = [
+const VALUES: [(&str, &[&str]); 14] = [
     ("bool", &["f", "t"]),
     ("int2", &["-32768", "-1", "0", "32767"]),
     ("int4", &["-2147483648", "-7", "0", "2147483647"]),
@@ -92,6 +92,10 @@ const VALUES: [(&str, &[&str]); 13] = [
     (
         "bytea",
         &["\\x", "\\x00", "\\x7f", "\\x80", "\\x8000", "\\xff"],
+    ),
+    (
+        "text",
+        &["", " ", "B", "a", "a\t", "a ", "a'", "é", "\u{ffff}", "😀"],
     ),
 ];
 
@@ -180,6 +184,53 @@ pub async fn conditions_select_the_same_rows_everywhere<R: TestServer>() {
                 ids.sort_by(pyql_types::compare::compare);
                 assert_eq!(ids, expected, "{ty} {condition:?}");
             }
+        }
+    }
+}
+
+pub async fn nulls_and_nth_values_are_found<R: TestServer>() {
+    let pair = with_values::<R>().await;
+    let waiting = IdleReader::connect(&pair.config, &Runtime::real()).await;
+    let mut snapshot = waiting.unwrap().pin().await.unwrap();
+    let mut embedded = fetch::FileSnapshot::open(pair.embedded.path()).unwrap();
+    for (ty, values) in VALUES {
+        let table = pair.table(&format!("of_{ty}"));
+        let mut wanted = vec![RowRequest {
+            table: table.id,
+            rows: RowFilter::Where(vec![Condition::same(1, Value::Null)]),
+            or_all: false,
+        }];
+        let null = [vec![Value::Int(values.len() as i64 + 1), Value::Null]];
+        assert_eq!(embedded.find(&mut wanted.clone()).unwrap()[0].rows, null);
+        assert_eq!(snapshot.find(&mut wanted).await.unwrap()[0].rows, null);
+        // A server may return values near the others.
+        if !["bool", "int4", "time", "uuid", "bytea", "text"].contains(&ty) {
+            continue;
+        }
+        let at = |position: usize| Some(value(values[position], &table.columns[1].ty));
+        let [up, down] = [false, true].map(|descending| Among::Values { descending });
+        for (among, offset, expected) in [
+            (up, 0, at(1)),
+            (down, 0, at(values.len() - 1)),
+            (down, values.len() - 2, at(1)),
+            (up, values.len() - 1, None),
+            (Among::Nulls, 0, Some(Value::Null)),
+            (Among::Nulls, 1, None),
+        ] {
+            let without_first = Condition {
+                position: 0,
+                comparison: Comparison::GreaterOrEqual,
+                value: Value::Int(2),
+            };
+            let search = NthValue {
+                conditions: vec![without_first],
+                position: 1,
+                among,
+                offset: offset as u64,
+            };
+            let of_file = embedded.nth_value(table.id, &search).unwrap();
+            let of_server = snapshot.nth_value(table.id, &search).await.unwrap();
+            assert_eq!([&of_file, &of_server], [&expected; 2], "{ty} {search:?}");
         }
     }
 }

@@ -11,12 +11,14 @@ use pyql_catalog::schema::Schema;
 use pyql_db_server::recent::ChangeHistory;
 use pyql_executor::connections::SnapshotPosition;
 use pyql_sqlite::{StorageError, fetch};
-use pyql_types::fetch::{FetchedRows, RowFilter, RowRequest};
+use pyql_types::Value;
+use pyql_types::fetch::{FetchedRows, NthValue, RowFilter, RowRequest};
 use pyql_types::id::TableId;
 use pyql_vfs::wal_index;
 
 use crate::Fault;
 use crate::apply_batch::failed;
+use crate::boundary::SortedValues;
 use crate::reads::{SnapshotSource, SourceSnapshot};
 
 /// The file of a replica.
@@ -75,6 +77,18 @@ impl SnapshotSource for FileSource {
             snapshot: Arc::new(Mutex::new(snapshot)),
             losses,
         }))
+    }
+}
+
+#[async_trait]
+impl SortedValues for OpenFileSnapshot {
+    async fn nth_value(
+        &mut self,
+        table: TableId,
+        search: NthValue,
+    ) -> Result<Option<Value>, StorageError> {
+        self.read(move |snapshot| snapshot.nth_value(table, &search))
+            .await
     }
 }
 

@@ -7,10 +7,11 @@ use pyql_types::fetch::{Condition, RowFilter, RowRequest};
 use pyql_types::id::TableId;
 use pyql_types::{Row, Value};
 
-/// The maximum numbers of searches and of lists of conditions in one table that are
-/// remembered.
+/// The maximum number of searches in one table that are remembered.
 const SEARCHES_MAX: usize = 1 << 16;
-const CONDITIONS_MAX: usize = 1 << 8;
+
+/// The maximum number of lists of conditions for one table. Beyond it, the oldest is forgotten.
+const CONDITIONS_MAX: usize = 1 << 10;
 
 /// The tables of which rows were fetched.
 #[derive(Default)]
@@ -84,7 +85,9 @@ impl CachedTables {
                 let searches = values.iter().map(|values| search(&positions, values));
                 parts.searches.extend(searches);
             }
-            RowFilter::Where(conditions) => parts.conditions.push(conditions),
+            RowFilter::Where(conditions) => parts.add(conditions),
+            // The ranges that the replica has chosen are recorded instead.
+            RowFilter::First(_) => {}
         }
     }
 
@@ -103,15 +106,21 @@ impl CachedTables {
     /// Whether no further rows can be remembered.
     pub(super) fn is_full(&self) -> bool {
         self.0.values().any(|extent| match extent {
-            CachedExtent::Some(parts) => {
-                parts.searches.len() > SEARCHES_MAX || parts.conditions.len() > CONDITIONS_MAX
-            }
+            CachedExtent::Some(parts) => parts.searches.len() > SEARCHES_MAX,
             CachedExtent::All => false,
         })
     }
 }
 
 impl CachedSearches {
+    fn add(&mut self, conditions: Vec<Condition>) {
+        self.conditions.retain(|known| !implies(known, &conditions));
+        if self.conditions.len() == CONDITIONS_MAX {
+            self.conditions.remove(0);
+        }
+        self.conditions.push(conditions);
+    }
+
     fn missing(&self, rows: &RowFilter) -> Option<RowFilter> {
         match rows {
             RowFilter::With { positions, values } => {
@@ -121,14 +130,18 @@ impl CachedSearches {
                 (!values.is_empty()).then_some(RowFilter::With { positions, values })
             }
             RowFilter::Where(conditions) => {
-                let follows = |known: &Condition| conditions.iter().any(|it| it.implies(known));
-                let mut known = self.conditions.iter();
-                let is_known = known.any(|known| known.iter().all(follows));
+                let is_known = self.conditions.iter().any(|it| implies(conditions, it));
                 (!is_known).then(|| rows.clone())
             }
-            RowFilter::All { .. } => Some(rows.clone()),
+            RowFilter::All { .. } | RowFilter::First(_) => Some(rows.clone()),
         }
     }
+}
+
+/// Whether every row that satisfies all of `narrow` satisfies all of `wide`.
+fn implies(narrow: &[Condition], wide: &[Condition]) -> bool {
+    let follows = |term| narrow.iter().any(|it| it.implies(term));
+    wide.iter().all(follows)
 }
 
 /// Identifies a search for values in the columns at these positions.
@@ -165,6 +178,17 @@ mod tests {
                 .map(|value| vec![Value::Int(*value)])
                 .collect(),
         }
+    }
+
+    #[test]
+    fn the_oldest_conditions_are_forgotten() {
+        let mut searches = CachedSearches::default();
+        let equal = |value| vec![at(0, Equal, value)];
+        (0..=CONDITIONS_MAX as i64).for_each(|value| searches.add(equal(value)));
+        assert!(searches.missing(&RowFilter::Where(equal(0))).is_some());
+        assert!(searches.missing(&RowFilter::Where(equal(1))).is_none());
+        searches.add(vec![at(0, Greater, 1)]);
+        assert_eq!(searches.conditions.len(), 2);
     }
 
     #[test]

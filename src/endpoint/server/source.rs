@@ -12,11 +12,13 @@ use pyql_db_server::snapshot;
 use pyql_db_server::snapshot::IdleReader;
 use pyql_executor::connections::SnapshotPosition;
 use pyql_sqlite::StorageError;
-use pyql_types::fetch::{FetchedRows, RowRequest};
+use pyql_types::Value;
+use pyql_types::fetch::{FetchedRows, NthValue, RowRequest};
 use pyql_types::id::TableId;
 
 use crate::Fault;
 use crate::apply_batch::failed;
+use crate::boundary::SortedValues;
 use crate::reads::{SnapshotSource, SourceSnapshot};
 
 /// The maximum number of idle connections: enough for the queries that run at once, and those
@@ -112,6 +114,17 @@ impl SnapshotSource for Readers {
         let found = connection.look_up(wanted, reached.applied).await.ok()?;
         self.keep(connection);
         found
+    }
+}
+
+#[async_trait]
+impl SortedValues for OpenServerSnapshot {
+    async fn nth_value(
+        &mut self,
+        table: TableId,
+        search: NthValue,
+    ) -> Result<Option<Value>, StorageError> {
+        self.snapshot.nth_value(table, &search).await
     }
 }
 

@@ -35,15 +35,15 @@ impl IndexedJoin {
     }
 }
 
-/// Removes from `others` each table that is joined by an index with a table in `known`, or with
-/// one that was removed before, and returns these joins.
+/// Moves each table from `others` to `known` that is joined by an index with a table in `known`,
+/// and returns these joins.
 pub(super) fn take<'a>(
     others: &mut Vec<TableUse<'a>>,
-    mut known: Vec<TableUse<'a>>,
+    known: &mut Vec<TableUse<'a>>,
 ) -> Vec<IndexedJoin> {
     let mut taken = Vec::new();
     loop {
-        let find = |(at, table_use): (usize, &TableUse<'a>)| Some((at, joined(table_use, &known)?));
+        let find = |(at, table_use): (usize, &TableUse<'a>)| Some((at, joined(table_use, known)?));
         let Some((at, joined)) = others.iter().enumerate().find_map(find) else {
             return taken;
         };

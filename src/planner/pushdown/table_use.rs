@@ -6,6 +6,7 @@ use pyql_catalog::schema::{IndexKey, Table};
 use pyql_expression::expression::Expression;
 use pyql_expression::query::RelationId;
 use pyql_types::Type;
+use pyql_types::id::ColumnId;
 use pyql_types::packed::Kind;
 
 use crate::point::comparable;
@@ -53,8 +54,8 @@ pub(super) fn may_order(table: &Table, position: usize, ty: &Type) -> bool {
     is_ordered_alike(column) && comparable(column, ty)
 }
 
-/// Whether the order of a type's values is the same in all databases. That of texts
-/// depends on the column's collation.
+/// Whether the order of a type's values is the same in all databases. All of them sort texts
+/// by their bytes.
 pub fn is_ordered_alike(ty: &Type) -> bool {
     let simple = matches!(
         ty,
@@ -69,8 +70,27 @@ pub fn is_ordered_alike(ty: &Type) -> bool {
             | Type::Timestamptz(_)
             | Type::Uuid
             | Type::Bytea
+            | Type::Text
+            | Type::Varchar(_)
     );
     simple || ty.is_integer()
+}
+
+/// Whether at most one row has given values in the columns at these positions.
+pub(super) fn is_unique(table: &Table, positions: &[usize]) -> bool {
+    let is_given = |id: &ColumnId| {
+        table
+            .position(*id)
+            .is_some_and(|it| positions.contains(&it))
+    };
+    let unique = table.indexes.iter();
+    let unique = unique.filter(|it| it.unique && it.predicate.is_none());
+    let mut keys = unique.filter_map(|it| it.plain_columns());
+    table
+        .key_positions()
+        .iter()
+        .all(|it| positions.contains(it))
+        || keys.any(|key| key.iter().all(is_given))
 }
 
 /// The columns of the primary key and of each index, as positions.

@@ -1,0 +1,60 @@
+//! Converts a test for the beginning of a text into a range of texts.
+
+use pyql_expression::expression::Expression;
+use pyql_types::fetch::{Comparison, Condition};
+use pyql_types::{Type, Value};
+
+use super::table_use::{TableUse, may_order};
+use crate::point::{is_fixed, own_column};
+
+/// Matches `column LIKE 'prefix…'` and `starts_with(column, 'prefix')`. Returns conditions that
+/// all texts with the prefix satisfy.
+pub(super) fn range(
+    term: &Expression,
+    table_use: &TableUse<'_>,
+    evaluate: &dyn Fn(&Expression) -> Option<Value>,
+) -> Option<Vec<Condition>> {
+    let (function, column, pattern) = term.as_binary_call()?;
+    let special: &[char] = match function.operator? {
+        "~~" => &['%', '_', '\\'],
+        "^@" => &[],
+        _ => return None,
+    };
+    let position = own_column(column, table_use.relation)?;
+    if !may_order(table_use.table, position, &Type::Text) || !is_fixed(pattern) {
+        return None;
+    }
+    let Value::Text(pattern) = evaluate(pattern)? else {
+        return None;
+    };
+    let prefix = pattern.split(special).next().filter(|it| !it.is_empty())?;
+    let condition = |comparison, text: &str| Condition {
+        position,
+        comparison,
+        value: Value::text(text),
+    };
+    let mut range = vec![condition(Comparison::GreaterOrEqual, prefix)];
+    range.extend(successor(prefix).map(|end| condition(Comparison::Less, &end)));
+    Some(range)
+}
+
+/// The least text that is greater than all with this prefix, if there is one.
+fn successor(prefix: &str) -> Option<String> {
+    let mut text = prefix.trim_end_matches(char::MAX).to_owned();
+    let next = (text.pop()?..=char::MAX).nth(1)?;
+    text.push(next);
+    Some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_successor_is_a_valid_text() {
+        assert_eq!(successor("az").as_deref(), Some("a{"));
+        assert_eq!(successor("\u{d7ff}").as_deref(), Some("\u{e000}"));
+        assert_eq!(successor("a\u{10ffff}").as_deref(), Some("b"));
+        assert_eq!(successor("\u{10ffff}"), None);
+    }
+}
