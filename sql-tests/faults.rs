@@ -14,6 +14,7 @@ mod network;
 mod power;
 mod proxy;
 mod register;
+mod rest_reads;
 mod stage;
 
 use std::cell::Cell;
@@ -135,7 +136,8 @@ async fn under_load(fault: Fault, members: Members, rounds: usize) -> Vec<String
     let mut nemesis = Nemesis::prepare(fault, &stage, &load)
         .await
         .expect("the group starts");
-    let clients = clients::start(&load);
+    let mut clients = clients::start(&load);
+    rest_reads::start(&load, &mut clients);
     let is_changing = Cell::new(members == Members::Change);
     let faults = async {
         for round in (0..ROUNDS_MAX).take_while(|it| *it < rounds || is_changing.get()) {

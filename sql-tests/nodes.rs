@@ -11,6 +11,7 @@ mod monitoring;
 pub(crate) mod reads;
 mod recovery;
 pub(crate) mod repeats;
+mod rest_reads;
 pub(crate) mod signals;
 mod upgrades;
 

@@ -20,6 +20,7 @@ use pyql_types::id::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::Dispatch;
+use super::registry::RemoteSession;
 
 /// How long the leader waits for a node's report. After that, the node's reads are not shown.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -42,6 +43,9 @@ struct FollowerReadReport {
     statements: Vec<StatementCounts>,
     /// The reads of each replica since the node's start, which are not reset.
     replicas: Vec<(u64, ReadCounts)>,
+    /// The sessions that only this node has.
+    #[serde(default)]
+    remote: Vec<RemoteSession>,
 }
 
 impl Dispatch {
@@ -54,12 +58,14 @@ impl Dispatch {
         let nodes = catalog.nodes.keys();
         let reports = join_all(nodes.map(|it| self.ask_about_reads(*it, &request))).await;
         let mut sessions = HashMap::new();
+        let mut remote = Vec::new();
         for (node, report) in catalog.nodes.keys().zip(reports) {
             let Some(report) = report else { continue };
             if *node != self.node() {
                 self.metrics().reads.learn(node.0, report.replicas);
             }
             sessions.extend(report.sessions);
+            remote.extend(report.remote);
             for (id, commits) in report.commits {
                 if let Ok(cluster) = self.clusters.get(id) {
                     cluster
@@ -71,7 +77,7 @@ impl Dispatch {
                 cluster.statistics.statements.add(report.statements);
             }
         }
-        self.registry.learn_reads(asked_at, sessions);
+        self.registry.learn_reads(asked_at, sessions, remote);
     }
 
     /// Interrupts the read that a node may be answering for a session.
@@ -107,6 +113,7 @@ impl Dispatch {
             FollowerRequest::Report(own) => {
                 report.replicas = self.metrics().reads.of_this_node();
                 report.sessions = self.registry.with_statements();
+                report.remote = self.registry.unknown_to_leader();
                 for cluster in self.clusters.all() {
                     let statistics = &cluster.statistics;
                     report

@@ -9,12 +9,15 @@ use pyql_expression::monitor::Interrupt;
 use pyql_system::SessionView;
 use pyql_system::work::{Activity, ClientInfo};
 use pyql_types::id::NodeId;
+use serde::{Deserialize, Serialize};
 
 /// The sessions of this node by process id.
 pub struct SessionRegistry {
     all: DashMap<i32, Arc<SessionEntry>>,
     /// The time at which the followers were last polled, and their reads by process id.
     reads: Mutex<(i64, HashMap<i32, Activity>)>,
+    /// The sessions that only a follower has, as of the last poll. It is locked after `reads`.
+    remote: Mutex<HashMap<i32, Arc<SessionEntry>>>,
     /// When the node began to serve sessions, in microseconds since 2000-01-01 UTC.
     pub since: i64,
 }
@@ -26,12 +29,42 @@ pub struct SessionEntry {
     pub database: u32,
     pub application: Mutex<String>,
     pub client: ClientInfo,
-    /// The node to which the client is connected, if that node may answer the session's reads.
+    /// The node to which the client is connected, if that node may answer the session's reads. In a
+    /// follower's registry it marks the sessions that the leader does not have.
     pub reader: Option<NodeId>,
     pub activity: Mutex<Activity>,
     pub interrupt: Box<dyn Fn(Interrupt) + Send + Sync>,
     /// The session's owner id in the lock manager of its data cluster.
     pub owner: u64,
+}
+
+/// A session that only a follower has, as that node reports it.
+#[derive(Serialize, Deserialize)]
+pub(super) struct RemoteSession {
+    process: i32,
+    node: NodeId,
+    user: String,
+    database: u32,
+    application: String,
+    client: ClientInfo,
+    activity: Activity,
+}
+
+impl RemoteSession {
+    fn into_entry(self) -> (i32, Arc<SessionEntry>) {
+        let entry = SessionEntry {
+            user: self.user.into(),
+            database: self.database,
+            application: Mutex::new(self.application),
+            client: self.client,
+            reader: Some(self.node),
+            activity: Mutex::new(self.activity),
+            // It is interrupted through `reader`, and has no locks.
+            interrupt: Box::new(|_| {}),
+            owner: u64::MAX,
+        };
+        (self.process, Arc::new(entry))
+    }
 }
 
 /// Removes a session from the registry when it is dropped.
@@ -46,6 +79,7 @@ impl SessionRegistry {
         SessionRegistry {
             all: DashMap::new(),
             reads: Mutex::default(),
+            remote: Mutex::default(),
             since,
         }
     }
@@ -72,7 +106,26 @@ impl SessionRegistry {
     }
 
     pub fn get(&self, process: i32) -> Option<Arc<SessionEntry>> {
-        self.all.get(&process).map(|it| it.clone())
+        let own = self.all.get(&process).map(|it| it.clone());
+        own.or_else(|| self.remote.lock().get(&process).cloned())
+    }
+
+    /// The sessions of this follower that the leader does not have.
+    pub(super) fn unknown_to_leader(&self) -> Vec<RemoteSession> {
+        let reported = |process: i32, entry: &SessionEntry| {
+            Some(RemoteSession {
+                process,
+                node: entry.reader?,
+                user: entry.user.to_string(),
+                database: entry.database,
+                application: entry.application.lock().clone(),
+                client: entry.client,
+                activity: entry.activity.lock().clone(),
+            })
+        };
+        let all = self.all.iter();
+        all.filter_map(|it| reported(*it.key(), it.value()))
+            .collect()
     }
 
     /// The sessions that show a statement, by process id.
@@ -86,22 +139,29 @@ impl SessionRegistry {
 
     /// Stores the reads that the followers have reported, unless a later poll has finished
     /// already.
-    pub(super) fn learn_reads(&self, asked_at: i64, reads: HashMap<i32, Activity>) {
+    pub(super) fn learn_reads(
+        &self,
+        asked_at: i64,
+        reads: HashMap<i32, Activity>,
+        remote: Vec<RemoteSession>,
+    ) {
         let mut known = self.reads.lock();
         if known.0 <= asked_at {
             *known = (asked_at, reads);
+            *self.remote.lock() = remote.into_iter().map(RemoteSession::into_entry).collect();
         }
     }
 
     /// Returns the sessions as this node knows them, without follower reads.
     pub fn views(&self) -> Vec<SessionView> {
-        self.views_with(|_, activity| activity)
+        self.views_with(&HashMap::new(), |_, activity| activity)
     }
 
     /// Returns the sessions, merged with the follower reads of the last poll.
     pub(super) fn views_with_reads(&self) -> Vec<SessionView> {
         let (asked_at, reads) = &*self.reads.lock();
-        self.views_with(|process, own| match reads.get(&process) {
+        let remote = self.remote.lock().clone();
+        self.views_with(&remote, |process, own| match reads.get(&process) {
             Some(read) if !own.is_active && own.changed_at <= *asked_at => Activity {
                 connected_at: own.connected_at,
                 ..read.clone()
@@ -110,7 +170,11 @@ impl SessionRegistry {
         })
     }
 
-    fn views_with(&self, shown: impl Fn(i32, Activity) -> Activity) -> Vec<SessionView> {
+    fn views_with(
+        &self,
+        remote: &HashMap<i32, Arc<SessionEntry>>,
+        shown: impl Fn(i32, Activity) -> Activity,
+    ) -> Vec<SessionView> {
         let view = |process: i32, entry: &SessionEntry| {
             let activity = shown(process, entry.activity.lock().clone());
             SessionView {
@@ -134,6 +198,7 @@ impl SessionRegistry {
             .all
             .iter()
             .map(|it| view(*it.key(), it.value()))
+            .chain(remote.iter().map(|(process, entry)| view(*process, entry)))
             .collect();
         views.sort_by_key(|view| view.id);
         views

@@ -396,6 +396,10 @@ impl Endpoint for Embedded {
         self.gate.log_at_grant()
     }
 
+    fn leased_position(&self) -> Option<crate::LeasedPosition> {
+        self.gate.leased_position()
+    }
+
     fn queries(&self) -> QueryMode {
         QueryMode::Run
     }

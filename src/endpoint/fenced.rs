@@ -73,6 +73,10 @@ impl Endpoint for Fenced {
         self.replica.log_at_grant()
     }
 
+    fn leased_position(&self) -> Option<crate::LeasedPosition> {
+        self.replica.leased_position()
+    }
+
     fn queries(&self) -> QueryMode {
         self.replica.queries()
     }

@@ -20,7 +20,7 @@ use pyql_sqlite::writer::PendingChange;
 use pyql_types::id::{Incarnation, Index, SchemaVersion, TableId, Term};
 
 use crate::shared_index::SharedIndex;
-use crate::{Apply, DeliveryAttempt, Fault, LeaseGrant, ReadLevel, ReadNow, Stamp};
+use crate::{Apply, DeliveryAttempt, Fault, LeaseGrant, LeasedPosition, ReadLevel, ReadNow, Stamp};
 
 /// The maximum time that a read waits for the applied index. After that, another
 /// replica is asked.
@@ -110,6 +110,15 @@ impl Gate {
 
     pub(super) fn log_at_grant(&self) -> Index {
         Index(self.log_at_grant.load(Ordering::Acquire))
+    }
+
+    pub(super) fn leased_position(&self) -> Option<LeasedPosition> {
+        let position = LeasedPosition {
+            applied: self.applied(),
+            schema_change: self.changes.read().baseline,
+        };
+        // As for a snapshot, the lease must be valid after the position was read.
+        self.check_lease().ok().map(|()| position)
     }
 
     pub(super) fn work(&self) -> Arc<AtomicU64> {

@@ -56,6 +56,14 @@ use tokio_util::sync::CancellationToken;
 
 const NO_QUERIES: ReadError = ReadError::CannotServe("it answers no queries");
 
+/// The position of a replica that has a lease.
+#[derive(Clone, Copy, Debug)]
+pub struct LeasedPosition {
+    pub applied: Index,
+    /// An index at or after the last schema change that the replica has applied.
+    pub schema_change: Index,
+}
+
 /// One replica of a data cluster, local or remote.
 #[async_trait]
 pub trait Endpoint: Send + Sync {
@@ -94,6 +102,12 @@ pub trait Endpoint: Send + Sync {
     /// Returns the leader's applied index when it granted the last lease.
     fn log_at_grant(&self) -> Index {
         Index(0)
+    }
+
+    /// Returns how far the replica has applied the log, if it is in this process and has a lease.
+    /// That includes everything that was acknowledged before the call.
+    fn leased_position(&self) -> Option<LeasedPosition> {
+        None
     }
 
     /// Returns how the endpoint answers queries.

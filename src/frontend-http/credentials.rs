@@ -7,7 +7,7 @@ use axum::http::{HeaderMap, HeaderName, StatusCode};
 use pyql_auth::header::{Credentials, HeaderError};
 use pyql_auth::password::PasswordCache;
 use pyql_auth::{header, password};
-use pyql_catalog::ScramVerifier;
+use pyql_catalog::{ScramVerifier, User};
 use pyql_types::id::UserId;
 use tokio::sync::Semaphore;
 
@@ -52,6 +52,12 @@ impl Passwords {
             checked: PasswordCache::new(key),
             hashes: Semaphore::new(CONCURRENT_HASHES),
         }
+    }
+
+    /// Whether [`Passwords::check`] has recently accepted this text as the user's current password.
+    pub(super) fn is_verified(&self, user: &User, text: &str) -> bool {
+        let verifier = user.verifier.as_ref();
+        verifier.is_some_and(|verifier| self.checked.is_verified(user.id, text, verifier))
     }
 
     /// Fails unless this is the user's password. An unknown user has none, and is

@@ -1,5 +1,5 @@
 //! Decides which node answers a request: the leader, except for questions about
-//! the state of this node.
+//! the state of this node and for reads that this node can answer.
 
 use std::sync::Arc;
 
@@ -23,11 +23,12 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::error::Failure;
+use super::local_reads::{Declined, LocalReads};
 use super::quorum::quorum_json;
 use super::relay::{self, ATTEMPT, RelayAttempt};
 use super::router::router;
 use super::server::{RequestHandler, route};
-use super::{Http, request_id, system};
+use super::{Http, request_id, system, target};
 
 /// The REST API of a node, whether or not the node leads.
 pub struct Front {
@@ -39,6 +40,7 @@ pub struct Front {
     leading: Mutex<Option<(Arc<Dispatch>, Router)>>,
     /// The routes about the state of this node while it does not lead.
     following: Router,
+    reads: LocalReads,
     /// Limits the memory for request bodies that are kept for a retry while the leader answers.
     room: Semaphore,
 }
@@ -46,17 +48,16 @@ pub struct Front {
 impl Front {
     pub fn new(serving: Arc<Serving>, logins: Arc<Logins>) -> Arc<Front> {
         let local_key = rand::random();
-        let following = router(Http::new(
-            serving.following().clone(),
-            local_key,
-            logins.clone(),
-        ));
+        let http = Http::new(serving.following().clone(), local_key, logins.clone());
+        let following = router(http.clone());
+        let routes = following.clone();
         Arc::new(Front {
             serving,
             local_key,
             logins,
             leading: Mutex::default(),
             following,
+            reads: LocalReads { http, routes },
             room: Semaphore::new(relay::SHARED_BYTES),
         })
     }
@@ -148,8 +149,30 @@ impl Front {
         };
         match role {
             NodeRole::Leads(dispatch) => Ok(route(self.routes(dispatch), request).await),
-            _ => Box::pin(relay::pass_on(&self.serving, &self.room, request)).await,
+            _ => Box::pin(self.answer_as_follower(request)).await,
         }
+    }
+
+    async fn answer_as_follower(&self, request: Request<Incoming>) -> Result<Response> {
+        let (parts, body) = request.into_parts();
+        let body = relay::receive(body, &self.room).await?;
+        let bytes = body.buffered().cloned();
+        let cluster = target::cluster(&self.following().catalog(), &parts, bytes.as_deref());
+        let mut login = None;
+        if let (Some(cluster), Some(bytes)) = (cluster, bytes)
+            && target::may_be_read(&parts.method, parts.uri.path())
+        {
+            match self.reads.answer(cluster, &parts, &bytes).await {
+                Ok(answer) => return Ok(answer),
+                Err(Declined::Password(unverified)) => login = Some(unverified),
+                Err(Declined::Other) => {}
+            }
+        }
+        let answer = Box::pin(relay::pass_on(&self.serving, cluster, parts, body)).await?;
+        if let Some(login) = login.filter(|_| answer.status().is_success()) {
+            self.reads.learn(login).await;
+        }
+        Ok(answer)
     }
 }
 

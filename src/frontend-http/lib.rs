@@ -5,8 +5,8 @@
 //! a path segment can be a fixed word or a table name or key, the fixed word
 //! takes precedence. This is decided for each method.
 //!
-//! A node that does not lead passes requests on ([`front`]). The same port serves the
-//! web console ([`console`]).
+//! A node that does not lead answers reads itself (`local_reads`) and passes all other requests on
+//! ([`front`]). The same port serves the web console ([`console`]).
 //!
 //! The parts that do not depend on a node ([`server`], [`credentials`],
 //! [`body`], [`encode`], [`stream`], [`error`]) also serve the agent, `pyql rest`.
@@ -29,8 +29,10 @@ pub mod encode;
 pub mod error;
 mod front;
 mod join;
+mod local_reads;
 mod metrics;
 mod occupied;
+mod place;
 mod plans;
 mod quorum;
 mod relay;
@@ -44,6 +46,7 @@ mod state;
 mod status;
 pub mod stream;
 mod system;
+mod target;
 pub mod unread;
 mod users;
 mod views;

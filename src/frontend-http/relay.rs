@@ -15,9 +15,10 @@ use hyper::Request;
 use hyper::body::{Frame, Incoming};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_dispatch::serving::Serving;
+use pyql_frontend::leaders::leader_of;
 use pyql_peer as peer;
 use pyql_session::ClientInfo;
-use pyql_types::id::{Index, NodeId};
+use pyql_types::id::{ClusterId, Index, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -97,14 +98,14 @@ pub(super) fn refusal(fencing_index: Option<Index>) -> Response {
         .into_response()
 }
 
-/// Returns the leader's answer. Fails with 08007 if the request may have changed something, and
-/// otherwise with 57P03. `room` has a permit for each of the [`SHARED_BYTES`].
+/// Returns the answer of the node that leads the request's data cluster, or else the group. Fails
+/// with 08007 if the request may have changed something, and otherwise with 57P03.
 pub(super) async fn pass_on(
     serving: &Serving,
-    room: &Semaphore,
-    request: Request<Incoming>,
+    cluster: Option<ClusterId>,
+    mut parts: Parts,
+    body: RelayedBody<'_>,
 ) -> Result<Response> {
-    let (mut parts, body) = request.into_parts();
     remove_connection_headers(&mut parts.headers);
     // The client may have sent this header itself.
     parts.headers.remove(CLIENT);
@@ -112,19 +113,15 @@ pub(super) async fn pass_on(
     if let Some(client) = client.ok().and_then(|text| text.parse().ok()) {
         parts.headers.insert(CLIENT, client);
     }
-    let (body, _share) = match tokio::time::timeout(BODY_MAX, receive(body, room)).await {
-        Ok(Some(RelayedBody::Buffered(body, share))) => (body, share),
-        Ok(Some(RelayedBody::TooLong(body))) => {
+    let (body, _share) = match body {
+        RelayedBody::Buffered(body, share) => (body, share),
+        RelayedBody::TooLong(body) => {
             let request = Request::from_parts(parts, body);
-            let sent = send(serving, serving.known_leader().await?, request).await;
+            let sent = send(serving, leader_for(serving, cluster).await?, request).await;
             return sent.map_err(|failed| match failed {
                 AttemptFailure::Lost => lost(),
                 AttemptFailure::Refused(_) => unreachable(),
             });
-        }
-        Ok(None) | Err(_) => {
-            let message = "the body of the request is incomplete";
-            return Err(Error::new(SqlState::PROTOCOL_VIOLATION, message));
         }
     };
     let since = serving.parts().log.state().applied;
@@ -134,7 +131,7 @@ pub(super) async fn pass_on(
         fencing_index: Index(0),
         lost: None,
     };
-    let answer = send_until_answered(serving, &parts, &body, &mut attempt).await;
+    let answer = send_until_answered(serving, cluster, &parts, &body, &mut attempt).await;
     match answer {
         // Only an error of the statement itself shows that the earlier attempt has failed, too.
         Ok(answer)
@@ -149,16 +146,43 @@ pub(super) async fn pass_on(
     }
 }
 
+/// Returns the node that leads the data cluster of a request, or the group if it names none.
+async fn leader_for(serving: &Serving, cluster: Option<ClusterId>) -> Result<NodeId> {
+    match cluster {
+        Some(cluster) => leader_of(serving, cluster).await,
+        None => serving.known_leader().await,
+    }
+}
+
 /// The body of a request.
-enum RelayedBody<'a> {
+pub(super) enum RelayedBody<'a> {
     /// The whole body, with the permit for its memory.
     Buffered(Bytes, SemaphorePermit<'a>),
     /// A body that is too long to keep, which is forwarded as it arrives.
     TooLong(peer::Body),
 }
 
-/// Receives a body, and buffers it if there is enough memory. `None` if the connection fails.
-async fn receive(mut body: Incoming, room: &Semaphore) -> Option<RelayedBody<'_>> {
+impl RelayedBody<'_> {
+    pub(super) fn buffered(&self) -> Option<&Bytes> {
+        match self {
+            RelayedBody::Buffered(bytes, _) => Some(bytes),
+            RelayedBody::TooLong(_) => None,
+        }
+    }
+}
+
+/// Receives a body, and buffers it if there is enough memory. `room` has a permit for each of the
+/// [`SHARED_BYTES`].
+pub(super) async fn receive(body: Incoming, room: &Semaphore) -> Result<RelayedBody<'_>> {
+    let received = tokio::time::timeout(BODY_MAX, buffer(body, room)).await;
+    received.ok().flatten().ok_or_else(|| {
+        let message = "the body of the request is incomplete";
+        Error::new(SqlState::PROTOCOL_VIOLATION, message)
+    })
+}
+
+/// Returns `None` if the connection fails.
+async fn buffer(mut body: Incoming, room: &Semaphore) -> Option<RelayedBody<'_>> {
     let mut bytes = BytesMut::new();
     let mut share = room.try_acquire_many(0).ok()?;
     while let Some(frame) = body.frame().await {
@@ -180,6 +204,7 @@ async fn receive(mut body: Incoming, room: &Semaphore) -> Option<RelayedBody<'_>
 
 async fn send_until_answered(
     serving: &Serving,
+    cluster: Option<ClusterId>,
     parts: &Parts,
     body: &[u8],
     attempt: &mut RelayAttempt,
@@ -197,7 +222,7 @@ async fn send_until_answered(
     );
     let mut deadline = None;
     while deadline.is_none_or(|it| runtime.now() < it) {
-        let leader = serving.known_leader().await?;
+        let leader = leader_for(serving, cluster).await?;
         let fencing_entry = log.state().fencing_entry;
         attempt.fencing_index = attempt
             .fencing_index

@@ -21,6 +21,7 @@ use uuid::Uuid;
 
 use super::credentials::{credentials, wrong_password};
 use super::error::Failure;
+use super::place::{Place, declined};
 use super::quorum::quorum_json;
 use super::relay::RelayAttempt;
 use super::{Http, audit, now};
@@ -33,6 +34,7 @@ const REQUEST_ID: [&str; 2] = ["idempotency-key", "pyql-request-id"];
 const TICKET: &str = "pyql-ticket";
 
 /// Authentication level `cluster`: any user, on a node that is in quorum.
+#[derive(Clone)]
 pub(super) struct RestCaller {
     /// The user. If a service account has authenticated, this is the user that
     /// it represents.
@@ -43,6 +45,7 @@ pub(super) struct RestCaller {
     /// The relay attempt; `None` unless another node has passed the request on.
     pub(super) attempt: Option<RelayAttempt>,
     pub(super) client: ClientInfo,
+    pub(super) place: Place,
 }
 
 /// Authentication level `pyql`: administrators, on a node that is in quorum.
@@ -81,6 +84,10 @@ impl FromRequestParts<Arc<Http>> for RestCaller {
         parts: &mut Parts,
         http: &Arc<Http>,
     ) -> Result<RestCaller, Failure> {
+        // A follower has authenticated the client of a read under its lease.
+        if let Some(caller) = parts.extensions.remove::<RestCaller>() {
+            return Ok(caller);
+        }
         let mut quorum = http.recent_quorum().await;
         // The users and all else in the catalog may be outdated on a deposed leader.
         if quorum.in_quorum && http.dispatch.group.confirm_lead().await.is_err() {
@@ -238,20 +245,7 @@ async fn authenticate(http: &Http, parts: &Parts) -> Result<(RestCaller, Purpose
         }
     };
     audit::note_user(&user.name);
-    let request_id = REQUEST_ID
-        .iter()
-        .find_map(|name| headers.get(*name))
-        .map(|it| it.as_bytes().escape_ascii().to_string());
-    Ok((
-        RestCaller {
-            user,
-            id,
-            request_id,
-            attempt: RelayAttempt::of(headers),
-            client: parts.extensions.get().copied().unwrap_or_default(),
-        },
-        purpose,
-    ))
+    Ok((RestCaller::new(id, user, parts), purpose))
 }
 
 pub(super) async fn check_password(
@@ -276,7 +270,10 @@ pub(super) async fn check_password(
     audit::end_login(&http.logins, parts, Some(name), checked).await
 }
 
-fn check_token(catalog: &Catalog, text: &str) -> Result<(Arc<User>, UserId, Purpose), Failure> {
+pub(super) fn check_token(
+    catalog: &Catalog,
+    text: &str,
+) -> Result<(Arc<User>, UserId, Purpose), Failure> {
     let refused = |error: TokenError| Failure::error(StatusCode::UNAUTHORIZED, error.to_string());
     let user = token::claimed_id(text).and_then(|id| catalog.principal(id));
     let key = user.and_then(|user| token_key(catalog, user));
@@ -292,7 +289,7 @@ pub(super) fn ticket(headers: &HeaderMap) -> Option<Ticket> {
     Some(Ticket(headers.get(TICKET)?.to_str().ok()?.to_owned()))
 }
 
-fn check_ticket(catalog: &Catalog, headers: &HeaderMap) -> Result<Arc<User>, Failure> {
+pub(super) fn check_ticket(catalog: &Catalog, headers: &HeaderMap) -> Result<Arc<User>, Failure> {
     let checked = || {
         let ticket = ticket(headers).ok_or(TokenError::Invalid)?;
         let user = ticket.claimed_id().and_then(|id| catalog.users.get(&id));
@@ -322,14 +319,31 @@ pub(super) fn token_key(catalog: &Catalog, user: &User) -> Option<[u8; token::KE
 }
 
 impl RestCaller {
+    /// The caller of a request whose credentials, which have this id, were verified.
+    pub(super) fn new(id: UserId, user: Arc<User>, parts: &Parts) -> RestCaller {
+        let request_id = REQUEST_ID.iter().find_map(|name| parts.headers.get(*name));
+        RestCaller {
+            user,
+            id,
+            request_id: request_id.map(|it| it.as_bytes().escape_ascii().to_string()),
+            attempt: RelayAttempt::of(&parts.headers),
+            client: parts.extensions.get().copied().unwrap_or_default(),
+            place: Place::Leader,
+        }
+    }
+
     /// Finds a data cluster by the name under which the user sees it. The error
     /// does not reveal whether a data cluster of another user exists.
     pub(super) fn home(&self, http: &Http, name: &str) -> Result<NamedCluster, Failure> {
         let catalog = http.dispatch.catalog();
         if name == SYSTEM_CLUSTER && account::is_admin(&self.user) {
-            return Ok(NamedCluster::System);
+            return match self.place {
+                Place::Leader => Ok(NamedCluster::System),
+                Place::Follower(_) => Err(declined()),
+            };
         }
         match catalog.clusters_named(name, &self.user).as_slice() {
+            [found] if !self.place.allows(found.id) => Err(declined()),
             [found] if found.admits(self.user.id) => Ok(NamedCluster::Data((*found).clone())),
             [first, _, ..] if first.admits(self.user.id) => Err(Failure::warning(
                 StatusCode::CONFLICT,

@@ -21,6 +21,7 @@ use serde_json::json;
 use super::body::{Body, with_io};
 use super::encode::RowEncoder;
 use super::error::{Failure, ok};
+use super::place::declined;
 use super::request::{NamedCluster, RestCaller, find_table};
 use super::write::{RunningStatement, TableWrite, start};
 use super::{Http, clusters, stream, system, views};
@@ -153,7 +154,13 @@ async fn read(
         let running = start(http, caller, name, statement).await?;
         send_rows(running, &keys).await
     };
-    rows.await.map_err(|error| Failure::read(&error))
+    rows.await.map_err(|error| {
+        if caller.place.declines(&error) {
+            declined()
+        } else {
+            Failure::read(&error)
+        }
+    })
 }
 
 async fn write(

@@ -6,12 +6,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::Router;
-use axum::body::Body;
+use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use axum::{BoxError, Router};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
@@ -231,7 +231,11 @@ pub async fn until_shutdown<I, S>(
 }
 
 /// Answers a request by the route that it names.
-pub async fn route(routes: Router, request: hyper::Request<Incoming>) -> Response {
+pub async fn route<B>(routes: Router, request: hyper::Request<B>) -> Response
+where
+    B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+{
+    let request = request.map(Body::new);
     match TowerToHyperService::new(routes).call(request).await {
         Ok(response) => response,
         Err(never) => match never {},

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::response::Response;
-use pyql_base::error::Result;
+use pyql_base::error::{Error, Result};
 use pyql_catalog::Cluster;
 use pyql_planner::Plan;
 use pyql_planner::pyql::Translation;
@@ -59,30 +59,36 @@ pub(super) async fn start(
         }
     }
     let id = request_id::current();
+    let planned = plan(http, &mut session, &statement);
+    if caller.place.is_follower() {
+        // What is left to the leader is logged and counted only there.
+        session.activity().hold_counts();
+        caller
+            .place
+            .check(&session, planned.as_ref().map_err(Error::clone)?)?;
+    }
     session
         .activity()
         .log_statement(&statement.sql, id.as_deref());
     let running = async {
-        let plan = plan(http, &mut session, &statement)
-            .map_err(|error| session.explain_by_failover(&error).unwrap_or(error))?;
+        let plan = planned.map_err(|error| session.explain_by_failover(&error).unwrap_or(error))?;
         session.activity().begin_trace(&plan, id.as_deref());
         let reply = match session.read_now(&plan, &statement.parameters) {
             Some(reply) => reply,
             None => session.execute(&plan, statement.parameters).await?,
         };
-        Ok((plan, reply))
+        Ok::<_, Error>((plan, reply))
     };
-    match running.await {
-        Ok((plan, reply)) => Ok(RunningStatement {
-            session,
-            plan,
-            reply,
-        }),
-        Err(error) => {
-            session.activity().log_failure(&error, id.as_deref());
-            Err(error)
-        }
-    }
+    let ran = running.await;
+    caller
+        .place
+        .end_attempt(&mut session, ran.as_ref().err(), id.as_deref());
+    let (plan, reply) = ran?;
+    Ok(RunningStatement {
+        session,
+        plan,
+        reply,
+    })
 }
 
 /// Returns the cached plan of a statement if it is still valid, and otherwise

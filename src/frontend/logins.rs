@@ -7,6 +7,9 @@
 //!
 //! Other addresses are not affected, a queue has a maximum length, and it makes no difference
 //! whether a user exists.
+//!
+//! The queues of a group are at its leader. A follower that accepted every correct password by
+//! itself would tell guesses apart without them, so it needs [`Logins::may_skip_leader`].
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
@@ -32,6 +35,10 @@ const WAIT_MAX: Duration = Duration::from_secs(8);
 /// After this time without a failure, pauses begin at [`PAUSE_MIN`] again.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 
+/// For how long after an unknown password a follower leaves all attempts of that pair to the
+/// leader. It is longer than a queue, so a guess at a follower costs more than one at the leader.
+const DISTRUST: Duration = Duration::from_secs(10);
+
 /// The maximum number of delayed attempts. Each occupies a connection that other clients could
 /// use.
 const WAITING_MAX: usize = 256;
@@ -49,6 +56,8 @@ pub struct Logins {
 struct LoginHistory {
     queues: Cache<u64, DelayQueue>,
     succeeded: Cache<u64, ()>,
+    /// The pairs that the leader has accepted, with the time from which this node may do so, too.
+    accepted_by_leader: Cache<u64, Instant>,
 }
 
 #[derive(Clone, Copy)]
@@ -64,6 +73,7 @@ impl Default for Logins {
             history: Mutex::new(LoginHistory {
                 queues: Cache::new(REMEMBERED_MAX),
                 succeeded: Cache::new(REMEMBERED_MAX),
+                accepted_by_leader: Cache::new(REMEMBERED_MAX),
             }),
             waiting: Semaphore::new(WAITING_MAX),
         }
@@ -91,6 +101,44 @@ impl Logins {
         Ok(())
     }
 
+    /// Records that the leader has accepted a password for this name from this client's address.
+    pub fn note_accepted(&self, client: Option<SocketAddr>, name: &str) {
+        let key = self.name_key(client, Some(name));
+        let accepted = &mut self.history.lock().accepted_by_leader;
+        if accepted.get(&key).is_none() {
+            accepted.insert(key, Instant::now());
+        }
+    }
+
+    /// Whether a follower may accept a password without the leader, which throttles. `is_known`
+    /// says whether this node has already verified the password.
+    pub fn may_skip_leader(&self, client: Option<SocketAddr>, name: &str, is_known: bool) -> bool {
+        self.record_at_follower(client, name, is_known, Instant::now())
+    }
+
+    fn record_at_follower(
+        &self,
+        client: Option<SocketAddr>,
+        name: &str,
+        is_known: bool,
+        now: Instant,
+    ) -> bool {
+        let key = self.name_key(client, Some(name));
+        let accepted = &mut self.history.lock().accepted_by_leader;
+        let Some(from) = accepted.get(&key).copied() else {
+            return false;
+        };
+        if !is_known {
+            accepted.insert(key, now + DISTRUST);
+        }
+        is_known && from <= now
+    }
+
+    fn name_key(&self, client: Option<SocketAddr>, name: Option<&str>) -> u64 {
+        let address = client.map(|client| network(client.ip()));
+        self.hasher.hash_one((address, name))
+    }
+
     /// Returns how long the attempt must wait.
     fn record(
         &self,
@@ -101,7 +149,7 @@ impl Logins {
     ) -> Duration {
         let address = client.map(|client| network(client.ip()));
         let address_key = self.hasher.hash_one(address);
-        let name_key = self.hasher.hash_one((address, name));
+        let name_key = self.name_key(client, name);
         let mut history = self.history.lock();
         let mut of_name = history.queue(name_key, now);
         let mut of_address = history.queue(address_key, now);
@@ -165,6 +213,23 @@ mod tests {
         assert!(logins.record(host(1), Some("bob"), true, now) < PAUSE_MAX);
         let later = now + WAIT_MAX;
         assert!(logins.record(host(1), Some("ann"), true, later).is_zero());
+    }
+
+    #[test]
+    fn a_follower_does_not_tell_guesses_apart() {
+        let logins = Logins::default();
+        assert!(!logins.may_skip_leader(host(1), "ann", true));
+        logins.note_accepted(host(1), "ann");
+        let now = Instant::now();
+        let attempt =
+            |from, is_known, at| logins.record_at_follower(host(from), "ann", is_known, at);
+        assert!(attempt(1, true, now));
+        assert!(!attempt(2, true, now) && !attempt(2, false, now));
+        assert!(attempt(1, true, now), "other addresses do not count");
+        assert!(!attempt(1, false, now));
+        logins.note_accepted(host(1), "ann");
+        assert!(!attempt(1, true, now + WAIT_MAX));
+        assert!(attempt(1, true, now + DISTRUST));
     }
 
     #[test]

@@ -50,7 +50,8 @@ impl CatalogAdmin {
         let id = UserId(self.group.runtime.random_uuid());
         let command =
             self.role_creation(id, (name, email), kind, verifier, RoleOptions::default())?;
-        self.group.agree_for(command, request).await.map(|()| id)
+        self.clusters.agree_everywhere(command, request).await?;
+        Ok(id)
     }
 
     /// The command that creates a user with attributes and memberships.
@@ -143,15 +144,20 @@ impl CatalogAdmin {
             }
             self.group.runtime.sleep(Duration::from_millis(2)).await;
         }
+        self.clusters.spread_catalog().await;
         Ok(id)
     }
 
     pub async fn drop_cluster(&self, id: ClusterId, request: Option<Relayed>) -> Result<()> {
+        let replicas = self.clusters.get(id).ok().map(|it| it.replicas.clone());
         self.group
             .agree_for(Command::DropCluster { id }, request)
             .await?;
         // An error concerns another data cluster and was already logged.
         let _ = self.clusters.refresh().await;
+        self.clusters
+            .spread_catalog_after(replicas.as_deref())
+            .await;
         Ok(())
     }
 
@@ -165,8 +171,8 @@ impl CatalogAdmin {
     ) -> Result<()> {
         check_cluster_name(name)?;
         let name = name.to_owned();
-        self.group
-            .agree_for(Command::RenameCluster { id, name }, request)
+        self.clusters
+            .agree_everywhere(Command::RenameCluster { id, name }, request)
             .await
     }
 

@@ -266,8 +266,8 @@ impl OpenClusters {
         self.by_id.is_empty() || stalled.any(|stalled| !stalled)
     }
 
-    /// Changes the privileges of users. Returns when all nodes know the change, or may no
-    /// longer answer reads.
+    /// Changes users, their privileges or data clusters. Returns when all nodes know the change,
+    /// or may no longer answer reads.
     pub async fn agree_everywhere(&self, command: Command, request: Option<Relayed>) -> Result<()> {
         self.group.agree_for(command, request).await?;
         self.spread_catalog().await;
@@ -276,11 +276,18 @@ impl OpenClusters {
 
     /// Waits until every node has applied this node's catalog or can no longer answer reads.
     pub async fn spread_catalog(&self) {
+        self.spread_catalog_after(None).await;
+    }
+
+    /// Like [`OpenClusters::spread_catalog`], and also waits until the leases of a data cluster
+    /// that was just dropped have ended.
+    pub(super) async fn spread_catalog_after(&self, dropped: Option<&Replicas>) {
         let applied = self.group.log.with_state(|state| state.applied);
         let known = async {
             let is_unknown = || {
                 let mut clusters = self.by_id.iter();
                 clusters.any(|cluster| cluster.replicas.may_read_without(applied))
+                    || dropped.is_some_and(|it| it.may_read_without(applied))
             };
             while is_unknown() {
                 self.group.runtime.sleep(KNOWN_LOOK).await;

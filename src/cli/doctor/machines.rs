@@ -148,7 +148,7 @@ pub(super) fn clocks(checkup: &Checkup, own: [i64; 2]) -> Vec<Finding> {
         };
         Some(Finding::warning(
             format!("{name} is {seconds:.1} s {side} {other}"),
-            "Synchronize the clocks (NTP): now() and the expiry of tokens follow the leader's.",
+            "Synchronize the clocks (NTP): now() and the expiry of tokens follow the node that answers.",
         ))
     });
     or_ok(findings.collect(), "none differs by more than a second")

@@ -3,8 +3,9 @@
 //! The pages are plain ES modules in `web/`, which are part of the program. They show what SQL
 //! returns ([`query`]), so a user has the same privileges here as in any other client.
 //!
-//! The leader answers the routes under `/console/leader`. All others are answered by the node
-//! that is asked, so that the console also works without a quorum.
+//! The routes under `/console/leader` need a leader, which answers all but the queries that a
+//! follower can run. All others are answered by the node that is asked, so that the console also
+//! works without a quorum.
 
 mod files;
 mod query;
@@ -24,6 +25,10 @@ use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{any, get, post};
 
 use super::{Http, status};
+pub(super) use query::REQUEST_BYTES_MAX;
+
+/// The route that runs statements.
+pub(super) const QUERY: &str = "/console/leader/query";
 
 /// Allows the pages nothing but their own files and routes, and no HTML from strings.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
@@ -42,7 +47,7 @@ pub(super) fn routes() -> Router<Arc<Http>> {
         .route("/console/node/status", get(status::own_status))
         .route("/console/node/traffic", get(traffic::of_all_nodes))
         .route("/console/leader/status", get(status::status))
-        .route("/console/leader/query", post(query::answer))
+        .route(QUERY, post(query::answer))
         .layer(map_response(protect))
         .route("/", any(root))
 }

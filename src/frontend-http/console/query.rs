@@ -4,6 +4,8 @@
 //! of a simple query do, and a transaction that is left open is rolled back. So no lock outlives
 //! a request, however long a tab stays open.
 //!
+//! A follower runs a request only if all its statements are reads.
+//!
 //! Not handled: COPY from and to the client.
 
 use std::sync::Arc;
@@ -24,11 +26,12 @@ use serde::Deserialize;
 use super::results::QueryResults;
 use crate::body::{Body, with_io};
 use crate::error::Failure;
+use crate::place::{Place, declined, needs_leader};
 use crate::request::RestCaller;
 use crate::{Http, request_id};
 
 /// The maximum length of a request. Longer scripts are for psql.
-const REQUEST_BYTES_MAX: usize = 1 << 20;
+pub(crate) const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of statements in a request.
 const STATEMENTS_MAX: usize = 1000;
 /// After this time a request is cancelled, whatever `statement_timeout` says.
@@ -53,6 +56,8 @@ struct QueryRequest {
     search_path: Option<String>,
     /// How many rows of each result are wanted.
     rows: usize,
+    #[serde(skip)]
+    place: Place,
 }
 
 /// The table and operation of a PYQL request, which a REST request has in its path.
@@ -82,8 +87,9 @@ pub(super) async fn answer(
         let text = format!("the request is longer than {REQUEST_BYTES_MAX} bytes; use psql");
         return Err(Failure::error(StatusCode::PAYLOAD_TOO_LARGE, text));
     }
-    let request: QueryRequest = serde_json::from_slice(&body.0)
+    let mut request: QueryRequest = serde_json::from_slice(&body.0)
         .map_err(|error| Failure::error(StatusCode::BAD_REQUEST, error.to_string()))?;
+    request.place = caller.place;
     let dispatch = &http.dispatch;
     let results = match open(dispatch, &caller, &request) {
         Ok(session) => {
@@ -105,6 +111,9 @@ pub(super) async fn answer(
         Err(error) => QueryResults::new(0).failed(error),
     };
     if let Some(error) = results.error() {
+        if caller.place.declines(error) {
+            return Err(declined());
+        }
         dispatch.metrics().sql_error(error.kind().label());
     }
     Ok(results.into_response())
@@ -127,26 +136,32 @@ fn open(dispatch: &Arc<Dispatch>, caller: &RestCaller, request: &QueryRequest) -
         }
     };
     let canceller = session.canceller();
+    let reader = caller.place.is_follower().then(|| dispatch.node());
     session
         .activity()
-        .register(process, (caller.client, None), move |_| canceller.cancel());
+        .register(process, (caller.client, reader), move |_| {
+            canceller.cancel()
+        });
     Ok(session)
 }
 
 async fn run(mut session: Session, request: QueryRequest, id: Option<String>) -> QueryResults {
     let mut results = QueryResults::new(request.rows);
+    if request.place.is_follower() {
+        session.activity().hold_counts();
+    }
     let ran = match &request.pyql {
         Some(target) => run_pyql(&mut session, &request, target, &mut results).await,
         None => run_sql(&mut session, &request, &mut results).await,
     };
+    request
+        .place
+        .end_attempt(&mut session, ran.as_ref().err(), id.as_deref());
     results.notices(session.take_notices());
     let results = match ran {
         Ok(()) if session.status() == TransactionStatus::Idle => results,
         Ok(()) => results.rolled_back(),
-        Err(error) => {
-            session.activity().log_failure(&error, id.as_deref());
-            results.failed(error)
-        }
+        Err(error) => results.failed(error),
     };
     session.close().await;
     results
@@ -165,6 +180,7 @@ async fn run_sql(
         let message = format!("the console runs at most {STATEMENTS_MAX} statements at once");
         return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
+    check_place(session, request, &statements, &[])?;
     for sql in &statements {
         let start = from + text[from..].find(sql.as_str()).unwrap_or(0);
         from = text.floor_char_boundary(start + sql.len());
@@ -173,7 +189,7 @@ async fn run_sql(
         }
         session.activity().log_statement(sql, None);
         let ran = async {
-            let plan = plan(session, sql, &[], request.explain)?;
+            let plan = plan(session, sql, &[], request)?;
             let values = parameters(session, &plan.parameters, &request.parameters)?;
             execute(session, (sql, &plan, values), results).await
         };
@@ -190,8 +206,10 @@ async fn run_pyql(
     results: &mut QueryResults,
 ) -> Result<()> {
     let statement = translate(session, &request.text, target)?;
+    let statements = std::slice::from_ref(&statement.sql);
+    check_place(session, request, statements, &statement.types)?;
     session.activity().log_statement(&statement.sql, None);
-    let plan = plan(session, &statement.sql, &statement.types, request.explain)
+    let plan = plan(session, &statement.sql, &statement.types, request)
         .map_err(Error::without_position)?;
     execute(
         session,
@@ -221,15 +239,32 @@ fn translate(session: &Session, text: &str, target: &PyqlTarget) -> Result<Trans
     )
 }
 
+/// Fails on a follower, before anything is run or logged, if a statement needs the leader.
+fn check_place(
+    session: &mut Session,
+    request: &QueryRequest,
+    statements: &[String],
+    types: &[Option<Type>],
+) -> Result<()> {
+    if request.place.is_follower()
+        && (request.explain || !session.reads_all_anywhere(statements, types))
+    {
+        return Err(needs_leader());
+    }
+    Ok(())
+}
+
 fn plan(
     session: &mut Session,
     sql: &str,
     types: &[Option<Type>],
-    explain: bool,
+    request: &QueryRequest,
 ) -> Result<Arc<Plan>> {
     // This comes first in any case, so that the positions of errors are those in the user's text.
     let plan = session.plan(sql, types)?;
-    if explain {
+    // The schema may have changed since the request was checked.
+    request.place.check(session, &plan)?;
+    if request.explain {
         session
             .plan(&format!("EXPLAIN {sql}"), types)
             .map_err(Error::without_position)

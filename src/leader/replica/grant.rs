@@ -7,7 +7,7 @@ use std::time::Duration;
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Instant;
 use pyql_catalog::ReplicaState;
-use pyql_endpoint::{LeaseGrant, QueryMode};
+use pyql_endpoint::{LeaseGrant, LeasedPosition, QueryMode};
 use pyql_types::id::{Index, ReplicaId};
 
 use super::lease::{AFTER_PROOF_MAX, LEASE, LEASE_MAX};
@@ -38,6 +38,27 @@ impl Replicas {
             Some(leadership) => leadership.confirm(&self.log).await,
             None => Ok(()),
         }
+    }
+
+    /// Whether the catalog of a follower has every change of users, data clusters and this schema
+    /// that was acknowledged before the call. The lease of one of its replicas proves that.
+    pub fn has_current_catalog(&self) -> bool {
+        self.has_applied(|position| position.schema_change)
+    }
+
+    /// Whether a follower has applied every acknowledged entry of this data cluster to its own
+    /// state, which holds the notifications.
+    pub fn has_current_log(&self) -> bool {
+        self.has_applied(|position| position.applied)
+    }
+
+    fn has_applied(&self, needed: impl Fn(LeasedPosition) -> Index) -> bool {
+        let members = self.members.load();
+        let mut leased = members
+            .values()
+            .filter_map(|it| it.endpoint.leased_position());
+        let has_it = |position| needed(position) <= self.log.with_state(|state| state.applied);
+        leased.any(has_it) && self.is_informed()
     }
 
     /// Makes an evaluation that logs nothing as consistent as a strong read. Evaluations need no

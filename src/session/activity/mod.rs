@@ -4,6 +4,7 @@ pub(crate) mod audit;
 pub(crate) mod trace;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, SqlState};
@@ -45,6 +46,30 @@ pub(crate) struct SessionActivity {
     trace: Option<Box<Trace>>,
     /// Whether the end of a transaction was counted during the current statement.
     has_counted_end: bool,
+    /// Whether counts go to `held`, because the leader may still get the follower's request.
+    holds_counts: bool,
+    held: Vec<Count>,
+}
+
+/// An addition to the statistics of the data cluster.
+enum Count {
+    Event(StatisticsEvent),
+    /// A statement with its duration and its number of rows.
+    Statement(Arc<Plan>, Duration, u64),
+}
+
+impl Count {
+    fn add(self, env: &Environment) {
+        let statistics = &env.database.cluster().statistics;
+        match self {
+            Count::Event(event) => statistics.count(env.effects.owner(), event),
+            Count::Statement(plan, time, rows) => {
+                let text = without_secrets(&plan).unwrap_or(&plan.text);
+                let user = env.identity.user().id.oid();
+                statistics.statements.count(user, text, time, rows);
+            }
+        }
+    }
 }
 
 impl SessionActivity {
@@ -68,7 +93,7 @@ impl SessionActivity {
         error: Option<&Error>,
     ) {
         if error.is_some_and(|error| error.state() == SqlState::DEADLOCK_DETECTED) {
-            count(env, StatisticsEvent::Deadlock);
+            self.count(env, Count::Event(StatisticsEvent::Deadlock));
         }
         if !env.block.is_open() && !self.has_counted_end {
             self.count_end(env, error.is_none());
@@ -90,7 +115,15 @@ impl SessionActivity {
         } else {
             StatisticsEvent::Rollback
         };
-        count(env, event);
+        self.count(env, Count::Event(event));
+    }
+
+    fn count(&mut self, env: &Environment, count: Count) {
+        if self.holds_counts {
+            self.held.push(count);
+        } else {
+            count.add(env);
+        }
     }
 
     /// Whether `pg_stat_statements` is installed in the schema of a plan.
@@ -125,7 +158,7 @@ impl ActivityReporter<'_> {
         interrupt: impl Fn(Interrupt) + Send + Sync + 'static,
     ) {
         let env = &mut *self.env;
-        count(env, StatisticsEvent::Session);
+        Count::Event(StatisticsEvent::Session).add(env);
         env.settings.fix("pyql.backend_pid", &process.to_string());
         env.effects.set_process(process);
         env.identity.set_client(client);
@@ -223,10 +256,23 @@ impl ActivityReporter<'_> {
     pub fn count_statement(&mut self, rows: impl Fn() -> u64) {
         self.end_trace(&rows);
         if let Some((plan, began)) = self.activity.counted.take() {
-            let text = without_secrets(&plan).unwrap_or(&plan.text);
             let time = self.env.dispatch.runtime().now().since(began);
-            let statements = &self.env.database.cluster().statistics.statements;
-            statements.count(self.env.identity.user().id.oid(), text, time, rows());
+            self.activity
+                .count(self.env, Count::Statement(plan, time, rows()));
+        }
+    }
+
+    /// Holds back the statistics of a request that a follower tries to answer, until
+    /// [`ActivityReporter::release_counts`] or [`ActivityReporter::hide_statement`].
+    pub fn hold_counts(&mut self) {
+        self.activity.holds_counts = true;
+    }
+
+    /// Adds the statistics that were held back.
+    pub fn release_counts(&mut self) {
+        self.activity.holds_counts = false;
+        for count in self.activity.held.drain(..) {
+            count.add(self.env);
         }
     }
 
@@ -239,9 +285,11 @@ impl ActivityReporter<'_> {
         });
     }
 
-    /// Clears the statement of a follower's read session, because the leader runs the client's
-    /// next one.
+    /// Clears the statement and the held statistics of a follower's read session, because the
+    /// leader runs the client's next statement.
     pub fn hide_statement(&mut self) {
+        self.activity.holds_counts = false;
+        self.activity.held.clear();
         self.activity.counted = None;
         if let Some(mut trace) = self.activity.trace.take() {
             trace.slow = None;
@@ -282,11 +330,6 @@ impl ActivityReporter<'_> {
             pid: registration.map(|_| env.effects.process()),
         }
     }
-}
-
-fn count(env: &Environment, event: StatisticsEvent) {
-    let statistics = &env.database.cluster().statistics;
-    statistics.count(env.effects.owner(), event);
 }
 
 /// Returns what is shown instead of a statement that may have a password or a token.

@@ -6,6 +6,7 @@
 mod copy;
 mod execute;
 mod moving;
+mod only_reads;
 mod read_now;
 mod routines;
 mod running;

@@ -1,0 +1,123 @@
+//! Answers reads on a follower, without a message to the leader.
+//!
+//! The lease of the node's replica shows that its catalog is current, so it can authenticate the
+//! client. The usual handlers then run the request. If anything fails before the response begins,
+//! the leader gets the request as if nothing had happened. So errors come from the leader, and
+//! only the leader logs and throttles failed logins.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use axum::Router;
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::http::{Request, StatusCode};
+use axum::response::Response;
+use bytes::Bytes;
+use pyql_auth::header::Credentials;
+use pyql_auth::token::Purpose;
+use pyql_catalog::{Catalog, User};
+use pyql_types::id::ClusterId;
+
+use super::console::QUERY;
+use super::credentials::credentials;
+use super::place::Place;
+use super::request::{RestCaller, check_ticket, check_token};
+use super::server::route;
+use super::{Http, audit};
+
+/// Answers the reads of this node's clients while another node leads.
+pub(super) struct LocalReads {
+    pub(super) http: Arc<Http>,
+    pub(super) routes: Router,
+}
+
+/// Why the leader must get a read.
+pub(super) enum Declined {
+    /// The leader must accept the password first; see [`LocalReads::learn`].
+    Password(Login),
+    Other,
+}
+
+/// A password that is not verified yet.
+pub(super) struct Login {
+    user: Arc<User>,
+    password: String,
+    client: Option<SocketAddr>,
+}
+
+impl LocalReads {
+    /// Answers a request that may be a read of this data cluster.
+    pub(super) async fn answer(
+        &self,
+        cluster: ClusterId,
+        parts: &Parts,
+        body: &Bytes,
+    ) -> Result<Response, Declined> {
+        let dispatch = &self.http.dispatch;
+        let followed = dispatch.clusters.followed(cluster);
+        if !followed.is_some_and(|it| it.replicas.has_current_catalog()) {
+            return Err(Declined::Other);
+        }
+        let mut caller = self.authenticate(&dispatch.catalog(), parts)?;
+        caller.place = Place::Follower(cluster);
+        let mut request = Request::from_parts(parts.clone(), Body::from(body.clone()));
+        request.extensions_mut().insert(caller);
+        let response = route(self.routes.clone(), request).await;
+        let status = response.status();
+        // A statement that has used up its time is not run again.
+        if !status.is_success() && status != StatusCode::REQUEST_TIMEOUT {
+            return Err(Declined::Other);
+        }
+        let answered = &dispatch.metrics().follower_reads;
+        answered.fetch_add(1, Ordering::Relaxed);
+        Ok(response)
+    }
+
+    /// Returns the caller if its credentials are valid. Derives no key, and logs nothing.
+    fn authenticate(&self, catalog: &Catalog, parts: &Parts) -> Result<RestCaller, Declined> {
+        if parts.uri.path() == QUERY {
+            let user = check_ticket(catalog, &parts.headers).map_err(|_| Declined::Other)?;
+            return Ok(RestCaller::new(user.id, user, parts));
+        }
+        match credentials(&parts.headers).map_err(|_| Declined::Other)? {
+            Credentials::Token(text) => match check_token(catalog, &text) {
+                Ok((user, id, Purpose::Use)) => Ok(RestCaller::new(id, user, parts)),
+                _ => Err(Declined::Other),
+            },
+            Credentials::Password { user, password } => {
+                let user = catalog.user_named(&user).filter(|it| !it.options.no_login);
+                let user = user.ok_or(Declined::Other)?.clone();
+                let client = audit::client(&parts.extensions);
+                let is_known = self.http.passwords.is_verified(&user, &password);
+                if self
+                    .http
+                    .logins
+                    .may_skip_leader(client, &user.name, is_known)
+                {
+                    return Ok(RestCaller::new(user.id, user, parts));
+                }
+                Err(Declined::Password(Login {
+                    user,
+                    password,
+                    client,
+                }))
+            }
+        }
+    }
+
+    /// Remembers a password that the leader has accepted. It is verified here once more, because
+    /// the leader may have had another verifier.
+    pub(super) async fn learn(&self, login: Login) {
+        let Login {
+            user,
+            password,
+            client,
+        } = login;
+        let known = user.verifier.as_ref().map(|verifier| (user.id, verifier));
+        if self.http.passwords.check(known, password).await.is_ok() {
+            self.http.logins.note_accepted(client, &user.name);
+        }
+    }
+}

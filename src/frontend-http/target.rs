@@ -1,0 +1,110 @@
+//! Finds out which data cluster a request is for, and whether it may be a read, before it is routed.
+//!
+//! Nothing here verifies credentials, and the catalog may be outdated. The result only selects
+//! the node that gets the request first.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use axum::http::Method;
+use axum::http::request::Parts;
+use percent_encoding::percent_decode_str;
+use pyql_auth::header::Credentials;
+use pyql_auth::token;
+use pyql_catalog::{Catalog, User};
+use pyql_types::id::ClusterId;
+use serde::Deserialize;
+use uuid::Uuid;
+
+use super::console::{QUERY, REQUEST_BYTES_MAX};
+use super::credentials::credentials;
+use super::request::ticket;
+
+/// The member of a query of the console that names its data cluster.
+#[derive(Deserialize)]
+struct ConsoleQuery {
+    database: String,
+}
+
+/// Returns the data cluster that a request names; `None` if it is for the group. `body` is `None`
+/// if it has not been received.
+pub(super) fn cluster(catalog: &Catalog, parts: &Parts, body: Option<&[u8]>) -> Option<ClusterId> {
+    let path = parts.uri.path();
+    if path == QUERY {
+        let user = catalog.users.get(&ticket(&parts.headers)?.claimed_id()?)?;
+        let body = body.filter(|it| it.len() <= REQUEST_BYTES_MAX)?;
+        let query: ConsoleQuery = serde_json::from_slice(body).ok()?;
+        return named(catalog, &query.database, user);
+    }
+    let (name, rest) = path.strip_prefix("/cluster/")?.split_once('/')?;
+    if rest == "create" {
+        return None;
+    }
+    let name = decoded(name);
+    let by_name = claimed_user(catalog, parts).and_then(|user| named(catalog, &name, user));
+    // The routes for administrators take the id.
+    by_name.or_else(|| Some(catalog.cluster(ClusterId(Uuid::parse_str(&name).ok()?))?.id))
+}
+
+/// Whether a route may only read the rows or the schema of a data cluster.
+pub(super) fn may_be_read(method: &Method, path: &str) -> bool {
+    let is_get = method == Method::GET || method == Method::HEAD;
+    match path.split('/').collect::<Vec<_>>()[..] {
+        ["", "cluster", _, "tables"] | ["", "cluster", _, "table", _] => is_get,
+        ["", "cluster", _, "table", _, word] => match &*decoded(word) {
+            "select" => is_get || method == Method::POST,
+            // These show the states of replicas, for whose changes no lease is waited.
+            "path" | "endpoints" => false,
+            _ => is_get,
+        },
+        _ => path == QUERY && method == Method::POST,
+    }
+}
+
+fn claimed_user<'a>(catalog: &'a Catalog, parts: &Parts) -> Option<&'a Arc<User>> {
+    match credentials(&parts.headers).ok()? {
+        Credentials::Password { user, .. } => catalog.user_named(&user),
+        Credentials::Token(text) => catalog.principal(token::claimed_id(&text)?),
+    }
+}
+
+fn named(catalog: &Catalog, name: &str, user: &User) -> Option<ClusterId> {
+    match catalog.clusters_named(name, user)[..] {
+        [found] => Some(found.id),
+        _ => None,
+    }
+}
+
+fn decoded(segment: &str) -> Cow<'_, str> {
+    percent_decode_str(segment).decode_utf8_lossy()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_routes_for_rows_and_schemas_are_reads() {
+        for (request, is_read) in [
+            ("GET /cluster/c/tables", true),
+            ("HEAD /cluster/c/table/t", true),
+            ("GET /cluster/c/table/t/7", true),
+            ("GET /cluster/c/table/t/config", true),
+            ("POST /cluster/c/table/t/select", true),
+            ("POST /console/leader/query", true),
+            ("POST /cluster/c/table/t", false),
+            ("POST /cluster/c/table/select", false),
+            ("POST /cluster/c/table/t/7", false),
+            ("DELETE /cluster/c/table/t/select", false),
+            ("GET /cluster/c/table/t/endpoints", false),
+            ("GET /cluster/c/table/t/%70ath", false),
+            ("GET /cluster/c/join", false),
+            ("GET /auth/token/user", false),
+            ("GET /console/leader/status", false),
+        ] {
+            let (method, path) = request.split_once(' ').expect("it has both");
+            let method = method.parse().expect("it is a method");
+            assert_eq!(may_be_read(&method, path), is_read, "{request}");
+        }
+    }
+}
