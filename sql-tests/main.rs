@@ -713,6 +713,7 @@ async fn clients_of_a_node_that_does_not_lead() {
     report(&nodes::status_is_shown(&group));
     report(&nodes::a_follower_serves_like_the_leader(&group).await);
     report(&nodes::reads::are_answered_by_their_node(&group).await);
+    report(&nodes::transactions::are_run_by_their_node(&group).await);
     report(&nodes::encodings::are_applied_by_each_node(&group).await);
     report(&nodes::signals::reach_other_nodes(&group).await);
     report(&nodes::activity::is_shown_and_interrupted(&group).await);

@@ -13,6 +13,7 @@ mod recovery;
 pub(crate) mod repeats;
 mod rest_reads;
 pub(crate) mod signals;
+pub(crate) mod transactions;
 mod upgrades;
 
 use std::process::Command;

@@ -72,7 +72,10 @@ async fn start(joined: Joined, extra: &[&str]) -> (Testbed, super::Agent) {
     let testbed = Testbed::start().await;
     let agent = joined.join(&testbed, NAME, extra).await;
     run(&testbed.client(NAME).await, TABLES).await;
-    testbed.is_in_sync(NAME).await.unwrap();
+    testbed
+        .is_in_sync(NAME)
+        .await
+        .expect("the replicas are in sync");
     (testbed, agent)
 }
 
@@ -106,7 +109,12 @@ async fn becomes_busy(testbed: &Testbed, joined: Joined, is_busy: bool) {
             Joined::Server(Engine::Mysql) => {
                 let long = "SELECT count(*) FROM information_schema.processlist \
                     WHERE command IN ('Query', 'Execute') AND time > 1";
-                testbed.mysql().rows(NAME, long).unwrap().concat().concat()
+                testbed
+                    .mysql()
+                    .rows(NAME, long)
+                    .expect("the server lists its queries")
+                    .concat()
+                    .concat()
             }
         };
         if (count != "0") == is_busy {
@@ -154,7 +162,11 @@ async fn same_answers(client: &Client, expected: &[(&str, String)]) -> Vec<Strin
         }
     }
     let some = "SELECT count(*) FROM items WHERE id < $1";
-    let count: i64 = client.query_one(some, &[&5]).await.unwrap().get(0);
+    let count: i64 = client
+        .query_one(some, &[&5])
+        .await
+        .expect("a parameter can be sent")
+        .get(0);
     assert_eq!(count, 4);
     wrong
 }
@@ -222,7 +234,10 @@ async fn long_queries_end(testbed: &Testbed, joined: Joined) -> Vec<String> {
         let changes = "ALTER TABLE items ADD extra int; ALTER TABLE items DROP extra";
         run(&testbed.client(NAME).await, changes).await;
         becomes_busy(testbed, joined, true).await;
-        cancel.cancel_query(NoTls).await.unwrap();
+        cancel
+            .cancel_query(NoTls)
+            .await
+            .expect("the node takes the request");
     };
     let cancelled = [(ENDLESS, "57014")];
     tokio::join!(check(&client, &cancelled, &mut wrong), disturb);
@@ -251,7 +266,7 @@ pub(crate) async fn queries_are_bounded() {
     let direct = locked(&testbed, NAME).await;
     let mut answers = FuturesUnordered::from_iter(clients.iter().map(|it| answer(it, COUNT)));
     for _ in 0..2 {
-        assert_eq!(answers.next().await.unwrap(), "57P03");
+        assert_eq!(answers.next().await.expect("a query is refused"), "57P03");
     }
     becomes(&direct, WAITING, &RUNNING_MAX.to_string()).await;
     // The replica still applies writes.
@@ -267,7 +282,10 @@ pub(crate) async fn processes_are_lost() {
     let joined = Joined::Server(Engine::Postgres);
     let (testbed, first) = start(joined, &["--no-embedded"]).await;
     testbed.create("second", "").await;
-    let second = testbed.join_as("second", NAME, &[]).await.unwrap();
+    let second = testbed
+        .join_as("second", NAME, &[])
+        .await
+        .expect("a second database joins");
     let client = testbed.client(NAME).await;
     consists_of(&client, "postgres in_sync postgres in_sync").await;
     let databases = [

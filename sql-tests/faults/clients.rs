@@ -62,6 +62,7 @@ impl Client {
             let call = async {
                 match work {
                     Work::Reads | Work::Writes | Work::Rest => self.register(work).await,
+                    Work::ReadsInTransactions => self.read_in_transaction().await,
                     Work::Transactions => self.transaction().await,
                     Work::Repeats => self.insert_repeatedly().await,
                     Work::Inserts => self.insert_once().await,
@@ -126,6 +127,28 @@ impl Client {
             seen.value = value;
         }
         Ok(())
+    }
+
+    /// Each read is a call of its own, so none may be stale or see less than the one before.
+    async fn read_in_transaction(&mut self) -> Result<(), Failure> {
+        let session = self.session(self.node).await?;
+        let reads = async {
+            column(&session.sql, "BEGIN").await?;
+            for _ in 0..self.random.random_range(1..=3) {
+                if self.random.random_ratio(1, 8) {
+                    // The transaction moves to the leader.
+                    column(&session.sql, "SELECT random()").await?;
+                }
+                let began = self.load.now();
+                let read = session.access(Access::Read(0)).await?;
+                let call = self.load.call(read, Told::Done, began);
+                self.load.seen.lock().register.push(call);
+            }
+            Ok::<_, Failure>(())
+        };
+        let ran = reads.await;
+        let ended = column(&session.sql, "COMMIT").await;
+        ran.and(ended).map(drop)
     }
 
     async fn access_over_rest(&self, asked: Access) -> Result<Access, Failure> {

@@ -182,6 +182,25 @@ impl History<'_> {
         {
             return Err("stale read");
         }
+        let earlier = reader.what[..position]
+            .iter()
+            .filter_map(|step| match step {
+                Step::Read(key, seen) => {
+                    Some(seen.iter().map(move |it| self.writers.get(&(*key, *it))))
+                }
+                Step::Append(..) => None,
+            });
+        let known: BTreeSet<_> = earlier
+            .flatten()
+            .flatten()
+            .filter(|it| **it != id)
+            .collect();
+        if later
+            .iter()
+            .any(|it| known.contains(&self.writers[&(key, *it)]))
+        {
+            return Err("saw less than before");
+        }
         Ok(seen.len())
     }
 
@@ -258,6 +277,8 @@ fn bad_histories_are_caught() {
         ("own write missed", Any, "x+1 x=", "x=1"),
         ("other order", Any, "x+1; x+2; x=2", "x=12"),
         ("stale read", Any, "x+1; > x=", "x=1"),
+        ("saw less than before", Any, "x+1; x=1 x=", "x=1"),
+        ("saw less than before", Any, "x+1 y+2; x=1 y=", "x=1 y=2"),
         ("G0", Any, "x+1 y+1; x+2 y+2", "x=12 y=21"),
         ("G1a", Any, "! x+1; x=1", "x="),
         ("G1b", Any, "x+1 x+2; x=1", "x=12"),

@@ -28,8 +28,10 @@ pub(super) const LISTS: i64 = 100;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Work {
     Reads,
+    /// Reads the same register several times in a READ COMMITTED transaction.
+    ReadsInTransactions,
     Writes,
-    /// Reads and writes the same register as those two.
+    /// Reads and writes the same register as those.
     Rest,
     Transactions,
     /// Inserts with generated keys, over SQL and REST.
@@ -38,8 +40,9 @@ pub(super) enum Work {
     Repeats,
 }
 
-pub(super) const WORKS: [Work; 6] = [
+pub(super) const WORKS: [Work; 7] = [
     Work::Reads,
+    Work::ReadsInTransactions,
     Work::Writes,
     Work::Rest,
     Work::Transactions,

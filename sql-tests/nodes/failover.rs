@@ -10,15 +10,30 @@ use tokio_postgres::error::SqlState;
 
 use super::repeats::answer;
 use super::signals;
+use super::transactions::begin_on_follower;
 use super::{Differences, Group, REACH_MAX, leader, values};
 use crate::cluster::http;
 
 /// The number of ways in which [`write`] inserts.
-const WAYS: i64 = 7;
+const WAYS: i64 = 8;
 
 /// What a session does before the loss of the leader, what after it, and the answer to that.
-const SESSIONS: [(&str, &str, &str); 9] = [
-    ("BEGIN; SAVEPOINT a", "ROLLBACK TO a", "40001"),
+const SESSIONS: [(&str, &str, &str); 11] = [
+    (
+        "BEGIN ISOLATION LEVEL REPEATABLE READ; SAVEPOINT a",
+        "ROLLBACK TO a",
+        "40001",
+    ),
+    (
+        "BEGIN; SET LOCAL a.b = 'kept'; SAVEPOINT a; SELECT 1",
+        "ROLLBACK TO a; SHOW a.b; COMMIT",
+        "kept",
+    ),
+    (
+        "BEGIN; SET LOCAL a.b = 'kept'; SAVEPOINT a; SELECT 1",
+        "INSERT INTO answered VALUES (-2); ROLLBACK TO a; SHOW a.b; COMMIT",
+        "kept",
+    ),
     (
         "BEGIN ISOLATION LEVEL SERIALIZABLE",
         "ROLLBACK AND CHAIN; SHOW transaction_isolation",
@@ -64,13 +79,13 @@ pub(crate) async fn sessions_continue(group: &mut Group, signal: &str) -> Vec<St
     );
     let named = values(&first, &once).await;
     let sessions = join_all((0..SESSIONS.len()).map(|it| other(it).client())).await;
-    join_all(
-        sessions
-            .iter()
-            .zip(SESSIONS)
-            .map(|(client, (before, ..))| values(client, before)),
-    )
-    .await;
+    for (number, (client, (before, _, expected))) in sessions.iter().zip(SESSIONS).enumerate() {
+        if expected == "kept" {
+            begin_on_follower(other(number), client, before).await;
+        } else {
+            values(client, before).await;
+        }
+    }
     let writers = join_all((0..2 * WAYS).map(|it| other((it / WAYS) as usize).client())).await;
     let is_done = AtomicBool::new(false);
     let writing = join_all(
@@ -182,16 +197,18 @@ async fn write(
                 let sql = format!("BEGIN; {insert} RETURNING 1; {delete}; COMMIT");
                 values(client, &sql).await == "1"
             }
-            4 => {
-                let begun = client.batch_execute(&format!("BEGIN; {insert}")).await;
-                match begun.and(client.batch_execute("COMMIT").await) {
-                    Err(error) if error.code() == Some(&SqlState::T_R_SERIALIZATION_FAILURE) => {
-                        continue;
-                    }
-                    committed => committed.map(|()| true).map_err(failed)?,
+            way @ (4 | 5) => {
+                // In the second way, the block moves to the leader with the request that commits.
+                let requests = match way {
+                    4 => [format!("BEGIN; {insert}"), "COMMIT".to_owned()],
+                    _ => ["BEGIN".to_owned(), format!("{insert}; COMMIT")],
+                };
+                if !commits(client, requests).await.map_err(failed)? {
+                    continue;
                 }
+                true
             }
-            5 => {
+            6 => {
                 let table = format!("made_by_{writer}");
                 let create =
                     format!("DROP TABLE IF EXISTS {table}; CREATE TABLE {table} (a int); {insert}");
@@ -219,6 +236,20 @@ async fn write(
         count += 1;
     }
     Ok(count)
+}
+
+/// Runs a transaction of two requests. Returns `false` if it was lost with its leader.
+async fn commits(
+    client: &Client,
+    [first, last]: [String; 2],
+) -> Result<bool, tokio_postgres::Error> {
+    let begun = client.batch_execute(&first).await;
+    match begun.and(client.batch_execute(&last).await) {
+        Err(error) if error.code() == Some(&SqlState::T_R_SERIALIZATION_FAILURE) => {
+            client.batch_execute("ROLLBACK").await.map(|()| false)
+        }
+        committed => committed.map(|()| true),
+    }
 }
 
 /// A node whose two others are paused refuses everything, and says why.

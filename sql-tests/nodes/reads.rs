@@ -13,7 +13,7 @@ use crate::cluster::Sandbox;
 const WRITES: i64 = 200;
 
 /// The number of reads that a node has answered while another one led.
-async fn answered(node: &Sandbox) -> u64 {
+pub(super) async fn answered(node: &Sandbox) -> u64 {
     node.metric("pyql_follower_reads_total")
         .await
         .expect("it is counted")
@@ -32,19 +32,19 @@ async fn counted(node: &Sandbox, client: &Client, sql: &[&str]) -> String {
 
 /// On a busy machine a lease may run out, and then a read rightly goes to the leader. So the
 /// reads are counted up to this many times. Any other difference fails at once.
-const ATTEMPTS_MAX: usize = 5;
+pub(super) const ATTEMPTS_MAX: usize = 5;
 
 /// The differences of one attempt.
 #[derive(Default)]
-struct Counts {
-    wrong: Differences,
+pub(super) struct Counts {
+    pub(super) wrong: Differences,
     /// The values are right, but the node has answered too few reads itself.
-    relayed: Differences,
+    pub(super) relayed: Differences,
 }
 
 impl Counts {
     /// Compares texts such as `2: values`, whose count has one digit.
-    fn check(&mut self, what: &str, found: &str, expected: &str) {
+    pub(super) fn check(&mut self, what: &str, found: &str, expected: &str) {
         if found[1..] == expected[1..] && found < expected {
             self.relayed.check(what, found, expected)
         } else {
@@ -221,7 +221,7 @@ async fn lost_at_once(group: &Group) -> String {
 }
 
 /// Cancels a long read of a client through a connection to some node.
-async fn cancelled(client: &Client, through: &Sandbox) -> String {
+pub(super) async fn cancelled(client: &Client, through: &Sandbox) -> String {
     let slow = "SELECT count(*) FROM generate_series(1, 3000) a, generate_series(1, 3000) b
         WHERE (a # b) % 7 = 3";
     let token = client.cancel_token();

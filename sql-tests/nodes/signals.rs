@@ -52,12 +52,12 @@ pub(crate) async fn reach_other_nodes(group: &Group) -> Vec<String> {
     wrong.0
 }
 
-fn arrived(heard: &mut UnboundedReceiver<String>) -> String {
+pub(super) fn arrived(heard: &mut UnboundedReceiver<String>) -> String {
     let all: Vec<String> = std::iter::from_fn(|| heard.try_recv().ok()).collect();
     all.join(" ")
 }
 
-async fn listener(
+pub(super) async fn listener(
     node: &Sandbox,
 ) -> (
     tokio_postgres::Client,

@@ -25,6 +25,9 @@ use super::registry::RemoteSession;
 /// How long the leader waits for a node's report. After that, the node's reads are not shown.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
+/// The ends of transactions that a follower reports.
+const ENDS: [StatisticsEvent; 2] = [StatisticsEvent::Commit, StatisticsEvent::Rollback];
+
 #[derive(Serialize, Deserialize)]
 enum FollowerRequest {
     /// Asks for a [`FollowerReadReport`] with the statements of this data cluster.
@@ -39,7 +42,8 @@ enum FollowerRequest {
 struct FollowerReadReport {
     /// The sessions whose running or last statement is a read on this node, by process id.
     sessions: Vec<(i32, Activity)>,
-    commits: Vec<(ClusterId, u64)>,
+    /// The commits and the rollbacks in each data cluster.
+    ends: Vec<(ClusterId, [u64; 2])>,
     statements: Vec<StatementCounts>,
     /// The reads of each replica since the node's start, which are not reset.
     replicas: Vec<(u64, ReadCounts)>,
@@ -66,11 +70,11 @@ impl Dispatch {
             }
             sessions.extend(report.sessions);
             remote.extend(report.remote);
-            for (id, commits) in report.commits {
+            for (id, counts) in report.ends {
                 if let Ok(cluster) = self.clusters.get(id) {
-                    cluster
-                        .statistics
-                        .add(Owner(0), StatisticsEvent::Commit, commits);
+                    for (event, count) in ENDS.into_iter().zip(counts) {
+                        cluster.statistics.add(Owner(0), event, count);
+                    }
                 }
             }
             if let Ok(cluster) = self.clusters.get(own) {
@@ -116,9 +120,8 @@ impl Dispatch {
                 report.remote = self.registry.unknown_to_leader();
                 for cluster in self.clusters.all() {
                     let statistics = &cluster.statistics;
-                    report
-                        .commits
-                        .push((cluster.id, statistics.take(StatisticsEvent::Commit)));
+                    let counts = ENDS.map(|event| statistics.take(event));
+                    report.ends.push((cluster.id, counts));
                     if cluster.id == own {
                         report.statements = statistics.statements.take();
                     }

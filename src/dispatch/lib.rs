@@ -47,6 +47,7 @@ use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::id::NodeId;
 
 use registry::SessionRegistry;
+pub use relations::runs_on_follower;
 pub use run::{
     PlanCall, RunResult, commit, complete, is_answerable_from_record, log_sequence_values,
     schema_change_result,

@@ -23,7 +23,8 @@ use super::transactions;
 pub(super) struct NodeLiveState {
     pub(super) group: Arc<GroupHandle>,
     pub(super) clusters: Arc<OpenClusters>,
-    pub(super) manager: Arc<Manager>,
+    /// `None` on a follower, which refuses the relations that need it.
+    pub(super) manager: Option<Arc<Manager>>,
     pub(super) registry: Arc<SessionRegistry>,
     pub(super) own: Arc<DataCluster>,
     pub(super) user: Arc<User>,
@@ -31,6 +32,10 @@ pub(super) struct NodeLiveState {
 }
 
 impl NodeLiveState {
+    fn managed<T: Default>(&self, read: impl FnOnce(&Manager) -> T) -> T {
+        self.manager.as_deref().map(read).unwrap_or_default()
+    }
+
     /// The data clusters whose replicas the session sees: its own, or in
     /// the system cluster all that its user may access.
     fn shown(&self) -> Vec<Arc<DataCluster>> {
@@ -45,11 +50,11 @@ impl NodeLiveState {
 
 impl LiveState for NodeLiveState {
     fn nodes(&self) -> BTreeMap<NodeId, NodeView> {
-        self.manager.nodes.views()
+        self.managed(|manager| manager.nodes.views())
     }
 
     fn usage(&self, limit: Limit, owner: UserId) -> (Option<u64>, u64) {
-        self.manager.budgets.usage(limit, owner)
+        self.managed(|manager| manager.budgets.usage(limit, owner))
     }
 
     fn quorum(&self) -> QuorumView {
@@ -57,12 +62,12 @@ impl LiveState for NodeLiveState {
     }
 
     fn jobs(&self) -> Vec<JobView> {
-        self.manager.jobs(&self.shown())
+        self.managed(|manager| manager.jobs(&self.shown()))
     }
 
     fn replicas(&self) -> Vec<ReplicaView> {
         let shown = self.shown().into_iter();
-        shown.flat_map(|it| self.manager.replicas_of(&it)).collect()
+        self.managed(|manager| shown.flat_map(|it| manager.replicas_of(&it)).collect())
     }
 
     fn differences(&self) -> Vec<(ReplicaId, Difference)> {
@@ -91,7 +96,8 @@ impl LiveState for NodeLiveState {
     }
 
     fn transactions(&self) -> Vec<TransactionView> {
-        transactions::views(&self.shown(), &self.sessions())
+        // Transactions that a follower runs have no locks, and its last report may be old.
+        transactions::views(&self.shown(), &self.registry.views())
     }
 
     fn locks(&self) -> BTreeSet<LockView> {

@@ -95,6 +95,18 @@ impl ClusterReadRequest {
         matches!(self.level, ReadLevel::Evaluate(_))
     }
 
+    /// Returns the index of the definitions against which the query's privileges were checked, or
+    /// 0 if the catalog has changed between that check and the creation of the context.
+    fn checked_at(&self, cluster: &DataCluster) -> Index {
+        let Context { catalog, actor, .. } = &*self.context;
+        let is_checked = |definition: &&Arc<Cluster>| {
+            definition.schema.version == self.schema
+                && actor.roles.is_current(catalog, Some(definition))
+        };
+        let checked = catalog.cluster(cluster.id).filter(is_checked);
+        checked.map_or(Index(0), |_| catalog.defined_at)
+    }
+
     /// Returns the request for one replica.
     pub(super) fn for_replica(
         &self,
@@ -116,7 +128,7 @@ impl ClusterReadRequest {
             delegation: Delegation {
                 is_guarded: self.is_guarded,
                 only_whole,
-                catalog: follows.then_some(self.context.catalog.defined_at),
+                catalog: follows.then(|| self.checked_at(cluster)),
             },
         })
     }
@@ -236,6 +248,9 @@ struct ReplicaSearch<'a> {
     /// run as well.
     schema: SchemaVersion,
     deadline: Instant,
+    /// Whether a round has ended. The first one does not count towards the deadline, because a
+    /// replica may fail after it has worked on the query for long.
+    has_tried_all: bool,
     /// Whether a replica of this round had an older schema, which it may still
     /// update.
     behind: bool,
@@ -252,6 +267,7 @@ impl<'a> ReplicaSearch<'a> {
             cluster,
             schema,
             deadline: cluster.runtime.now() + READ_WAIT_MAX,
+            has_tried_all: false,
             behind: false,
             reason: None,
             has_logged: false,
@@ -321,6 +337,9 @@ impl<'a> ReplicaSearch<'a> {
     /// Waits for the next round. Fails if another round would not help.
     async fn wait_for_next_round(&mut self, refused: &str) -> Result<(), Refused> {
         self.cluster.log.check_leading()?;
+        if !std::mem::replace(&mut self.has_tried_all, true) {
+            self.deadline = self.cluster.runtime.now() + READ_WAIT_MAX;
+        }
         let behind = std::mem::take(&mut self.behind);
         let newer = self.cluster.definition()?.schema.version > self.schema;
         if newer && !behind {

@@ -3,20 +3,45 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::Result;
+use pyql_base::error::{Error, Result};
 use pyql_endpoint::RowStream;
 use pyql_expression::query::Query;
+use pyql_expression::visit::is_volatile_query;
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::refused::Refused;
 use pyql_planner::statement::Statement;
 use pyql_planner::{Derived, Plan};
-use pyql_system::CatalogView;
+use pyql_system::{CatalogView, System};
 
 use super::Dispatch;
 use super::live::NodeLiveState;
 use super::run::{PlanCall, RunResult};
 
+/// Whether a plan is a query that locks and changes nothing, and reads only the tables of users
+/// and the definitions in system relations.
+pub fn runs_on_follower(plan: &Plan) -> bool {
+    match &plan.statement {
+        Statement::Query(query) if plan.system => {
+            let has_effects = plan.locking || plan.needs_session || is_volatile_query(query);
+            !has_effects && !plan.tables_read().iter().copied().any(System::needs_leader)
+        }
+        _ => plan.is_stable_query(),
+    }
+}
+
 impl Dispatch {
+    /// Fails with 57P03 unless this node's catalog has every change of users, data clusters and
+    /// the schema of `cluster` that was acknowledged before the call.
+    pub async fn confirm_catalog(&self, cluster: &DataCluster) -> Result<()> {
+        if self.manager.is_some() {
+            self.group.confirm_lead().await
+        } else if cluster.replicas.has_current_catalog() {
+            Ok(())
+        } else {
+            Err(Error::unavailable("this node's catalog may be out of date"))
+        }
+    }
+
     /// Adds the rows of system relations to a plan, so that a replica can run
     /// it.
     pub(super) fn inlined(&self, view: &CatalogView, plan: &Plan) -> Result<Plan> {
@@ -63,6 +88,9 @@ impl Dispatch {
         cluster: &Arc<DataCluster>,
         call: &PlanCall<'_>,
     ) -> Result<CatalogView> {
+        if self.manager.is_none() && !runs_on_follower(call.plan) {
+            return Err(Error::unavailable("the leader runs this statement"));
+        }
         let mut definition = cluster.definition()?;
         let temporary = call
             .schema
@@ -83,7 +111,7 @@ impl Dispatch {
         let live = NodeLiveState {
             group: self.group.clone(),
             clusters: self.clusters.clone(),
-            manager: self.manager()?.clone(),
+            manager: self.manager.clone(),
             registry: self.registry.clone(),
             own: cluster.clone(),
             user: user.clone(),

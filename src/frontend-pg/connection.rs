@@ -28,11 +28,12 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::Server;
 use super::attachment::{AttachedConnection, Attachment, NODE_SILENCE_MAX};
+use super::attempt::LocalAttempt;
 use super::cancel::CancelRegistration;
 use super::client_socket::ClientSocket;
 use super::error::{Stop, put_encoded_error, put_notice};
 use super::frame::put_lossy;
-use super::introduction::{Introduction, ResumePoint, SessionUpdate};
+use super::introduction::{HANDOVER, Introduction, ResumePoint, SessionUpdate};
 use super::named::NamedMap;
 use super::objects::{Portal, WireStatement};
 use super::wire::{Frame, Wire, protocol_fatal};
@@ -56,11 +57,8 @@ pub(super) struct Connection {
     skipping: bool,
     /// Whether the client has sent nothing since ReadyForQuery.
     pub(super) is_ready: bool,
-    /// Whether the client's session is at another node and only its reads are
-    /// answered here.
-    pub(super) only_reads: bool,
-    /// Whether the last statement was a read that a follower could answer.
-    pub(super) is_plain_read: bool,
+    /// `None` unless the client's session is at another node and only its reads are answered here.
+    pub(super) attempt: Option<LocalAttempt>,
     /// The node of the client, if the session is relayed.
     reader: Option<NodeId>,
     /// The position in the notifications that was last sent to the client's node.
@@ -187,7 +185,7 @@ impl Connection {
     ) -> Connection {
         let wire = Wire::new(Box::new(tokio::io::empty()));
         Connection {
-            only_reads: true,
+            attempt: Some(LocalAttempt::default()),
             ..Connection::over(wire, session, registration, dispatch)
         }
     }
@@ -211,8 +209,7 @@ impl Connection {
             implicit: false,
             skipping: false,
             is_ready: false,
-            only_reads: false,
-            is_plain_read: false,
+            attempt: None,
             reader: None,
             sent_notified_upto: None,
             told_stable: Index(0),
@@ -399,6 +396,7 @@ impl Connection {
             b'E' => self.execute(&frame.body).await,
             b'C' => self.close(&frame.body),
             b'H' => self.wire.flush().await,
+            HANDOVER => self.take_over(&frame.body).map_err(Stop::Fatal),
             // The remaining messages of a COPY that has failed.
             b'd' | b'c' | b'f' => Ok(()),
             other => Err(protocol_fatal(format!(

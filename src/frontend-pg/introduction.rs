@@ -11,7 +11,7 @@ use pyql_base::error::{Error, Result};
 use pyql_base::msgpack;
 use pyql_parser::command::TransactionModes;
 use pyql_peer::{Peers, SessionStream};
-use pyql_session::{ClientInfo, SessionState};
+use pyql_session::{CarriedBlock, ClientInfo, SessionState};
 use pyql_types::Type;
 use pyql_types::id::{Index, NodeId};
 use pyql_types::signal::Turn;
@@ -27,6 +27,10 @@ pub(super) const NEWS: u8 = b'~';
 
 /// The type of the message with a [`ProvisionalAnswer`]. No client receives it.
 pub(super) const AHEAD: u8 = b'^';
+
+/// The type of the message with a [`Handover`], which the client's node sends to the leader. No
+/// client may send it.
+pub(super) const HANDOVER: u8 = b'>';
 
 /// The time limit for the leader to accept a session.
 const ACCEPT_MAX: Duration = Duration::from_secs(2);
@@ -150,6 +154,17 @@ pub(super) struct StatementDescription {
     pub(super) types: Vec<Option<Type>>,
     /// A hash of the names and types of the result columns.
     pub(super) columns: u64,
+}
+
+/// What the requests that the client's node has answered itself have left in the session. It
+/// precedes the next request that goes to the leader, and has no response.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Handover {
+    pub(super) block: Option<CarriedBlock>,
+    /// Whether the block has an unnamed portal, which has then returned all its rows.
+    pub(super) has_portal: bool,
+    /// The prepared statements that have changed; `None` for those that were closed.
+    pub(super) statements: Vec<(String, Option<StatementDescription>)>,
 }
 
 /// The state that a leader needs to resume a session. It replaces the startup message.

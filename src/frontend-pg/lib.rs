@@ -6,8 +6,8 @@
 //! used, because it flushes after every message and keeps whole results in memory,
 //! and its decoders are not, because they panic on invalid messages ([`message`]).
 //!
-//! A follower does not run the loop for its clients' sessions: it answers plain reads itself and
-//! passes everything else on to the leader ([`relay`]).
+//! A follower does not run the loop for its clients' sessions: it answers reads itself, also in
+//! transactions, and passes everything else on to the leader ([`relay`], [`handover`]).
 //!
 //! Not handled: GSSAPI encryption, TLS without an SSLRequest, replication
 //! connections, and function calls.
@@ -20,6 +20,7 @@
 
 mod ahead;
 mod attachment;
+mod attempt;
 mod authenticate;
 mod cancel;
 mod client_socket;
@@ -32,6 +33,7 @@ mod fetch;
 mod frame;
 #[cfg(feature = "testing")]
 pub mod fuzz;
+mod handover;
 mod introduction;
 mod message;
 mod named;

@@ -29,8 +29,8 @@ pub(super) struct WireStatement {
     /// Whether the plan was made for an uncommitted schema. Another schema may
     /// get the same version, so the plan is not reused.
     pub(super) provisional: bool,
-    /// The hash of the result columns, if the statement was prepared at an earlier leader and has
-    /// no plan yet.
+    /// The hash of the result columns, if the statement was prepared on another node and has no
+    /// plan yet.
     pub(super) told_columns: Option<u64>,
     pub(super) _reservation: Reservation,
 }

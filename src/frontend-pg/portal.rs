@@ -171,9 +171,8 @@ impl Connection {
         plan: &Arc<Plan>,
         parameters: Vec<Value>,
     ) -> Result<Reply, Stop> {
-        self.is_plain_read = self.only_reads && self.session.failover().reads_anywhere(plan);
-        if self.only_reads && !self.is_plain_read {
-            return Err(Error::unavailable("the leader runs this statement").into());
+        if let Some(attempt) = &mut self.attempt {
+            attempt.admit(&self.session, plan)?;
         }
         if self.wire.delivery.is_some() {
             Box::pin(self.before_statement(plan)).await?;
@@ -192,6 +191,9 @@ impl Connection {
         let canceller = self.session.canceller();
         let execute = self.session.execute(plan, parameters);
         let reply = cancel_on_disconnect(&mut self.wire, &canceller, execute).await?;
+        if self.attempt.is_some() {
+            self.session.note_step(plan)?;
+        }
         self.after(plan);
         Ok(reply)
     }

@@ -126,7 +126,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Takes over a statement from an earlier leader. It is planned when it is used.
+    /// Takes over a statement from another node. It is planned when it is used.
     pub(super) fn restore(
         &mut self,
         name: &str,
@@ -211,14 +211,17 @@ impl Connection {
     /// Handles Close. It is not an error if the object does not exist.
     pub(super) fn close(&mut self, body: &[u8]) -> Result<(), Stop> {
         match StatementOrPortal::decode(&with_utf8(body, 1, self.encoding())?, "CLOSE")? {
-            StatementOrPortal::Statement(name) => {
-                self.statements.remove(name);
-                self.session.planner().unlist_statement(Some(name));
-            }
+            StatementOrPortal::Statement(name) => self.forget_statement(name),
             StatementOrPortal::Portal(name) => drop(self.portals.remove(name)),
         }
         put(&mut self.wire.out, &CloseComplete::new());
         Ok(())
+    }
+
+    /// Removes a statement that was prepared by Parse, if there is one.
+    pub(super) fn forget_statement(&mut self, name: &str) {
+        self.statements.remove(name);
+        self.session.planner().unlist_statement(Some(name));
     }
 
     /// Runs DEALLOCATE for a statement that was prepared by Parse. Returns

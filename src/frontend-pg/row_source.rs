@@ -34,6 +34,11 @@ impl RowSource {
         self.ready.as_slice().iter().map(|row| row_bytes(row)).sum()
     }
 
+    /// Whether it is certain that no row is left.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.more.is_none() && self.ready.as_slice().is_empty()
+    }
+
     /// Returns the next row that was already received.
     pub(super) fn ready(&mut self) -> Option<Row> {
         self.ready.next()

@@ -8,6 +8,7 @@ use pyql_session::Tag;
 use pyql_types::row_bytes;
 use pyql_types::settings::Io;
 
+use super::attempt::needs_leader;
 use super::connection::{Connection, cancel_on_disconnect};
 use super::encode::{Encoder, Formats, put_complete, put_complete_counted};
 use super::error::Stop;
@@ -34,6 +35,9 @@ impl Connection {
             .session
             .env()
             .naming(&mut plan.columns.iter().map(|column| &column.ty))?;
+        // Once a follower has sent rows, it can no longer leave the request to the leader.
+        let is_last = self.is_last_of_query != Some(false) && limit.is_none();
+        let may_flush = self.attempt.is_none_or(|it| it.is_last && is_last);
         let user = self.session.user();
         let mut encoder = Encoder {
             names,
@@ -59,6 +63,9 @@ impl Connection {
                 drop(row);
                 rows += 1;
                 if self.wire.out.len() >= FLUSH_SIZE {
+                    if !may_flush {
+                        return Err(needs_leader().into());
+                    }
                     self.wire.flush().await?;
                 }
                 if rows == limit {

@@ -115,6 +115,9 @@ impl Connection {
     }
 
     async fn statement(&mut self, sql: &str) -> Result<ResultEnd, Stop> {
+        if let Some(attempt) = &mut self.attempt {
+            attempt.is_read = false;
+        }
         self.session.activity().log_statement(sql, None);
         let planned = self.plan_literals(sql);
         if planned.is_err() {

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::client_socket::ClientSocket;
 use super::error::Stop;
+use super::introduction::HANDOVER;
 
 /// The size from which on responses are written. It is about the size of a
 /// socket buffer.
@@ -227,7 +228,9 @@ impl Wire {
         };
         let [tag, length @ ..] = *header;
         let length = u32::from_be_bytes(length) as usize;
+        let is_from_node = tag == HANDOVER && self.delivery.is_some();
         let limit = limit(tag)
+            .or(is_from_node.then_some(MAX_LARGE_MESSAGE))
             .filter(|_| self.open.is_some() || tag == b'p')
             .ok_or_else(|| protocol_fatal(format!("invalid frontend message type {tag}")))?;
         if !(4..=limit).contains(&length) {

@@ -260,7 +260,9 @@ impl Environment {
     pub async fn confirm_catalog(&self) -> Result<()> {
         match self.settings.parsed().consistency {
             Consistency::Any | Consistency::Session => Ok(()),
-            Consistency::Strong | Consistency::Quorum => self.dispatch.group.confirm_lead().await,
+            Consistency::Strong | Consistency::Quorum => {
+                self.dispatch.confirm_catalog(self.database.cluster()).await
+            }
         }
     }
 

@@ -11,6 +11,7 @@ use pyql_executor::query::Failure;
 use pyql_executor::{dialect, query, values};
 use pyql_expression::context::Context;
 use pyql_expression::query::Query;
+use pyql_types::id::TableId;
 use pyql_types::{Row, Value};
 
 use super::connection_cache::{self, CachedConnection, ConnectionCache};
@@ -22,6 +23,9 @@ const STEPS_PER_TICK: i32 = 1_000;
 
 /// The units of work that [`STEPS_PER_TICK`] instructions count as.
 const UNITS_PER_TICK: usize = 8_000;
+
+/// Relations that are not cached, but need nothing except the catalog and the clock.
+const ON_EVERY_NODE: [&str; 3] = ["pg_database", "pg_db_role_setting", "pg_timezone_names"];
 
 /// The system's relations.
 pub struct System {
@@ -62,6 +66,15 @@ impl System {
     /// The definitions of the relations, for a [`CatalogView`].
     pub fn tables(&self) -> &Arc<[SystemTable]> {
         &self.tables
+    }
+
+    /// Whether a table is a system relation that shows what only the leader knows, such as
+    /// sessions, locks, statistics and the values of sequences.
+    pub fn needs_leader(table: TableId) -> bool {
+        registry::find(table).is_some_and(|relation| {
+            !connection_cache::is_cacheable(relation)
+                && !ON_EVERY_NODE.contains(&relation.table.name.as_str())
+        })
     }
 
     /// Runs a query over system relations.

@@ -1,7 +1,5 @@
 //! Tracks the protocol state of a session that this node relays to the leader.
 
-use std::collections::{HashMap, VecDeque};
-
 use bytes::BytesMut;
 use pyql_base::error::{Error, SqlState};
 use pyql_session::SessionState;
@@ -13,14 +11,13 @@ use super::frames::{FrameScanner, MessagePart};
 use super::journal::{ResumeJournal, UnansweredRequests};
 use crate::error::too_many_clients;
 use crate::frame::HEADER_BYTES;
-use crate::introduction::{AHEAD, NEWS, ResumePoint, Resumption, SessionUpdate};
-use crate::message::{Parse, StatementOrPortal};
+use crate::introduction::{AHEAD, HANDOVER, NEWS, ResumePoint, Resumption, SessionUpdate};
 
-/// Prepared statements with a longer message are not remembered.
-const STATEMENT_BYTES_MAX: usize = 16 << 10;
+/// The size from which on no further notifications are read during a block on this node.
+const NOTIFICATION_BYTES_MAX: usize = 256 << 10;
 
-/// The maximum number of statements that are remembered for a session.
-const STATEMENTS_MAX: usize = 256;
+/// The message ReadyForQuery outside of a transaction block.
+const READY_AND_IDLE: &[u8] = b"Z\0\0\0\x05I";
 
 /// Longer messages from the leader are not inspected.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
@@ -42,8 +39,6 @@ pub(super) enum ClosedBy {
 pub(super) struct Conversation {
     from_client: FrameScanner,
     from_leader: FrameScanner,
-    /// The client's message that is being received, if it has to be inspected.
-    client_message: Vec<u8>,
     /// The leader's message that is being received, if it has to be inspected.
     answered: Vec<u8>,
     /// The number of requests that end with ReadyForQuery, and the number of ReadyForQuery
@@ -57,17 +52,6 @@ pub(super) struct Conversation {
     /// Whether the last message was an error: before the leader closes a session,
     /// it says why.
     explained: bool,
-    /// The number of Parse messages of the client.
-    parsed: u64,
-    /// Whether the leader is preparing a statement whose responses are hidden from the client.
-    is_hidden: bool,
-    /// Statements that the leader may still refuse, with the number of their request.
-    /// `None` stands for one that cannot be remembered.
-    preparing: VecDeque<(u64, Option<RelayedStatement>)>,
-    /// The bodies of the Parse messages that the leader has accepted, by name.
-    pub(super) statements: HashMap<String, RelayedStatement>,
-    /// Whether a statement was added since this was last reset.
-    pub(super) has_new_statement: bool,
     /// The state of the session. `None` if the leader answers all reads.
     pub(super) state: Option<SessionState>,
     /// Whether the leader has sent a new state since this was last reset.
@@ -88,29 +72,12 @@ pub(super) struct Conversation {
     pub(super) notified_upto: Option<Turn>,
     /// The last provisional answer that the leader has sent during this request.
     ahead: Option<HeldAnswer>,
-}
-
-/// A statement that the leader has prepared for the client.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) struct RelayedStatement {
-    pub(super) name: String,
-    /// The body of the Parse message.
-    pub(super) parse: Vec<u8>,
-    /// Distinguishes the statement from later ones with the same name.
-    pub(super) number: u64,
-}
-
-impl RelayedStatement {
-    /// Returns `None` if the Parse message is too long or cannot be read.
-    fn decode(parse: &[u8], number: u64) -> Option<RelayedStatement> {
-        let is_short = HEADER_BYTES + parse.len() <= STATEMENT_BYTES_MAX;
-        let name = Parse::decode(parse).ok().filter(|_| is_short)?.name;
-        Some(RelayedStatement {
-            name: name.to_owned(),
-            parse: parse.to_vec(),
-            number,
-        })
-    }
+    /// Whether the client has sent a message that only nodes may send.
+    pub(super) has_forged: bool,
+    /// Whether the client is in a transaction block that began on this node. The leader has not
+    /// always known that, so its notifications wait in `notifications` until the block ends.
+    pub(super) holds_notifications: bool,
+    pub(super) notifications: Vec<u8>,
 }
 
 impl Conversation {
@@ -206,41 +173,11 @@ impl Conversation {
         self.has_left |= part.tag == b'X';
         self.may_have_ended_copy |= matches!(part.tag, b'c' | b'f');
         self.awaits_rows &= part.tag == b'd';
-        let matters = matches!(part.tag, b'P' | b'C') && is_request;
-        if matters && self.client_message.len() <= STATEMENT_BYTES_MAX {
-            self.client_message
-                .extend_from_slice(&bytes[part.range.clone()]);
-        }
+        self.has_forged |= part.tag == HANDOVER;
         if !part.is_end {
             return;
         }
-        let message = std::mem::take(&mut self.client_message);
-        match part.tag {
-            b'Q' | b'F' => {
-                self.requests += 1;
-                // The unnamed statement ends with a simple query.
-                self.statements.remove("");
-            }
-            b'S' => self.requests += 1,
-            b'P' if matters => {
-                self.parsed += 1;
-                let statement = RelayedStatement::decode(body(&message), self.parsed);
-                // A new unnamed statement replaces the old one, even if it is refused.
-                // What cannot be remembered may be one.
-                if statement.as_ref().is_none_or(|it| it.name.is_empty()) {
-                    self.statements.remove("");
-                }
-                self.preparing.push_back((self.requests, statement));
-            }
-            b'C' if matters => {
-                if let Ok(StatementOrPortal::Statement(name)) =
-                    StatementOrPortal::decode(body(&message), "CLOSE")
-                {
-                    self.statements.remove(name);
-                }
-            }
-            _ => {}
-        }
+        self.requests += u64::from(matches!(part.tag, b'Q' | b'F' | b'S'));
         self.is_open = is_request && !matches!(part.tag, b'Q' | b'F' | b'S');
     }
 
@@ -258,9 +195,19 @@ impl Conversation {
         let mut frames = std::mem::take(&mut self.from_leader);
         let mut at = 0;
         let mut kept = 0;
+        let mut block_end = None;
         while let Some(part) = frames.next(bytes, at) {
             at = part.range.end;
-            if self.note_leader_message(bytes, &part) {
+            if !self.note_leader_message(bytes, &part) {
+                continue;
+            }
+            if self.holds_notifications && part.tag == b'A' {
+                self.notifications.extend_from_slice(&bytes[part.range]);
+            } else {
+                if self.holds_notifications && bytes[part.range.clone()] == *READY_AND_IDLE {
+                    self.holds_notifications = false;
+                    block_end = Some(kept);
+                }
                 if kept < part.range.start {
                     bytes.copy_within(part.range.clone(), kept);
                 }
@@ -269,16 +216,26 @@ impl Conversation {
         }
         self.from_leader = frames;
         bytes.truncate(kept);
+        if let Some(at) = block_end.filter(|_| !self.notifications.is_empty()) {
+            let rest = bytes.split_off(at);
+            bytes.extend_from_slice(&std::mem::take(&mut self.notifications));
+            bytes.extend_from_slice(&rest);
+        }
+    }
+
+    /// Whether more may be read from the leader while a block runs on this node. If not, the
+    /// leader's limit for a listener that does not read applies.
+    pub(super) fn has_room(&self) -> bool {
+        self.notifications.len() < NOTIFICATION_BYTES_MAX
     }
 
     /// Inspects a part of a message from the leader. Returns whether it is for the client.
     fn note_leader_message(&mut self, bytes: &[u8], part: &MessagePart) -> bool {
-        let matters = matches!(part.tag, NEWS | AHEAD | b'C' | b'K' | b'Z');
+        let matters = matches!(part.tag, NEWS | AHEAD | b'K' | b'Z');
         if matters && self.answered.len() <= ANSWER_BYTES_MAX {
             self.answered.extend_from_slice(&bytes[part.range.clone()]);
         }
-        let is_hidden = self.is_hidden && matches!(part.tag, b'1' | b'E' | b'Z');
-        let is_for_client = !matches!(part.tag, NEWS | AHEAD) && !is_hidden;
+        let is_for_client = !matches!(part.tag, NEWS | AHEAD);
         if part.tag != b'G' {
             self.awaits_rows = false;
         } else if !self.journal.has_results {
@@ -306,21 +263,15 @@ impl Conversation {
                 let key = body(&message).split_first_chunk::<4>();
                 self.cancel_key = key.map(|(id, secret)| (i32::from_be_bytes(*id), secret.into()));
             }
-            b'Z' if is_hidden => self.is_hidden = false,
             b'Z' => {
                 self.ready += 1;
                 self.status = message.last().copied().unwrap_or_default();
-                // What was not accepted by now was skipped after an error.
-                let request = self.ready - 1;
-                self.preparing.retain(|(number, _)| *number >= request);
                 if has_progress && self.journal.is_answered() {
                     // Messages during COPY FROM begin no request.
-                    (self.requests, self.is_open) = (request, false);
+                    (self.requests, self.is_open) = (self.ready - 1, false);
                     self.may_have_ended_copy = false;
                 }
             }
-            b'1' if !is_hidden => self.remember(),
-            b'C' if is_end_of_statements(body(&message)) => self.statements.clear(),
             _ => {}
         }
         if message.capacity() <= KEPT_BYTES_MAX {
@@ -339,32 +290,9 @@ impl Conversation {
         }
         self.stable = news.as_ref().map(|news| news.stable);
         if news.as_ref().is_none_or(|news| news.state.is_some()) {
-            let state = news.and_then(|news| news.state);
-            let [old, new] = [&self.state, &state].map(|it| it.as_ref()?.encoding());
-            if old != new {
-                // Their texts are in another encoding.
-                self.statements.clear();
-            }
-            self.state = state;
+            self.state = news.and_then(|news| news.state);
             self.has_new_state = true;
         }
-    }
-
-    /// Remembers the statement that the leader has just accepted.
-    fn remember(&mut self) {
-        if let Some((_, Some(statement))) = self.preparing.pop_front()
-            && self.statements.len() < STATEMENTS_MAX
-        {
-            self.statements.insert(statement.name.clone(), statement);
-            self.has_new_statement = true;
-        }
-    }
-
-    /// Records that the leader gets a Parse message and Sync which the client has not sent. The
-    /// client does not receive the response, even if that is an error.
-    pub(super) fn hide_parse(&mut self, messages: &[u8]) {
-        self.journal.note_request(b'P', messages);
-        self.is_hidden = true;
     }
 
     pub(super) fn has_logged_in(&self) -> bool {
@@ -385,8 +313,8 @@ impl Conversation {
         self.may_have_run() && !self.awaits_rows
     }
 
-    /// Whether nothing is under way and no transaction is open, so that the next
-    /// request need not go to the leader.
+    /// Whether nothing is under way and no transaction is open at the leader, so that the next
+    /// request need not go there.
     pub(super) fn is_idle(&self) -> bool {
         let complete = !self.is_open && !self.from_client.is_within();
         complete && !self.is_waiting() && !self.from_leader.is_within() && self.status == b'I'
@@ -431,11 +359,6 @@ impl Conversation {
 /// The body of a message, without its type and length.
 fn body(message: &[u8]) -> &[u8] {
     message.get(HEADER_BYTES..).unwrap_or_default()
-}
-
-/// Whether a command tag belongs to a command that ends prepared statements.
-fn is_end_of_statements(tag: &[u8]) -> bool {
-    tag.starts_with(b"DEALLOCATE") || tag.starts_with(b"DISCARD ALL")
 }
 
 #[cfg(test)]
@@ -553,28 +476,24 @@ mod tests {
     }
 
     #[test]
-    fn accepted_statements_are_remembered() {
+    fn notifications_wait_for_the_end_of_a_block_that_began_here() {
+        let (first, second): (&[u8], &[u8]) = (b"A\0\0\0\x051", b"A\0\0\0\x052");
+        let in_block = b"Z\0\0\0\x05T";
         let mut conversation = Conversation::default();
-        receive(&mut conversation, 9, &[READY]);
-        conversation.sent(&[PARSE, SYNC].concat());
-        receive(&mut conversation, 9, &[ERROR, READY]);
-        assert!(conversation.statements.is_empty(), "refused");
-        let other = b"P\0\0\0\x0ct\0new\0\0\0";
-        conversation.sent(&[PARSE, SYNC, other, SYNC].concat());
-        receive(&mut conversation, 2, &[ERROR, READY, PARSED, READY]);
-        let names = |conversation: &Conversation| -> Vec<String> {
-            conversation.statements.keys().cloned().collect()
-        };
-        assert_eq!(names(&conversation), ["t"]);
-        assert_eq!(conversation.statements["t"].parse, other[HEADER_BYTES..]);
-        conversation.sent(b"C\0\0\0\x07St\0");
-        assert!(conversation.statements.is_empty(), "closed");
-        conversation.sent(&[SYNC, PARSE, SYNC, QUERY].concat());
-        let tag = b"C\0\0\0\x0fDEALLOCATE\0";
-        receive(&mut conversation, 4, &[READY, PARSED, READY]);
-        assert_eq!(names(&conversation), ["s"]);
-        receive(&mut conversation, 4, &[tag, READY]);
-        assert!(conversation.statements.is_empty(), "deallocated");
+        receive(&mut conversation, 99, &[READY]);
+        conversation.holds_notifications = true;
+        assert_eq!(receive(&mut conversation, 99, &[first, in_block]), in_block);
+        let passed = receive(&mut conversation, 99, &[PARSED, second, READY, first]);
+        assert_eq!(passed, [PARSED, first, second, READY, first].concat());
+    }
+
+    #[test]
+    fn a_client_cannot_hand_over() {
+        let mut conversation = Conversation::default();
+        conversation.sent(&[b'Q', 0, 0, 0, 5, HANDOVER]);
+        assert!(!conversation.has_forged);
+        conversation.sent(&[HANDOVER]);
+        assert!(conversation.has_forged);
     }
 
     #[test]
@@ -589,15 +508,6 @@ mod tests {
             buffer.extend_from_slice(&[&state, READY].concat());
             conversation.received(&mut buffer);
             assert!(buffer.capacity() >= 1000, "the next read is not limited");
-            for hidden in [PARSED, ERROR] {
-                conversation.hide_parse(&[PARSE, SYNC].concat());
-                conversation.sent(&[PARSE, SYNC].concat());
-                let answers = [hidden, READY, PARSED, READY];
-                let passed = receive(&mut conversation, size, &answers);
-                assert_eq!(passed, [PARSED, READY].concat());
-                assert!(conversation.is_idle());
-                assert_eq!(conversation.statements.len(), 1);
-            }
         }
     }
 }

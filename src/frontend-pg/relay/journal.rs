@@ -27,6 +27,9 @@ const IDLE_BYTES_MAX: usize = 4 << 10;
 /// A session whose prepared statements have had more bytes is not resumed.
 const STATEMENT_BYTES_MAX: usize = 4 << 20;
 
+/// If more prepared statements have changed, all count as changed.
+const CHANGED_MAX: usize = 256;
+
 #[derive(Default)]
 pub(super) struct ResumeJournal {
     /// The number of bytes of all requests that were sent, and of those that are answered.
@@ -46,6 +49,8 @@ pub(super) struct ResumeJournal {
     pub(super) modes: Option<TransactionModes>,
     pub(super) statements: BTreeMap<String, StatementDescription>,
     statement_bytes: usize,
+    /// The names of the statements that have changed since they were last taken, up to a limit.
+    changed: Vec<String>,
     /// Whether the leader's last update allows the session to be resumed.
     is_free: bool,
     /// Whether an update from the leader was missed.
@@ -161,8 +166,23 @@ impl ResumeJournal {
             let bytes = |it: &StatementDescription| name.len() + it.sql.len();
             self.statement_bytes -= self.statements.remove(&name).as_ref().map_or(0, bytes);
             self.statement_bytes += statement.as_ref().map_or(0, bytes);
+            if self.changed.len() < CHANGED_MAX {
+                self.changed.push(name.clone());
+            }
             self.statements.extend(statement.map(|it| (name, it)));
         }
+    }
+
+    /// Whether `statements` has all named statements that the leader has.
+    pub(super) fn has_all_statements(&self) -> bool {
+        !self.is_incomplete
+    }
+
+    /// Returns the names of the statements that the leader has prepared or closed since the last
+    /// call. `None` if any may have changed.
+    pub(super) fn take_changed(&mut self) -> Option<Vec<String>> {
+        let changed = std::mem::take(&mut self.changed);
+        (self.has_all_statements() && changed.len() < CHANGED_MAX).then_some(changed)
     }
 
     /// Notes that no other leader can continue the session.

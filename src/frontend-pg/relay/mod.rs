@@ -6,13 +6,14 @@
 //! follows where messages begin and end. If the leader is lost, it resumes the session at
 //! the next one and sends the unanswered requests again: see [`journal`].
 //!
-//! Between two requests, outside of a transaction, this node answers plain reads itself:
+//! While the leader has no open transaction of the session, this node answers reads itself:
 //! see [`reads`].
 
 mod ahead;
 mod conversation;
 mod frames;
 mod journal;
+mod local;
 mod reads;
 mod request;
 
@@ -26,11 +27,13 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{Limits, Reservation};
 use pyql_base::msgpack;
+use pyql_frontend::leaders::leader_of;
 use pyql_frontend::waiting::ConnectionSlot;
 use pyql_peer::SessionStream;
 use pyql_types::id::NodeId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Server;
@@ -38,13 +41,13 @@ use super::client_socket::ClientSocket;
 use super::connection::Connection;
 use super::error::{Stop, put_error};
 use super::introduction::{
-    self, AHEAD_IS_FALSE, AHEAD_IS_TRUE, COMMITTED, Introduction, NOT_COMMITTED, RESUMES,
+    self, AHEAD_IS_FALSE, AHEAD_IS_TRUE, COMMITTED, HANDOVER, Introduction, NOT_COMMITTED, RESUMES,
     Resumption,
 };
 use super::wire::{self, Stream, Wire};
 
 use conversation::{ClosedBy, Conversation};
-use reads::LocalReads;
+use reads::{LocalReads, Tried};
 
 /// The time limit for finding a leader that resumes a session, and the pause between attempts.
 const RESUME_MAX: Duration = Duration::from_secs(8);
@@ -72,6 +75,8 @@ pub(super) struct Relay {
     /// would share.
     shutdown: CancellationToken,
     closing: CancellationToken,
+    /// When the client has been idle for too long in a block on this node, and its error then.
+    idle_end: Option<(Instant, Error)>,
 }
 
 /// The connection limit against which a relayed client counts.
@@ -141,6 +146,7 @@ impl Relay {
             leader: None,
             shutdown: server.shutdown.child_token(),
             closing: server.closing.child_token(),
+            idle_end: None,
         }
     }
 
@@ -205,7 +211,7 @@ impl Relay {
         let mut answered = 0;
         let mut resumptions = 0;
         loop {
-            let began = tokio::time::Instant::now();
+            let began = Instant::now();
             if let Some(mut leader) = self.leader.take() {
                 let ended = loop {
                     if self.conversation.get_mut().is_idle()
@@ -275,9 +281,15 @@ impl Relay {
         let is_idle = resumption.unanswered.is_empty();
         let only_answers = resumption.only_answers;
         if is_idle && !resumption.state.has_signals() && self.client.received().is_empty() {
+            let stop = if self.reads.is_in_block() {
+                &self.closing
+            } else {
+                &self.shutdown
+            };
             tokio::select! {
                 filled = self.client.fill() => filled.map_err(|_| None)?,
-                () = self.shutdown.cancelled() => return Err(Some(ClosedBy::Here)),
+                () = stop.cancelled() => return Err(Some(ClosedBy::Here)),
+                error = idle_error(&self.idle_end) => return Err(fatal(&mut self.client, error)),
             }
         }
         let cancels = conversation.journal.cancels;
@@ -314,6 +326,7 @@ impl Relay {
     async fn answer_reads(&mut self, leader: &mut LeaderConnection) -> Result<(), RelayEnd> {
         let conversation = self.conversation.get_mut();
         let mut stopped = std::pin::pin!(self.shutdown.cancelled());
+        let mut closed = std::pin::pin!(self.closing.cancelled());
         self.reads.learn(conversation);
         wire::shrink(&mut leader.received);
         wire::shrink(&mut leader.unsent);
@@ -322,33 +335,42 @@ impl Relay {
             wire::make_room(&mut leader.received);
             if !self.client.received().is_empty() {
                 match self.reads.answer(conversation, &mut self.client).await {
-                    Ok(true) => continue,
-                    Ok(false) => return Ok(()),
+                    Ok(Tried::Answered) => {
+                        let limit = self.reads.idle_limit();
+                        self.idle_end = limit.map(|(time, error)| (Instant::now() + time, error));
+                        continue;
+                    }
+                    Ok(Tried::Incomplete) => {}
+                    Ok(Tried::NeedsLeader) => return Ok(()),
                     Err(Stop::Gone(_)) => return Err(None),
                     Err(Stop::Fatal(error) | Stop::Statement(error)) => {
-                        put_error(&mut self.client.out, "FATAL", &error);
-                        return Err(None);
+                        return Err(fatal(&mut self.client, &error));
                     }
                 }
             }
+            let is_in_block = self.reads.is_in_block();
             tokio::select! {
                 biased;
-                () = &mut stopped => return Err(Some(ClosedBy::Here)),
-                read = leader.from.read_buf(&mut leader.received) => {
+                () = &mut stopped, if !is_in_block => return Err(Some(ClosedBy::Here)),
+                () = &mut closed, if is_in_block => return Err(Some(ClosedBy::Here)),
+                read = leader.from.read_buf(&mut leader.received), if conversation.has_room() => {
                     if !matches!(read, Ok(1..)) {
                         return Err(Some(ClosedBy::Leader));
                     }
+                    let held = conversation.hold_back(&mut leader.received);
                     conversation.received(&mut leader.received);
                     self.client.out.extend_from_slice(&leader.received);
                     leader.received.clear();
+                    leader.received.extend_from_slice(&held);
                     self.client.flush().await.map_err(|_| None)?;
                     if !conversation.is_idle() {
-                        // The rest of the message is still to come.
+                        // The rest of a long message is still to come.
                         return Ok(());
                     }
                 }
                 filled = self.client.fill() => filled.map_err(|_| None)?,
                 () = &mut leader.replaced => return Err(Some(ClosedBy::Leader)),
+                error = idle_error(&self.idle_end) => return Err(fatal(&mut self.client, error)),
             }
         }
     }
@@ -356,6 +378,7 @@ impl Relay {
     /// Passes bytes on until the leader has answered all requests and no transaction is
     /// open.
     async fn pass(&mut self, leader: &mut LeaderConnection) -> Result<(), RelayEnd> {
+        self.idle_end = None;
         let conversation = &self.conversation;
         let closing = &self.closing;
         let LeaderConnection {
@@ -443,7 +466,7 @@ impl LeaderConnection {
         };
         let found = async {
             loop {
-                let node = serving.known_leader().await?;
+                let node = leader_of(serving, resumption.state.cluster).await?;
                 resumption.is_cancelled = server
                     .recent_cancels
                     .has_after(cancels, &resumption.cancel_key);
@@ -464,6 +487,21 @@ impl LeaderConnection {
         let found = tokio::time::timeout(RESUME_MAX, found).await;
         found.unwrap_or_else(|_| Err(Error::unavailable("the leader cannot be reached")))
     }
+}
+
+/// Completes with the error for a client that is idle until `end`.
+async fn idle_error(end: &Option<(Instant, Error)>) -> &Error {
+    let Some((at, error)) = end else {
+        return std::future::pending().await;
+    };
+    tokio::time::sleep_until(*at).await;
+    error
+}
+
+/// Appends the error with which this node ends a session.
+fn fatal(client: &mut Wire, error: &Error) -> RelayEnd {
+    put_error(&mut client.out, "FATAL", error);
+    None
 }
 
 fn outcome_unknown(cause: &Error) -> Error {
@@ -488,11 +526,14 @@ async fn pass_up(
                 conversation.journal.since = server.serving.parts().log.with_state(|it| it.applied);
                 conversation.journal.cancels = server.recent_cancels.count();
             }
-            if let Some(parse) = reads.missing_parse(received) {
-                conversation.hide_parse(&parse);
-                unsent.extend_from_slice(&parse);
+            if let Some(handover) = reads.hand_over(received).map_err(io::Error::other)? {
+                conversation.journal.note_request(HANDOVER, &handover);
+                unsent.extend_from_slice(&handover);
             }
             conversation.sent(received);
+            if conversation.has_forged {
+                return Err(io::ErrorKind::InvalidData.into());
+            }
             unsent.extend_from_slice(received);
             received.clear();
         }

@@ -1,91 +1,129 @@
-//! Finds requests that may be reads among the bytes that a client has sent.
+//! Finds requests that a follower may be able to answer among the bytes that a client has sent.
+//!
+//! The texts of statements are judged only by their first words, to save useless attempts. Their
+//! plans decide.
 
 use crate::frame::HEADER_BYTES;
-use crate::message::{Execute, MessageReader, Parse, lone_string};
+use crate::message::{MessageReader, lone_string};
 
 /// Longer requests go to the leader.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 
-/// The maximum number of messages in such a request: Parse, Bind, Describe, Execute
-/// and Sync.
-const MESSAGES_MAX: usize = 5;
+/// The first words of the statements that a follower may run.
+const LOCAL_WORDS: [&str; 15] = [
+    "select",
+    "with",
+    "values",
+    "table",
+    "begin",
+    "start",
+    "commit",
+    "end",
+    "rollback",
+    "abort",
+    "savepoint",
+    "release",
+    "set",
+    "reset",
+    "show",
+];
 
-/// A complete request that runs one statement outside of a transaction block.
+/// The first words of common statements that need the leader.
+const LEADER_WORDS: [&str; 9] = [
+    "insert", "update", "delete", "merge", "copy", "lock", "create", "alter", "drop",
+];
+
+/// What the first request among the received bytes is.
 #[derive(Debug, PartialEq)]
-pub(super) struct ReadCandidate<'a> {
-    /// The size of the request in bytes.
-    pub(super) length: usize,
-    pub(super) kind: CandidateKind<'a>,
+pub(super) enum Request {
+    /// It has this many bytes, and may need no leader.
+    Candidate(usize),
+    /// It may be a candidate when its rest has arrived.
+    Incomplete,
+    Other,
 }
 
-#[derive(Debug, PartialEq)]
-pub(super) enum CandidateKind<'a> {
-    /// The text of a simple query.
-    Simple(&'a str),
-    /// The unnamed statement, which is prepared by the same request.
-    Unnamed { parse: &'a [u8] },
-    /// A statement that was prepared before.
-    Prepared { name: &'a str },
-}
-
-/// Returns the request at the beginning of the bytes if it may be a read.
-pub(super) fn first(bytes: &[u8]) -> Option<ReadCandidate<'_>> {
-    let mut messages: [(u8, &[u8]); MESSAGES_MAX] = [(0, &[]); MESSAGES_MAX];
+/// Classifies the request at the beginning of the bytes.
+///
+/// A candidate is a simple query, or messages up to Sync in which only the unnamed portal is bound
+/// and executed once. Messages that bind nothing may also end with Flush.
+pub(super) fn first(bytes: &[u8]) -> Request {
     let mut length = 0;
-    for position in 0..MESSAGES_MAX {
-        let rest = bytes.get(length..)?;
-        let [tag, size @ ..] = *rest.first_chunk::<HEADER_BYTES>()?;
+    let mut is_bound = false;
+    let mut has_run = false;
+    loop {
+        let rest = &bytes[length..];
+        let Some([tag, size @ ..]) = rest.first_chunk::<HEADER_BYTES>().copied() else {
+            return Request::Incomplete;
+        };
         let size = u32::from_be_bytes(size) as usize + 1;
-        if length + size > REQUEST_BYTES_MAX {
-            return None;
+        if size < HEADER_BYTES || length + size > REQUEST_BYTES_MAX || !b"QPBDECSH".contains(&tag) {
+            return Request::Other;
         }
-        messages[position] = (tag, rest.get(HEADER_BYTES..size)?);
+        let Some(body) = rest.get(HEADER_BYTES..size) else {
+            return Request::Incomplete;
+        };
+        let fits = match (tag, body) {
+            (b'Q', _) => length == 0 && lone_string(body).is_ok_and(may_all_be_local),
+            (b'P', _) => !is_bound && second_string(body).is_some_and(may_be_local),
+            (b'B', [0, ..]) => !std::mem::replace(&mut is_bound, true),
+            (b'E', [0, ..]) => std::mem::take(&mut is_bound),
+            (b'D', b"P\0") => is_bound,
+            (b'C', b"P\0") | (b'S', []) => !is_bound,
+            (b'D' | b'C', [b'S', ..]) => true,
+            (b'H', []) => !is_bound && !has_run,
+            _ => false,
+        };
+        // Other names depend on the client's encoding.
+        if !fits || statement_name(tag, body).is_some_and(|name| !name.is_ascii()) {
+            return Request::Other;
+        }
+        has_run |= tag == b'E';
         length += size;
-        if matches!(tag, b'Q' | b'S') {
-            let kind = kind(&messages[..=position])?;
-            return Some(ReadCandidate { length, kind });
+        if matches!(tag, b'Q' | b'S' | b'H') {
+            return Request::Candidate(length);
         }
     }
-    None
 }
 
-fn kind<'a>(messages: &[(u8, &'a [u8])]) -> Option<CandidateKind<'a>> {
-    let (parse, rest) = match messages {
-        [(b'Q', text)] => {
-            let text = lone_string(text).ok()?;
-            let is_one = !text.trim_end().trim_end_matches(';').contains(';');
-            return (is_query(text) && is_one).then_some(CandidateKind::Simple(text));
-        }
-        [(b'P', parse), rest @ ..] => (Some(*parse), rest),
-        rest => (None, rest),
-    };
-    let (bind, execute) = match rest {
-        [(b'B', bind), (b'E', execute), (b'S', _)]
-        | [(b'B', bind), (b'D', _), (b'E', execute), (b'S', _)] => (bind, execute),
+/// Returns the name of the prepared statement that a message creates, uses or removes.
+pub(super) fn statement_name(tag: u8, body: &[u8]) -> Option<&[u8]> {
+    let from_name = match (tag, body) {
+        (b'Q', _) => &[],
+        (b'P', rest) | (b'B', [0, rest @ ..]) | (b'D' | b'C', [b'S', rest @ ..]) => rest,
         _ => return None,
     };
-    let mut bind = MessageReader::new(bind);
-    let portal = bind.string().ok()?;
-    let name = bind.string().ok()?;
-    let execute = Execute::decode(execute).ok()?;
-    if !portal.is_empty() || !execute.portal.is_empty() || execute.limit.is_some() {
-        return None;
-    }
-    let Some(parse) = parse else {
-        return Some(CandidateKind::Prepared { name });
-    };
-    let statement = Parse::decode(parse).ok()?;
-    let is_used = statement.name.is_empty() && name.is_empty();
-    (is_used && is_query(statement.sql)).then_some(CandidateKind::Unnamed { parse })
+    from_name.split(|byte| *byte == 0).next()
 }
 
-/// Whether a statement may be a query, from its first word. Comments before it are not
-/// recognised.
-pub(super) fn is_query(text: &str) -> bool {
-    let text = text.trim_start_matches(|c: char| c.is_ascii_whitespace() || c == '(');
+fn second_string(body: &[u8]) -> Option<&str> {
+    let mut reader = MessageReader::new(body);
+    reader.string().and_then(|_| reader.string()).ok()
+}
+
+/// Whether a follower may be able to run a statement.
+pub(super) fn may_be_local(text: &str) -> bool {
+    begins_with(text, &LOCAL_WORDS)
+}
+
+fn may_all_be_local(text: &str) -> bool {
+    let mut later = text.split(';').skip(1);
+    may_be_local(text) && !later.any(|part| begins_with(part, &LEADER_WORDS))
+}
+
+/// Whether the first word after any comments and parentheses is one of these.
+fn begins_with(mut text: &str, words: &[&str]) -> bool {
+    loop {
+        text = text.trim_start_matches(|c: char| c.is_ascii_whitespace() || c == '(');
+        let end = match text.as_bytes() {
+            [b'-', b'-', ..] => "\n",
+            [b'/', b'*', ..] => "*/",
+            _ => break,
+        };
+        text = text.split_once(end).map_or("", |(_, rest)| rest);
+    }
     let word = text.split(|c: char| !c.is_ascii_alphabetic()).next();
-    let queries = ["select", "with", "values", "table"];
-    word.is_some_and(|word| queries.iter().any(|known| word.eq_ignore_ascii_case(known)))
+    word.is_some_and(|word| words.iter().any(|known| word.eq_ignore_ascii_case(known)))
 }
 
 #[cfg(test)]
@@ -100,46 +138,44 @@ mod tests {
     }
 
     #[test]
-    fn requests_with_one_query_are_found() {
+    fn requests_that_may_need_no_leader_are_found() {
+        let query = |text: &str| message(b'Q', &[text.as_bytes(), b"\0"].concat());
+        let parse = |text: &[u8]| message(b'P', &[b"s1\0", text, b"\0\0\0"].concat());
         let bind = message(b'B', b"\0s1\0\0\0\0\0\0\0");
-        let execute = message(b'E', &[0; 5]);
+        let execute = message(b'E', b"\0\0\0\0\x01");
         let describe = message(b'D', b"P\0");
         let sync = message(b'S', b"");
-        let parse = |text: &[u8]| message(b'P', &[b"\0", text, b"\0\0\0"].concat());
-        let kind =
-            |messages: &[&[u8]]| format!("{:?}", first(&messages.concat()).map(|it| it.kind));
-        let prepared = "Some(Prepared { name: \"s1\" })";
-        assert_eq!(kind(&[&bind, &execute, &sync]), prepared);
-        assert_eq!(kind(&[&bind, &describe, &execute, &sync, &bind]), prepared);
-        let unnamed = parse(b"select 1");
-        let bind_unnamed = message(b'B', &[0; 8]);
-        assert!(kind(&[&unnamed, &bind_unnamed, &execute, &sync]).contains("Unnamed"));
-        let simple = message(b'Q', b" (VALUES (1));\n\0");
-        assert!(kind(&[&simple, &sync]).contains("VALUES"));
-        let two = message(b'Q', b"select 1; select 2\0");
-        let named = message(b'P', b"s1\0select 1\0\0\0");
-        let some_rows = message(b'E', b"\0\0\0\0\x05");
-        for others in [
-            &[&bind[..], &execute] as &[&[u8]],
-            &[&bind, &execute, &bind, &execute, &sync],
-            &[
-                &parse(b"update t set a = 1"),
-                &bind_unnamed,
-                &execute,
-                &sync,
-            ],
-            &[&unnamed, &bind, &execute, &sync],
-            &[&named, &bind, &execute, &sync],
-            &[&bind, &some_rows, &sync],
-            &[&two],
-            &[&unnamed, &describe, &sync],
-            &[&sync],
+        let flush = message(b'H', b"");
+        let begin = parse(b"BEGIN");
+        for messages in [
+            &[&query(" (VALUES (1));\n")[..]] as &[&[u8]],
+            &[&query("/* a */ -- b\n BEGIN; SELECT ';'; COMMIT")],
+            &[&begin, &bind, &execute, &bind, &describe, &execute, &sync],
+            &[&begin, &message(b'D', b"Ss1\0"), &flush],
+            &[&message(b'C', b"Ss1\0"), &sync],
         ] {
-            assert_eq!(kind(others), "None", "{others:?}");
+            let whole = messages.concat();
+            let followed = [&whole[..], &bind].concat();
+            assert_eq!(first(&followed), Request::Candidate(whole.len()));
+            for end in 0..whole.len() {
+                assert_eq!(first(&whole[..end]), Request::Incomplete);
+            }
         }
-        let whole = [&bind[..], &execute, &sync].concat();
-        for end in 0..whole.len() {
-            assert_eq!(first(&whole[..end]), None);
+        for messages in [
+            &[&query("BEGIN; UPDATE t SET a = 1")[..]] as &[&[u8]],
+            &[&query("-- select")],
+            &[&parse(b"update t set a = 1")],
+            &[&bind, &execute, &flush],
+            &[&bind, &sync],
+            &[&execute, &sync],
+            &[&begin, &query("SELECT 1")],
+            &[&message(b'B', b"p\0s1\0\0\0\0\0\0\0")],
+            &[&message(b'C', "Sé\0".as_bytes()), &sync],
+            &[b"S\0\0\0\0"],
+            &[b"Q\0\x01\0\0"],
+            &[&message(b'X', b"")],
+        ] {
+            assert_eq!(first(&messages.concat()), Request::Other, "{messages:?}");
         }
     }
 }

@@ -105,17 +105,7 @@ impl Replicas {
     /// Completes soon after the stable index has advanced beyond what a replica in another process
     /// knows. The reads of followers wait for the update.
     async fn news(&self, member: &Member) {
-        let has_followers = || self.log.with_state(|state| state.catalog.nodes.len() > 1);
-        let is_in_sync = || {
-            self.replica(member.id)
-                .is_some_and(|it| it.state == ReplicaState::InSync)
-        };
-        let is_needed = match member.endpoint.queries() {
-            QueryMode::OnItsNode => true,
-            QueryMode::FetchRows => has_followers() && is_in_sync(),
-            QueryMode::Run | QueryMode::Refuse => false,
-        };
-        if !is_needed {
+        if !self.needs_stable_index(member) {
             return std::future::pending().await;
         }
         let told = member.status().told_stable;

@@ -69,8 +69,20 @@ impl Replicas {
         })
     }
 
+    /// Whether reads of followers may be waiting until a replica hears of the stable index.
+    pub(super) fn needs_stable_index(&self, member: &Member) -> bool {
+        if member.endpoint.queries() != QueryMode::FetchRows {
+            return self.is_read_by_followers(member);
+        }
+        let is_read = self.definition().is_some_and(|definition| {
+            definition.in_sync().any(|it| it.id == member.id)
+                && self.answers_queries(&definition, member)
+        });
+        is_read && self.is_read_by_followers(member)
+    }
+
     /// Whether nodes other than the leader may read a replica.
-    pub(super) fn is_read_by_followers(&self, member: &Member) -> bool {
+    fn is_read_by_followers(&self, member: &Member) -> bool {
         match member.endpoint.queries() {
             QueryMode::OnItsNode => true,
             QueryMode::FetchRows => self.log.with_state(|it| it.catalog.nodes.len() > 1),

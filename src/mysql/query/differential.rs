@@ -83,14 +83,18 @@ struct Sample {
 impl Sample {
     fn all() -> Vec<Sample> {
         let classes = EQUATED.iter().map(|it| it.0).chain([Class::Other]);
-        let types = classes.flat_map(|class| samples(class).iter().map(move |it| (class, it)));
-        let sample = |(number, (class, (ty, values))): (usize, (Class, &(_, &[_])))| Sample {
-            table: format!("t{number}"),
-            class,
-            ty: *ty,
-            values: [*values, &[NULL]].concat(),
-        };
-        types.enumerate().map(sample).collect()
+        let mut all = Vec::new();
+        for class in classes {
+            for &(ty, values) in samples(class) {
+                all.push(Sample {
+                    table: format!("t{}", all.len()),
+                    class,
+                    ty,
+                    values: [values, &[NULL]].concat(),
+                });
+            }
+        }
+        all
     }
 
     fn literals(&self) -> Vec<String> {

@@ -3,6 +3,7 @@
 //! Statements can run other statements, through routines, triggers, EXECUTE or a commit. The files
 //! of this folder are that recursion, and only they see the fields of a session.
 
+mod carrying;
 mod copy;
 mod execute;
 mod moving;

@@ -8,10 +8,11 @@ use std::sync::atomic::Ordering;
 
 use pyql_base::error::{Error, Result};
 use pyql_catalog::User;
-use pyql_dispatch::Dispatch;
+use pyql_dispatch::{Dispatch, runs_on_follower};
 use pyql_expression::effects::Effects;
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::replica::TransactionEffect;
+use pyql_parser::command::Isolation;
 use pyql_planner::Plan;
 use pyql_types::id::{ClusterId, Index, UserId};
 use pyql_types::signal::{HeldLock, Turn};
@@ -39,20 +40,13 @@ pub struct SessionState {
     /// Whether the session has temporary objects, which may hide any table. Only the leader knows
     /// them.
     has_temporary: bool,
-    /// Whether the session listens on a channel. Earlier notifications must then precede an
-    /// answer.
+    /// Whether the session listens on a channel.
     listens: bool,
     pub(crate) channels: Vec<String>,
     pub(crate) locks: Vec<HeldLock>,
 }
 
 impl SessionState {
-    /// Returns the name of the client's encoding, if it was set.
-    pub fn encoding(&self) -> Option<&str> {
-        let mut all = self.settings.iter().chain(&self.initial_settings);
-        Some(&all.find(|(name, _)| name == "client_encoding")?.1)
-    }
-
     /// Whether the session needs a leader even while its client is idle.
     pub fn has_signals(&self) -> bool {
         self.listens || !self.locks.is_empty()
@@ -65,7 +59,7 @@ impl SessionState {
 
     /// Whether only the leader can answer the session's reads.
     pub(crate) fn needs_leader(&self) -> bool {
-        self.has_temporary || self.listens
+        self.has_temporary
     }
 
     /// Returns the environment in which the session continues on this node.
@@ -172,17 +166,53 @@ impl Failover<'_> {
         self.request.has_ended_transaction() && !self.request.has_changes(self.env)
     }
 
-    /// Whether a follower can run a plan: a read without side effects, outside of a transaction.
+    /// Whether a follower can run a plan as a read without side effects.
     pub fn reads_anywhere(&self, plan: &Plan) -> bool {
+        self.suits_follower() && runs_on_follower(plan)
+    }
+
+    /// Whether a follower can run statements with the session's settings and isolation level now.
+    pub(crate) fn suits_follower(&self) -> bool {
         let parsed = self.env.settings.parsed();
+        let block = &self.env.block;
         // The leader ends sessions that seem to be idle for too long.
         let may_be_idle = parsed.idle_session_timeout.is_none();
         // It also knows what the session has written.
         let is_known = matches!(parsed.consistency, Consistency::Strong | Consistency::Any);
         // Only the leader reaches all replicas.
         let is_any = parsed.replica.is_none();
-        let is_plain = may_be_idle && is_known && is_any && plan.is_stable_query();
-        is_plain && self.env.database.cluster().replicas.is_informed()
+        // A snapshot cannot move to the leader.
+        let can_move = !block.is_open() || block.isolation(parsed) == Isolation::ReadCommitted;
+        let is_suited = may_be_idle && is_known && is_any && can_move;
+        is_suited && self.env.database.cluster().replicas.is_informed()
+    }
+
+    /// Whether a follower can plan the session's statements, and run those that need no replica,
+    /// as the leader would now.
+    pub fn is_current(&self) -> bool {
+        self.suits_follower() && self.env.database.cluster().replicas.has_current_catalog()
+    }
+
+    /// Whether the session's reads may miss acknowledged writes, including its own.
+    pub fn accepts_stale_reads(&self) -> bool {
+        self.env.settings.parsed().consistency == Consistency::Any
+    }
+
+    /// Whether a follower has received, up to the position `received`, every notification for a
+    /// session that was acknowledged before the call. These must precede its next answer.
+    pub fn has_all_notifications(&self, state: &SessionState, received: Option<Turn>) -> bool {
+        if !state.listens {
+            return true;
+        }
+        let cluster = self.env.database.cluster();
+        let Some(received) = received.filter(|_| cluster.replicas.has_current_log()) else {
+            return false;
+        };
+        let end = Turn(Index(u64::MAX), u64::MAX);
+        let later = cluster
+            .log
+            .with_signals(cluster.id, |it| it.between(received, end));
+        later.is_some_and(|all| all.iter().all(|it| !state.channels.contains(&it.channel)))
     }
 
     /// Counts a read that this node has answered while another one leads.

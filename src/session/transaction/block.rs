@@ -12,6 +12,7 @@ use pyql_leader::transaction::OpenTransaction;
 use pyql_parser::command::{Isolation, TransactionModes};
 use pyql_types::id::ObjectId;
 
+use super::carried::BlockSteps;
 use super::deferred::DeferredCalls;
 use super::role_changes::RoleDraft;
 use crate::reply::TransactionStatus;
@@ -47,6 +48,8 @@ pub struct TransactionBlock {
     audited: Vec<AuditEntry>,
     pub(crate) deferred: DeferredCalls,
     pub(crate) roles: RoleDraft,
+    /// On a follower: what the leader must repeat if the block moves there.
+    pub(crate) steps: BlockSteps,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -197,7 +200,7 @@ impl TransactionBlock {
         self.is_open().then_some(self.modes)
     }
 
-    /// Gives a new block the modes of the one before it.
+    /// Replaces the modes without a check, as for a new block that has those of the one before it.
     pub(crate) fn chain(&mut self, modes: TransactionModes) {
         self.modes = modes;
     }

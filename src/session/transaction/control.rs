@@ -33,9 +33,13 @@ pub(crate) struct TransactionControl<'a> {
 
 impl TransactionControl<'_> {
     pub(crate) fn begin(&mut self, modes: TransactionModes) -> Result<()> {
+        self.begin_at(modes, self.env.now())
+    }
+
+    /// Runs BEGIN with this value for `now()`.
+    pub(crate) fn begin_at(&mut self, modes: TransactionModes, now: i64) -> Result<()> {
         let env = &mut *self.env;
         let was_explicit = env.block.is_explicit();
-        let now = env.now();
         env.block.begin(modes, now, env.settings.parsed())?;
         if was_explicit {
             let message = "there is already a transaction in progress";

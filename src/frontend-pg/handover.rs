@@ -1,0 +1,52 @@
+//! Continues at the leader what the client's node has begun: a transaction block that has only
+//! read, and prepared statements.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result};
+use pyql_base::msgpack;
+use pyql_planner::Plan;
+use pyql_session::Tag;
+
+use super::connection::Connection;
+use super::encode::Formats;
+use super::introduction::Handover;
+use super::objects::{Portal, PortalState};
+
+impl Connection {
+    /// Handles the message with a [`Handover`]. After an error the session must end.
+    pub(super) fn take_over(&mut self, body: &[u8]) -> Result<()> {
+        let handover: Handover =
+            msgpack::decode(body).map_err(|error| Error::internal(error.to_string()))?;
+        if let Some(block) = &handover.block {
+            self.session.continue_block(block);
+        }
+        for (name, statement) in handover.statements {
+            self.forget_statement(&name);
+            let Some(statement) = statement else { continue };
+            self.restore(&name, statement)?;
+            if name.is_empty() {
+                self.is_unnamed_used = false;
+            } else if let Ok(planned) = self.current(&name) {
+                // Only a plan has the types of the parameters. An error recurs at the next use.
+                let mut planner = self.session.planner();
+                planner.list_statement(&name, &planned.sql, &planned.plan);
+            }
+        }
+        if handover.has_portal {
+            let plan = Arc::new(Plan::empty());
+            let portal = Portal {
+                sql: plan.text.clone(),
+                described: plan.clone(),
+                plan,
+                formats: Formats::TEXT,
+                state: PortalState::Finished {
+                    tag: Tag::Counted("SELECT"),
+                },
+                reservation: self.session.control().reserve(0)?,
+            };
+            self.portals.insert("", portal);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,150 @@
+//! Transaction blocks that begin on a follower, and move to the leader when they need it.
+
+use pyql_base::error::Result;
+use pyql_parser::command::{Isolation, SessionStatement, TransactionModes, TransactionStatement};
+use pyql_planner::Plan;
+use pyql_planner::statement::Statement;
+
+use super::Session;
+use crate::settings::statements::{set, value_text};
+use crate::transaction::carried::{BlockStep, CarriedBlock};
+
+impl Session {
+    /// Whether a plan ends the open block and leaves nothing behind. A follower can run it even
+    /// if its catalog is out of date.
+    pub fn ends_on_follower(&self, plan: &Plan) -> bool {
+        let block = &self.env.block;
+        match plan.statement {
+            Statement::Transaction(TransactionStatement::Commit { .. }) => {
+                block.is_explicit() && (block.is_failed() || !block.steps.outlast_commit())
+            }
+            Statement::Transaction(TransactionStatement::Rollback { .. }) => block.is_explicit(),
+            _ => false,
+        }
+    }
+
+    /// Whether a follower can run a plan that is no query. If it does, it must then call
+    /// [`Session::note_step`].
+    pub fn runs_step_on_follower(&self, plan: &Plan) -> bool {
+        use SessionStatement as S;
+        use TransactionStatement as T;
+        let block = &self.env.block;
+        let takes_step = block.is_explicit() && block.steps.has_room();
+        let is_read_committed = |modes: &TransactionModes| {
+            let present = block.isolation(self.env.settings.parsed());
+            modes.isolation.unwrap_or(present) == Isolation::ReadCommitted
+        };
+        let can_run = match &plan.statement {
+            Statement::Transaction(T::Begin(modes) | T::Start(modes)) => {
+                block.steps.has_room() && is_read_committed(modes)
+            }
+            Statement::Transaction(T::Modes(modes)) => takes_step && is_read_committed(modes),
+            Statement::Transaction(T::Savepoint(_) | T::Release(_) | T::RollbackTo(_)) => {
+                takes_step
+            }
+            Statement::Transaction(T::Commit { .. } | T::Rollback { .. }) => !block.is_explicit(),
+            Statement::Session(S::Set { .. } | S::Reset { .. }) => takes_step,
+            Statement::Session(S::Show { .. } | S::ShowAll) => true,
+            _ => false,
+        };
+        can_run && self.failover().suits_follower()
+    }
+
+    /// Records a statement that a follower has run, if the leader would have to repeat it.
+    pub fn note_step(&mut self, plan: &Plan) -> Result<()> {
+        use TransactionStatement as T;
+        let Some(modes) = self.env.block.modes() else {
+            return Ok(());
+        };
+        let step = match &plan.statement {
+            Statement::Transaction(T::Savepoint(name)) => BlockStep::Savepoint(name.clone()),
+            Statement::Transaction(T::Release(name)) => BlockStep::Release(name.clone()),
+            Statement::Transaction(T::RollbackTo(name)) => BlockStep::RollbackTo(name.clone()),
+            Statement::Transaction(_) => BlockStep::Modes(modes),
+            Statement::Session(SessionStatement::Set { name, value, local }) => BlockStep::Set {
+                name: name.clone(),
+                value: value_text(&self.env, name, value)?,
+                is_local: *local,
+            },
+            Statement::Session(SessionStatement::Reset { name }) => BlockStep::Set {
+                name: name.clone(),
+                value: None,
+                is_local: false,
+            },
+            _ => return Ok(()),
+        };
+        self.env.block.steps.add(step);
+        Ok(())
+    }
+
+    /// Returns what the leader needs to continue the explicit block of a follower, if one is open.
+    pub fn carried_block(&self) -> Option<CarriedBlock> {
+        let block = &self.env.block;
+        Some(CarriedBlock {
+            time: block.time().filter(|_| block.is_explicit())?,
+            steps: block.steps.clone(),
+            has_queried: block.has_queried(),
+            is_failed: block.is_failed(),
+        })
+    }
+
+    /// Forgets the block and the statement of a follower's session, without counting or reporting
+    /// anything, because the leader continues.
+    pub fn leave_to_leader(&mut self) {
+        if self.env.block.is_open() {
+            self.activity().hold_counts();
+            self.transactions().roll_back();
+        }
+        self.activity().hide_statement();
+        self.forget_messages();
+    }
+
+    /// Continues a follower's block at the leader. If a step cannot be repeated, as after the loss
+    /// of a role that it has set, the block can only be rolled back.
+    pub fn continue_block(&mut self, carried: &CarriedBlock) {
+        let repeated = self.repeat_steps(carried);
+        let block = &mut self.env.block;
+        block.replace_revoked(repeated.err());
+        if carried.has_queried {
+            block.note_query();
+        }
+        if carried.is_failed {
+            self.env.fail();
+        }
+        // The client has got these from the follower.
+        self.forget_messages();
+    }
+
+    fn repeat_steps(&mut self, carried: &CarriedBlock) -> Result<()> {
+        use TransactionStatement as T;
+        self.transactions()
+            .begin_at(TransactionModes::default(), carried.time)?;
+        for step in carried.steps.all() {
+            let statement = match step.clone() {
+                BlockStep::Savepoint(name) => T::Savepoint(name),
+                BlockStep::Release(name) => T::Release(name),
+                BlockStep::RollbackTo(name) => T::RollbackTo(name),
+                BlockStep::Modes(modes) => {
+                    self.env.block.chain(modes);
+                    continue;
+                }
+                BlockStep::Set {
+                    name,
+                    value,
+                    is_local,
+                } => {
+                    self.env.check_access()?;
+                    set(&mut self.env, &name, value.as_deref(), is_local)?;
+                    continue;
+                }
+            };
+            self.transactions().run_savepoint(&statement)?;
+        }
+        Ok(())
+    }
+
+    fn forget_messages(&mut self) {
+        self.take_reports();
+        self.take_notices();
+    }
+}

@@ -1,0 +1,90 @@
+//! The state with which a transaction block moves from a follower to the leader.
+//!
+//! Such a block is READ COMMITTED and has only read, so it has no snapshot, locks or rows.
+
+use pyql_parser::command::TransactionModes;
+use serde::{Deserialize, Serialize};
+
+/// A block with so many steps moves to the leader before it gets another.
+const STEPS_MAX: usize = 64;
+
+/// An explicit transaction block that a follower has run so far.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct CarriedBlock {
+    /// The value of `now()`.
+    pub(crate) time: i64,
+    pub(crate) steps: BlockSteps,
+    pub(crate) has_queried: bool,
+    pub(crate) is_failed: bool,
+}
+
+/// The changes of a block's modes, settings and savepoints, in order.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct BlockSteps(Vec<BlockStep>);
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum BlockStep {
+    /// All modes after a statement that has set some.
+    Modes(TransactionModes),
+    /// A `value` of `None` stands for DEFAULT.
+    Set {
+        name: String,
+        value: Option<String>,
+        is_local: bool,
+    },
+    Savepoint(String),
+    Release(String),
+    RollbackTo(String),
+}
+
+impl BlockSteps {
+    pub(crate) fn all(&self) -> &[BlockStep] {
+        &self.0
+    }
+
+    pub(crate) fn has_room(&self) -> bool {
+        self.0.len() < STEPS_MAX
+    }
+
+    /// Whether a commit may change the settings of the session.
+    pub(crate) fn outlast_commit(&self) -> bool {
+        let outlasts =
+            |step: &BlockStep| matches!(step, BlockStep::Set { is_local, .. } if !is_local);
+        self.0.iter().any(outlasts)
+    }
+
+    /// Adds a step. A savepoint around queries leaves none, since some drivers set one for each.
+    pub(crate) fn add(&mut self, step: BlockStep) {
+        match (self.0.last(), &step) {
+            (Some(BlockStep::Savepoint(last)), BlockStep::Release(name)) if last == name => {
+                self.0.pop();
+            }
+            (Some(BlockStep::Savepoint(last)), BlockStep::RollbackTo(name)) if last == name => {}
+            _ => self.0.push(step),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::BlockStep::{Release, RollbackTo, Savepoint};
+    use super::*;
+
+    #[test]
+    fn only_savepoints_without_changes_are_left_out() {
+        let mut steps = BlockSteps::default();
+        let [a, b] = ["a", "b"].map(|name| move || name.to_owned());
+        for step in [
+            Savepoint(a()),
+            Savepoint(b()),
+            RollbackTo(b()),
+            Release(b()),
+        ] {
+            steps.add(step);
+        }
+        assert_eq!(steps.all(), [Savepoint(a())]);
+        steps.add(Savepoint(b()));
+        steps.add(Release(a()));
+        assert_eq!(steps.all(), [Savepoint(a()), Savepoint(b()), Release(a())]);
+    }
+}
