@@ -49,15 +49,18 @@
 //! 1. `LocalReads` has a second session, which mirrors the one at the leader
 //!    (`Session::for_follower_reads`). It plans the statement as above.
 //! 2. `Session::read_now` answers a small query on the calling thread if it need not wait.
-//!    Otherwise `Dispatch::run` calls `dispatch::read::read`, which picks a replica that is in sync
+//!    Otherwise `Dispatch::run` calls `dispatch::read::read`, which asks a replica that is in sync
 //!    and has a lease.
 //! 3. The `executor` renders the query as SQLite's SQL (`executor::dialect`) and runs it. The rows
 //!    are returned once all replicas in sync have applied the changes that it has seen.
 //!
 //! If this fails before a row was sent, the request is relayed, so most errors come from the
-//! leader. The leader also runs the reads in transaction blocks. A replica in a database server
-//! runs no queries: the rows that they need are fetched (`endpoint::fetching`), and the same
-//! executor runs on these.
+//! leader. A READ COMMITTED block runs at the follower too, until a statement needs the leader.
+//!
+//! If the query is known to be long, `dispatch::route` may choose a joined database instead.
+//! `endpoint::whole` sends the bound query to its agent, where `postgres::translate` or
+//! `mysql::query` writes it in the server's SQL. If no replica can run a query, the leader fetches
+//! the rows that it needs (`endpoint::fetching`), and the executor runs on these.
 //!
 //! # Crates
 //!
@@ -117,8 +120,12 @@
 //! - **fencing entry**: the log entry with which a leader starts. Entries proposed under
 //!   an earlier one have no effect after it. The part of a Raft term under one fencing
 //!   entry is a *fenced term*.
-//! - **follower**: a node that does not lead. It answers plain reads and relays all else.
+//! - **follower**: a node that does not lead. It answers reads and relays all else.
 //! - **group**: the nodes that agree through Raft. One of them leads.
+//! - **guarded plan**: one with row policies, a security barrier or rows of system relations. It
+//!   is never sent whole.
+//! - **handover**: the message with which a follower passes an open transaction that has only read,
+//!   and new prepared statements, to the leader.
 //! - **host**: the part of a node that serves the replicas in its process,
 //!   whoever leads.
 //! - **idempotency record**: the request id and the results that the log stores with a
@@ -165,6 +172,7 @@
 //!   file on which queries run.
 //! - **running checksum**: a hash over everything that a replica has applied. It is equal
 //!   on all replicas with the same content.
+//! - **sent whole**: run in a joined database itself, and not on rows fetched from it.
 //! - **sequence value**: the state of a SQL sequence. The leader *allocates* the next one.
 //! - **sequencer**: the part of the leader that orders the writes of a data
 //!   cluster.
@@ -180,6 +188,7 @@
 //! - **truncation index**: the index up to which all nodes may delete log entries.
 //! - **undo point**: a state of an open transaction to which a failed statement or
 //!   ROLLBACK TO SAVEPOINT returns.
+//! - **weight**: a replica's share of the reads, relative to equally fast replicas.
 //! - **write set**: the rows that an open transaction has written, which the leader keeps
 //!   until COMMIT.
 

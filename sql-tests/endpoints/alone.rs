@@ -312,7 +312,7 @@ async fn isolation(testbed: &Testbed) -> Vec<String> {
         (&one, "ROLLBACK", ""),
         (
             &one,
-            "SELECT size FROM parents WHERE id IN (20, 21)",
+            "SELECT size FROM parents WHERE id IN (20, 21) ORDER BY id",
             "1.00 5.25",
         ),
     ];

@@ -253,9 +253,9 @@ async fn locked(testbed: &Testbed, database: &str) -> Client {
     direct
 }
 
-/// Counts the queries that wait for the lock.
-const WAITING: &str = "SELECT count(*) FROM pg_locks WHERE NOT granted AND locktype = 'relation' \
-    AND database = (SELECT oid FROM pg_database WHERE datname = current_database())";
+/// Counts the clients' queries that wait for the lock. The comparison of replicas may wait too.
+const WAITING: &str = "SELECT count(*) FROM pg_stat_activity, pg_stat_clear_snapshot() \
+    WHERE wait_event = 'relation' AND datname = current_database() AND query LIKE '%count(%'";
 
 pub(crate) async fn queries_are_bounded() {
     let (testbed, _agent) = start(Joined::Server(Engine::Postgres), &[]).await;

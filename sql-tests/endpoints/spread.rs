@@ -25,7 +25,7 @@ pub(crate) async fn long_reads_spread() -> Vec<String> {
     let testbed = Testbed::start().await;
     testbed.create("shop", NUMBERS).await;
     let _source = testbed
-        .join("shop", &["--tables", "ALL"])
+        .join("shop", &["--action=init"])
         .await
         .expect("it joins");
     let join = async |name| testbed.join_new(Engine::Postgres, name, "shop", &[]).await;
@@ -135,8 +135,8 @@ pub(crate) async fn followers_read_joined_databases() -> Vec<String> {
     let _first = join("postgres");
     becomes(&leader, states, "postgres in_sync").await;
     run(&leader, NUMBERS).await;
-    let eve = "CREATE USER eve PASSWORD 'eve12345'; GRANT SHARE ON DATABASE company TO eve";
-    run(&leader, eve).await;
+    run(&group.admin(0).await, "CREATE USER eve PASSWORD 'eve12345'").await;
+    run(&leader, "GRANT SHARE ON DATABASE company TO eve").await;
 
     let node = &group.nodes[1];
     let follower = node.client().await;

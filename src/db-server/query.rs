@@ -33,8 +33,6 @@ pub struct WholeQuery {
     pub parameters: Vec<(Type, Value)>,
     /// The types of the result's columns.
     pub columns: Vec<Type>,
-    /// The settings of the server's session on which the result depends, by name.
-    pub settings: Vec<(&'static str, String)>,
 }
 
 /// The part of a query that does not mean the same in the server, such as `function md5`. It

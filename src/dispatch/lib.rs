@@ -9,7 +9,7 @@
 //!   or by a query that finds the rows;
 //! - [`read`] queries replicas, in the order that `route` gives.
 //!
-//! Every node has a [`Dispatch`]. A follower's runs only plain reads, on the node's own replicas.
+//! Every node has a [`Dispatch`]. A follower's runs only reads.
 //!
 //! What outlasts a statement is in [`pyql_leader`], and nodes and replicas are managed by
 //! [`pyql_manager`].
@@ -53,7 +53,7 @@ pub use run::{
     schema_change_result,
 };
 
-/// Runs the plans of sessions: all of them on the leader, and plain reads on a follower. A node
+/// Runs the plans of sessions: all of them on the leader, and reads on a follower. A node
 /// that is elected begins each term with a new one.
 pub struct Dispatch {
     pub group: Arc<GroupHandle>,
@@ -73,7 +73,7 @@ impl Dispatch {
         Ok(Dispatch::new(group, clusters, Some(manager)))
     }
 
-    /// Creates the `Dispatch` of a follower, which only answers reads from this node's replicas.
+    /// Creates the `Dispatch` of a follower, which only answers reads.
     fn following(parts: &Arc<NodeParts>) -> Arc<Dispatch> {
         let group = GroupHandle::follow(parts);
         Dispatch::new(group.clone(), OpenClusters::new(group), None)

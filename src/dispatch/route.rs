@@ -40,6 +40,9 @@ const PREFERENCE: i32 = 3;
 const PATIENCE_FACTOR: u32 = 4;
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
 
+/// A replica that takes longer to turn a read away counts as failed, as a silent one does.
+const REFUSAL_MAX: Duration = Duration::from_secs(1);
+
 /// The replicas to ask, in order. It is empty if this node cannot answer.
 pub(super) struct Route {
     pub(super) attempts: Vec<Attempt>,
@@ -287,6 +290,9 @@ impl Route {
         let (times, id) = (&cluster.read_times, attempt.member.id);
         match (result, self.shape) {
             (Some(Err(ReadError::Failed(_))), _) => {
+                times.record_failure(id, took, cluster.runtime.now());
+            }
+            (Some(Err(ReadError::CannotServe(_))), _) if took >= REFUSAL_MAX => {
                 times.record_failure(id, took, cluster.runtime.now());
             }
             (Some(Ok(_)), Some(shape)) if attempt.is_own() => {

@@ -24,7 +24,9 @@ impl LocalAttempt {
         self.is_read = session.failover().reads_anywhere(plan);
         self.queries += u32::from(self.is_read);
         let can_run = if self.is_read {
-            self.is_current || session.failover().accepts_stale_reads()
+            self.is_current
+                || session.failover().accepts_stale_reads()
+                || session.env().is_confirmed_by_replica(plan)
         } else {
             self.is_current && session.runs_step_on_follower(plan)
         };

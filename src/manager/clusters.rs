@@ -98,9 +98,11 @@ impl OpenClusters {
         if !locations.any(|it| *it == here || it.is_remote()) {
             return None;
         }
-        let open = || self.data_cluster(definition, self.replicas(id));
-        let cluster = self.by_id.entry(id).or_insert_with(open).clone();
-        self.by_id.retain(|id, _| catalog.clusters.contains_key(id));
+        let cluster = self.get(id).unwrap_or_else(|_| {
+            self.by_id.retain(|id, _| catalog.clusters.contains_key(id));
+            let open = || self.data_cluster(definition, self.replicas(id));
+            self.by_id.entry(id).or_insert_with(open).clone()
+        });
         self.follow_replicas(&cluster);
         Some(cluster)
     }

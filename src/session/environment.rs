@@ -266,6 +266,13 @@ impl Environment {
         }
     }
 
+    /// Whether a plan is a query for which a joined database confirms the catalog.
+    pub fn is_confirmed_by_replica(&self, plan: &Plan) -> bool {
+        self.database.cluster().replicas.follows_only_joined()
+            && !plan.system
+            && plan.is_stable_query()
+    }
+
     /// Returns the consistency level that a read needs now.
     pub(crate) async fn level(&self) -> Result<ReadLevel> {
         Ok(match self.settings.parsed().consistency {

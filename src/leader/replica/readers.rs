@@ -109,6 +109,13 @@ impl Replicas {
         granted.all(|log| log <= applied)
     }
 
+    /// Whether this is a follower that can read only joined databases. These answer only if the
+    /// node's catalog is current, which the node itself cannot tell.
+    pub fn follows_only_joined(&self) -> bool {
+        let is_joined = |it: &Arc<Member>| it.endpoint.queries() == QueryMode::FetchRows;
+        !self.leads() && self.members.load().values().all(is_joined)
+    }
+
     /// Whether the leader may send queries to this replica when it is in sync.
     pub fn answers_queries(&self, definition: &Cluster, member: &Member) -> bool {
         let runs = |replica: &Replica| {

@@ -98,7 +98,6 @@ impl Translator<'_> {
                 text,
                 parameters,
                 columns: query.columns.iter().map(|it| it.ty.clone()).collect(),
-                settings: Vec::new(),
             },
             approximating: self.approximating,
         })

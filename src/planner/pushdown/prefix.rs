@@ -1,6 +1,7 @@
 //! Converts a test for the beginning of a text into a range of texts.
 
 use pyql_expression::expression::Expression;
+use pyql_expression::query::RelationId;
 use pyql_types::fetch::{Comparison, Condition};
 use pyql_types::{Type, Value};
 
@@ -14,14 +15,8 @@ pub(super) fn range(
     table_use: &TableUse<'_>,
     evaluate: &dyn Fn(&Expression) -> Option<Value>,
 ) -> Option<Vec<Condition>> {
-    let (function, column, pattern) = term.as_binary_call()?;
-    let special: &[char] = match function.operator? {
-        "~~" => &['%', '_', '\\'],
-        "^@" => &[],
-        _ => return None,
-    };
-    let position = own_column(column, table_use.relation)?;
-    if !may_order(table_use.table, position, &Type::Text) || !is_fixed(pattern) {
+    let (position, pattern, special) = prefix_test(term, table_use.relation)?;
+    if !may_order(table_use.table, position, &Type::Text) {
         return None;
     }
     let Value::Text(pattern) = evaluate(pattern)? else {
@@ -36,6 +31,20 @@ pub(super) fn range(
     let mut range = vec![condition(Comparison::GreaterOrEqual, prefix)];
     range.extend(successor(prefix).map(|end| condition(Comparison::Less, &end)));
     Some(range)
+}
+
+/// Returns the column and the pattern of such a term, and the characters that end the prefix.
+pub(super) fn prefix_test(
+    term: &Expression,
+    relation: RelationId,
+) -> Option<(usize, &Expression, &'static [char])> {
+    let (function, column, pattern) = term.as_binary_call()?;
+    let special: &[char] = match function.operator? {
+        "~~" => &['%', '_', '\\'],
+        "^@" => &[],
+        _ => return None,
+    };
+    is_fixed(pattern).then_some((own_column(column, relation)?, pattern, special))
 }
 
 /// The least text that is greater than all with this prefix, if there is one.

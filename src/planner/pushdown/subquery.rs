@@ -1,13 +1,15 @@
 //! Passes a query's comparisons on to the subqueries and views in its FROM.
 //!
-//! Only comparisons of columns with values are passed on. They cannot fail for a row, so they
-//! reveal nothing about the rows that a barrier hides.
+//! Only comparisons of columns with values are passed on, and tests for a prefix, which become
+//! such. They cannot fail for a row, so they reveal nothing about the rows that a barrier
+//! hides.
 
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, Distinct, Query, RelationId};
 use pyql_expression::visit;
 
 use super::limit::{has_limit, is_window};
+use super::prefix::prefix_test;
 use crate::point::{comparison, is_fixed, own_column};
 
 /// Rewrites terms on the result of the subquery `relation` as terms of its own WHERE.
@@ -53,6 +55,8 @@ fn compared_column(term: &Expression, relation: RelationId) -> Option<usize> {
             operator,
             ..
         } if operator.operator == Some("=") && is_fixed(array) => own_column(operand, relation),
-        _ => comparison(term, relation).map(|(position, ..)| position),
+        _ => comparison(term, relation)
+            .map(|(position, ..)| position)
+            .or_else(|| Some(prefix_test(term, relation)?.0)),
     }
 }

@@ -128,6 +128,10 @@ const SEARCHES: &[(&str, &str)] = &[
         "SELECT * FROM t WHERE starts_with(name, 'a%')",
         "t [1]>=a%&[1]<a&",
     ),
+    (
+        "SELECT * FROM (SELECT name FROM t) s WHERE name LIKE 'a%'",
+        "t [1]>=a&[1]<b",
+    ),
     ("SELECT * FROM t WHERE name LIKE '%a'", "t all"),
     ("SELECT * FROM t WHERE name ILIKE 'a%'", "t all"),
     ("SELECT * FROM t WHERE name NOT LIKE 'a%'", "t all"),

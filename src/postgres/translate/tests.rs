@@ -72,7 +72,6 @@ fn verbatim(sql: &str) -> WholeQuery {
         text: sql.to_owned(),
         parameters: Vec::new(),
         columns: vec![Type::Text],
-        settings: Vec::new(),
     }
 }
 

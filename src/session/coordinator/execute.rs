@@ -31,7 +31,11 @@ impl Session {
                     "current transaction is aborted, commands ignored until end of transaction block",
                 ));
             }
-            let confirmed = self.env.confirm_catalog().await;
+            let confirmed = if self.env.is_confirmed_by_replica(plan) {
+                Ok(())
+            } else {
+                self.env.confirm_catalog().await
+            };
             confirmed
                 .and_then(|()| self.env.check_access())
                 .inspect_err(|_| self.env.fail())?;

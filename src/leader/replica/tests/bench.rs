@@ -10,7 +10,7 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Namespace, PrimaryKey, Table};
 use pyql_catalog::{EngineKind, ReplicaLocation, UserKind};
 use pyql_endpoint::{
-    Apply, ApplyResult, CopyProgress, CopySource, DeliveryContent, Fault, HashRequest,
+    Apply, ApplyResult, CopyProgress, CopySource, DeliveryContent, Fault, HashRequest, QueryMode,
     ReplicaPosition, Stamp, TableHash,
 };
 use pyql_log::LogConfig;
