@@ -4,6 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use pyql_auth::account::is_admin;
 use pyql_base::error::{Error, Result, SqlState};
@@ -103,10 +104,12 @@ impl Job {
     }
 
     /// Passes a call to the task of the job, and waits for the result.
-    pub async fn call(&self, call: JobCall) -> Result<Vec<u8>> {
-        let (reply, result) = oneshot::channel();
-        self.calls.send((call, reply)).await.map_err(|_| no_job())?;
-        result.await.map_err(|_| no_job())?
+    pub fn call(&self, call: JobCall) -> BoxFuture<'_, Result<Vec<u8>>> {
+        Box::pin(async move {
+            let (reply, result) = oneshot::channel();
+            self.calls.send((call, reply)).await.map_err(|_| no_job())?;
+            result.await.map_err(|_| no_job())?
+        })
     }
 
     /// Returns the job's user as currently stored in the catalog.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result};
 use pyql_endpoint::ReadLevel;
 use pyql_expression::query::Query;
@@ -23,50 +24,54 @@ impl Dispatch {
     /// Describes how a plan would be executed: as which kind of statement, on
     /// which replica, and with which query for the engine. ANALYZE also runs
     /// the statement and keeps its changes.
-    pub(super) async fn explain(
-        &self,
-        cluster: &Arc<DataCluster>,
-        call: &PlanCall<'_>,
-        plan: &Arc<Plan>,
+    pub(super) fn explain<'a>(
+        &'a self,
+        cluster: &'a Arc<DataCluster>,
+        call: &'a PlanCall<'_>,
+        plan: &'a Arc<Plan>,
         analyze: bool,
-        mut transaction: Option<&mut OpenTransaction>,
-    ) -> Result<RunResult, Refused> {
-        let inner = PlanCall {
-            plan,
-            ..call.clone()
-        };
-        let mut lines = Vec::new();
-        match &plan.statement {
-            Statement::Query(_) if cluster.is_read_in_memory(plan) => {
-                lines.push("System relations, in memory".to_owned())
-            }
-            Statement::Query(query) if query.locks.is_empty() => {
-                lines.push("Read on one replica".to_owned());
-                let mut request = read_request(cluster, &inner, plan.shared_query(query)).await?;
-                let mut is_fixed = plan.uses_temporary();
-                if let Some(transaction) = transaction.as_deref_mut() {
-                    request.overlay = transaction.overlay()?;
-                    is_fixed |= transaction.isolation != Isolation::ReadCommitted;
+        mut transaction: Option<&'a mut OpenTransaction>,
+    ) -> BoxFuture<'a, Result<RunResult, Refused>> {
+        Box::pin(async move {
+            let inner = PlanCall {
+                plan,
+                ..call.clone()
+            };
+            let mut lines = Vec::new();
+            match &plan.statement {
+                Statement::Query(_) if cluster.is_read_in_memory(plan) => {
+                    lines.push("System relations, in memory".to_owned())
                 }
-                if is_fixed {
-                    request.overlay.get_or_insert_default();
+                Statement::Query(query) if query.locks.is_empty() => {
+                    lines.push("Read on one replica".to_owned());
+                    let mut request =
+                        read_request(cluster, &inner, plan.shared_query(query)).await?;
+                    let mut is_fixed = plan.uses_temporary();
+                    if let Some(transaction) = transaction.as_deref_mut() {
+                        request.overlay = transaction.overlay()?;
+                        is_fixed |= transaction.isolation != Isolation::ReadCommitted;
+                    }
+                    if is_fixed {
+                        request.overlay.get_or_insert_default();
+                    }
+                    explain_read(cluster, &request, &mut lines).await?;
                 }
-                explain_read(cluster, &request, &mut lines).await?;
+                Statement::Query(query) => {
+                    lines.push("Evaluate and lock rows".to_owned());
+                    explain_evaluation(cluster, &inner, plan.shared_query(query), &mut lines)
+                        .await?;
+                }
+                _ if plan.writes_only_temporary() => {
+                    lines.push("Write to temporary tables, not logged".to_owned())
+                }
+                statement => explain_write(cluster, &inner, statement, &mut lines).await?,
             }
-            Statement::Query(query) => {
-                lines.push("Evaluate and lock rows".to_owned());
-                explain_evaluation(cluster, &inner, plan.shared_query(query), &mut lines).await?;
+            if analyze {
+                self.analyze(cluster, &inner, transaction, &mut lines)
+                    .await?;
             }
-            _ if plan.writes_only_temporary() => {
-                lines.push("Write to temporary tables, not logged".to_owned())
-            }
-            statement => explain_write(cluster, &inner, statement, &mut lines).await?,
-        }
-        if analyze {
-            self.analyze(cluster, &inner, transaction, &mut lines)
-                .await?;
-        }
-        Ok(RunResult::Lines(lines))
+            Ok(RunResult::Lines(lines))
+        })
     }
 
     async fn analyze(

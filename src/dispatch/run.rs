@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::User;
@@ -174,7 +175,7 @@ impl Dispatch {
                 self.system_query(cluster, call, query)
             }
             Statement::Query(query) if !call.plan.locking => {
-                Box::pin(run_query(cluster, call, query, transaction)).await
+                run_query(cluster, call, query, transaction).await
             }
             Statement::Copy(copy) => match &copy.direction {
                 CopyDirection::Out { query } if cluster.is_read_in_memory(call.plan) => {
@@ -183,15 +184,14 @@ impl Dispatch {
                 CopyDirection::Out { .. } if call.plan.locking => {
                     Err(Error::unsupported("COPY of a query that locks rows").into())
                 }
-                CopyDirection::Out { query } => {
-                    Box::pin(run_query(cluster, call, query, transaction)).await
-                }
+                CopyDirection::Out { query } => run_query(cluster, call, query, transaction).await,
                 CopyDirection::In { .. } => {
                     Err(Error::internal("COPY FROM has no rows yet").into())
                 }
             },
             Statement::Explain { plan, analyze, .. } => {
-                Box::pin(self.explain(cluster, call, plan, *analyze, transaction)).await
+                self.explain(cluster, call, plan, *analyze, transaction)
+                    .await
             }
             Statement::Schema(_) if cluster.is_system() => Err(Error::unsupported(
                 "a table, index or sequence in the database of the system itself",
@@ -204,7 +204,7 @@ impl Dispatch {
             | Statement::Compound(_)
             | Statement::Truncate { .. }
             | Statement::Schema(_) => match transaction {
-                Some(transaction) => Box::pin(write(call, transaction, None)).await,
+                Some(transaction) => write(call, transaction, None).await,
                 None => autocommit(cluster, call).await,
             },
             _ => Err(Error::internal("the session runs this statement itself").into()),
@@ -212,14 +212,16 @@ impl Dispatch {
     }
 }
 
-async fn run_query(
-    cluster: &Arc<DataCluster>,
-    call: &PlanCall<'_>,
-    query: &Query,
-    transaction: Option<&mut OpenTransaction>,
-) -> Result<RunResult, Refused> {
-    let (_, rows) = query_rows(cluster, call, query, transaction).await?;
-    Ok(RunResult::Rows(rows.stream))
+fn run_query<'a>(
+    cluster: &'a Arc<DataCluster>,
+    call: &'a PlanCall<'_>,
+    query: &'a Query,
+    transaction: Option<&'a mut OpenTransaction>,
+) -> BoxFuture<'a, Result<RunResult, Refused>> {
+    Box::pin(async move {
+        let (_, rows) = query_rows(cluster, call, query, transaction).await?;
+        Ok(RunResult::Rows(rows.stream))
+    })
 }
 
 /// Runs a query that locks no rows, and returns the replica that has answered.
@@ -256,11 +258,14 @@ pub(super) async fn query_rows(
 
 /// Logs changes of sequences that were made without a write, so that their
 /// values are not used again.
-pub async fn log_sequence_values(cluster: &Arc<DataCluster>) -> Result<()> {
-    let mut transaction = OpenTransaction::new(cluster.clone(), Isolation::ReadCommitted, false);
-    transaction.used_sequence = true;
-    let never = CancellationToken::new();
-    transaction.commit(&never).await.map(|_| ())
+pub fn log_sequence_values(cluster: &Arc<DataCluster>) -> BoxFuture<'_, Result<()>> {
+    Box::pin(async move {
+        let mut transaction =
+            OpenTransaction::new(cluster.clone(), Isolation::ReadCommitted, false);
+        transaction.used_sequence = true;
+        let never = CancellationToken::new();
+        transaction.commit(&never).await.map(|_| ())
+    })
 }
 
 /// Runs a writing statement outside a transaction block, as a point write
@@ -293,115 +298,118 @@ async fn autocommit(cluster: &Arc<DataCluster>, call: &PlanCall<'_>) -> Result<R
             return Ok(wrote(call, done.rows, done.returning));
         }
     }
-    // Boxed, so that this large future does not enlarge that of a point write.
-    Box::pin(write_and_commit(cluster, call)).await
+    write_and_commit(cluster, call).await
 }
 
-async fn write_and_commit(
-    cluster: &Arc<DataCluster>,
-    call: &PlanCall<'_>,
-) -> Result<RunResult, Refused> {
-    let mut transaction = OpenTransaction::new(cluster.clone(), call.isolation, call.read_only);
-    transaction.user = Some(call.user.id);
-    transaction.include(call.temporary);
-    if let Some(own) = &call.sequences {
-        transaction.sequences = own.clone();
-    }
-    let ran = match write(call, &mut transaction, None).await {
-        Ok(ran) => ran,
-        Err(refused) => {
-            transaction.rollback();
-            if matches!(&refused, Refused::Error(it) if it.state().as_str().starts_with("23")) {
-                cluster.replicas.confirm_evaluation().await?;
+fn write_and_commit<'a>(
+    cluster: &'a Arc<DataCluster>,
+    call: &'a PlanCall<'_>,
+) -> BoxFuture<'a, Result<RunResult, Refused>> {
+    Box::pin(async move {
+        let mut transaction = OpenTransaction::new(cluster.clone(), call.isolation, call.read_only);
+        transaction.user = Some(call.user.id);
+        transaction.include(call.temporary);
+        if let Some(own) = &call.sequences {
+            transaction.sequences = own.clone();
+        }
+        let ran = match write(call, &mut transaction, None).await {
+            Ok(ran) => ran,
+            Err(refused) => {
+                transaction.rollback();
+                if matches!(&refused, Refused::Error(it) if it.state().as_str().starts_with("23")) {
+                    cluster.replicas.confirm_evaluation().await?;
+                }
+                return Err(refused);
             }
-            return Err(refused);
+        };
+        if let Some(relayed) = call.relayed {
+            let (rows, returning) = ran.write_result();
+            let mut record = IdempotencyRecord::of_statement(relayed, Some(rows), returning);
+            if !is_answerable_from_record(call.plan) {
+                record.results = Vec::from_iter(schema_change_result(call.plan, rows));
+            }
+            if let Some(slot) = call.uncommitted.filter(|_| record.results.is_empty()) {
+                *slot.lock() = Some(Box::new(transaction));
+                return Ok(ran);
+            }
+            transaction.idempotency_record = Some(Arc::new(record));
         }
-    };
-    if let Some(relayed) = call.relayed {
-        let (rows, returning) = ran.write_result();
-        let mut record = IdempotencyRecord::of_statement(relayed, Some(rows), returning);
-        if !is_answerable_from_record(call.plan) {
-            record.results = Vec::from_iter(schema_change_result(call.plan, rows));
+        let committed = commit(transaction, &call.context, &call.schema, &call.wait_limits);
+        if committed.await?.is_some() {
+            call.used_sequence.store(false, Ordering::Relaxed);
         }
-        if let Some(slot) = call.uncommitted.filter(|_| record.results.is_empty()) {
-            *slot.lock() = Some(Box::new(transaction));
-            return Ok(ran);
-        }
-        transaction.idempotency_record = Some(Arc::new(record));
-    }
-    let committed = commit(transaction, &call.context, &call.schema, &call.wait_limits);
-    if committed.await?.is_some() {
-        call.used_sequence.store(false, Ordering::Relaxed);
-    }
-    Ok(ran)
+        Ok(ran)
+    })
 }
 
 /// Runs a writing statement in an open transaction.
-async fn write(
-    call: &PlanCall<'_>,
-    transaction: &mut OpenTransaction,
-    caller: Option<&mut (dyn RoutineCaller + 'static)>,
-) -> Result<RunResult, Refused> {
-    let is_copy = matches!(call.plan.statement, Statement::Copy(_)) && !call.plan.locking;
-    if transaction.read_only && !call.plan.writes_only_temporary() && !is_copy {
-        let message = format!(
-            "cannot execute {} in a read-only transaction",
-            verb(&call.plan.statement)
-        );
-        return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message).into());
-    }
-    transaction.note_reads(call.plan.tables_read());
-    transaction.has_evaluated |= call.plan.tables.iter().any(|it| !it.is_temporary());
-    let mut evaluator = evaluator(call, transaction);
-    evaluator.caller = caller;
-    evaluator.load_converted_tables(&call.plan.tables).await?;
-    if call.plan.needs_session && call.plan.needs_frozen_rows() {
-        Box::pin(evaluator.freeze()).await?;
-    }
-    let done = match &call.plan.statement {
-        Statement::Query(query)
-        | Statement::Copy(Copy {
-            direction: CopyDirection::Out { query },
-            ..
-        }) => {
-            let query = call.plan.shared_query(query);
-            let rows = if call.plan.needs_session {
-                Box::pin(evaluator.query_with_calls(query)).await?
-            } else {
-                evaluator.rows_locked(query).await?
-            };
-            Box::pin(evaluator.transaction.cluster.replicas.confirm_lead()).await?;
-            return Ok(RunResult::Rows(RowStream::Ready(rows)));
+fn write<'a>(
+    call: &'a PlanCall<'_>,
+    transaction: &'a mut OpenTransaction,
+    caller: Option<&'a mut (dyn RoutineCaller + 'static)>,
+) -> BoxFuture<'a, Result<RunResult, Refused>> {
+    Box::pin(async move {
+        let is_copy = matches!(call.plan.statement, Statement::Copy(_)) && !call.plan.locking;
+        if transaction.read_only && !call.plan.writes_only_temporary() && !is_copy {
+            let message = format!(
+                "cannot execute {} in a read-only transaction",
+                verb(&call.plan.statement)
+            );
+            return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message).into());
         }
-        Statement::Insert(_)
-        | Statement::Update(_)
-        | Statement::Delete(_)
-        | Statement::Compound(_) => evaluator.run(&WriteStatement::of(call.plan)?).await?,
-        Statement::Truncate {
-            tables,
-            restart_identity,
-        } => {
-            evaluator
-                .truncate_statement(tables, *restart_identity)
-                .await?;
-            WriteOutput::default()
+        transaction.note_reads(call.plan.tables_read());
+        transaction.has_evaluated |= call.plan.tables.iter().any(|it| !it.is_temporary());
+        let mut evaluator = evaluator(call, transaction);
+        evaluator.caller = caller;
+        evaluator.load_converted_tables(&call.plan.tables).await?;
+        if call.plan.needs_session && call.plan.needs_frozen_rows() {
+            Box::pin(evaluator.freeze()).await?;
         }
-        Statement::Schema(statement) => {
-            // Changes of temporary objects do not lock the schema, so the statement may
-            // have to be planned again after it has made some.
-            let undo_point = evaluator.transaction.undo_point();
-            let rows = evaluator.change_schema(statement).await;
-            let rows = rows.inspect_err(|_| evaluator.transaction.return_to(&undo_point))?;
-            WriteOutput::new(rows, Vec::new())
+        let done = match &call.plan.statement {
+            Statement::Query(query)
+            | Statement::Copy(Copy {
+                direction: CopyDirection::Out { query },
+                ..
+            }) => {
+                let query = call.plan.shared_query(query);
+                let rows = if call.plan.needs_session {
+                    Box::pin(evaluator.query_with_calls(query)).await?
+                } else {
+                    evaluator.rows_locked(query).await?
+                };
+                Box::pin(evaluator.transaction.cluster.replicas.confirm_lead()).await?;
+                return Ok(RunResult::Rows(RowStream::Ready(rows)));
+            }
+            Statement::Insert(_)
+            | Statement::Update(_)
+            | Statement::Delete(_)
+            | Statement::Compound(_) => evaluator.run(&WriteStatement::of(call.plan)?).await?,
+            Statement::Truncate {
+                tables,
+                restart_identity,
+            } => {
+                evaluator
+                    .truncate_statement(tables, *restart_identity)
+                    .await?;
+                WriteOutput::default()
+            }
+            Statement::Schema(statement) => {
+                // Changes of temporary objects do not lock the schema, so the statement may
+                // have to be planned again after it has made some.
+                let undo_point = evaluator.transaction.undo_point();
+                let rows = evaluator.change_schema(statement).await;
+                let rows = rows.inspect_err(|_| evaluator.transaction.return_to(&undo_point))?;
+                WriteOutput::new(rows, Vec::new())
+            }
+            _ => return Err(Error::internal("no writing statement").into()),
+        };
+        if let Statement::Compound(compound) = &call.plan.statement
+            && compound.is_query()
+        {
+            return Ok(RunResult::Rows(RowStream::Ready(done.returning)));
         }
-        _ => return Err(Error::internal("no writing statement").into()),
-    };
-    if let Statement::Compound(compound) = &call.plan.statement
-        && compound.is_query()
-    {
-        return Ok(RunResult::Rows(RowStream::Ready(done.returning)));
-    }
-    Ok(wrote(call, done.rows, done.returning))
+        Ok(wrote(call, done.rows, done.returning))
+    })
 }
 
 /// Runs the deferred constraint checks and ON COMMIT actions of a transaction.

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result as ErrorResult, SqlState};
 use pyql_base::runtime::{Disk, Runtime, TaskSet};
 use pyql_catalog::SequenceValues;
@@ -142,39 +143,41 @@ impl AgentReplica {
     /// Answers a call of the leader. `None` if the bytes are not a valid call. Unless
     /// it only fetches rows, the call is carried out even if the future is dropped: the
     /// leader waits too briefly for a silent connection to the database to be noticed.
-    pub async fn receive(self: &Arc<Self>, bytes: &[u8]) -> Option<Vec<u8>> {
-        let call: EndpointCall = message::decode(bytes)
-            .inspect_err(|error| tracing::warn!(%error, "a call of the leader"))
-            .ok()?;
-        if let EndpointRequest::Query(..) | EndpointRequest::LookUp(..) = call.request {
-            // They have their own bounds, and must not keep deliveries out.
-            return message::encode(&self.serve_read(call).await).ok();
-        }
-        let outcome: CallResult = match self.calls.clone().try_acquire_owned() {
-            Err(_) => Err(Fault::Unreachable("too many calls wait".to_owned())),
-            Ok(_permit) if matches!(call.request, EndpointRequest::Fetch(_)) => {
-                self.serve(call).await
+    pub fn receive<'a>(self: &'a Arc<Self>, bytes: &'a [u8]) -> BoxFuture<'a, Option<Vec<u8>>> {
+        Box::pin(async move {
+            let call: EndpointCall = message::decode(bytes)
+                .inspect_err(|error| tracing::warn!(%error, "a call of the leader"))
+                .ok()?;
+            if let EndpointRequest::Query(..) | EndpointRequest::LookUp(..) = call.request {
+                // They have their own bounds, and must not keep deliveries out.
+                return message::encode(&self.serve_read(call).await).ok();
             }
-            Ok(permit) => {
-                let agent = self.clone();
-                let name = "serve the leader";
-                let is_long = bytes.len() > SHORT_CALL_BYTES || call.request.is_long();
-                let (answer, answered) = oneshot::channel();
-                let served = Box::pin(async move {
-                    let _ = answer.send(agent.serve(call).await);
-                    drop(permit);
-                });
-                if is_long {
-                    let long = self.runtime.spawn_long(name, served);
-                    self.tasks.spawn(name, async { drop(long.await) })
-                } else {
-                    self.tasks.spawn(name, served)
-                };
-                let ended = |_| Fault::Failed("the call was not carried out".to_owned());
-                answered.await.map_err(ended).and_then(|outcome| outcome)
-            }
-        };
-        message::encode(&outcome).ok()
+            let outcome: CallResult = match self.calls.clone().try_acquire_owned() {
+                Err(_) => Err(Fault::Unreachable("too many calls wait".to_owned())),
+                Ok(_permit) if matches!(call.request, EndpointRequest::Fetch(_)) => {
+                    self.serve(call).await
+                }
+                Ok(permit) => {
+                    let agent = self.clone();
+                    let name = "serve the leader";
+                    let is_long = bytes.len() > SHORT_CALL_BYTES || call.request.is_long();
+                    let (answer, answered) = oneshot::channel();
+                    let served = Box::pin(async move {
+                        let _ = answer.send(agent.serve(call).await);
+                        drop(permit);
+                    });
+                    if is_long {
+                        let long = self.runtime.spawn_long(name, served);
+                        self.tasks.spawn(name, async { drop(long.await) })
+                    } else {
+                        self.tasks.spawn(name, served)
+                    };
+                    let ended = |_| Fault::Failed("the call was not carried out".to_owned());
+                    answered.await.map_err(ended).and_then(|outcome| outcome)
+                }
+            };
+            message::encode(&outcome).ok()
+        })
     }
 
     fn check_database(&self, call: &EndpointCall) -> Result<(), Fault> {
@@ -348,20 +351,22 @@ impl AgentReplica {
         self.import_server.close_if_idle().await;
     }
 
-    async fn replica(&self, cluster: ClusterId) -> Result<OpenReplica, Fault> {
-        let mut open = self.open.lock().await;
-        if let Some((_, known)) = open.as_ref().filter(|(id, _)| *id == cluster) {
-            return Ok(known.clone());
-        }
-        if let Some((_, other)) = open.take() {
-            other.queries.close().await;
-            other.replica.close().await;
-        }
-        let copies = copies(&self.directory);
-        let opened = self.database.open(cluster, copies, &self.runtime).await?;
-        *self.fetching.lock().await = None;
-        *open = Some((cluster, opened.clone()));
-        Ok(opened)
+    fn replica(&self, cluster: ClusterId) -> BoxFuture<'_, Result<OpenReplica, Fault>> {
+        Box::pin(async move {
+            let mut open = self.open.lock().await;
+            if let Some((_, known)) = open.as_ref().filter(|(id, _)| *id == cluster) {
+                return Ok(known.clone());
+            }
+            if let Some((_, other)) = open.take() {
+                other.queries.close().await;
+                other.replica.close().await;
+            }
+            let copies = copies(&self.directory);
+            let opened = self.database.open(cluster, copies, &self.runtime).await?;
+            *self.fetching.lock().await = None;
+            *open = Some((cluster, opened.clone()));
+            Ok(opened)
+        })
     }
 
     async fn store(&self, chunk: EntryChunk) -> Result<(), Fault> {

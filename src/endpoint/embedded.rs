@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use pyql_base::runtime::{Next, Runtime, SharedWorker, Worker};
 use pyql_catalog::schema::Schema;
@@ -111,72 +112,78 @@ pub struct Embedded {
 impl Embedded {
     /// Opens the replica's file, creates it if it does not exist, and starts
     /// the threads.
-    pub async fn open(config: EmbeddedConfig, runtime: &Runtime) -> Result<Embedded, Fault> {
-        let gate = Arc::new(Gate::new(runtime.clone(), config.born));
-        let checkpointer = Arc::new(Mutex::new(None));
-        let path = config.path.clone();
-        let user_copies = config.user_copies.clone();
-        let reader = Arc::new(Reader::new(path.clone(), SlowReads::on(runtime)));
-        let recent = Arc::<ChangeHistory>::default();
-        let writer = {
-            let shared = WriterShared {
-                runtime: runtime.clone(),
-                gate: Arc::clone(&gate),
-                reader: Arc::clone(&reader),
-                recent: Arc::clone(&recent),
-                checkpointer: Arc::clone(&checkpointer),
+    pub fn open(
+        config: EmbeddedConfig,
+        runtime: &Runtime,
+    ) -> BoxFuture<'_, Result<Embedded, Fault>> {
+        Box::pin(async move {
+            let gate = Arc::new(Gate::new(runtime.clone(), config.born));
+            let checkpointer = Arc::new(Mutex::new(None));
+            let path = config.path.clone();
+            let user_copies = config.user_copies.clone();
+            let reader = Arc::new(Reader::new(path.clone(), SlowReads::on(runtime)));
+            let recent = Arc::<ChangeHistory>::default();
+            let writer = {
+                let shared = WriterShared {
+                    runtime: runtime.clone(),
+                    gate: Arc::clone(&gate),
+                    reader: Arc::clone(&reader),
+                    recent: Arc::clone(&recent),
+                    checkpointer: Arc::clone(&checkpointer),
+                };
+                let open = move || WriterThread::open(config, shared);
+                runtime.blocking(open).await?
             };
-            let open = move || WriterThread::open(config, shared);
-            runtime.blocking(open).await?
-        };
-        let file = FileSource {
-            runtime: runtime.clone(),
-            path: path.clone(),
-            recent,
-        };
-        let reads = Arc::new(ReadService::new(Box::new(file), &gate, runtime));
-        let idle = Arc::new(Idle::new(runtime));
-        let [checks, syncs] = [idle.clone(), idle.clone()];
-        let writer = SharedWorker::start(runtime, "replica-writer", writer, move |writer, jobs| {
-            if jobs.is_empty() {
-                writer.check_while_idle();
-            }
-            jobs.into_iter().for_each(|job| writer.serve(job));
-            Next::JobOrTimeout(checks.pause(CHECK_PERIOD))
-        });
-        let checkpoint = checkpoint_job(runtime, &path, &gate, &checkpointer);
-        let fetched = Arc::clone(&reads);
-        let retained_bytes = Arc::new(AtomicU64::new(0));
-        let retained = Arc::clone(&retained_bytes);
-        let checkpoints = runtime.worker("replica-checkpoint", move |_: Vec<()>| {
-            fetched.forget_idle();
-            retained.store(checkpoint(), Ordering::Relaxed);
-            Next::JobOrTimeout(syncs.pause(DURABLE_PERIOD))
-        });
-        let saved_rows = Arc::new(SavedRows::open(&path));
-        let started = |error| Fault::Failed(format!("a thread did not start: {error}"));
-        let embedded = Embedded {
-            runtime: runtime.clone(),
-            path,
-            user_copies,
-            gate,
-            reader,
-            reads,
-            writer: writer.map_err(started)?,
-            checkpoints: checkpoints.map_err(started)?,
-            retained_bytes,
-            checkpointer,
-            saved_rows,
-            idle,
-            background: if runtime.is_simulated() {
-                Background::inline()
-            } else {
-                Background::threads()
-            },
-        };
-        // The first job starts the worker's timer.
-        let _ = embedded.checkpoints.send(());
-        Ok(embedded)
+            let file = FileSource {
+                runtime: runtime.clone(),
+                path: path.clone(),
+                recent,
+            };
+            let reads = Arc::new(ReadService::new(Box::new(file), &gate, runtime));
+            let idle = Arc::new(Idle::new(runtime));
+            let [checks, syncs] = [idle.clone(), idle.clone()];
+            let writer =
+                SharedWorker::start(runtime, "replica-writer", writer, move |writer, jobs| {
+                    if jobs.is_empty() {
+                        writer.check_while_idle();
+                    }
+                    jobs.into_iter().for_each(|job| writer.serve(job));
+                    Next::JobOrTimeout(checks.pause(CHECK_PERIOD))
+                });
+            let checkpoint = checkpoint_job(runtime, &path, &gate, &checkpointer);
+            let fetched = Arc::clone(&reads);
+            let retained_bytes = Arc::new(AtomicU64::new(0));
+            let retained = Arc::clone(&retained_bytes);
+            let checkpoints = runtime.worker("replica-checkpoint", move |_: Vec<()>| {
+                fetched.forget_idle();
+                retained.store(checkpoint(), Ordering::Relaxed);
+                Next::JobOrTimeout(syncs.pause(DURABLE_PERIOD))
+            });
+            let saved_rows = Arc::new(SavedRows::open(&path));
+            let started = |error| Fault::Failed(format!("a thread did not start: {error}"));
+            let embedded = Embedded {
+                runtime: runtime.clone(),
+                path,
+                user_copies,
+                gate,
+                reader,
+                reads,
+                writer: writer.map_err(started)?,
+                checkpoints: checkpoints.map_err(started)?,
+                retained_bytes,
+                checkpointer,
+                saved_rows,
+                idle,
+                background: if runtime.is_simulated() {
+                    Background::inline()
+                } else {
+                    Background::threads()
+                },
+            };
+            // The first job starts the worker's timer.
+            let _ = embedded.checkpoints.send(());
+            Ok(embedded)
+        })
     }
 
     pub fn path(&self) -> &Path {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use futures::future::BoxFuture;
 use hyper::Request;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
@@ -91,36 +92,39 @@ impl Front {
     }
 
     /// Answers a request that another node has passed on.
-    pub async fn answer_node(&self, mut request: Request<Incoming>) -> Response {
-        relay::learn_client(&mut request);
-        let attempt = RelayAttempt::of(request.headers());
-        let dispatch = match (self.serving.dispatch(), attempt) {
-            (Some(dispatch), _)
-                if attempt
-                    .is_none_or(|it| Some(it.fencing_index) == dispatch.group.fencing_index()) =>
+    pub fn answer_node(&self, mut request: Request<Incoming>) -> BoxFuture<'_, Response> {
+        Box::pin(async move {
+            relay::learn_client(&mut request);
+            let attempt = RelayAttempt::of(request.headers());
+            let dispatch = match (self.serving.dispatch(), attempt) {
+                (Some(dispatch), _)
+                    if attempt.is_none_or(|it| {
+                        Some(it.fencing_index) == dispatch.group.fencing_index()
+                    }) =>
+                {
+                    dispatch
+                }
+                (dispatch, Some(_)) => {
+                    return relay::refusal(dispatch.and_then(|it| it.group.fencing_index()));
+                }
+                _ if system::is_about_node(request.uri().path()) => {
+                    return route(self.following.clone(), request).await;
+                }
+                _ => {
+                    return Failure::read(&Error::unavailable("the leader has changed"))
+                        .into_response();
+                }
+            };
+            let answer = route(self.routes(dispatch.clone()), request).await;
+            if attempt.is_some()
+                && !answer.status().is_success()
+                && dispatch.group.check_term().is_err()
             {
-                dispatch
+                StatusCode::MISDIRECTED_REQUEST.into_response()
+            } else {
+                answer
             }
-            (dispatch, Some(_)) => {
-                return relay::refusal(dispatch.and_then(|it| it.group.fencing_index()));
-            }
-            _ if system::is_about_node(request.uri().path()) => {
-                return route(self.following.clone(), request).await;
-            }
-            _ => {
-                return Failure::read(&Error::unavailable("the leader has changed"))
-                    .into_response();
-            }
-        };
-        let answer = route(self.routes(dispatch.clone()), request).await;
-        if attempt.is_some()
-            && !answer.status().is_success()
-            && dispatch.group.check_term().is_err()
-        {
-            StatusCode::MISDIRECTED_REQUEST.into_response()
-        } else {
-            answer
-        }
+        })
     }
 
     fn routes(&self, dispatch: Arc<Dispatch>) -> Router {

@@ -54,6 +54,7 @@ mod write;
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use pyql_base::tls::ListenerTls;
 use tokio::net::TcpListener;
 
@@ -62,12 +63,14 @@ pub use front::Front;
 pub(crate) use state::Http;
 
 /// Serves clients until the node stops. Running requests may then finish.
-pub async fn serve(
+pub fn serve(
     listener: TcpListener,
     front: Arc<Front>,
     tls: Arc<ListenerTls>,
     connections: usize,
-) {
-    let shutdown = front.shutdown().clone();
-    server::serve(listener, front, tls, connections, shutdown).await;
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let shutdown = front.shutdown().clone();
+        server::serve(listener, front, tls, connections, shutdown).await;
+    })
 }

@@ -55,7 +55,7 @@ pub(super) async fn start(
             .request()
             .begin_relayed(attempt.key, 0, attempt.lost.is_some());
         if attempt.lost.is_some() {
-            Box::pin(session.recall(attempt.since)).await?;
+            session.recall(attempt.since).await?;
         }
     }
     let id = request_id::current();

@@ -54,6 +54,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use pyql_frontend::AcceptLimits;
 use pyql_frontend::waiting::ConnectionSlot;
 use pyql_peer::multiplex::Stream;
@@ -80,33 +81,35 @@ const DRAIN: Duration = Duration::from_secs(10);
 
 /// Serves clients until the node stops. Idle clients then get the error 57P01,
 /// and the others get it when their statement is done.
-pub async fn serve(listener: TcpListener, server: Arc<Server>) {
-    let shutdown = server.shutdown.clone();
-    let limits = AcceptLimits {
-        connections: server.limits.starting,
-        drain: DRAIN,
-    };
-    let cut_short = async {
-        shutdown.cancelled().await;
-        let is_alone = server.serving.parts().peers.is_none();
-        tokio::time::sleep(if is_alone {
-            STATEMENT_GRACE
-        } else {
-            TRANSACTION_GRACE
-        })
-        .await;
-        server.closing.cancel();
-        server.cancels.all();
-        server.read_cancels.all();
-        std::future::pending().await
-    };
-    tokio::select! {
-        () = pyql_frontend::serve(listener, limits, shutdown.clone(), |stream, peer, slot| {
-            server.clone().connection(stream, peer, slot)
-        }) => {}
-        () = cut_short => {}
-        () = server.attachments.watch_nodes(&server.serving.parts().log) => {}
-    }
+pub fn serve(listener: TcpListener, server: Arc<Server>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let shutdown = server.shutdown.clone();
+        let limits = AcceptLimits {
+            connections: server.limits.starting,
+            drain: DRAIN,
+        };
+        let cut_short = async {
+            shutdown.cancelled().await;
+            let is_alone = server.serving.parts().peers.is_none();
+            tokio::time::sleep(if is_alone {
+                STATEMENT_GRACE
+            } else {
+                TRANSACTION_GRACE
+            })
+            .await;
+            server.closing.cancel();
+            server.cancels.all();
+            server.read_cancels.all();
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = pyql_frontend::serve(listener, limits, shutdown.clone(), |stream, peer, slot| {
+                server.clone().connection(stream, peer, slot)
+            }) => {}
+            () = cut_short => {}
+            () = server.attachments.watch_nodes(&server.serving.parts().log) => {}
+        }
+    })
 }
 
 impl Server {
@@ -123,42 +126,44 @@ impl Server {
     }
 
     /// Serves a client of another node, which has opened this connection.
-    pub async fn relayed(self: Arc<Self>, stream: Stream, peer: SocketAddr) {
-        let slot = self.relayed_logins.slot(peer.ip()).await;
-        let client = ClientSocket::watching(None, stream.watch_end());
-        let delivery = stream.delivery();
-        let mut wire = Wire::new(Box::new(stream));
-        wire.delivery = Some(delivery);
-        let introduced = async {
-            let packet = wire.startup_packet().await?;
-            let introduction = Introduction::decode(&packet)?;
-            let dispatch = self
-                .serving
-                .dispatch()
-                .filter(|it| it.group.check_term().is_ok());
-            let leads = dispatch.is_some() || introduction.cancels_read;
-            // A resumption is answered when it has succeeded.
-            if !(introduction.resumes && dispatch.is_some()) {
-                wire.out.push(if leads { LEADS } else { DOES_NOT_LEAD });
-                wire.flush().await?;
+    pub fn relayed(self: Arc<Self>, stream: Stream, peer: SocketAddr) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let slot = self.relayed_logins.slot(peer.ip()).await;
+            let client = ClientSocket::watching(None, stream.watch_end());
+            let delivery = stream.delivery();
+            let mut wire = Wire::new(Box::new(stream));
+            wire.delivery = Some(delivery);
+            let introduced = async {
+                let packet = wire.startup_packet().await?;
+                let introduction = Introduction::decode(&packet)?;
+                let dispatch = self
+                    .serving
+                    .dispatch()
+                    .filter(|it| it.group.check_term().is_ok());
+                let leads = dispatch.is_some() || introduction.cancels_read;
+                // A resumption is answered when it has succeeded.
+                if !(introduction.resumes && dispatch.is_some()) {
+                    wire.out.push(if leads { LEADS } else { DOES_NOT_LEAD });
+                    wire.flush().await?;
+                }
+                Ok(leads.then_some((introduction, dispatch)))
+            };
+            match introduced.await {
+                Ok(Some((introduction, Some(dispatch)))) if introduction.resumes => {
+                    drop(slot);
+                    Box::pin(resume::serve(&self, &dispatch, wire, client, &introduction)).await;
+                }
+                Ok(Some((introduction, _))) => {
+                    let protection = Protection::Told(introduction);
+                    self.run(wire, protection, client, peer, slot).await;
+                }
+                Ok(None) => {}
+                Err(Stop::Gone(error)) => tracing::debug!(%peer, %error, "a node left"),
+                Err(Stop::Fatal(error) | Stop::Statement(error)) => {
+                    tracing::warn!(%peer, %error, "a relayed connection did not identify its client");
+                }
             }
-            Ok(leads.then_some((introduction, dispatch)))
-        };
-        match introduced.await {
-            Ok(Some((introduction, Some(dispatch)))) if introduction.resumes => {
-                drop(slot);
-                Box::pin(resume::serve(&self, &dispatch, wire, client, &introduction)).await;
-            }
-            Ok(Some((introduction, _))) => {
-                let protection = Protection::Told(introduction);
-                self.run(wire, protection, client, peer, slot).await;
-            }
-            Ok(None) => {}
-            Err(Stop::Gone(error)) => tracing::debug!(%peer, %error, "a node left"),
-            Err(Stop::Fatal(error) | Stop::Statement(error)) => {
-                tracing::warn!(%peer, %error, "a relayed connection did not identify its client");
-            }
-        }
+        })
     }
 
     async fn run(

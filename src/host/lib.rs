@@ -16,7 +16,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dashmap::DashMap;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use pyql_base::error::{Error, SqlState};
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::{Instant, Runtime, TaskSet};
@@ -140,11 +140,17 @@ impl Host {
     }
 
     /// Opens a replica, or returns it if it is open.
-    pub async fn open(&self, cluster: &Cluster, replica: &Replica) -> Result<Arc<Embedded>, Fault> {
-        let fits = self.check_memory(replica.id);
-        fits.map_err(|error| Fault::Failed(error.message().to_owned()))?;
-        self.open_file(cluster.id, replica.id, cluster.created_at)
-            .await
+    pub fn open<'a>(
+        &'a self,
+        cluster: &'a Cluster,
+        replica: &'a Replica,
+    ) -> BoxFuture<'a, Result<Arc<Embedded>, Fault>> {
+        Box::pin(async move {
+            let fits = self.check_memory(replica.id);
+            fits.map_err(|error| Fault::Failed(error.message().to_owned()))?;
+            self.open_file(cluster.id, replica.id, cluster.created_at)
+                .await
+        })
     }
 
     async fn open_file(
@@ -240,12 +246,14 @@ impl Host {
     }
 
     /// Answers a call of the leader. `None` if the bytes are not a valid call.
-    pub async fn receive(&self, bytes: &[u8]) -> Option<Vec<u8>> {
-        let call: EndpointCall = message::decode(bytes)
-            .inspect_err(|error| tracing::warn!(%error, "a call of the leader"))
-            .ok()?;
-        let outcome: CallResult = self.serve(call).await;
-        message::encode(&outcome).ok()
+    pub fn receive<'a>(&'a self, bytes: &'a [u8]) -> BoxFuture<'a, Option<Vec<u8>>> {
+        Box::pin(async move {
+            let call: EndpointCall = message::decode(bytes)
+                .inspect_err(|error| tracing::warn!(%error, "a call of the leader"))
+                .ok()?;
+            let outcome: CallResult = self.serve(call).await;
+            message::encode(&outcome).ok()
+        })
     }
 
     async fn serve(&self, call: EndpointCall) -> CallResult {

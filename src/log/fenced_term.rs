@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Instant;
 use pyql_types::id::{Index, Term};
@@ -110,22 +111,24 @@ impl Log {
 
     /// Fails unless a majority accepts this node as the leader. No lease may depend on the result,
     /// since [`Log::earlier_proofs_end`] does not cover it.
-    pub(super) async fn ask_majority(&self) -> Result<()> {
-        let answer = tokio::select! {
-            biased;
-            answer = self.runtime.timeout(PROOF_LIMIT, self.raft.ensure_linearizable()) => answer,
-            error = self.cut_off() => return Err(error),
-        };
-        match answer {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => {
-                tracing::debug!(%error, "leadership was not confirmed");
-                Err(Error::unavailable(
-                    "no majority of the nodes confirms that this one leads",
-                ))
+    pub(super) fn ask_majority(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let answer = tokio::select! {
+                biased;
+                answer = self.runtime.timeout(PROOF_LIMIT, self.raft.ensure_linearizable()) => answer,
+                error = self.cut_off() => return Err(error),
+            };
+            match answer {
+                Ok(Ok(_)) => Ok(()),
+                Ok(Err(error)) => {
+                    tracing::debug!(%error, "leadership was not confirmed");
+                    Err(Error::unavailable(
+                        "no majority of the nodes confirms that this one leads",
+                    ))
+                }
+                Err(_) => Err(Error::unavailable("no majority of the nodes responds")),
             }
-            Err(_) => Err(Error::unavailable("no majority of the nodes responds")),
-        }
+        })
     }
 
     /// Keeps this node from being elected, because it is about to stop.

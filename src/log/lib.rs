@@ -47,6 +47,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::{BasicNode, Raft};
 use pyql_base::error::{Error, Result, SqlState};
@@ -177,51 +178,53 @@ impl Log {
 
     /// Like [`Log::propose`], with an idempotency record for the request unless the command is
     /// refused.
-    pub async fn propose_for(
+    pub fn propose_for(
         &self,
         command: Command,
         request: Option<Relayed>,
-    ) -> Result<Proposed> {
-        self.check_leading()?;
-        if command.format() > Format::OLDEST {
-            self.state().catalog.require_format(command.format())?;
-        }
-        let time = Some(self.runtime.unix_micros());
-        let proposal = Proposal::new(command, self.fencing_index(), request, time);
-        let proposal = proposal.map_err(|error| Error::internal(error.to_string()))?;
-        if proposal.size() > MAX_COMMAND_BYTES {
-            return Err(Error::new(
-                SqlState::PROGRAM_LIMIT_EXCEEDED,
-                format!("one log entry holds at most {MAX_COMMAND_BYTES} bytes"),
-            ));
-        }
-        let mut budget = None;
-        if SchemaSizes::concerns(&proposal.command) {
-            let budget = budget.insert(self.budget.lock().await);
+    ) -> BoxFuture<'_, Result<Proposed>> {
+        Box::pin(async move {
             self.check_leading()?;
-            budget.check(&self.state().catalog, &proposal.command, proposal.size())?;
-        }
-        if proposal.command.adds_data() {
-            self.check_other_disks()?;
-            self.machine.store().room().take(proposal.size())?;
-        }
-        let appended = proposal.appended.clone();
-        let written = tokio::select! {
-            biased;
-            written = self.raft.client_write(proposal) => written,
-            reason = self.cut_off() => return Err(outcome_unknown(reason.message())),
-        };
-        match written.inspect_err(|_| self.end_fenced_term()) {
-            Ok(done) => Ok(Proposed {
-                index: Index(done.log_id.index),
-                term: Term(done.log_id.leader_id.term),
-                answer: done.data,
-            }),
-            // Other nodes may have received an entry that was appended here,
-            // even if this node has removed it again.
-            Err(error) if appended.get() => Err(outcome_unknown(&client_message(&error))),
-            Err(error) => Err(Error::unavailable(client_message(&error))),
-        }
+            if command.format() > Format::OLDEST {
+                self.state().catalog.require_format(command.format())?;
+            }
+            let time = Some(self.runtime.unix_micros());
+            let proposal = Proposal::new(command, self.fencing_index(), request, time);
+            let proposal = proposal.map_err(|error| Error::internal(error.to_string()))?;
+            if proposal.size() > MAX_COMMAND_BYTES {
+                return Err(Error::new(
+                    SqlState::PROGRAM_LIMIT_EXCEEDED,
+                    format!("one log entry holds at most {MAX_COMMAND_BYTES} bytes"),
+                ));
+            }
+            let mut budget = None;
+            if SchemaSizes::concerns(&proposal.command) {
+                let budget = budget.insert(self.budget.lock().await);
+                self.check_leading()?;
+                budget.check(&self.state().catalog, &proposal.command, proposal.size())?;
+            }
+            if proposal.command.adds_data() {
+                self.check_other_disks()?;
+                self.machine.store().room().take(proposal.size())?;
+            }
+            let appended = proposal.appended.clone();
+            let written = tokio::select! {
+                biased;
+                written = self.raft.client_write(proposal) => written,
+                reason = self.cut_off() => return Err(outcome_unknown(reason.message())),
+            };
+            match written.inspect_err(|_| self.end_fenced_term()) {
+                Ok(done) => Ok(Proposed {
+                    index: Index(done.log_id.index),
+                    term: Term(done.log_id.leader_id.term),
+                    answer: done.data,
+                }),
+                // Other nodes may have received an entry that was appended here,
+                // even if this node has removed it again.
+                Err(error) if appended.get() => Err(outcome_unknown(&client_message(&error))),
+                Err(error) => Err(Error::unavailable(client_message(&error))),
+            }
+        })
     }
 
     /// The replicated state of this node.
@@ -395,9 +398,11 @@ impl Log {
     }
 
     /// Handles a call from another node, received through its [`Transport`].
-    pub async fn receive(&self, body: &[u8]) -> Option<Vec<u8>> {
-        let own = (self.identity, self.boot);
-        network::receive(&self.raft, own, &self.hearing, &self.witness, body).await
+    pub fn receive<'a>(&'a self, body: &'a [u8]) -> BoxFuture<'a, Option<Vec<u8>>> {
+        Box::pin(async move {
+            let own = (self.identity, self.boot);
+            network::receive(&self.raft, own, &self.hearing, &self.witness, body).await
+        })
     }
 
     /// Lets all nodes delete the entries up to `truncation_index`, or fewer if open

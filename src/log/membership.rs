@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use openraft::{BasicNode, ChangeMembers};
 use pyql_base::error::{Error, Result};
 use pyql_types::id::NodeId;
@@ -83,12 +84,14 @@ impl Log {
         stored.nodes().map(|(id, _)| NodeId(*id)).collect()
     }
 
-    async fn change(&self, change: ChangeMembers<u64, BasicNode>) -> Result<()> {
-        self.check_leading()?;
-        let changed = self.raft.change_membership(change, true).await;
-        changed
-            .map(|_| ())
-            .map_err(|error| Error::unavailable(format!("the group was not changed: {error}")))
+    fn change(&self, change: ChangeMembers<u64, BasicNode>) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            self.check_leading()?;
+            let changed = self.raft.change_membership(change, true).await;
+            changed
+                .map(|_| ())
+                .map_err(|error| Error::unavailable(format!("the group was not changed: {error}")))
+        })
     }
 
     /// Waits until a node has nearly all entries. Otherwise it could delay writes for

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use openraft::Raft;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::{Runtime, TaskSet};
@@ -22,63 +23,65 @@ impl Log {
     /// Opens a node's log and joins the Raft group. With `single_voter_init`
     /// this node is the leader when the function returns, unless there are other
     /// voters. Fails with XX001 if the log lacks entries that replicas have applied.
-    pub async fn open(config: LogConfig, runtime: Runtime) -> Result<Arc<Log>> {
-        let (store, identity) = open_store(&config, &runtime).await?;
-        let found_end = Index(store.end().saturating_sub(1));
-        let machine = StateMachine::load(&runtime, &store)
+    pub fn open(config: LogConfig, runtime: Runtime) -> BoxFuture<'static, Result<Arc<Log>>> {
+        Box::pin(async move {
+            let (store, identity) = open_store(&config, &runtime).await?;
+            let found_end = Index(store.end().saturating_sub(1));
+            let machine = StateMachine::load(&runtime, &store)
+                .await
+                .map_err(|error| unreadable(&config.directory, &error))?;
+            let boot = Boot(runtime.random_u64());
+            let witness = Witness::load(&store, boot).await.map_err(fatal)?;
+            let (leaders, leadership) = watch::channel(Leadership::default());
+            let network = Network {
+                identity,
+                hearing: ElectionState::new(&runtime, leadership.clone()),
+                transport: config.transport.clone(),
+                boots: Arc::default(),
+                witness: witness.clone(),
+                contacts: Arc::default(),
+                tasks: TaskSet::new(&runtime),
+            };
+            let contacts = network.contacts.clone();
+            let tasks = network.tasks.clone();
+            let settings = Arc::new(raft_config(identity)?);
+            let raft = Raft::new(
+                identity.node,
+                settings,
+                network.clone(),
+                store,
+                machine.clone(),
+            )
             .await
-            .map_err(|error| unreadable(&config.directory, &error))?;
-        let boot = Boot(runtime.random_u64());
-        let witness = Witness::load(&store, boot).await.map_err(fatal)?;
-        let (leaders, leadership) = watch::channel(Leadership::default());
-        let network = Network {
-            identity,
-            hearing: ElectionState::new(&runtime, leadership.clone()),
-            transport: config.transport.clone(),
-            boots: Arc::default(),
-            witness: witness.clone(),
-            contacts: Arc::default(),
-            tasks: TaskSet::new(&runtime),
-        };
-        let contacts = network.contacts.clone();
-        let tasks = network.tasks.clone();
-        let settings = Arc::new(raft_config(identity)?);
-        let raft = Raft::new(
-            identity.node,
-            settings,
-            network.clone(),
-            store,
-            machine.clone(),
-        )
-        .await
-        .map_err(fatal)?;
-        machine.set_running();
-        watch_leadership(&raft, leaders, &tasks);
-        let log = Arc::new(Log {
-            boot,
-            witness,
-            hearing: network.hearing.clone(),
-            runtime,
-            identity,
-            raft,
-            machine,
-            found_end,
-            leadership,
-            contacts,
-            liveness: Arc::default(),
-            budget: Arc::default(),
-            fenced_term: None,
-            tasks,
-        });
-        log.watch_truncation_index();
-        log.watch_disk_space();
-        log.keep_witness();
-        log.watch_liveness(network.clone());
-        log.watch_elections(network);
-        if config.single_voter_init {
-            log.lead_alone(&config).await?;
-        }
-        Ok(log)
+            .map_err(fatal)?;
+            machine.set_running();
+            watch_leadership(&raft, leaders, &tasks);
+            let log = Arc::new(Log {
+                boot,
+                witness,
+                hearing: network.hearing.clone(),
+                runtime,
+                identity,
+                raft,
+                machine,
+                found_end,
+                leadership,
+                contacts,
+                liveness: Arc::default(),
+                budget: Arc::default(),
+                fenced_term: None,
+                tasks,
+            });
+            log.watch_truncation_index();
+            log.watch_disk_space();
+            log.keep_witness();
+            log.watch_liveness(network.clone());
+            log.watch_elections(network);
+            if config.single_voter_init {
+                log.lead_alone(&config).await?;
+            }
+            Ok(log)
+        })
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use openraft::storage::RaftStateMachine;
 use openraft::{BasicNode, CommittedLeaderId, EntryPayload, Membership};
 use pyql_base::error::Result;
@@ -34,24 +35,29 @@ pub struct StoppedLog {
 impl StoppedLog {
     /// Opens the log and applies all entries in memory, including those not known to be committed,
     /// since they may have been acknowledged.
-    pub async fn open(runtime: &Runtime, directory: &Path) -> Result<StoppedLog> {
-        let stored = |it: Option<Identity>| it.ok_or_else(|| "the log is empty".to_owned());
-        let (store, identity) = Store::open(runtime, directory, stored)
-            .await
-            .map_err(fatal)?;
-        let mut machine = StateMachine::load(runtime, &store).await.map_err(fatal)?;
-        let mut next = machine.contents().applied.map_or(0, |it| it.index + 1);
-        while next < store.end() {
-            let entries = store
-                .entries(next, store.end() - 1, READ_BYTES)
+    pub fn open<'a>(
+        runtime: &'a Runtime,
+        directory: &'a Path,
+    ) -> BoxFuture<'a, Result<StoppedLog>> {
+        Box::pin(async move {
+            let stored = |it: Option<Identity>| it.ok_or_else(|| "the log is empty".to_owned());
+            let (store, identity) = Store::open(runtime, directory, stored)
                 .await
                 .map_err(fatal)?;
-            next += entries.len() as u64;
-            machine.apply(entries).await.map_err(fatal)?;
-        }
-        Ok(StoppedLog {
-            node: identity.node,
-            machine,
+            let mut machine = StateMachine::load(runtime, &store).await.map_err(fatal)?;
+            let mut next = machine.contents().applied.map_or(0, |it| it.index + 1);
+            while next < store.end() {
+                let entries = store
+                    .entries(next, store.end() - 1, READ_BYTES)
+                    .await
+                    .map_err(fatal)?;
+                next += entries.len() as u64;
+                machine.apply(entries).await.map_err(fatal)?;
+            }
+            Ok(StoppedLog {
+                node: identity.node,
+                machine,
+            })
         })
     }
 
@@ -73,41 +79,43 @@ impl StoppedLog {
     }
 
     /// Appends [`Command::Recover`] and the new membership. The log must then be closed.
-    pub async fn recover(&self, sources: Vec<(ClusterId, uuid::Uuid)>) -> Result<()> {
-        let state = self.state();
-        let node = self.node;
-        let term = state.term.0 + SKIPPED_TERMS;
-        let entry = |offset: u64, payload| Entry {
-            log_id: LogId::new(CommittedLeaderId::new(term, node), state.applied.0 + offset),
-            payload,
-        };
-        let command = Command::Recover {
-            survivor: NodeId(node),
-            sources,
-        };
-        let alone = Membership::new(
-            vec![[node].into()],
-            BTreeMap::from([(node, BasicNode::default())]),
-        );
-        let entries = [
-            entry(
-                1,
-                EntryPayload::Normal(Proposal::new(command, None, None, None).map_err(fatal)?),
-            ),
-            entry(2, EntryPayload::Membership(alone)),
-        ];
-        // A node that was rolled back has nobody left who could readmit it.
-        let forgotten = self
-            .machine
-            .store()
-            .save_witness(&WitnessRecord::default())
-            .await;
-        forgotten.map_err(fatal)?;
-        self.machine
-            .store()
-            .force(Vote::new_committed(term, node), &entries)
-            .await
-            .map_err(fatal)
+    pub fn recover(&self, sources: Vec<(ClusterId, uuid::Uuid)>) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let state = self.state();
+            let node = self.node;
+            let term = state.term.0 + SKIPPED_TERMS;
+            let entry = |offset: u64, payload| Entry {
+                log_id: LogId::new(CommittedLeaderId::new(term, node), state.applied.0 + offset),
+                payload,
+            };
+            let command = Command::Recover {
+                survivor: NodeId(node),
+                sources,
+            };
+            let alone = Membership::new(
+                vec![[node].into()],
+                BTreeMap::from([(node, BasicNode::default())]),
+            );
+            let entries = [
+                entry(
+                    1,
+                    EntryPayload::Normal(Proposal::new(command, None, None, None).map_err(fatal)?),
+                ),
+                entry(2, EntryPayload::Membership(alone)),
+            ];
+            // A node that was rolled back has nobody left who could readmit it.
+            let forgotten = self
+                .machine
+                .store()
+                .save_witness(&WitnessRecord::default())
+                .await;
+            forgotten.map_err(fatal)?;
+            self.machine
+                .store()
+                .force(Vote::new_committed(term, node), &entries)
+                .await
+                .map_err(fatal)
+        })
     }
 
     pub async fn close(self) {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::role::RoleOptions;
 use pyql_catalog::{ReplicaLocation, ScramVerifier, UserKind};
@@ -100,65 +101,73 @@ impl CatalogAdmin {
     /// Creates a data cluster with embedded replicas on this node. Fails with
     /// 42P04 if the owner already has a data cluster with this name. The data
     /// cluster is usable when this function returns.
-    pub async fn create_cluster(
-        &self,
-        name: &str,
+    pub fn create_cluster<'a>(
+        &'a self,
+        name: &'a str,
         owner: UserId,
         request: Option<Relayed>,
-    ) -> Result<ClusterId> {
-        check_cluster_name(name)?;
-        let id = ClusterId(self.group.runtime.random_uuid());
-        let catalog = self.group.catalog();
-        let node = catalog.nodes.get(&self.group.node);
-        // Replicas on other nodes are added later, so that a node that does not
-        // answer delays nothing.
-        let location = ReplicaLocation::Embedded(self.group.node);
-        let count = node.map_or(1, |node| node.replicas.max(1));
-        let replicas = (0..count).map(|_| (self.group.runtime.random_uuid(), location.clone()));
-        let days = self
-            .group
-            .runtime
-            .unix_micros()
-            .div_euclid(MICROSECONDS_PER_DAY);
-        let created_by = node.map(|node| node.name.clone());
-        let command = Command::CreateCluster {
-            id,
-            name: name.to_owned(),
-            owner,
-            created: iso_date(days),
-            created_by: created_by.unwrap_or_default(),
-            replicas: replicas.collect(),
-        };
-        self.group.agree_for(command, request).await?;
-        if let Err(error) = self.clusters.refresh().await
-            && self.clusters.get(id).is_err()
-        {
-            return Err(error);
-        }
-        let deadline = self.group.runtime.now() + CLUSTER_READY_MAX;
-        while !self.clusters.is_served(id) {
-            if self.group.runtime.now() >= deadline {
-                return Err(Error::unavailable(
-                    "the data cluster exists but does not serve yet",
-                ));
+    ) -> BoxFuture<'a, Result<ClusterId>> {
+        Box::pin(async move {
+            check_cluster_name(name)?;
+            let id = ClusterId(self.group.runtime.random_uuid());
+            let catalog = self.group.catalog();
+            let node = catalog.nodes.get(&self.group.node);
+            // Replicas on other nodes are added later, so that a node that does not
+            // answer delays nothing.
+            let location = ReplicaLocation::Embedded(self.group.node);
+            let count = node.map_or(1, |node| node.replicas.max(1));
+            let replicas = (0..count).map(|_| (self.group.runtime.random_uuid(), location.clone()));
+            let days = self
+                .group
+                .runtime
+                .unix_micros()
+                .div_euclid(MICROSECONDS_PER_DAY);
+            let created_by = node.map(|node| node.name.clone());
+            let command = Command::CreateCluster {
+                id,
+                name: name.to_owned(),
+                owner,
+                created: iso_date(days),
+                created_by: created_by.unwrap_or_default(),
+                replicas: replicas.collect(),
+            };
+            self.group.agree_for(command, request).await?;
+            if let Err(error) = self.clusters.refresh().await
+                && self.clusters.get(id).is_err()
+            {
+                return Err(error);
             }
-            self.group.runtime.sleep(Duration::from_millis(2)).await;
-        }
-        self.clusters.spread_catalog().await;
-        Ok(id)
+            let deadline = self.group.runtime.now() + CLUSTER_READY_MAX;
+            while !self.clusters.is_served(id) {
+                if self.group.runtime.now() >= deadline {
+                    return Err(Error::unavailable(
+                        "the data cluster exists but does not serve yet",
+                    ));
+                }
+                self.group.runtime.sleep(Duration::from_millis(2)).await;
+            }
+            self.clusters.spread_catalog().await;
+            Ok(id)
+        })
     }
 
-    pub async fn drop_cluster(&self, id: ClusterId, request: Option<Relayed>) -> Result<()> {
-        let replicas = self.clusters.get(id).ok().map(|it| it.replicas.clone());
-        self.group
-            .agree_for(Command::DropCluster { id }, request)
-            .await?;
-        // An error concerns another data cluster and was already logged.
-        let _ = self.clusters.refresh().await;
-        self.clusters
-            .spread_catalog_after(replicas.as_deref())
-            .await;
-        Ok(())
+    pub fn drop_cluster(
+        &self,
+        id: ClusterId,
+        request: Option<Relayed>,
+    ) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let replicas = self.clusters.get(id).ok().map(|it| it.replicas.clone());
+            self.group
+                .agree_for(Command::DropCluster { id }, request)
+                .await?;
+            // An error concerns another data cluster and was already logged.
+            let _ = self.clusters.refresh().await;
+            self.clusters
+                .spread_catalog_after(replicas.as_deref())
+                .await;
+            Ok(())
+        })
     }
 
     /// Renames a data cluster. Fails with 42P04 if its owner has another one

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dashmap::DashMap;
+use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::budget::Limit;
 use pyql_catalog::{Cluster, Replica, ReplicaLocation, SYSTEM_NAMES, User};
@@ -131,37 +132,39 @@ impl OpenClusters {
 
     /// Opens new data clusters and replicas, and closes dropped data clusters. If
     /// one cannot be opened, the others are opened nevertheless.
-    pub(super) async fn refresh(&self) -> Result<()> {
-        let _alone = self.opening.lock().await;
-        let state = self.group.log.state();
-        let mut opened = Ok(());
-        // If the memory does not suffice for all, the oldest are served.
-        let mut clusters = Vec::from_iter(&state.catalog.clusters);
-        clusters.sort_by_key(|(_, definition)| definition.created_at);
-        for (id, definition) in clusters {
-            if Some(*id) == state.catalog.system_cluster {
-                continue;
-            }
-            let known = self.by_id.get(id).map(|known| known.clone());
-            let done = match known {
-                Some(known) => {
-                    known.note_engines(definition);
-                    self.add_replicas(definition, &known.replicas).await
+    pub(super) fn refresh(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let _alone = self.opening.lock().await;
+            let state = self.group.log.state();
+            let mut opened = Ok(());
+            // If the memory does not suffice for all, the oldest are served.
+            let mut clusters = Vec::from_iter(&state.catalog.clusters);
+            clusters.sort_by_key(|(_, definition)| definition.created_at);
+            for (id, definition) in clusters {
+                if Some(*id) == state.catalog.system_cluster {
+                    continue;
                 }
-                None => self.open_cluster(definition).await,
-            };
-            match done {
-                Ok(()) => {}
-                Err(error) if error.state() == SqlState::OUT_OF_MEMORY => opened = Err(error),
-                Err(error) => {
-                    tracing::error!(cluster = %id, %error, "the data cluster cannot be opened");
-                    opened = Err(error);
+                let known = self.by_id.get(id).map(|known| known.clone());
+                let done = match known {
+                    Some(known) => {
+                        known.note_engines(definition);
+                        self.add_replicas(definition, &known.replicas).await
+                    }
+                    None => self.open_cluster(definition).await,
+                };
+                match done {
+                    Ok(()) => {}
+                    Err(error) if error.state() == SqlState::OUT_OF_MEMORY => opened = Err(error),
+                    Err(error) => {
+                        tracing::error!(cluster = %id, %error, "the data cluster cannot be opened");
+                        opened = Err(error);
+                    }
                 }
             }
-        }
-        self.by_id
-            .retain(|id, _| state.catalog.clusters.contains_key(id));
-        opened
+            self.by_id
+                .retain(|id, _| state.catalog.clusters.contains_key(id));
+            opened
+        })
     }
 
     fn system_cluster(&self, definition: Cluster) -> Arc<DataCluster> {

@@ -29,6 +29,7 @@ mod voters;
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use pyql_base::error::{Result, SqlState};
 
 use admin::CatalogAdmin;
@@ -53,32 +54,34 @@ pub struct Manager {
 
 impl Manager {
     /// Opens all data clusters in the catalog, and starts the background tasks of the term.
-    pub async fn start(clusters: &Arc<OpenClusters>) -> Result<Manager> {
-        match clusters.refresh().await {
-            // The node must serve the others, so that data clusters can be dropped.
-            Err(error) if error.state() == SqlState::OUT_OF_MEMORY => {}
-            opened => opened?,
-        }
-        let group = &clusters.group;
-        let manager = Manager {
-            group: group.clone(),
-            nodes: Arc::new(NodeManager::new(clusters)),
-            admin: Arc::new(CatalogAdmin::new(clusters)),
-            joins: JoinManager::new(clusters),
-            budgets: Arc::new(Budgets::new(clusters)),
-            compactor: Arc::new(Compactor::new(clusters)),
-        };
-        group.spawn(
-            "choose routes",
-            indirect_route::choose_routes(clusters.clone()),
-        );
-        group.spawn("compact", manager.compactor.clone().run());
-        group.spawn("change replicas", placement::run(clusters.clone()));
-        group.spawn("change voters", manager.nodes.clone().run());
-        group.spawn("find idle data clusters", idle::run(clusters.clone()));
-        group.spawn("measure storage", manager.budgets.clone().run());
-        group.spawn("hand over", handover::run(manager.nodes.clone()));
-        restoring::drop_unfinished(group, &manager.admin);
-        Ok(manager)
+    pub fn start(clusters: &Arc<OpenClusters>) -> BoxFuture<'_, Result<Manager>> {
+        Box::pin(async move {
+            match clusters.refresh().await {
+                // The node must serve the others, so that data clusters can be dropped.
+                Err(error) if error.state() == SqlState::OUT_OF_MEMORY => {}
+                opened => opened?,
+            }
+            let group = &clusters.group;
+            let manager = Manager {
+                group: group.clone(),
+                nodes: Arc::new(NodeManager::new(clusters)),
+                admin: Arc::new(CatalogAdmin::new(clusters)),
+                joins: JoinManager::new(clusters),
+                budgets: Arc::new(Budgets::new(clusters)),
+                compactor: Arc::new(Compactor::new(clusters)),
+            };
+            group.spawn(
+                "choose routes",
+                indirect_route::choose_routes(clusters.clone()),
+            );
+            group.spawn("compact", manager.compactor.clone().run());
+            group.spawn("change replicas", placement::run(clusters.clone()));
+            group.spawn("change voters", manager.nodes.clone().run());
+            group.spawn("find idle data clusters", idle::run(clusters.clone()));
+            group.spawn("measure storage", manager.budgets.clone().run());
+            group.spawn("hand over", handover::run(manager.nodes.clone()));
+            restoring::drop_unfinished(group, &manager.admin);
+            Ok(manager)
+        })
     }
 }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::select_ok;
+use futures::future::{BoxFuture, select_ok};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::ReplicaLocation;
 use pyql_log::command::Command;
@@ -35,23 +35,25 @@ impl NodeManager {
     }
 
     /// Removes a node for good. Returns a note for the client if that continues in the background.
-    pub async fn remove_node(&self, id: NodeId) -> Result<Option<String>> {
-        self.dismiss(id).await?;
-        if id == self.group.node {
-            return Ok(Some(format!(
-                "node {id} hands the lead over, and is then removed"
-            )));
-        }
-        let deadline = self.group.runtime.now() + REMOVAL_MAX;
-        while !self.group.catalog().was_removed(id) {
-            if self.group.runtime.now() >= deadline || self.group.leaving.is_cancelled() {
+    pub fn remove_node(&self, id: NodeId) -> BoxFuture<'_, Result<Option<String>>> {
+        Box::pin(async move {
+            self.dismiss(id).await?;
+            if id == self.group.node {
                 return Ok(Some(format!(
-                    "the removal of node {id} has begun, and continues"
+                    "node {id} hands the lead over, and is then removed"
                 )));
             }
-            self.group.runtime.sleep(REMOVAL_LOOK).await;
-        }
-        Ok(None)
+            let deadline = self.group.runtime.now() + REMOVAL_MAX;
+            while !self.group.catalog().was_removed(id) {
+                if self.group.runtime.now() >= deadline || self.group.leaving.is_cancelled() {
+                    return Ok(Some(format!(
+                        "the removal of node {id} has begun, and continues"
+                    )));
+                }
+                self.group.runtime.sleep(REMOVAL_LOOK).await;
+            }
+            Ok(None)
+        })
     }
 
     /// Begins the removal of a node, unless it has begun. Fails with 42704 if there never was such

@@ -14,6 +14,7 @@ mod scan;
 mod table;
 mod types;
 
+use futures::future::BoxFuture;
 use pyql_base::runtime::Runtime;
 use pyql_db_server::connection::Result;
 use pyql_existing::Existing;
@@ -27,13 +28,15 @@ pub(super) use listed::ServerCatalog;
 
 /// Describes all tables but pyql's own, without reading rows. So each `tinyint(1)` is taken for a
 /// boolean, each `time` for a time of day, and each `bigint unsigned` for a `bigint`.
-pub async fn read(session: &mut Session) -> Result<Existing> {
-    let catalog = catalog::read(session).await?;
-    Ok(table::describe(
-        &catalog,
-        &catalog.names(),
-        &Findings::default(),
-    ))
+pub fn read(session: &mut Session) -> BoxFuture<'_, Result<Existing>> {
+    Box::pin(async move {
+        let catalog = catalog::read(session).await?;
+        Ok(table::describe(
+            &catalog,
+            &catalog.names(),
+            &Findings::default(),
+        ))
+    })
 }
 
 /// The definitions of tables, with what a scan of their rows found.

@@ -10,6 +10,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Value};
 use pyql_base::limits::network::transfer_max;
@@ -81,19 +82,21 @@ pub struct Session {
 pub(super) struct Record(mysql_async::Row);
 
 impl Session {
-    pub async fn connect(config: &Config, runtime: &Runtime) -> Result<Session> {
-        let name = SessionName(runtime.random_u64());
-        let opened = runtime.timeout(CONNECT_MAX, open(config, name)).await;
-        let (connection, is_mariadb) =
-            opened.map_err(|_| StorageError::failed("MySQL does not answer"))??;
-        Ok(Session {
-            connection: Some(connection),
-            config: config.clone(),
-            runtime: runtime.clone(),
-            name,
-            is_mariadb,
-            queue: String::new(),
-            results: Vec::new(),
+    pub fn connect<'a>(config: &'a Config, runtime: &'a Runtime) -> BoxFuture<'a, Result<Session>> {
+        Box::pin(async move {
+            let name = SessionName(runtime.random_u64());
+            let opened = runtime.timeout(CONNECT_MAX, open(config, name)).await;
+            let (connection, is_mariadb) =
+                opened.map_err(|_| StorageError::failed("MySQL does not answer"))??;
+            Ok(Session {
+                connection: Some(connection),
+                config: config.clone(),
+                runtime: runtime.clone(),
+                name,
+                is_mariadb,
+                queue: String::new(),
+                results: Vec::new(),
+            })
         })
     }
 

@@ -26,7 +26,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{OptionFuture, join};
+use futures::future::{BoxFuture, OptionFuture, join};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::{DirectoryLock, Runtime, TaskSet, Threads};
@@ -92,58 +92,61 @@ impl Node {
     /// Starts a node. If it works alone, or has just founded a group, it serves
     /// clients when this returns. Otherwise it may still have to find the leader; see
     /// [`Serving::leader`].
-    pub async fn start(config: &NodeConfig, runtime: &Runtime) -> Result<Node> {
-        memory::install();
-        options::check();
-        runtime.disk().fail_at_size_limit();
-        let lock = open_directory(&config.data, runtime)?;
-        let client_limits = ClientLimits::of(config, runtime)?;
-        let (pg_listener, pg) = listen(config.pg).await?;
-        let (http_listener, http) = listen(config.http).await?;
-        let peer_listener = match &config.group {
-            Some(group) => Some(listen(group.listen).await?),
-            None => None,
-        };
-        let tls = Arc::new(ListenerTls::load(&config.tls).map_err(refused_certificate)?);
-        let peer = peer_listener.as_ref().map(|(_, address)| *address);
-        let membership =
-            Arc::new(GroupMembership::find(config, runtime, (&http_listener, http), peer).await?);
-        let log = open_log(config, runtime, &membership).await;
-        let log = log.map_err(|error| membership.refuse_log(runtime, error))?;
-        membership.learn(&log.state().catalog);
-        let tasks = TaskSet::new(runtime);
-        let clients = TaskSet::new(runtime);
-        let parts = Arc::new(parts(config, runtime, log, &membership, &tasks));
-        *parts.metrics.certificate_ends.lock() = tls.ends();
-        let serving = Serving::new(parts.clone());
-        parts.host.limit_memory(&parts.space.limits);
-        let node = Node {
-            serving: serving.clone(),
-            pg,
-            http,
-            tls: tls.clone(),
-            parts: parts.clone(),
-            membership: membership.clone(),
-            clients,
-            tasks,
-            _lock: lock,
-        };
-        let logins = Arc::new(Logins::default());
-        let rest = http::Front::new(serving.clone(), logins.clone());
-        let sessions = pg::Server::new(serving.clone(), tls.clone(), logins, client_limits.pg);
-        if let Some((listener, _)) = peer_listener {
-            node.serve_peers(listener, &rest, &sessions)?;
-        }
-        node.follow_elections(&membership);
-        node.prune_metrics();
-        if let Err(error) = node.begin_alone(&membership).await {
-            node.stop().await;
-            return Err(error);
-        }
-        node.clients.spawn("pg", pg::serve(pg_listener, sessions));
-        let served = http::serve(http_listener, rest, tls, client_limits.http);
-        node.clients.spawn("http", served);
-        Ok(node)
+    pub fn start<'a>(config: &'a NodeConfig, runtime: &'a Runtime) -> BoxFuture<'a, Result<Node>> {
+        Box::pin(async move {
+            memory::install();
+            options::check();
+            runtime.disk().fail_at_size_limit();
+            let lock = open_directory(&config.data, runtime)?;
+            let client_limits = ClientLimits::of(config, runtime)?;
+            let (pg_listener, pg) = listen(config.pg).await?;
+            let (http_listener, http) = listen(config.http).await?;
+            let peer_listener = match &config.group {
+                Some(group) => Some(listen(group.listen).await?),
+                None => None,
+            };
+            let tls = Arc::new(ListenerTls::load(&config.tls).map_err(refused_certificate)?);
+            let peer = peer_listener.as_ref().map(|(_, address)| *address);
+            let membership = Arc::new(
+                GroupMembership::find(config, runtime, (&http_listener, http), peer).await?,
+            );
+            let log = open_log(config, runtime, &membership).await;
+            let log = log.map_err(|error| membership.refuse_log(runtime, error))?;
+            membership.learn(&log.state().catalog);
+            let tasks = TaskSet::new(runtime);
+            let clients = TaskSet::new(runtime);
+            let parts = Arc::new(parts(config, runtime, log, &membership, &tasks));
+            *parts.metrics.certificate_ends.lock() = tls.ends();
+            let serving = Serving::new(parts.clone());
+            parts.host.limit_memory(&parts.space.limits);
+            let node = Node {
+                serving: serving.clone(),
+                pg,
+                http,
+                tls: tls.clone(),
+                parts: parts.clone(),
+                membership: membership.clone(),
+                clients,
+                tasks,
+                _lock: lock,
+            };
+            let logins = Arc::new(Logins::default());
+            let rest = http::Front::new(serving.clone(), logins.clone());
+            let sessions = pg::Server::new(serving.clone(), tls.clone(), logins, client_limits.pg);
+            if let Some((listener, _)) = peer_listener {
+                node.serve_peers(listener, &rest, &sessions)?;
+            }
+            node.follow_elections(&membership);
+            node.prune_metrics();
+            if let Err(error) = node.begin_alone(&membership).await {
+                node.stop().await;
+                return Err(error);
+            }
+            node.clients.spawn("pg", pg::serve(pg_listener, sessions));
+            let served = http::serve(http_listener, rest, tls, client_limits.http);
+            node.clients.spawn("http", served);
+            Ok(node)
+        })
     }
 
     fn serve_peers(

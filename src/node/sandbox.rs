@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use pyql_auth::password::random_verifier;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::UserKind;
@@ -28,41 +29,43 @@ pub const TABLES: &str = include_str!("sandbox/tables.sql");
 pub const ROWS: &str = include_str!("sandbox/rows.sql");
 
 /// Creates the users, the data cluster and the sample data unless they exist.
-pub async fn prepare(dispatch: &Arc<Dispatch>) -> Result<()> {
-    let admin = &dispatch.manager()?.admin;
-    let user = |name: &str| dispatch.catalog().user_named(name).cloned();
-    let password = |password: &str| Some(random_verifier(password, dispatch.runtime()));
-    if user(ADMIN.0).is_none() {
-        let email = Some("admin@pyql.example");
-        admin
-            .create_user(ADMIN.0, email, UserKind::Admin, password(ADMIN.1), None)
-            .await?;
-    }
-    if user(DEMO.0).is_none() {
-        let email = Some("demo@pyql.example");
-        admin
-            .create_user(DEMO.0, email, UserKind::User, password(DEMO.1), None)
-            .await?;
-    }
-    let demo = user(DEMO.0).ok_or_else(|| Error::internal("the sandbox's user is missing"))?;
-    if dispatch.catalog().clusters_named(CLUSTER, &demo).is_empty() {
-        admin.create_cluster(CLUSTER, demo.id, None).await?;
-    }
-    let mut session = Session::open(dispatch.clone(), demo, CLUSTER, &[])?;
-    // This is one transaction: if the sandbox is killed here, it has no sample
-    // data and creates them at the next start. If a user has dropped the
-    // tables, they are not created again.
-    if session.database().definition()?.schema.version == SchemaVersion(0) {
-        for statement in session
-            .planner()
-            .split(&format!("BEGIN; {TABLES} {ROWS} COMMIT"))?
-        {
-            let plan = session.plan(&statement, &[])?;
-            if let Reply::CopyIn(_) = session.execute(&plan, Vec::new()).await? {
-                return Err(Error::internal("the sample data holds no COPY"));
+pub fn prepare(dispatch: &Arc<Dispatch>) -> BoxFuture<'_, Result<()>> {
+    Box::pin(async move {
+        let admin = &dispatch.manager()?.admin;
+        let user = |name: &str| dispatch.catalog().user_named(name).cloned();
+        let password = |password: &str| Some(random_verifier(password, dispatch.runtime()));
+        if user(ADMIN.0).is_none() {
+            let email = Some("admin@pyql.example");
+            admin
+                .create_user(ADMIN.0, email, UserKind::Admin, password(ADMIN.1), None)
+                .await?;
+        }
+        if user(DEMO.0).is_none() {
+            let email = Some("demo@pyql.example");
+            admin
+                .create_user(DEMO.0, email, UserKind::User, password(DEMO.1), None)
+                .await?;
+        }
+        let demo = user(DEMO.0).ok_or_else(|| Error::internal("the sandbox's user is missing"))?;
+        if dispatch.catalog().clusters_named(CLUSTER, &demo).is_empty() {
+            admin.create_cluster(CLUSTER, demo.id, None).await?;
+        }
+        let mut session = Session::open(dispatch.clone(), demo, CLUSTER, &[])?;
+        // This is one transaction: if the sandbox is killed here, it has no sample
+        // data and creates them at the next start. If a user has dropped the
+        // tables, they are not created again.
+        if session.database().definition()?.schema.version == SchemaVersion(0) {
+            for statement in session
+                .planner()
+                .split(&format!("BEGIN; {TABLES} {ROWS} COMMIT"))?
+            {
+                let plan = session.plan(&statement, &[])?;
+                if let Reply::CopyIn(_) = session.execute(&plan, Vec::new()).await? {
+                    return Err(Error::internal("the sample data holds no COPY"));
+                }
             }
         }
-    }
-    session.close().await;
-    Ok(())
+        session.close().await;
+        Ok(())
+    })
 }

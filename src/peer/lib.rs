@@ -23,6 +23,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use pyql_base::runtime::Runtime;
 use pyql_base::tls::TlsError;
 use pyql_catalog::{KnownNode, PeerAddress};
@@ -111,14 +112,19 @@ impl Peers {
     }
 
     /// Opens a stream for the session of a PostgreSQL client.
-    pub async fn connect(&self, node: NodeId) -> io::Result<SessionStream> {
-        self.sessions.open(node).await
+    pub fn connect(&self, node: NodeId) -> BoxFuture<'_, io::Result<SessionStream>> {
+        Box::pin(async move { self.sessions.open(node).await })
     }
 
     /// Sends the bytes of a call to a node and returns those of its answer. There
     /// is no time limit: the caller knows how long the work may take. See also [`says_removed`].
-    pub async fn call(&self, node: NodeId, path: &str, bytes: Vec<u8>) -> io::Result<Vec<u8>> {
-        client::call(&self.client, node, path, bytes).await
+    pub fn call<'a>(
+        &'a self,
+        node: NodeId,
+        path: &'a str,
+        bytes: Vec<u8>,
+    ) -> BoxFuture<'a, io::Result<Vec<u8>>> {
+        Box::pin(async move { client::call(&self.client, node, path, bytes).await })
     }
 
     /// Returns a handle for the same nodes with its own connections. Connections belong to the

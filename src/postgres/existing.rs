@@ -7,6 +7,7 @@
 mod types;
 mod unsupported;
 
+use futures::future::BoxFuture;
 use pyql_catalog::schema::Action;
 use pyql_existing::{
     Column, Comment, Constraint, ConstraintKind, Existing, Identity, Index, Sequence, Table,
@@ -123,15 +124,17 @@ const INDEX_METHODS: [&str; 2] = ["btree", "hash"];
 /// let refusals = found.refusals();
 /// let statements = found.ddl();
 /// ```
-pub async fn read(session: &mut Session) -> Result<Existing, StorageError> {
-    session
-        .run("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY")
-        .await?;
-    let found = read_snapshot(session).await;
-    // The session is used again after an error.
-    let ended = session.run("ROLLBACK").await;
-    let found = found?;
-    ended.map(|()| found)
+pub fn read(session: &mut Session) -> BoxFuture<'_, Result<Existing, StorageError>> {
+    Box::pin(async move {
+        session
+            .run("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY")
+            .await?;
+        let found = read_snapshot(session).await;
+        // The session is used again after an error.
+        let ended = session.run("ROLLBACK").await;
+        let found = found?;
+        ended.map(|()| found)
+    })
 }
 
 /// Reads all tables in the open transaction.

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use futures::future::{FutureExt, maybe_done, try_join3};
+use futures::future::{BoxFuture, FutureExt, maybe_done, try_join3};
 use pyql_base::runtime::Runtime;
 use pyql_db_server::query::Cancellation;
 use pyql_sqlite::StorageError;
@@ -106,35 +106,40 @@ struct QueuedStatement {
 
 impl Session {
     /// Connects for reading.
-    pub async fn connect(config: &Config, runtime: &Runtime) -> Result<Session, StorageError> {
-        let mut config = config.clone();
-        config.driver.application_name("pyql");
-        let opened = runtime
-            .timeout(CONNECT_MAX, WatchedConnection::open(config, runtime))
-            .await;
-        let mut session = Session {
-            connection: opened
-                .map_err(|_| StorageError::failed("PostgreSQL does not answer"))??,
-            version: 0,
-            statements: HashMap::new(),
-            queue: Vec::new(),
-        };
-        session
-            .run(&format!("{SETTINGS}{LOOK_UP_PLANS}{KEEP_ALIVE}"))
-            .await?;
-        let sql = "SELECT current_setting('server_version_num')::int, \
+    pub fn connect<'a>(
+        config: &'a Config,
+        runtime: &'a Runtime,
+    ) -> BoxFuture<'a, Result<Session, StorageError>> {
+        Box::pin(async move {
+            let mut config = config.clone();
+            config.driver.application_name("pyql");
+            let opened = runtime
+                .timeout(CONNECT_MAX, WatchedConnection::open(config, runtime))
+                .await;
+            let mut session = Session {
+                connection: opened
+                    .map_err(|_| StorageError::failed("PostgreSQL does not answer"))??,
+                version: 0,
+                statements: HashMap::new(),
+                queue: Vec::new(),
+            };
+            session
+                .run(&format!("{SETTINGS}{LOOK_UP_PLANS}{KEEP_ALIVE}"))
+                .await?;
+            let sql = "SELECT current_setting('server_version_num')::int, \
                    current_setting('server_encoding')";
-        let found = session.fetch(sql, Vec::new()).await?;
-        let found = found.first().ok_or_else(|| gone("settings"))?;
-        let (version, encoding): (i32, &str) = (found.field(0)?, found.field(1)?);
-        if version < VERSION_MIN || encoding != "UTF8" {
-            return Err(StorageError::failed(format!(
-                "PostgreSQL 13 or later with the encoding UTF8 is needed, this is {version} \
+            let found = session.fetch(sql, Vec::new()).await?;
+            let found = found.first().ok_or_else(|| gone("settings"))?;
+            let (version, encoding): (i32, &str) = (found.field(0)?, found.field(1)?);
+            if version < VERSION_MIN || encoding != "UTF8" {
+                return Err(StorageError::failed(format!(
+                    "PostgreSQL 13 or later with the encoding UTF8 is needed, this is {version} \
                  with {encoding}"
-            )));
-        }
-        session.version = version / 10_000;
-        Ok(session)
+                )));
+            }
+            session.version = version / 10_000;
+            Ok(session)
+        })
     }
 
     /// The server's major version.

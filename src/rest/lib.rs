@@ -35,6 +35,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Router, middleware};
+use futures::future::BoxFuture;
 use hyper::Request;
 use hyper::body::Incoming;
 use pyql_base::error::{Error, Result, SqlState};
@@ -92,72 +93,75 @@ pub struct RunningAgent {
 
 impl RunningAgent {
     /// Starts to serve. Waits for the database, at most for [`DATABASE_WAIT`].
-    pub async fn start(config: Config, runtime: &Runtime) -> Result<RunningAgent> {
-        let disk = runtime.disk();
-        disk.fail_at_size_limit();
-        let lock = directory::open(&config.data, runtime)?;
-        let protected = disk.protect_files(&config.data);
-        protected
-            .map_err(|error| directory::failed("protect the files in", &config.data, &error))?;
-        let access = access::Access::load(&config, runtime)?;
-        let user = access.user_name();
-        let tls = ListenerTls::load(&config.tls).map(Arc::new);
-        let tls =
-            tls.map_err(|error| Error::new(SqlState::INVALID_PARAMETER_VALUE, error.to_string()))?;
-        let refused = |error: std::io::Error| {
-            let message = format!("cannot listen on {}: {error}", config.http);
-            Error::new(SqlState::IO_ERROR, message)
-        };
-        let listener = TcpListener::bind(config.http).await.map_err(refused)?;
-        let http = listener.local_addr().map_err(refused)?;
-        let (database, name) = config.location.open(runtime)?;
-        let began = runtime.now();
-        let uuid = loop {
-            match database.identify(config.uuid(runtime)).await {
-                Ok(uuid) => break uuid,
-                Err(error) if runtime.now().since(began) > DATABASE_WAIT => return Err(error),
-                Err(error) if !error.kind().is_retryable() => return Err(error),
-                Err(_) => runtime.sleep(DATABASE_PAUSE).await,
-            }
-        };
-        config.remember(uuid, runtime)?;
-        let replica = config.replica(uuid, runtime).await?;
-        let tasks = TaskSet::new(runtime);
-        let served = Arc::new(ServedDatabase::new(
-            database,
-            name.clone(),
-            uuid,
-            access,
-            replica,
-            &tasks,
-        ));
-        let answering = Arc::new(Routes(router(served.clone()), served.clone()));
-        let shutdown = tasks.token().clone();
-        let files = disk.raise_file_limit().unwrap_or(RESERVED_FILES * 2);
-        let files = usize::try_from(files.saturating_sub(RESERVED_FILES)).unwrap_or(usize::MAX);
-        let connections = CONNECTIONS.min(files);
-        let serving = server::serve(listener, answering, tls.clone(), connections, shutdown);
-        tasks.spawn("http", serving);
-        let stop = tasks.token().clone();
-        let replica = served.replica.clone();
-        let clock = runtime.clone();
-        tasks.spawn("unlock tables", async move {
-            loop {
-                tokio::select! {
-                    biased;
-                    () = stop.cancelled() => return,
-                    () = clock.sleep(POLL_PERIOD) => replica.forget_idle_reads().await,
+    pub fn start(config: Config, runtime: &Runtime) -> BoxFuture<'_, Result<RunningAgent>> {
+        Box::pin(async move {
+            let disk = runtime.disk();
+            disk.fail_at_size_limit();
+            let lock = directory::open(&config.data, runtime)?;
+            let protected = disk.protect_files(&config.data);
+            protected
+                .map_err(|error| directory::failed("protect the files in", &config.data, &error))?;
+            let access = access::Access::load(&config, runtime)?;
+            let user = access.user_name();
+            let tls = ListenerTls::load(&config.tls).map(Arc::new);
+            let tls = tls.map_err(|error| {
+                Error::new(SqlState::INVALID_PARAMETER_VALUE, error.to_string())
+            })?;
+            let refused = |error: std::io::Error| {
+                let message = format!("cannot listen on {}: {error}", config.http);
+                Error::new(SqlState::IO_ERROR, message)
+            };
+            let listener = TcpListener::bind(config.http).await.map_err(refused)?;
+            let http = listener.local_addr().map_err(refused)?;
+            let (database, name) = config.location.open(runtime)?;
+            let began = runtime.now();
+            let uuid = loop {
+                match database.identify(config.uuid(runtime)).await {
+                    Ok(uuid) => break uuid,
+                    Err(error) if runtime.now().since(began) > DATABASE_WAIT => return Err(error),
+                    Err(error) if !error.kind().is_retryable() => return Err(error),
+                    Err(_) => runtime.sleep(DATABASE_PAUSE).await,
                 }
-            }
-        });
-        Ok(RunningAgent {
-            http,
-            tls,
-            database: name,
-            user,
-            served,
-            tasks,
-            _lock: lock,
+            };
+            config.remember(uuid, runtime)?;
+            let replica = config.replica(uuid, runtime).await?;
+            let tasks = TaskSet::new(runtime);
+            let served = Arc::new(ServedDatabase::new(
+                database,
+                name.clone(),
+                uuid,
+                access,
+                replica,
+                &tasks,
+            ));
+            let answering = Arc::new(Routes(router(served.clone()), served.clone()));
+            let shutdown = tasks.token().clone();
+            let files = disk.raise_file_limit().unwrap_or(RESERVED_FILES * 2);
+            let files = usize::try_from(files.saturating_sub(RESERVED_FILES)).unwrap_or(usize::MAX);
+            let connections = CONNECTIONS.min(files);
+            let serving = server::serve(listener, answering, tls.clone(), connections, shutdown);
+            tasks.spawn("http", serving);
+            let stop = tasks.token().clone();
+            let replica = served.replica.clone();
+            let clock = runtime.clone();
+            tasks.spawn("unlock tables", async move {
+                loop {
+                    tokio::select! {
+                        biased;
+                        () = stop.cancelled() => return,
+                        () = clock.sleep(POLL_PERIOD) => replica.forget_idle_reads().await,
+                    }
+                }
+            });
+            Ok(RunningAgent {
+                http,
+                tls,
+                database: name,
+                user,
+                served,
+                tasks,
+                _lock: lock,
+            })
         })
     }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use pyql_base::error::{Error, Kind, Result, SqlState};
 use pyql_catalog::schema::ImportState;
 use pyql_catalog::{Cluster, User};
@@ -37,68 +38,72 @@ pub struct JoinOptions {
 
 /// Adds the database to the data cluster, or tells the nodes the new address of its agent. Returns
 /// notes on the features of the tables that are ignored.
-pub async fn join(
-    dispatch: &Arc<Dispatch>,
-    user: &Arc<User>,
-    cluster: &Cluster,
+pub fn join<'a>(
+    dispatch: &'a Arc<Dispatch>,
+    user: &'a Arc<User>,
+    cluster: &'a Cluster,
     mut joining: JoinOptions,
-) -> Result<Vec<String>> {
-    let joins = &dispatch.manager()?.joins;
-    if !joining.applicant.by_admin && !dispatch.catalog().joins.admits_user(user.id) {
-        let message = "permission denied to join databases: see pyql.join_rules";
-        return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
-    }
-    let _turn = joins.begin_join(user.id)?;
-    let open = || open(dispatch, user, cluster);
-    let imports = &cluster.schema.imports;
-    let resumes = joining
-        .applicant
-        .database
-        .is_some_and(|it| imports.contains_key(&it));
-    let mut found = match joins.examine(cluster, &joining.applicant).await {
-        // It has answered before, so its agent should ask again.
-        Err(error) if resumes && error.state() == SqlState::CONNECTION_FAILURE => {
-            return Err(Error::unavailable(error.message()));
+) -> BoxFuture<'a, Result<Vec<String>>> {
+    Box::pin(async move {
+        let joins = &dispatch.manager()?.joins;
+        if !joining.applicant.by_admin && !dispatch.catalog().joins.admits_user(user.id) {
+            let message = "permission denied to join databases: see pyql.join_rules";
+            return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
         }
-        found => found?,
-    };
-    let mut notes = Vec::new();
-    if let Some(ImportState::Named(imported)) = imports.get(&found.database) {
-        if found.cluster.is_none() {
-            joining.tables = Some(Vec::new());
-        } else {
-            notes.extend(imported.keys().map(|name| interrupted_note(name)));
+        let _turn = joins.begin_join(user.id)?;
+        let open = || open(dispatch, user, cluster);
+        let imports = &cluster.schema.imports;
+        let resumes = joining
+            .applicant
+            .database
+            .is_some_and(|it| imports.contains_key(&it));
+        let mut found = match joins.examine(cluster, &joining.applicant).await {
+            // It has answered before, so its agent should ask again.
+            Err(error) if resumes && error.state() == SqlState::CONNECTION_FAILURE => {
+                return Err(Error::unavailable(error.message()));
+            }
+            found => found?,
+        };
+        let mut notes = Vec::new();
+        if let Some(ImportState::Named(imported)) = imports.get(&found.database) {
+            if found.cluster.is_none() {
+                joining.tables = Some(Vec::new());
+            } else {
+                notes.extend(imported.keys().map(|name| interrupted_note(name)));
+            }
         }
-    }
-    let is_known = known_replica(cluster, found.database).is_some();
-    if let Some(other) = found.cluster.filter(|it| *it != cluster.id && !is_known) {
-        joins.release_from(other, &joining.applicant).await?;
-        found = joins.examine(cluster, &joining.applicant).await?;
-    }
-    if is_known || found.cluster.is_some() {
-        // An agent repeats its request at each start. Only named tables that are not
-        // the replica's are new.
-        let named = joining.tables.get_or_insert_default();
-        let others = named.extract_if(.., |name| !found.tables.contains(name));
-        let missing =
-            others.filter(|name| cluster.schema.tables.values().all(|it| it.name != *name));
-        notes.extend(missing.map(|name| format!("table {name} is ignored: the database has none")));
-    }
-    let imported = joining.tables.as_ref().unwrap_or(&found.tables);
-    if !imported.is_empty() {
-        if !joining.applicant.replace && !is_known {
-            refuse_clash(cluster, &found)?;
+        let is_known = known_replica(cluster, found.database).is_some();
+        if let Some(other) = found.cluster.filter(|it| *it != cluster.id && !is_known) {
+            joins.release_from(other, &joining.applicant).await?;
+            found = joins.examine(cluster, &joining.applicant).await?;
         }
-        if !imports.contains_key(&found.database) {
-            check_room(dispatch, cluster, &found, imported)?;
+        if is_known || found.cluster.is_some() {
+            // An agent repeats its request at each start. Only named tables that are not
+            // the replica's are new.
+            let named = joining.tables.get_or_insert_default();
+            let others = named.extract_if(.., |name| !found.tables.contains(name));
+            let missing =
+                others.filter(|name| cluster.schema.tables.values().all(|it| it.name != *name));
+            notes.extend(
+                missing.map(|name| format!("table {name} is ignored: the database has none")),
+            );
         }
-        let import = joins.import(cluster, &joining.applicant, &found)?;
-        notes.extend(import_or_discard(open, &import, &joining).await?);
-        // Copying them may have taken hours.
-        found = joins.examine(cluster, &joining.applicant).await?;
-    }
-    notes.extend(finish(dispatch, user, cluster.id, &joining, found).await?);
-    Ok(notes)
+        let imported = joining.tables.as_ref().unwrap_or(&found.tables);
+        if !imported.is_empty() {
+            if !joining.applicant.replace && !is_known {
+                refuse_clash(cluster, &found)?;
+            }
+            if !imports.contains_key(&found.database) {
+                check_room(dispatch, cluster, &found, imported)?;
+            }
+            let import = joins.import(cluster, &joining.applicant, &found)?;
+            notes.extend(import_or_discard(open, &import, &joining).await?);
+            // Copying them may have taken hours.
+            found = joins.examine(cluster, &joining.applicant).await?;
+        }
+        notes.extend(finish(dispatch, user, cluster.id, &joining, found).await?);
+        Ok(notes)
+    })
 }
 
 /// Fails with 54000 if the leader's disk cannot take the tables. Nothing is locked yet.
@@ -183,33 +188,34 @@ fn interrupted_note(table: &str) -> String {
 /// Removes a database from the data cluster, also one whose join is unfinished. Of a replica
 /// that was interrupted during an import of further tables, only these are removed. Then a note
 /// is returned that says so.
-pub async fn remove(
-    dispatch: &Arc<Dispatch>,
-    user: &Arc<User>,
-    cluster: &Cluster,
+pub fn remove<'a>(
+    dispatch: &'a Arc<Dispatch>,
+    user: &'a Arc<User>,
+    cluster: &'a Cluster,
     database: uuid::Uuid,
-) -> Result<Option<&'static str>> {
-    let joins = &dispatch.manager()?.joins;
-    if let Some(import_state) = cluster.schema.imports.get(&database) {
-        if joins.has_running_import(database) {
-            let message =
-                "the database's tables are being imported: cancel the join or stop its agent first";
-            return Err(Error::new(SqlState::OBJECT_IN_USE, message));
+) -> BoxFuture<'a, Result<Option<&'static str>>> {
+    Box::pin(async move {
+        let joins = &dispatch.manager()?.joins;
+        if let Some(import_state) = cluster.schema.imports.get(&database) {
+            if joins.has_running_import(database) {
+                let message = "the database's tables are being imported: cancel the join or stop its agent first";
+                return Err(Error::new(SqlState::OBJECT_IN_USE, message));
+            }
+            open(dispatch, user, cluster)?.end_import(database).await?;
+            if known_replica(cluster, database).is_none() {
+                return Ok(None);
+            }
+            if matches!(import_state, ImportState::Hidden { .. }) {
+                return Ok(Some(
+                    "only the interrupted join was removed; repeat this to remove the replica",
+                ));
+            }
         }
-        open(dispatch, user, cluster)?.end_import(database).await?;
-        if known_replica(cluster, database).is_none() {
-            return Ok(None);
-        }
-        if matches!(import_state, ImportState::Hidden { .. }) {
-            return Ok(Some(
-                "only the interrupted join was removed; repeat this to remove the replica",
-            ));
-        }
-    }
-    joins
-        .remove_endpoint(cluster, database)
-        .await
-        .map(|()| None)
+        joins
+            .remove_endpoint(cluster, database)
+            .await
+            .map(|()| None)
+    })
 }
 
 /// Opens a session that may use hidden tables.

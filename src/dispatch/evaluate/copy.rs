@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use pyql_base::error::Result;
 use pyql_catalog::authors::Authors;
 use pyql_catalog::schema::Table;
@@ -84,22 +85,24 @@ impl CopyState {
 impl Evaluator<'_> {
     /// Inserts the next rows. Each has the values of the COPY's columns in
     /// order.
-    pub async fn copy_rows(
-        &mut self,
-        copying: &mut CopyState,
+    pub fn copy_rows<'a>(
+        &'a mut self,
+        copying: &'a mut CopyState,
         rows: Vec<Row>,
-    ) -> Result<(), Refused> {
-        self.load_converted_tables(&[copying.table.id]).await?;
-        std::mem::swap(&mut self.pending, &mut copying.pending);
-        std::mem::swap(&mut self.fired, &mut copying.fired);
-        let mut rows = rows.into_iter();
-        let mut taken = Ok(());
-        while rows.len() > 0 && taken.is_ok() {
-            taken = self.take_rows(copying, &mut rows).await;
-        }
-        std::mem::swap(&mut self.pending, &mut copying.pending);
-        std::mem::swap(&mut self.fired, &mut copying.fired);
-        taken
+    ) -> BoxFuture<'a, Result<(), Refused>> {
+        Box::pin(async move {
+            self.load_converted_tables(&[copying.table.id]).await?;
+            std::mem::swap(&mut self.pending, &mut copying.pending);
+            std::mem::swap(&mut self.fired, &mut copying.fired);
+            let mut rows = rows.into_iter();
+            let mut taken = Ok(());
+            while rows.len() > 0 && taken.is_ok() {
+                taken = self.take_rows(copying, &mut rows).await;
+            }
+            std::mem::swap(&mut self.pending, &mut copying.pending);
+            std::mem::swap(&mut self.fired, &mut copying.fired);
+            taken
+        })
     }
 
     /// Inserts a batch of the rows. Defaults may make them much larger than they were sent.
@@ -260,15 +263,20 @@ impl Evaluator<'_> {
     }
 
     /// Checks the foreign keys of all rows, and fires the queued AFTER triggers.
-    pub async fn copy_end(&mut self, copying: &mut CopyState) -> Result<(), Refused> {
-        self.pending = std::mem::take(&mut copying.pending);
-        self.fired = std::mem::take(&mut copying.fired);
-        let rules = self.rules_of_copy(copying)?;
-        self.begin_statement(&rules, &[Event::Insert], &[]).await?;
-        self.check_references()
-            .await
-            .map_err(Interrupted::into_refused)?;
-        Ok(self.end_statement().await?)
+    pub fn copy_end<'a>(
+        &'a mut self,
+        copying: &'a mut CopyState,
+    ) -> BoxFuture<'a, Result<(), Refused>> {
+        Box::pin(async move {
+            self.pending = std::mem::take(&mut copying.pending);
+            self.fired = std::mem::take(&mut copying.fired);
+            let rules = self.rules_of_copy(copying)?;
+            self.begin_statement(&rules, &[Event::Insert], &[]).await?;
+            self.check_references()
+                .await
+                .map_err(Interrupted::into_refused)?;
+            Ok(self.end_statement().await?)
+        })
     }
 
     /// Locks the whole table if it is empty, and otherwise only locks it for

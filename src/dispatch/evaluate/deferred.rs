@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result};
 use pyql_leader::deferral::{DeferredCheck, ForeignCheck, ForeignKeySide, UniqueCheck};
 use pyql_leader::lock::Mode;
@@ -107,17 +108,22 @@ impl Evaluator<'_> {
     }
 
     /// Checks all deferred keys, or only those of the constraints in `keys`.
-    pub async fn check_deferred(&mut self, keys: Option<&[ObjectId]>) -> Result<(), Refused> {
-        // The checks are not removed: a later ROLLBACK TO SAVEPOINT may undo
-        // the change that satisfied one.
-        let mut deferred = self.transaction.deferred.clone();
-        deferred.retain(|it| keys.is_none_or(|keys| keys.contains(&it.key())));
-        let deferred: Vec<DeferredCheck> = deferred
-            .into_iter()
-            .filter_map(|check| self.adapt_to_schema(check).transpose())
-            .collect::<Result<_>>()?;
-        let checked = self.check_all(deferred).await;
-        checked.map_err(Interrupted::into_refused)
+    pub fn check_deferred<'a>(
+        &'a mut self,
+        keys: Option<&'a [ObjectId]>,
+    ) -> BoxFuture<'a, Result<(), Refused>> {
+        Box::pin(async move {
+            // The checks are not removed: a later ROLLBACK TO SAVEPOINT may undo
+            // the change that satisfied one.
+            let mut deferred = self.transaction.deferred.clone();
+            deferred.retain(|it| keys.is_none_or(|keys| keys.contains(&it.key())));
+            let deferred: Vec<DeferredCheck> = deferred
+                .into_iter()
+                .filter_map(|check| self.adapt_to_schema(check).transpose())
+                .collect::<Result<_>>()?;
+            let checked = self.check_all(deferred).await;
+            checked.map_err(Interrupted::into_refused)
+        })
     }
 
     /// Adapts a foreign-key check to schema changes of this transaction.

@@ -1,5 +1,6 @@
 //! The ON COMMIT actions of temporary tables.
 
+use futures::future::BoxFuture;
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::schema::Table;
 use pyql_catalog::temporary::OnCommit;
@@ -13,37 +14,39 @@ use super::evaluator::Evaluator;
 
 impl Evaluator<'_> {
     /// Empties and drops tables, as the last step before the commit.
-    pub(crate) async fn act_on_commit(&mut self) -> Result<(), Refused> {
-        let Some(temporary) = self.transaction.write_set.temporary.clone() else {
-            return Ok(());
-        };
-        let emptied = temporary.tables_with(OnCommit::DeleteRows);
-        for table in emptied.iter().filter_map(|id| self.schema.table(*id)) {
-            let mut children = self.schema.children_of(table.id);
-            if let Some((child, _)) = children.find(|(it, _)| !emptied.contains(&it.id)) {
-                return Err(keeps_references(child, table).into());
-            }
-            temporary.truncate(table.id);
-        }
-        for id in temporary.tables_with(OnCommit::Drop) {
-            let Some(table) = self.schema.table(id) else {
-                continue;
+    pub(crate) fn act_on_commit(&mut self) -> BoxFuture<'_, Result<(), Refused>> {
+        Box::pin(async move {
+            let Some(temporary) = self.transaction.write_set.temporary.clone() else {
+                return Ok(());
             };
-            // The planner knows which objects depend on the table.
-            for parsed in parse::parse(&format!("DROP TABLE {} CASCADE", table.qualified()))? {
-                let context = self.context.unlimited(&self.schema);
-                let binding = Binding {
-                    schema: &self.schema,
-                    system: &context.system,
-                    context: &context,
+            let emptied = temporary.tables_with(OnCommit::DeleteRows);
+            for table in emptied.iter().filter_map(|id| self.schema.table(*id)) {
+                let mut children = self.schema.children_of(table.id);
+                if let Some((child, _)) = children.find(|(it, _)| !emptied.contains(&it.id)) {
+                    return Err(keeps_references(child, table).into());
+                }
+                temporary.truncate(table.id);
+            }
+            for id in temporary.tables_with(OnCommit::Drop) {
+                let Some(table) = self.schema.table(id) else {
+                    continue;
                 };
-                let plan = bind::plan(&parsed, &binding, &[])?;
-                if let Statement::Schema(statement) = &plan.statement {
-                    Box::pin(self.change_schema(statement)).await?;
+                // The planner knows which objects depend on the table.
+                for parsed in parse::parse(&format!("DROP TABLE {} CASCADE", table.qualified()))? {
+                    let context = self.context.unlimited(&self.schema);
+                    let binding = Binding {
+                        schema: &self.schema,
+                        system: &context.system,
+                        context: &context,
+                    };
+                    let plan = bind::plan(&parsed, &binding, &[])?;
+                    if let Statement::Schema(statement) = &plan.statement {
+                        Box::pin(self.change_schema(statement)).await?;
+                    }
                 }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 }
 

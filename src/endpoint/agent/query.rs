@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::NodeLimits;
 use pyql_catalog::EngineKind;
@@ -40,55 +41,60 @@ impl AgentReplica {
 
     /// Runs a query, and returns its rows with their types. `None` if other programs
     /// can read the tables.
-    pub async fn select(&self, statement: &Translation) -> Result<Option<(Vec<Type>, RowStream)>> {
-        let engine = self.database.engine();
-        if engine == EngineKind::Postgres || engine == EngineKind::Mysql && !self.is_replica() {
-            return Ok(None);
-        }
-        let found = self.database.replica_schema(&self.runtime).await;
-        let found = found.map_err(|error: StorageError| unavailable(&error))?;
-        let Some((cluster, schema)) = found else {
-            return Ok(None);
-        };
-        let context = Arc::new(constant_context(&schema));
-        let binding = Binding {
-            schema: &schema,
-            system: &context.system,
-            context: &context,
-        };
-        let parsed = parse::parse(&statement.sql)?;
-        let parsed = parsed.first().ok_or_else(|| unavailable(&"no query"))?;
-        let plan = bind::plan(parsed, &binding, &statement.types)?;
-        let Statement::Query(query) = plan.statement else {
-            return Err(Error::internal("a request to read is no query"));
-        };
-        let replica = self.replica(cluster).await;
-        let OpenReplica { replica, reads, .. } =
-            replica.map_err(|fault: Fault| unavailable(&fault))?;
-        let position = replica.position().await;
-        let position = position.map_err(|fault| unavailable(&fault))?;
-        let read = Read {
-            incarnation: position.incarnation,
-            level: ReadLevel::Session(position.applied),
-            schema: schema.version,
-            query: Arc::new(*query),
-            parameters: statement.parameters.clone().into(),
-            context,
-            overlay: None,
-            snapshot: None,
-            cancel: CancellationToken::new(),
-            delegation: crate::Delegation::default(),
-        };
-        let rows = match engine {
-            EngineKind::Sqlite => replica.read(read).await,
-            _ => self.fetching(cluster, reads).await.read(read).await,
-        };
-        let rows = rows.map_err(|error| match error {
-            ReadError::Statement(error) => error,
-            other => unavailable(&other),
-        })?;
-        let types = plan.columns.into_iter().map(|column| column.ty);
-        Ok(Some((types.collect(), rows.stream)))
+    pub fn select<'a>(
+        &'a self,
+        statement: &'a Translation,
+    ) -> BoxFuture<'a, Result<Option<(Vec<Type>, RowStream)>>> {
+        Box::pin(async move {
+            let engine = self.database.engine();
+            if engine == EngineKind::Postgres || engine == EngineKind::Mysql && !self.is_replica() {
+                return Ok(None);
+            }
+            let found = self.database.replica_schema(&self.runtime).await;
+            let found = found.map_err(|error: StorageError| unavailable(&error))?;
+            let Some((cluster, schema)) = found else {
+                return Ok(None);
+            };
+            let context = Arc::new(constant_context(&schema));
+            let binding = Binding {
+                schema: &schema,
+                system: &context.system,
+                context: &context,
+            };
+            let parsed = parse::parse(&statement.sql)?;
+            let parsed = parsed.first().ok_or_else(|| unavailable(&"no query"))?;
+            let plan = bind::plan(parsed, &binding, &statement.types)?;
+            let Statement::Query(query) = plan.statement else {
+                return Err(Error::internal("a request to read is no query"));
+            };
+            let replica = self.replica(cluster).await;
+            let OpenReplica { replica, reads, .. } =
+                replica.map_err(|fault: Fault| unavailable(&fault))?;
+            let position = replica.position().await;
+            let position = position.map_err(|fault| unavailable(&fault))?;
+            let read = Read {
+                incarnation: position.incarnation,
+                level: ReadLevel::Session(position.applied),
+                schema: schema.version,
+                query: Arc::new(*query),
+                parameters: statement.parameters.clone().into(),
+                context,
+                overlay: None,
+                snapshot: None,
+                cancel: CancellationToken::new(),
+                delegation: crate::Delegation::default(),
+            };
+            let rows = match engine {
+                EngineKind::Sqlite => replica.read(read).await,
+                _ => self.fetching(cluster, reads).await.read(read).await,
+            };
+            let rows = rows.map_err(|error| match error {
+                ReadError::Statement(error) => error,
+                other => unavailable(&other),
+            })?;
+            let types = plan.columns.into_iter().map(|column| column.ty);
+            Ok(Some((types.collect(), rows.stream)))
+        })
     }
 
     /// Runs queries on fetched rows, as a node does. Their files are removed with the chunks.

@@ -118,7 +118,7 @@ impl AgentRoute {
             replica: self.replica,
             call,
         })?;
-        let answer = Box::pin(peers.call(node, INDIRECT, bytes)).await;
+        let answer = peers.call(node, INDIRECT, bytes).await;
         answer.map_err(|error| Fault::Unreachable(format!("{}: {error}", transport.address())))
     }
 }

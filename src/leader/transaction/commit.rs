@@ -1,5 +1,6 @@
 //! COMMIT: logs the changes of a transaction.
 
+use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::{SchemaChange, SchemaStep};
 use pyql_log::command::{ChunkList, SchemaEntry};
@@ -18,85 +19,89 @@ impl OpenTransaction {
     /// Logs the changes and waits until every in-sync replica has applied them.
     /// The caller has already checked deferred constraints. `cancel` has an
     /// effect only until the transaction is proposed to the log.
-    pub async fn commit(mut self, cancel: &CancellationToken) -> Result<Option<Index>> {
-        let mut write_set = std::mem::take(&mut self.write_set);
-        let bulk = match write_set.take_bulk() {
-            Some(bulk) => Some(bulk.complete().await?),
-            None => None,
-        };
-        let writes = write_set.into_writes();
-        let logged = !writes.is_empty() || !self.changes.is_empty() || bulk.is_some();
-        // A write that found no rows uses up its request id, since a repetition might find some.
-        let idempotency_record = self.idempotency_record.take().filter(|it| {
-            logged || it.signal.is_some() || it.client.is_some() && !it.results.is_empty()
-        });
-        if !logged
-            && idempotency_record.is_none()
-            && !self.used_sequence
-            && self.sequences.is_empty()
-        {
-            self.rollback();
-            return Ok(None);
-        }
-        let read = if logged { self.read_set() } else { None };
-        self.mark_reads(read.as_ref());
-        let schema = match self.base.take().or(self.schema.take()) {
-            Some(schema) => schema,
-            None => self.cluster.definition()?.schema.clone(),
-        };
-        let id = self.cluster.ids.next();
-        let tables_in_chunks = bulk.iter().flat_map(|it| &it.tables).copied().collect();
-        let content = match (self.changes.is_empty(), bulk) {
-            (true, None) => CommitContent::Writes(writes),
-            (true, Some(completed)) => CommitContent::Chunked(completed),
-            (false, bulk) => {
-                let (mut steps, chunks) = self.take_steps(writes, bulk);
-                let then = steps.split_off(1);
-                let first = steps.pop().unwrap_or_default();
-                let entry = Box::new(SchemaEntry {
-                    cluster: self.cluster.id,
-                    id,
-                    before: schema.version,
-                    changes: first.changes,
-                    writes: first.writes,
-                    then,
-                    chunks,
-                    sequence_values: Vec::new(),
-                    settled: None,
-                    idempotency_records: Vec::new(),
-                });
-                CommitContent::Schema {
-                    entry,
-                    tables_in_chunks,
-                }
+    pub fn commit(mut self, cancel: &CancellationToken) -> BoxFuture<'_, Result<Option<Index>>> {
+        Box::pin(async move {
+            let mut write_set = std::mem::take(&mut self.write_set);
+            let bulk = match write_set.take_bulk() {
+                Some(bulk) => Some(bulk.complete().await?),
+                None => None,
+            };
+            let writes = write_set.into_writes();
+            let logged = !writes.is_empty() || !self.changes.is_empty() || bulk.is_some();
+            // A write that found no rows uses up its request id, since a repetition might find some.
+            let idempotency_record = self.idempotency_record.take().filter(|it| {
+                logged || it.signal.is_some() || it.client.is_some() && !it.results.is_empty()
+            });
+            if !logged
+                && idempotency_record.is_none()
+                && !self.used_sequence
+                && self.sequences.is_empty()
+            {
+                self.rollback();
+                return Ok(None);
             }
-        };
-        self.submitted = true;
-        let order = CommitRequest {
-            id,
-            content,
-            growth: self.growth,
-            user: self.user,
-            schema,
-            read,
-            sequence_values: self.sequences.moved(),
-            idempotency_record,
-        };
-        let decided = submit(&self.cluster, HeldLocks::Of(self.owner), order, cancel).await;
-        self.snapshot = None;
-        let (index, _) = decided.map_err(Refused::into_error)?;
-        Ok(Some(index))
+            let read = if logged { self.read_set() } else { None };
+            self.mark_reads(read.as_ref());
+            let schema = match self.base.take().or(self.schema.take()) {
+                Some(schema) => schema,
+                None => self.cluster.definition()?.schema.clone(),
+            };
+            let id = self.cluster.ids.next();
+            let tables_in_chunks = bulk.iter().flat_map(|it| &it.tables).copied().collect();
+            let content = match (self.changes.is_empty(), bulk) {
+                (true, None) => CommitContent::Writes(writes),
+                (true, Some(completed)) => CommitContent::Chunked(completed),
+                (false, bulk) => {
+                    let (mut steps, chunks) = self.take_steps(writes, bulk);
+                    let then = steps.split_off(1);
+                    let first = steps.pop().unwrap_or_default();
+                    let entry = Box::new(SchemaEntry {
+                        cluster: self.cluster.id,
+                        id,
+                        before: schema.version,
+                        changes: first.changes,
+                        writes: first.writes,
+                        then,
+                        chunks,
+                        sequence_values: Vec::new(),
+                        settled: None,
+                        idempotency_records: Vec::new(),
+                    });
+                    CommitContent::Schema {
+                        entry,
+                        tables_in_chunks,
+                    }
+                }
+            };
+            self.submitted = true;
+            let order = CommitRequest {
+                id,
+                content,
+                growth: self.growth,
+                user: self.user,
+                schema,
+                read,
+                sequence_values: self.sequences.moved(),
+                idempotency_record,
+            };
+            let decided = submit(&self.cluster, HeldLocks::Of(self.owner), order, cancel).await;
+            self.snapshot = None;
+            let (index, _) = decided.map_err(Refused::into_error)?;
+            Ok(Some(index))
+        })
     }
 
     /// Logs changes that the caller has put together under the locks of this transaction.
-    pub async fn commit_order(
+    pub fn commit_order(
         mut self,
         order: CommitRequest,
         cancel: &CancellationToken,
-    ) -> Result<()> {
-        self.submitted = true;
-        let decided = submit(&self.cluster, HeldLocks::Of(self.owner), order, cancel).await;
-        decided.map(drop).map_err(Refused::into_error)
+    ) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            self.submitted = true;
+            let decided = submit(&self.cluster, HeldLocks::Of(self.owner), order, cancel).await;
+            decided.map(drop).map_err(Refused::into_error)
+        })
     }
 
     /// Takes the rows for PREPARE TRANSACTION; `None` if they are not all in memory. Fails with

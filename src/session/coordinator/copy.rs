@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_dispatch::evaluate::Evaluator;
 use pyql_dispatch::evaluate::copy::CopyState;
@@ -55,55 +56,61 @@ impl Session {
     }
 
     /// Inserts rows of a COPY FROM STDIN. Each has the values of the COPY's columns in order.
-    pub async fn copy_rows(&mut self, rows: Vec<Row>) -> Result<()> {
-        let mut copying = self.copying.take().ok_or_else(no_copy)?;
-        let control = &self.env.control;
-        control.limits().set_deadline(control.copy_deadline());
-        let inserted = async {
-            self.env.check_access()?;
-            let mut session = AuthorScope::enter(&mut *self, &copying.authors);
-            if copying.table.includes_partitions() {
-                // Waits for a transaction that changes the partitions, so that rows are routed by
-                // the new ones.
-                let id = copying.table.id;
-                let lock = async |evaluator: &mut Evaluator<'_>| {
-                    Ok(evaluator.lock_table(id, Mode::Intent).await?)
+    pub fn copy_rows(&mut self, rows: Vec<Row>) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let mut copying = self.copying.take().ok_or_else(no_copy)?;
+            let control = &self.env.control;
+            control.limits().set_deadline(control.copy_deadline());
+            let inserted = async {
+                self.env.check_access()?;
+                let mut session = AuthorScope::enter(&mut *self, &copying.authors);
+                if copying.table.includes_partitions() {
+                    // Waits for a transaction that changes the partitions, so that rows are routed by
+                    // the new ones.
+                    let id = copying.table.id;
+                    let lock = async |evaluator: &mut Evaluator<'_>| {
+                        Ok(evaluator.lock_table(id, Mode::Intent).await?)
+                    };
+                    session.with_evaluator(lock).await?;
+                }
+                let insert = async |evaluator: &mut Evaluator<'_>| {
+                    evaluator.copy_rows(&mut copying, rows).await
                 };
-                session.with_evaluator(lock).await?;
-            }
-            let insert =
-                async |evaluator: &mut Evaluator<'_>| evaluator.copy_rows(&mut copying, rows).await;
-            session.with_evaluator(insert).await
-        };
-        let inserted = inserted.await;
-        self.env.control.limits().set_deadline(None);
-        self.copying = Some(copying);
-        inserted.inspect_err(|_| self.env.fail())
+                session.with_evaluator(insert).await
+            };
+            let inserted = inserted.await;
+            self.env.control.limits().set_deadline(None);
+            self.copying = Some(copying);
+            inserted.inspect_err(|_| self.env.fail())
+        })
     }
 
     /// Ends a COPY FROM STDIN and returns the number of rows. `failed` is the
     /// reason in the client's CopyFail message. Outside a transaction block,
     /// [`Session::sync`] commits the rows.
-    pub async fn copy_end(&mut self, failed: Option<String>) -> Result<u64> {
-        let mut copying = self.copying.take().ok_or_else(no_copy)?;
-        let ended = async {
-            if let Some(reason) = failed {
-                let message = format!("COPY from stdin failed: {reason}");
-                return Err(Error::new(SqlState::QUERY_CANCELED, message));
-            }
-            if self.env.block.is_failed() {
-                let message = "the COPY has failed";
-                return Err(Error::new(SqlState::IN_FAILED_SQL_TRANSACTION, message));
-            }
-            self.env.check_access()?;
-            let mut session = AuthorScope::enter(&mut *self, &copying.authors);
-            let end = async |evaluator: &mut Evaluator<'_>| evaluator.copy_end(&mut copying).await;
-            session.with_evaluator(end).await
-        };
-        ended.await.inspect_err(|_| self.env.fail())?;
-        let has_temporary = self.env.database.has_temporary();
-        self.request.record_copy(copying.rows, has_temporary);
-        Ok(copying.rows)
+    pub fn copy_end(&mut self, failed: Option<String>) -> BoxFuture<'_, Result<u64>> {
+        Box::pin(async move {
+            let mut copying = self.copying.take().ok_or_else(no_copy)?;
+            let ended = async {
+                if let Some(reason) = failed {
+                    let message = format!("COPY from stdin failed: {reason}");
+                    return Err(Error::new(SqlState::QUERY_CANCELED, message));
+                }
+                if self.env.block.is_failed() {
+                    let message = "the COPY has failed";
+                    return Err(Error::new(SqlState::IN_FAILED_SQL_TRANSACTION, message));
+                }
+                self.env.check_access()?;
+                let mut session = AuthorScope::enter(&mut *self, &copying.authors);
+                let end =
+                    async |evaluator: &mut Evaluator<'_>| evaluator.copy_end(&mut copying).await;
+                session.with_evaluator(end).await
+            };
+            ended.await.inspect_err(|_| self.env.fail())?;
+            let has_temporary = self.env.database.has_temporary();
+            self.request.record_copy(copying.rows, has_temporary);
+            Ok(copying.rows)
+        })
     }
 }
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_parser::command::TransactionStatement;
 use pyql_planner::Plan;
@@ -45,7 +46,7 @@ impl Session {
         let began = self.activity.begin_statement(&self.env);
         let parameters: Arc<[Value]> = parameters.into();
         let mut reply = match self.env.settings.parsed().statement_timeout {
-            None => Box::pin(self.execute_plan(plan, parameters)).await,
+            None => self.execute_plan(plan, parameters).await,
             Some(limit) => Box::pin(self.execute_within(limit, plan, parameters)).await,
         };
         if reply.is_ok()
@@ -77,7 +78,7 @@ impl Session {
         // Applies to code that runs for a long time without yielding to the timer below.
         self.env.control.limits().set_deadline(Some(deadline));
         let reply = {
-            let mut running = Box::pin(self.execute_plan(plan, parameters));
+            let mut running = self.execute_plan(plan, parameters);
             loop {
                 tokio::select! {
                     biased;
@@ -95,28 +96,30 @@ impl Session {
     }
 
     /// Runs a statement of the client or of a routine, within the privileges of its authors.
-    pub(super) async fn execute_plan(
-        &mut self,
-        plan: &Arc<Plan>,
+    pub(super) fn execute_plan<'a>(
+        &'a mut self,
+        plan: &'a Arc<Plan>,
         parameters: Arc<[Value]>,
-    ) -> Result<Reply> {
-        let renewed;
-        let plan = if plan.is_for(self.env.identity.actor()) {
-            plan
-        } else {
-            renewed = self.planner().plan_again(plan)?;
-            &renewed
-        };
-        let mut session = AuthorScope::enter(self, &plan.authors);
-        let reply = if session
-            .request
-            .may_be_repeated(session.env.settings.parsed())
-        {
-            Box::pin(session.execute_once(plan, parameters)).await
-        } else {
-            session.execute_audited(plan, parameters).await
-        };
-        reply.map_err(|error| session.env.redact(error))
+    ) -> BoxFuture<'a, Result<Reply>> {
+        Box::pin(async move {
+            let renewed;
+            let plan = if plan.is_for(self.env.identity.actor()) {
+                plan
+            } else {
+                renewed = self.planner().plan_again(plan)?;
+                &renewed
+            };
+            let mut session = AuthorScope::enter(self, &plan.authors);
+            let reply = if session
+                .request
+                .may_be_repeated(session.env.settings.parsed())
+            {
+                Box::pin(session.execute_once(plan, parameters)).await
+            } else {
+                session.execute_audited(plan, parameters).await
+            };
+            reply.map_err(|error| session.env.redact(error))
+        })
     }
 
     /// Runs a statement of a request that may have been sent before.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::SYSTEM_CLUSTER;
 use pyql_dispatch::Dispatch;
@@ -19,38 +20,40 @@ use crate::transaction::block::TransactionBlock;
 
 impl Session {
     /// Continues a session of an earlier leader. A transaction that was open fails with 40001.
-    pub async fn resume(
-        dispatch: &Arc<Dispatch>,
+    pub fn resume<'a>(
+        dispatch: &'a Arc<Dispatch>,
         number: u64,
         notified_upto: Option<Turn>,
-        state: &SessionState,
+        state: &'a SessionState,
         (status, modes): (TransactionStatus, Option<TransactionModes>),
-    ) -> Result<Session> {
-        let catalog = dispatch.catalog();
-        let user = catalog.users.get(&state.user).cloned();
-        let user = user.ok_or_else(|| no_access(&state.database))?;
-        let cluster = if catalog.system_cluster == Some(state.cluster) {
-            dispatch.clusters.named(SYSTEM_CLUSTER, &user)?
-        } else {
-            dispatch
-                .clusters
-                .get(state.cluster)
-                .map_err(|_| dropped())?
-        };
-        let mut session = Session::over(state.environment(dispatch, cluster, user));
-        let env = &mut session.env;
-        env.effects.resume_locks(number, &state.locks)?;
-        let listener = &mut session.listener;
-        listener
-            .resume(&env.effects, &state.channels, notified_upto)
-            .await?;
-        env.database
-            .see(env.database.cluster().replicas.evaluation_index());
-        if status != TransactionStatus::Idle {
-            let is_failed = status == TransactionStatus::Failed;
-            env.block = TransactionBlock::lost(is_failed, modes.unwrap_or_default());
-        }
-        Ok(session)
+    ) -> BoxFuture<'a, Result<Session>> {
+        Box::pin(async move {
+            let catalog = dispatch.catalog();
+            let user = catalog.users.get(&state.user).cloned();
+            let user = user.ok_or_else(|| no_access(&state.database))?;
+            let cluster = if catalog.system_cluster == Some(state.cluster) {
+                dispatch.clusters.named(SYSTEM_CLUSTER, &user)?
+            } else {
+                dispatch
+                    .clusters
+                    .get(state.cluster)
+                    .map_err(|_| dropped())?
+            };
+            let mut session = Session::over(state.environment(dispatch, cluster, user));
+            let env = &mut session.env;
+            env.effects.resume_locks(number, &state.locks)?;
+            let listener = &mut session.listener;
+            listener
+                .resume(&env.effects, &state.channels, notified_upto)
+                .await?;
+            env.database
+                .see(env.database.cluster().replicas.evaluation_index());
+            if status != TransactionStatus::Idle {
+                let is_failed = status == TransactionStatus::Failed;
+                env.block = TransactionBlock::lost(is_failed, modes.unwrap_or_default());
+            }
+            Ok(session)
+        })
     }
 
     /// Opens a session for follower reads that mirrors one at the leader. Returns `None` if this
@@ -97,13 +100,15 @@ impl Session {
     /// Looks up a resent request in the log; it was first sent after the entry `since`. The
     /// earlier attempt must already be fenced off. Fails with 08007 if the request cannot be
     /// answered.
-    pub async fn recall(&mut self, since: Index) -> Result<EarlierAttempt> {
-        let recalled = self.request.recall(&self.env, since).await?;
-        if recalled == EarlierAttempt::Committed {
-            // The transaction was not lost after all.
-            self.env.block.replace_revoked(None);
-        }
-        Ok(recalled)
+    pub fn recall(&mut self, since: Index) -> BoxFuture<'_, Result<EarlierAttempt>> {
+        Box::pin(async move {
+            let recalled = self.request.recall(&self.env, since).await?;
+            if recalled == EarlierAttempt::Committed {
+                // The transaction was not lost after all.
+                self.env.block.replace_revoked(None);
+            }
+            Ok(recalled)
+        })
     }
 
     /// Returns the error for the client if the real cause of `error` is the change of the leader.

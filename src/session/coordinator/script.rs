@@ -163,7 +163,7 @@ impl ScriptHost for InSession<'_> {
     ) -> BoxFuture<'a, Result<StatementRows>> {
         Box::pin(async move {
             self.pause().await?;
-            let reply = Box::pin(self.0.execute_plan(plan, parameters.into())).await?;
+            let reply = self.0.execute_plan(plan, parameters.into()).await?;
             found_in(reply, max_rows, self.0.env.control.limits()).await
         })
     }

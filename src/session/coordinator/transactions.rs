@@ -1,5 +1,6 @@
 //! The statements that control transactions, and the deferred triggers that a commit calls.
 
+use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_dispatch::evaluate::{Evaluator, RoutineCaller};
 use pyql_expression::invocation::Firing;
@@ -166,12 +167,14 @@ impl Session {
     }
 
     /// Calls the deferred triggers and commits the block. The block has also ended if this fails.
-    pub(super) async fn commit(&mut self) -> Result<()> {
-        if self.env.block.deferred.is_pending() && self.env.block.revoked().is_none() {
-            let called = Box::pin(self.call_deferred(true)).await;
-            called.inspect_err(|_| self.transactions().roll_back())?;
-        }
-        self.transactions().commit().await
+    pub(super) fn commit(&mut self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            if self.env.block.deferred.is_pending() && self.env.block.revoked().is_none() {
+                let called = Box::pin(self.call_deferred(true)).await;
+                called.inspect_err(|_| self.transactions().roll_back())?;
+            }
+            self.transactions().commit().await
+        })
     }
 
     async fn prepare_transaction(&mut self, name: &str) -> Result<&'static str> {

@@ -178,7 +178,7 @@ impl Session {
             &plan.parameters,
             &prepared.declared,
         )?;
-        Box::pin(session.execute_plan(&plan, values.into())).await
+        session.execute_plan(&plan, values.into()).await
     }
 
     async fn declare(
