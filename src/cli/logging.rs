@@ -21,8 +21,7 @@ pub(super) const PROGRESS: &str = "pyql::progress";
 /// The format of this process's log, once logging has started.
 static FORMAT: OnceLock<Format> = OnceLock::new();
 
-/// Whether progress is logged instead of printed. `tracing::event_enabled!` cannot tell: with the
-/// feature `otel`, it also reports events that the filter then drops.
+/// Whether progress is logged instead of printed, so that standard error has only JSON.
 pub(super) fn logs_progress() -> bool {
     FORMAT.get() == Some(&Format::Json)
 }
@@ -50,12 +49,15 @@ impl Logging {
         #[cfg(feature = "otel")]
         let started = wants_traces.then(otlp::Exporter::start).transpose();
         #[cfg(feature = "otel")]
-        let subscriber = {
-            let exporter = started.as_ref().ok().and_then(Option::as_ref);
-            subscriber.with(exporter.map(otlp::Exporter::layer))
+        let installed = match &started {
+            Ok(Some(exporter)) => subscriber.with(exporter.layer()).try_init(),
+            // A layer that is `None` would enable every event, and each statement would be traced.
+            _ => subscriber.try_init(),
         };
+        #[cfg(not(feature = "otel"))]
+        let installed = subscriber.try_init();
         // This fails only if a test has already installed a subscriber.
-        let _ = subscriber.try_init();
+        drop(installed);
         if format == Format::Json {
             std::panic::set_hook(Box::new(|panic| tracing::error!("{panic}")));
         }
