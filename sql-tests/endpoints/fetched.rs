@@ -34,6 +34,8 @@ CREATE VIEW orphans WITH (security_barrier) AS
     SELECT e.id FROM events e LEFT JOIN owners o ON o.id = e.owner WHERE o.id IS NULL;
 CREATE VIEW named WITH (security_barrier) AS SELECT id, name FROM owners;
 CREATE FUNCTION twice(x int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 2 * x; END';
+CREATE FUNCTION owner_name(x int) RETURNS text LANGUAGE plpgsql
+    AS 'BEGIN RETURN (SELECT name FROM named WHERE id = x); END';
 ALTER TABLE events ENABLE ROW LEVEL SECURITY;
 CREATE POLICY most ON events USING (id % 7 <> 0) WITH CHECK (true);
 GRANT ALL ON events, owned, orphans, named TO reader;";
@@ -57,6 +59,8 @@ const NARROW: &[&str] = &[
     "SELECT id, name FROM owned ORDER BY at DESC NULLS LAST, id LIMIT 10",
     "SELECT id FROM orphans ORDER BY id LIMIT 3",
     "SELECT name FROM owned WHERE id IN (5, 6) ORDER BY 1",
+    "SELECT owner_name(owner) FROM events WHERE id = 5",
+    "WITH gone AS (DELETE FROM events WHERE id = 8 RETURNING kind) SELECT * FROM gone",
     "BEGIN",
     "DELETE FROM events WHERE id > 19700",
     "SELECT id FROM events ORDER BY id DESC LIMIT 3",
@@ -132,6 +136,14 @@ pub(crate) async fn first_rows_are_fetched(engine: Option<Engine>, seed: u64) ->
         twins.query_and_change(&mut random).await;
     }
 
+    let mut others = Twins {
+        fetched: testbed.client("fetched").await,
+        embedded: testbed.client("embedded").await,
+        wrong: Vec::new(),
+    };
+    twins.keep_snapshots(&mut others, engine).await;
+    twins.wrong.append(&mut others.wrong);
+
     // Too few rows qualify, so the range grows to the whole table.
     let unlimited = "RESET ROLE; RESET temp_file_limit; SET ROLE reader";
     run(&twins.fetched, unlimited).await;
@@ -155,6 +167,64 @@ impl Twins {
         )
         .await;
         expected
+    }
+
+    /// Transactions see their snapshots of tables that are too large to be copied, while `others`
+    /// change them.
+    async fn keep_snapshots(&mut self, others: &mut Twins, engine: Option<Engine>) {
+        let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL ROLE NONE";
+        let whole = "SELECT count(*), max(name) FROM owners";
+        for round in 1..4 {
+            self.compare(begin).await;
+            self.compare(whole).await;
+            let change = format!(
+                "UPDATE owners SET name = 'z{round}' WHERE id IN (1, 50, 5{round}); \
+                DELETE FROM owners WHERE id = 2 + {round}"
+            );
+            for query in [
+                "SELECT name FROM named WHERE id = 50",
+                "SELECT id, name FROM named ORDER BY id LIMIT 60",
+                "SELECT count(*) FROM events",
+            ] {
+                others.compare(&change).await;
+                self.compare(query).await;
+            }
+            // MySQL cannot share a snapshot between connections.
+            if !matches!(engine, Some(Engine::Mysql)) {
+                self.compare(whole).await;
+            }
+            let errors = [
+                (
+                    "SAVEPOINT a; SELECT 1 / (id - 9) FROM owners WHERE id < 10",
+                    "22012",
+                ),
+                (
+                    "ROLLBACK TO a; UPDATE owners SET name = '' WHERE id = 1",
+                    "40001",
+                ),
+                ("ROLLBACK TO a", ""),
+            ];
+            check(&self.fetched, &errors, &mut self.wrong).await;
+            self.compare("UPDATE owners SET name = name || '!' WHERE id = 20")
+                .await;
+            self.compare("SELECT name FROM owners WHERE id < 99 ORDER BY id; COMMIT")
+                .await;
+        }
+        // A server gives the snapshot up for a change of its tables.
+        let few = "SELECT count(*) FROM owners WHERE id BETWEEN 4001 AND 4009";
+        run(
+            &self.fetched,
+            &format!("{begin}; SELECT 1 FROM owners LIMIT 1"),
+        )
+        .await;
+        others.compare("ALTER TABLE events DROP rare").await;
+        let expected = if engine.is_some() { "40001" } else { "9" };
+        check(
+            &self.fetched,
+            &[(few, expected), ("ROLLBACK; RESET ROLE", ""), (few, "9")],
+            &mut self.wrong,
+        )
+        .await;
     }
 
     /// Runs a random query before and after a change of the rows that it returns.

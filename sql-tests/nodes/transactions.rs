@@ -26,7 +26,7 @@ const CREATE: &str = "CREATE TABLE notes (id int PRIMARY KEY, at timestamptz);
 /// The requests of a session, separated by `|`, how many queries its node answers itself, and the
 /// values or SQLSTATEs.
 #[rustfmt::skip]
-const CASES: [(&str, &str); 20] = [
+const CASES: [(&str, &str); 25] = [
     ("BEGIN | SELECT id FROM notes | SELECT 2 | COMMIT", "2: 1 2"),
     ("START TRANSACTION READ ONLY | /* a */ TABLE notes | ROLLBACK", "1: 1 NULL"),
     ("BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY; SELECT 1 | SELECT 2; END", "2: 1 2"),
@@ -43,6 +43,11 @@ const CASES: [(&str, &str); 20] = [
     ("BEGIN | SELECT 1 | SELECT id FROM notes FOR UPDATE | SELECT 2 | COMMIT", "1: 1 1 2"),
     ("BEGIN | SELECT 1 | SELECT 2; COMMIT; SELECT random() < 2 | SELECT 3", "2: 1 2 t 3"),
     ("BEGIN ISOLATION LEVEL REPEATABLE READ | SELECT 1 | COMMIT", "0: 1"),
+    ("BEGIN ISOLATION LEVEL REPEATABLE READ | SELECT id FROM notes | COMMIT", "0: 1"),
+    ("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY | SELECT id FROM notes | SELECT 2 | COMMIT", "2: 1 2"),
+    ("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY | SELECT 2 | SELECT id FROM notes | COMMIT", "0: 2 1"),
+    ("BEGIN ISOLATION LEVEL SERIALIZABLE | SET TRANSACTION READ ONLY | SELECT id FROM notes | DELETE FROM notes | END", "1: 1 25006"),
+    ("BEGIN ISOLATION LEVEL SERIALIZABLE | SAVEPOINT a | SET TRANSACTION READ ONLY | SELECT id FROM notes | END", "0: 1"),
     ("BEGIN | SET TRANSACTION ISOLATION LEVEL SERIALIZABLE | SELECT 1 | SHOW transaction_isolation | COMMIT", "0: 1 serializable"),
     ("BEGIN | SELECT 1 | SET TRANSACTION ISOLATION LEVEL SERIALIZABLE | ROLLBACK", "1: 1 25001"),
     ("SET default_transaction_isolation = serializable | BEGIN | SELECT 1 | COMMIT | RESET ALL", "0: 1"),
@@ -67,6 +72,7 @@ pub(crate) async fn are_run_by_their_node(group: &Group) -> Vec<String> {
     repeat(&mut wrong, async |it| drivers(it, node).await).await;
     repeat(&mut wrong, async |it| listens(it, node, &leader).await).await;
     moves_with_its_time(&mut wrong, node, &client).await;
+    keeps_its_snapshot(&mut wrong, node, &leader).await;
     sees_changes_at_once(&mut wrong, group, &client).await;
     is_shown_and_stopped(&mut wrong, node, &leader).await;
     let mut forger = session(node).await;
@@ -206,6 +212,32 @@ async fn moves_with_its_time(wrong: &mut Differences, node: &Sandbox, client: &C
     let time = begin_on_follower(node, client, begin).await;
     let write = "UPDATE notes SET at = now() RETURNING at; ROLLBACK";
     wrong.check("now()", &values(client, write).await, &time);
+}
+
+/// A read-only transaction sees the same rows on its node and after it has moved to the leader.
+async fn keeps_its_snapshot(wrong: &mut Differences, node: &Sandbox, leader: &Client) {
+    let client = node.client().await;
+    let create = "CREATE TABLE sums (id int PRIMARY KEY, v int);
+        INSERT INTO sums SELECT g, 1 FROM generate_series(1, 5000) g";
+    values(leader, create).await;
+    let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT sum(v) FROM sums";
+    for change in [
+        "SELECT",
+        "UPDATE sums SET v = v + 1 WHERE id < 9",
+        "DELETE FROM sums WHERE id = 7; CREATE TABLE later ()",
+        "TRUNCATE sums",
+    ] {
+        let sum = begin_on_follower(node, &client, begin).await;
+        for request in [
+            "SAVEPOINT a; SELECT sum(v) FROM sums",
+            "DECLARE c CURSOR FOR SELECT sum(v) FROM sums; FETCH c",
+            "ROLLBACK TO a; SELECT sum(v) FROM sums; COMMIT",
+        ] {
+            values(leader, change).await;
+            wrong.check(change, &answer(&client, request).await, &sum);
+        }
+    }
+    values(leader, "DROP TABLE sums, later").await;
 }
 
 /// Rows and definitions that the leader has acknowledged are seen by the next statement of an open

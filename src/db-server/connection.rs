@@ -66,6 +66,17 @@ pub trait QueryConnection: Send {
 
     async fn close_snapshot(&mut self) -> Result<()>;
 
+    /// Returns a name by which other connections can open the same snapshot, as long as it is open
+    /// here. `None` if the server cannot share snapshots.
+    async fn export_snapshot(&mut self) -> Result<Option<String>> {
+        Ok(None)
+    }
+
+    /// Opens the snapshot that another connection has exported.
+    async fn import_snapshot(&mut self, _name: &str) -> Result<LogPosition> {
+        Err(StorageError::failed("the server cannot share snapshots"))
+    }
+
     /// Reads the schema. Called when it differs from the schema of earlier snapshots.
     async fn load_schema(&mut self) -> Result<Arc<Schema>>;
 
@@ -87,6 +98,9 @@ pub trait QueryConnection: Send {
         table: &Arc<Table>,
         conditions: &[Condition],
     ) -> Result<Option<Vec<Row>>>;
+
+    /// Ends a search of [`QueryConnection::rows_where`] before its last rows.
+    async fn abandon_search(&mut self) -> Result<()>;
 
     /// Returns the value, or one near it. `None` if there are too few rows, or if the server
     /// cannot sort by the column.

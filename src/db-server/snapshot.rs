@@ -93,11 +93,19 @@ impl IdleReader {
     /// Opens the snapshot. If the writer waits for it, it has exactly the
     /// entries that the writer has applied.
     pub async fn pin(self) -> Result<ServerSnapshot, StorageError> {
+        self.open(None).await
+    }
+
+    /// Opens the snapshot that another connection has exported under this name, or else a new one.
+    pub async fn open(self, exported: Option<&str>) -> Result<ServerSnapshot, StorageError> {
         let IdleReader {
             mut session,
             schema,
         } = self;
-        let log_position = session.open_snapshot().await?;
+        let log_position = match exported {
+            Some(name) => session.import_snapshot(name).await?,
+            None => session.open_snapshot().await?,
+        };
         let schema = match schema.filter(|known| known.version == log_position.schema) {
             Some(known) => known,
             None => session.load_schema().await?,

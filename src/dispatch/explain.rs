@@ -10,13 +10,12 @@ use pyql_expression::query::Query;
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::refused::Refused;
 use pyql_leader::transaction::OpenTransaction;
-use pyql_parser::command::Isolation;
 use pyql_planner::statement::{Compound, Statement};
 use pyql_planner::{Plan, evaluation};
 use pyql_types::id::Incarnation;
 
 use super::read::{self, ClusterReadRequest};
-use super::route::{Attempt, Routing};
+use super::route::{Attempt, Route, Routing};
 use super::run::{PlanCall, RunResult, query_rows, read_request};
 use super::{Dispatch, point};
 
@@ -46,12 +45,12 @@ impl Dispatch {
                     lines.push("Read on one replica".to_owned());
                     let mut request =
                         read_request(cluster, &inner, plan.shared_query(query)).await?;
-                    let mut is_fixed = plan.uses_temporary();
                     if let Some(transaction) = transaction.as_deref_mut() {
                         request.overlay = transaction.overlay()?;
-                        is_fixed |= transaction.isolation != Isolation::ReadCommitted;
+                        request.snapshot = read::snapshot_of(transaction, &call.schema).await?;
+                        request.schema = transaction.read_version(&call.schema, &plan.tables)?;
                     }
-                    if is_fixed {
+                    if plan.uses_temporary() {
                         request.overlay.get_or_insert_default();
                     }
                     explain_read(cluster, &request, &mut lines).await?;
@@ -137,7 +136,10 @@ async fn explain_read(
         is_drawn: false,
         ..request.routing(cluster)
     };
-    let route = routing.route()?;
+    let route = match &request.snapshot {
+        Some(held) => Route::to_snapshot(held),
+        None => routing.route()?,
+    };
     let mut passed_over = Vec::new();
     for attempt in &route.attempts {
         let incarnation = attempt.incarnation.unwrap_or(Incarnation(0));

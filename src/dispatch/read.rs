@@ -20,7 +20,8 @@ use pyql_base::runtime::Instant;
 use pyql_catalog::Cluster;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::{
-    Delegation, Overlay, QueryRows, Read, ReadError, ReadLevel, ReadNow, RowStream, SnapshotId,
+    Delegation, FollowerSnapshot, Overlay, QueryRows, Read, ReadError, ReadLevel, ReadNow,
+    RowStream,
 };
 use pyql_executor::dialect::tables;
 use pyql_expression::context::Context;
@@ -164,10 +165,11 @@ pub(super) async fn read_from_any(
 async fn ask_snapshot(
     cluster: &DataCluster,
     request: &ClusterReadRequest,
-    member: &Member,
+    held: &HeldSnapshot,
 ) -> Result<QueryRows, Refused> {
+    let member = &held.member;
     let asked = async {
-        let read = request.for_replica(cluster, member.incarnation().ok_or(UNKNOWN)?, false)?;
+        let read = request.for_replica(cluster, held.incarnation, false)?;
         let _busy = InFlightRead::on(member);
         let restart = request.context.restart_point();
         let read = member.endpoint.read(read).await;
@@ -176,16 +178,23 @@ async fn ask_snapshot(
     asked.await.map_err(|error| match error {
         ReadError::Statement(error) => Refused::Error(error),
         ReadError::Schema(_) => Refused::Replan,
-        ReadError::Failed(cause) => Refused::Error(Error::of_engine(
+        _ if held.is_of_statement => Refused::Replan,
+        error => Refused::Error(snapshot_gone(error)),
+    })
+}
+
+fn snapshot_gone(error: ReadError) -> Error {
+    match error {
+        ReadError::Failed(cause) => Error::of_engine(
             SqlState::SERIALIZATION_FAILURE,
             "the transaction's snapshot is gone: the database failed",
             cause,
-        )),
-        error => Refused::Error(Error::new(
+        ),
+        error => Error::new(
             SqlState::SERIALIZATION_FAILURE,
             format!("the transaction's snapshot is gone: {error}"),
-        )),
-    })
+        ),
+    }
 }
 
 async fn ask_in_turn(
@@ -193,7 +202,7 @@ async fn ask_in_turn(
     request: &ClusterReadRequest,
 ) -> Result<(ReplicaId, QueryRows), Refused> {
     if let Some(held) = &request.snapshot {
-        let rows = ask_snapshot(cluster, request, &held.member).await?;
+        let rows = ask_snapshot(cluster, request, held).await?;
         return Ok((held.member.id, rows));
     }
     let mut search = ReplicaSearch::of(cluster, request.schema);
@@ -572,9 +581,43 @@ pub async fn snapshot_of(
         let watch = cluster.locks.watch_from(cluster.replicas.stable());
         let schema = transaction.stored_schema(planned).clone();
         let held = hold_snapshot(cluster, chosen, ReadLevel::Strong, schema.version, user).await?;
-        transaction.keep_snapshot(held, schema, watch);
+        transaction.keep_snapshot(held, schema, Some(watch));
     }
     Ok(transaction.snapshot())
+}
+
+/// Continues a read-only transaction on the snapshot that a follower has opened for it. Fails with
+/// 40001 if that is gone.
+pub async fn adopt_snapshot(
+    transaction: &mut OpenTransaction,
+    offered: FollowerSnapshot,
+) -> Result<()> {
+    let replicas = transaction.cluster.replicas.clone();
+    let definition = transaction.cluster.definition()?;
+    // If nothing was applied since, a replica here has the same rows, which need not be fetched.
+    if definition.schema.version == offered.schema
+        && let Some(own) = replicas.least_busy(&definition)
+        && let Ok(held) = open(&own, ReadLevel::Any, offered.schema, transaction.user).await
+    {
+        if held.index == offered.index {
+            transaction.keep_snapshot(held, definition.schema.clone(), None);
+            return Ok(());
+        }
+        own.endpoint.close_snapshot(held.id).await;
+    }
+    let removed = || snapshot_gone(ReadError::CannotServe("it was removed"));
+    let member = replicas.member(offered.replica).ok_or_else(removed)?;
+    let adopted = member.endpoint.adopt_snapshot(offered).await;
+    let (id, schema) = adopted.map_err(snapshot_gone)?;
+    let held = HeldSnapshot {
+        member,
+        id,
+        index: offered.index,
+        incarnation: offered.incarnation,
+        is_of_statement: false,
+    };
+    transaction.keep_snapshot(held, schema, None);
+    Ok(())
 }
 
 /// Opens a snapshot on the chosen replica, or else on the least busy one that can do so
@@ -597,7 +640,7 @@ pub async fn hold_snapshot(
     loop {
         for Attempt { member, .. } in routing.route()?.attempts {
             match open(&member, level, schema, user).await {
-                Ok((id, index)) => return Ok(HeldSnapshot { member, id, index }),
+                Ok(held) => return Ok(held),
                 Err(error) => search.record_failure(&member, error)?,
             }
         }
@@ -609,14 +652,20 @@ pub async fn hold_snapshot(
 }
 
 async fn open(
-    member: &Member,
+    member: &Arc<Member>,
     level: ReadLevel,
     schema: SchemaVersion,
     user: Option<UserId>,
-) -> Result<(SnapshotId, Index), ReadError> {
+) -> Result<HeldSnapshot, ReadError> {
     let incarnation = member.incarnation().ok_or(UNKNOWN)?;
     let endpoint = &member.endpoint;
-    endpoint
-        .open_snapshot(level, incarnation, schema, user)
-        .await
+    let opened = endpoint.open_snapshot(level, incarnation, schema, user);
+    let (id, index) = opened.await?;
+    Ok(HeldSnapshot {
+        member: member.clone(),
+        id,
+        index,
+        incarnation,
+        is_of_statement: true,
+    })
 }

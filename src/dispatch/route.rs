@@ -23,6 +23,7 @@ use pyql_leader::chosen::ChosenReplica;
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::read_times::{Expected, Shape};
 use pyql_leader::replica::Member;
+use pyql_leader::transaction::HeldSnapshot;
 use pyql_types::id::Incarnation;
 
 /// A database that has not run a query yet is expected to take this share of the best known time,
@@ -251,14 +252,7 @@ impl Routing<'_> {
         } else {
             member.incarnation()
         };
-        Some(Attempt {
-            member,
-            incarnation,
-            weight: replica.weight,
-            expected: None,
-            only_whole: false,
-            patience: None,
-        })
+        Some(Attempt::new(member, incarnation, replica.weight))
     }
 }
 
@@ -269,6 +263,14 @@ impl Route {
             reason,
             shape: None,
         }
+    }
+
+    pub(super) fn to_snapshot(held: &HeldSnapshot) -> Route {
+        let attempt = Attempt::new(held.member.clone(), Some(held.incarnation), 1);
+        Route::fixed(
+            vec![attempt],
+            Some("it has the snapshot of the transaction"),
+        )
     }
 
     fn by_time(attempts: Vec<Attempt>, shape: Shape) -> Route {
@@ -312,6 +314,17 @@ impl Route {
 }
 
 impl Attempt {
+    fn new(member: Arc<Member>, incarnation: Option<Incarnation>, weight: u32) -> Attempt {
+        Attempt {
+            member,
+            incarnation,
+            weight,
+            expected: None,
+            only_whole: false,
+            patience: None,
+        }
+    }
+
     /// Whether the replica is in this process.
     pub(super) fn is_own(&self) -> bool {
         self.member.endpoint.queries() == QueryMode::Run

@@ -148,7 +148,10 @@ impl AgentReplica {
             let call: EndpointCall = message::decode(bytes)
                 .inspect_err(|error| tracing::warn!(%error, "a call of the leader"))
                 .ok()?;
-            if let EndpointRequest::Query(..) | EndpointRequest::LookUp(..) = call.request {
+            if let EndpointRequest::Query(..)
+            | EndpointRequest::LookUp(..)
+            | EndpointRequest::Pinned(..) = call.request
+            {
                 // They have their own bounds, and must not keep deliveries out.
                 return message::encode(&self.serve_read(call).await).ok();
             }
@@ -201,6 +204,10 @@ impl AgentReplica {
         }
         match call.request {
             EndpointRequest::Query(id, step) => Ok(open.queries.answer(id, step).await),
+            request @ EndpointRequest::Pinned(..) => {
+                let _running = self.running.begin(call.id);
+                open.reads.answer(request).await
+            }
             EndpointRequest::LookUp(fetch, catalog) => {
                 let busy = |_| Fault::Unreachable("too many look-ups wait".to_owned());
                 let _permit = self.look_ups.try_acquire().map_err(busy)?;

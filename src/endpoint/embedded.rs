@@ -52,9 +52,9 @@ use super::gate::Gate;
 use super::reads::ReadService;
 use super::saved_rows::SavedRows;
 use super::{
-    Apply, ApplyResult, CopyProgress, CopySource, Endpoint, Fault, HashRequest, HashSubject,
-    LeaseGrant, QueryMode, QueryRows, Read, ReadError, ReadLevel, ReadNow, ReplicaPosition,
-    RowStream, SnapshotId, Stamp, TableHash,
+    Apply, ApplyResult, CopyProgress, CopySource, Endpoint, Fault, FollowerSnapshot, HashRequest,
+    HashSubject, LeaseGrant, QueryMode, QueryRows, Read, ReadError, ReadLevel, ReadNow,
+    ReplicaPosition, RowStream, SnapshotId, Stamp, TableHash,
 };
 
 pub use config::EmbeddedConfig;
@@ -136,10 +136,10 @@ impl Embedded {
             };
             let file = FileSource {
                 runtime: runtime.clone(),
-                path: path.clone(),
+                reader: Arc::clone(&reader),
                 recent,
             };
-            let reads = Arc::new(ReadService::new(Box::new(file), &gate, runtime));
+            let reads = Arc::new(ReadService::new(Arc::new(file), &gate, runtime));
             let idle = Arc::new(Idle::new(runtime));
             let [checks, syncs] = [idle.clone(), idle.clone()];
             let writer =
@@ -483,6 +483,19 @@ impl Endpoint for Embedded {
         let admit = self.gate.admit(level, incarnation, schema, false);
         let (HeldId(id), snapshot) = self.reader.open_snapshot(user, &admit)?;
         Ok((SnapshotId(id), snapshot.applied))
+    }
+
+    async fn adopt_snapshot(
+        &self,
+        snapshot: FollowerSnapshot,
+    ) -> Result<(SnapshotId, Arc<Schema>), ReadError> {
+        self.gate
+            .enter(ReadLevel::Any, snapshot.incarnation)
+            .await?;
+        let held = HeldId(snapshot.id.0);
+        let described = source::describe(&self.reader, held, &self.runtime).await;
+        let (_, schema) = described.map_err(|error| ReadError::Failed(error.to_string()))?;
+        Ok((SnapshotId(self.reader.share_snapshot(held)?.0), schema))
     }
 
     async fn close_snapshot(&self, SnapshotId(id): SnapshotId) {

@@ -17,9 +17,9 @@ use pyql_types::id::{Incarnation, Index, SchemaVersion, Term, UserId};
 
 use super::embedded::Embedded;
 use super::{
-    Apply, ApplyResult, CopyProgress, CopySource, Endpoint, Fault, HashRequest, LeaseGrant,
-    QueryMode, QueryRows, Read, ReadError, ReadLevel, ReadNow, ReplicaPosition, SnapshotId, Stamp,
-    TableHash,
+    Apply, ApplyResult, CopyProgress, CopySource, Endpoint, Fault, FollowerSnapshot, HashRequest,
+    LeaseGrant, QueryMode, QueryRows, Read, ReadError, ReadLevel, ReadNow, ReplicaPosition,
+    SnapshotId, Stamp, TableHash,
 };
 
 const DEPOSED: ReadError = ReadError::CannotServe("a later leader has called it");
@@ -100,6 +100,14 @@ impl Endpoint for Fenced {
         replica
             .open_snapshot(level, incarnation, schema, user)
             .await
+    }
+
+    async fn adopt_snapshot(
+        &self,
+        snapshot: FollowerSnapshot,
+    ) -> Result<(SnapshotId, Arc<Schema>), ReadError> {
+        let replica = self.admitted().map_err(|_| DEPOSED)?;
+        replica.adopt_snapshot(snapshot).await
     }
 
     /// Closes a snapshot without checking the term, since a deposed leader still has to free its

@@ -24,6 +24,7 @@ mod spec;
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 use pyql_base::limits::{Limits, NodeLimits};
@@ -77,9 +78,11 @@ struct FilledCache {
     /// Accepts the snapshots that still have these rows.
     admit: Admit,
     /// A snapshot, if the next change may make the query need rows that are missing.
-    pinned: Option<QuerySnapshot>,
+    snapshot: Option<QuerySnapshot>,
     /// The applied index at which the cached rows are valid.
     index: Index,
+    /// See [`SharedRowCache::is_partial`].
+    is_partial: bool,
 }
 
 impl RowFetcher {
@@ -89,13 +92,17 @@ impl RowFetcher {
         directory: PathBuf,
         limits: &Arc<NodeLimits>,
     ) -> RowFetcher {
+        RowFetcher::within(calls, directory, Arc::new(Limits::shared(limits)))
+    }
+
+    fn within(calls: &Arc<ReplicaClient>, directory: PathBuf, limits: Arc<Limits>) -> RowFetcher {
         let runtime = calls.runtime.clone();
         RowFetcher {
             calls: calls.clone(),
             gate: Gate::new(runtime.clone(), Index(0)),
             runtime,
             directory,
-            limits: Arc::new(Limits::shared(limits)),
+            limits,
             current: tokio::sync::Mutex::default(),
             snapshots: Mutex::default(),
         }
@@ -105,7 +112,23 @@ impl RowFetcher {
         self.gate.stable_at(stable);
     }
 
+    /// Returns a fetcher for the same replica, with an empty cache.
+    pub(super) fn sibling(&self) -> RowFetcher {
+        RowFetcher::within(&self.calls, self.directory.clone(), self.limits.clone())
+    }
+
+    /// Runs a query on the newest rows, or on a snapshot of this cache.
     pub(super) async fn read(&self, request: Read) -> Result<QueryRows, ReadError> {
+        self.read_at(None, request).await
+    }
+
+    /// Runs a query on the rows of a pinned snapshot, if one is given. The cache must then have no
+    /// later rows, and the level must name the snapshot's index.
+    pub(super) async fn read_at(
+        &self,
+        pinned: Option<SnapshotId>,
+        request: Read,
+    ) -> Result<QueryRows, ReadError> {
         let mut read = ReadRequest {
             query: request.query,
             parameters: request.parameters,
@@ -114,7 +137,7 @@ impl RowFetcher {
             snapshot: None,
             cancel: request.cancel,
         };
-        if let Some(id) = request.snapshot {
+        if let Some(id) = request.snapshot.filter(|_| pinned.is_none()) {
             let held = self.held(id)?;
             read.snapshot = Some(held.id);
             let keep = keep(&held.cache, held.schema);
@@ -128,10 +151,11 @@ impl RowFetcher {
             schema: request.schema,
             rows: Some(stored_rows(&read)),
             read: Some(&read),
+            pinned,
             limits: &read.context.limits,
         };
         let filled = self.refresh_cache(&spec).await?;
-        read.snapshot = filled.pinned.as_ref().map(|pinned| pinned.id);
+        read.snapshot = filled.snapshot.as_ref().map(|it| it.id);
         self.run(
             filled.admit,
             &filled.cache,
@@ -170,28 +194,37 @@ impl RowFetcher {
         })
     }
 
-    /// Opens a snapshot of all tables.
+    /// Opens a snapshot of the cache with all rows of all tables. `None` if a table is too large
+    /// to be copied for that.
     pub(super) async fn open_snapshot(
         &self,
         level: ReadLevel,
         incarnation: Incarnation,
         schema: SchemaVersion,
         user: Option<UserId>,
-    ) -> Result<(SnapshotId, Index), ReadError> {
+    ) -> Result<Option<(SnapshotId, Index)>, ReadError> {
         let spec = FetchSpec {
             incarnation,
             level,
             schema,
             rows: None,
             read: None,
+            pinned: None,
             limits: &self.limits,
         };
+        if self.cache(&spec).await?.is_partial.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
         let FilledCache {
             cache,
             admit,
             index,
+            is_partial,
             ..
         } = self.refresh_cache(&spec).await?;
+        if is_partial {
+            return Ok(None);
+        }
         let (id, snapshot) = cache.rows.reader().open_snapshot(user, &admit)?;
         let index = index.max(snapshot.applied);
         let opened = SnapshotId(self.runtime.random_u64());
@@ -202,7 +235,7 @@ impl RowFetcher {
             schema,
         };
         self.snapshots.lock().insert(opened, held);
-        Ok((opened, index))
+        Ok(Some((opened, index)))
     }
 
     pub(super) fn close_snapshot(&self, id: SnapshotId) {
@@ -235,13 +268,15 @@ impl RowFetcher {
             };
             let refreshed = refresh.run(began).await?;
             let index = state.applied;
+            let is_partial = !state.contents.partial().is_empty();
+            cache.is_partial.store(is_partial, Ordering::Relaxed);
             let changes = !spec.unlimited(&state).is_empty();
             match refreshed {
                 Ok(()) => {
-                    let pinned = changes
+                    let snapshot = changes
                         .then(|| QuerySnapshot::of(&cache, spec.schema))
                         .transpose()?;
-                    let admit = match pinned {
+                    let admit = match snapshot {
                         Some(_) => keep(&cache, spec.schema),
                         None => until_eviction(&cache, spec.schema),
                     };
@@ -249,8 +284,9 @@ impl RowFetcher {
                     return Ok(FilledCache {
                         cache,
                         admit,
-                        pinned,
+                        snapshot,
                         index,
+                        is_partial,
                     });
                 }
                 Err(CacheDefect::Full(error)) if was_empty || attempt == CACHES_MAX => {

@@ -45,7 +45,8 @@ use pyql_log::command::{Batch, SchemaEntry};
 use pyql_types::chunk::ChunkReader;
 use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::id::{
-    ClusterId, Incarnation, Index, NodeId, SchemaVersion, TableId, Term, TransactionId, UserId,
+    ClusterId, Incarnation, Index, NodeId, ReplicaId, SchemaVersion, TableId, Term, TransactionId,
+    UserId,
 };
 pub use pyql_types::overlay::{Overlay, OverlayRow, OverlayTable};
 use pyql_types::write::Outcome;
@@ -139,6 +140,15 @@ pub trait Endpoint: Send + Sync {
         Err(NO_QUERIES)
     }
 
+    /// Continues a snapshot that the replica's node has opened as a follower. Returns an id that
+    /// is closed by itself, and the snapshot's schema.
+    async fn adopt_snapshot(
+        &self,
+        _: FollowerSnapshot,
+    ) -> Result<(SnapshotId, Arc<Schema>), ReadError> {
+        Err(NO_QUERIES)
+    }
+
     async fn close_snapshot(&self, _snapshot: SnapshotId) {}
 
     /// Writes a copy of the whole replica at its applied index, which another
@@ -188,7 +198,7 @@ pub trait Endpoint: Send + Sync {
     }
 
     /// The bytes of changes that are kept on disk only because older snapshots are still open. It
-    /// is 0 unless the replica is in this process.
+    /// is 0 for a joined database.
     fn retained_bytes(&self) -> u64 {
         0
     }
@@ -241,8 +251,7 @@ pub trait Endpoint: Send + Sync {
 pub enum QueryMode {
     /// Queries run in the replica's file.
     Run,
-    /// Queries are sent to the replica's agent, or else their rows are fetched. Such a replica is used while no in-sync
-    /// replica can run queries, and by sessions that have chosen it.
+    /// Queries are sent to the replica's agent, or else their rows are fetched.
     FetchRows,
     /// Queries run on the replica's own node, for that node's clients. For other sessions that
     /// have chosen the replica, the rows are fetched.
@@ -381,6 +390,8 @@ pub struct ApplyResult {
     pub asks: Stamp,
     /// Whether no strong read has needed the replica's lease since the last delivery.
     pub is_unread: bool,
+    /// [`Endpoint::retained_bytes`], if a node answers the leader.
+    pub retained_bytes: u64,
 }
 
 /// The reason why a replica could not apply the log. It is never caused by a
@@ -488,6 +499,16 @@ pub struct ReadNow<'a> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SnapshotId(pub u64);
+
+/// A snapshot that a follower holds open on a replica of its own.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct FollowerSnapshot {
+    pub replica: ReplicaId,
+    pub incarnation: Incarnation,
+    pub id: SnapshotId,
+    pub index: Index,
+    pub schema: SchemaVersion,
+}
 
 /// The rows of a query and the index of the snapshot from which they come.
 pub struct QueryRows {

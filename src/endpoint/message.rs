@@ -101,6 +101,8 @@ pub enum EndpointRequest {
     /// Like [`EndpointRequest::Fetch`], for a follower's strong reads by key. The agent holds the
     /// rows back until they are stable. The index is [`super::Delegation::catalog`].
     LookUp(Fetch, Option<Index>),
+    /// A call about the snapshot that the leader pins under this id.
+    Pinned(SnapshotId, PinStep),
     /// A step of a query that the agent runs whole.
     Query(QueryId, QueryStep),
     SavedRows,
@@ -237,6 +239,28 @@ pub struct Fetch {
     pub wanted: Vec<RowRequest>,
     /// Whether the caller needs the schema.
     pub is_new: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum PinStep {
+    /// Opens the snapshot. A refusal is answered like that of a [`Fetch`].
+    Open(PinRequest),
+    /// Reads rows, and abandons those that an earlier request has left. [`Fetch::since`] must not
+    /// be later than the snapshot.
+    Fetch(Fetch),
+    FetchMore(SnapshotId),
+    /// Says that the snapshot is still wanted.
+    Keep,
+    Close,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct PinRequest {
+    pub incarnation: Incarnation,
+    pub level: ReadLevel,
+    pub schema: SchemaVersion,
+    /// The snapshot of a transaction on the replica's node, to be used in place of a new one.
+    pub adopted: Option<SnapshotId>,
 }
 
 /// The answer to a [`Fetch`].
@@ -378,6 +402,8 @@ pub enum EndpointAnswer {
     Hash(TableHash),
     Fetched(Fetched),
     FetchedMore(FetchedMore),
+    /// The applied index of a pinned snapshot, and the schema of an adopted one.
+    Pinned(Index, Option<Arc<Schema>>),
     Query(QueryAnswer),
     /// All rows that the replica has saved, and how many of them the request added.
     SavedRows {

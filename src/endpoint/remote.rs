@@ -1,11 +1,14 @@
 //! The endpoint of a replica in another process: that of another node, or the
 //! agent beside a database.
 //!
-//! The replica takes part in every write. An agent runs the queries that can be sent whole. All
-//! others run here, on rows that are fetched. Replicas of other nodes answer the clients of their nodes themselves.
+//! The replica takes part in every write. [`reads`] decides how it answers a query.
+
+mod pins;
+mod reads;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -15,7 +18,6 @@ use pyql_base::limits::{Limits, NodeLimits};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Agent, EngineKind, SequenceValues};
-use pyql_executor::dialect::{Overlaid, render};
 use pyql_executor::read::cancelled;
 use pyql_sqlite::transfer::CopyBounds;
 use pyql_sqlite::{copy, untrusted};
@@ -28,19 +30,19 @@ use pyql_types::id::{
 use tokio::sync::Notify;
 
 use super::calls::{ReplicaClient, unexpected};
-use super::fetching::RowFetcher;
 use super::message::{
     CallResult, CopyHead, CopyId, DatabaseDescription, DeliveryHeader, EndpointAnswer,
     EndpointRequest, EntryChunk, EntryContent, ImportId, ImportRequest, OrderedEntry, PART_BYTES,
+    PinRequest,
 };
-use super::point_reads::{PointReads, is_point_read};
 use super::transport::Transport;
-use super::whole::client::WholeReads;
 use super::{
     Apply, ApplyResult, CopyProgress, CopySource, DeliveryContent, Endpoint, Explanation, Fault,
-    HashRequest, LeaseGrant, QueryMode, QueryRows, Read, ReadError, ReadLevel, ReplicaPosition,
-    SnapshotId, Stamp, TableHash,
+    FollowerSnapshot, HashRequest, LeaseGrant, QueryMode, QueryRows, Read, ReadError, ReadLevel,
+    ReplicaPosition, SnapshotId, Stamp, TableHash,
 };
+
+use reads::RemoteReads;
 
 /// The time limit for calls that the replica answers from memory.
 const SHORT_MAX: Duration = Duration::from_secs(2);
@@ -80,10 +82,9 @@ pub struct Remote {
     calls: Arc<ReplicaClient>,
     engine: EngineKind,
     runtime: Runtime,
-    /// Runs queries on rows fetched from the replica.
-    fetching: RowFetcher,
-    point_reads: PointReads,
-    whole: WholeReads,
+    reads: RemoteReads,
+    /// What the replica's node has last reported as [`Endpoint::retained_bytes`].
+    retained_bytes: AtomicU64,
     /// Ends the reads that wait for the remote process when its replica is taken out of sync.
     revoked: Notify,
     /// Where copies from the process are stored until another replica has read them.
@@ -114,9 +115,8 @@ impl Remote {
         });
         Remote {
             expectation: None,
-            fetching: RowFetcher::new(&calls, directory.clone(), limits),
-            point_reads: PointReads::new(&calls),
-            whole: WholeReads::new(&calls),
+            reads: RemoteReads::new(&calls, engine, directory.clone(), limits),
+            retained_bytes: AtomicU64::new(0),
             revoked: Notify::new(),
             calls,
             engine,
@@ -163,32 +163,6 @@ impl Remote {
 
     async fn ask_within(&self, limit: Duration, request: EndpointRequest) -> CallResult {
         self.calls.ask_within(limit, request).await
-    }
-
-    /// Answers a read by its key, else by sending it whole, else on fetched rows.
-    async fn answer(&self, request: Read) -> Result<QueryRows, ReadError> {
-        let is_leader = self.calls.is_leader();
-        let by_key = if self.engine == EngineKind::Sqlite {
-            // The agent beside a file would open a snapshot for each request.
-            None
-        } else {
-            self.point_reads.read(&request).await
-        };
-        let (rows, changed) = match by_key {
-            Some(found) => found,
-            None => match Box::pin(self.whole.read(&request)).await {
-                // A follower could not tell when fetched rows are stable.
-                Err(ReadError::NotSent(_)) if is_leader && !request.delegation.only_whole => {
-                    return Box::pin(self.fetching.read(request)).await;
-                }
-                sent => sent?,
-            },
-        };
-        // For a follower, the agent has waited.
-        if is_leader && matches!(request.level, ReadLevel::Strong | ReadLevel::Quorum(_)) {
-            self.fetching.gate.wait_for_stable(changed).await?;
-        }
-        Ok(rows)
     }
 
     /// Sends a call that another node has encoded.
@@ -436,14 +410,18 @@ impl Endpoint for Remote {
         } else {
             self.deliver(request).await?
         };
-        match applied {
-            EndpointAnswer::Applied(applied) => Ok(applied),
-            _ => unexpected(),
+        let EndpointAnswer::Applied(applied) = applied else {
+            return unexpected();
+        };
+        if self.calls.transport.has_log() {
+            self.retained_bytes
+                .store(applied.retained_bytes, Ordering::Relaxed);
         }
+        Ok(applied)
     }
 
     fn stable_at(&self, stable: Index) {
-        self.fetching.stable_at(stable);
+        self.reads.stable_at(stable);
     }
 
     fn queries(&self) -> QueryMode {
@@ -459,7 +437,7 @@ impl Endpoint for Remote {
         tokio::select! {
             biased;
             () = cancel.cancelled() => Err(cancelled().into()),
-            rows = self.answer(request) => rows,
+            rows = self.reads.read(request) => rows,
             () = self.revoked.notified() => Err(ReadError::CannotServe("it is out of sync")),
         }
     }
@@ -471,14 +449,28 @@ impl Endpoint for Remote {
         schema: SchemaVersion,
         user: Option<UserId>,
     ) -> Result<(SnapshotId, Index), ReadError> {
-        let opened = self
-            .fetching
-            .open_snapshot(level, incarnation, schema, user);
-        opened.await
+        let request = PinRequest {
+            incarnation,
+            level,
+            schema,
+            adopted: None,
+        };
+        self.reads.open_snapshot(request, user).await
+    }
+
+    async fn adopt_snapshot(
+        &self,
+        snapshot: FollowerSnapshot,
+    ) -> Result<(SnapshotId, Arc<Schema>), ReadError> {
+        self.reads.adopt_snapshot(snapshot).await
     }
 
     async fn close_snapshot(&self, snapshot: SnapshotId) {
-        self.fetching.close_snapshot(snapshot);
+        self.reads.close_snapshot(snapshot);
+    }
+
+    fn retained_bytes(&self) -> u64 {
+        self.retained_bytes.load(Ordering::Relaxed)
     }
 
     async fn copy_out(&self, copy_progress: Arc<CopyProgress>) -> Result<CopySource, Fault> {
@@ -603,16 +595,7 @@ impl Endpoint for Remote {
     }
 
     async fn explain(&self, request: Read) -> Result<Explanation> {
-        let sent = if self.engine != EngineKind::Sqlite && is_point_read(&request) {
-            Err("a look-up by primary key, which is faster".to_owned())
-        } else {
-            self.whole.explain(&request).await
-        };
-        let (text, not_sent) = match sent {
-            Ok(text) => (text, None),
-            Err(reason) => (render(&request.query, &Overlaid::new())?.sql, Some(reason)),
-        };
-        Ok(Explanation { text, not_sent })
+        self.reads.explain(&request).await
     }
 
     async fn table_hash(&self, request: HashRequest) -> Result<TableHash, Fault> {

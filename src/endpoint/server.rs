@@ -109,7 +109,7 @@ impl ServerEndpoint {
             idle: Arc::default(),
         };
         ServerEndpoint {
-            reads: Arc::new(ReadService::new(Box::new(readers.clone()), &gate, runtime)),
+            reads: Arc::new(ReadService::new(Arc::new(readers.clone()), &gate, runtime)),
             readers,
             gate,
             runtime: runtime.clone(),
@@ -133,7 +133,13 @@ impl ServerEndpoint {
     /// Creates the service that runs the queries of nodes.
     pub(crate) fn query_service(&self) -> QueryService {
         let readers = Box::new(self.readers.clone());
-        QueryService::new(readers, &self.gate, &self.copies, &self.runtime)
+        QueryService::new(
+            readers,
+            &self.gate,
+            &self.reads.pinned,
+            &self.copies,
+            &self.runtime,
+        )
     }
 
     /// Waits for a connection as long as the leader waits for a short call.
@@ -394,6 +400,7 @@ impl Endpoint for ServerEndpoint {
             self.gate.take_grant(grant, position.applied);
         }
         Ok(ApplyResult {
+            retained_bytes: 0,
             position,
             outcomes,
             asks: self.gate.now(),

@@ -4,7 +4,7 @@
 //! of its own ([`service`], [`job`]), whose answers the node takes one call after another
 //! ([`message`]). A short query takes one call.
 //!
-//! Not handled: queries that must see an overlay or a held snapshot. Their rows are fetched.
+//! Not handled: queries that must see an overlay. Their rows are fetched.
 
 pub(crate) mod client;
 mod codec;

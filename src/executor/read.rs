@@ -5,20 +5,17 @@
 //! the budget starts again on a slow thread, and its first rows are discarded.
 //! For some time, queries with the same text then run there immediately.
 
+mod held;
 pub mod now;
 
-use std::collections::HashMap;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::scope;
 use pyql_base::limits::scope::BRIEF_UNITS;
-use pyql_base::runtime::{Runtime, Share, Shares};
+use pyql_base::runtime::Runtime;
 use pyql_expression::context::Context;
 use pyql_expression::query::Query;
 use pyql_types::id::{SchemaVersion, UserId};
@@ -26,16 +23,20 @@ use pyql_types::overlay::Overlay;
 use pyql_types::{Row, Value, row_bytes};
 use pyql_vfs::read_ahead;
 use pyql_vfs::read_ahead::ReadAhead;
-use tokio::sync::{Notify, mpsc, oneshot};
+use rusqlite::Connection;
+use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::connections::{Borrowed, Connections, ReadConnection, SnapshotPosition};
+use super::connections::{Connections, ReadConnection, SnapshotPosition};
 use super::dialect::Rendered;
 use super::execution::Execution;
 use super::plans::Plans;
 use super::query::{self, Failure};
 use super::slow::{ComputePermit, SlowThreads, Unwanted};
 use super::{helpers, strategy};
+
+pub use held::HeldId;
+use held::{HeldSnapshot, HeldSnapshots};
 
 /// The number of ticks (of 1,000 steps each) that a query may run on the
 /// calling thread.
@@ -66,13 +67,8 @@ const LARGE_BATCH_BYTES: usize = 1 << 20;
 /// query of the transaction.
 const GATHERED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The maximum number of snapshots that are held open for all users; see
-/// [`Shares`].
-const MAX_SNAPSHOTS: usize = 128;
-
-/// The interval at which a query that waits for a snapshot checks whether its
-/// result is still needed.
-const SNAPSHOT_CHECK_PERIOD: Duration = Duration::from_millis(100);
+const CLOSED: ReadFailure = ReadFailure::CannotServe("the snapshot is closed");
+const LOST: ReadFailure = ReadFailure::CannotServe("the snapshot is lost");
 
 /// A query to run.
 #[derive(Clone)]
@@ -85,10 +81,6 @@ pub struct ReadRequest {
     pub snapshot: Option<HeldId>,
     pub cancel: CancellationToken,
 }
-
-/// Identifies a held snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct HeldId(pub u64);
 
 /// The reason why a read returned no rows.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -153,57 +145,9 @@ pub struct Reader {
     connections: Arc<Connections>,
     plans: Plans,
     slow: Option<SlowThreads>,
-    held: Mutex<HashMap<HeldId, Arc<HeldSnapshot>>>,
-    next_held: AtomicU64,
-    snapshot_shares: Arc<Shares<Option<UserId>>>,
+    held: HeldSnapshots,
     /// Stops running queries when the reader is dropped.
     closing: CancellationToken,
-}
-
-struct SnapshotConnection {
-    connection: Borrowed,
-    snapshot: SnapshotPosition,
-}
-
-/// A held snapshot, which one query at a time can read. If another query needs
-/// it while a stream waits for its client, the stream buffers its remaining
-/// rows and releases the snapshot. Otherwise both could wait for each other.
-struct HeldSnapshot {
-    held: Mutex<SnapshotConnection>,
-    /// The number of queries that wait for the snapshot.
-    waiting: AtomicUsize,
-    wanted: Notify,
-    _share: Share<Option<UserId>>,
-}
-
-impl HeldSnapshot {
-    /// Waits until the snapshot is free. `None` if the result is no longer
-    /// needed.
-    fn lock(&self, turn: &Arc<ComputePermit>) -> Option<MutexGuard<'_, SnapshotConnection>> {
-        if let Some(held) = self.held.try_lock() {
-            return Some(held);
-        }
-        self.waiting.fetch_add(1, Ordering::SeqCst);
-        self.wanted.notify_waiters();
-        let held = turn.yield_while(|| {
-            loop {
-                let held = self.held.try_lock_for(SNAPSHOT_CHECK_PERIOD);
-                if held.is_some() || turn.is_unwanted() {
-                    return held;
-                }
-            }
-        });
-        self.waiting.fetch_sub(1, Ordering::SeqCst);
-        held
-    }
-
-    /// Completes when another query waits for the snapshot.
-    async fn is_wanted(&self) {
-        let wanted = self.wanted.notified();
-        if self.waiting.load(Ordering::SeqCst) == 0 {
-            wanted.await;
-        }
-    }
 }
 
 impl Drop for Reader {
@@ -218,9 +162,7 @@ impl Reader {
             connections: Connections::new(path),
             plans: Plans::new(),
             slow: (slow == SlowReads::Threads).then(SlowThreads::new),
-            held: Mutex::new(HashMap::new()),
-            next_held: AtomicU64::new(1),
-            snapshot_shares: Shares::new(MAX_SNAPSHOTS),
+            held: HeldSnapshots::new(),
             closing: CancellationToken::new(),
         }
     }
@@ -233,7 +175,7 @@ impl Reader {
     /// Must be called when the file was replaced. Drops all connections to the
     /// old file.
     pub fn file_changed(&self) {
-        self.held.lock().clear();
+        self.held.clear();
         self.connections.file_changed();
     }
 
@@ -302,39 +244,47 @@ impl Reader {
         user: Option<UserId>,
         admit: &Admit,
     ) -> Result<(HeldId, SnapshotPosition), ReadFailure> {
-        let share = self.snapshot_shares.take(&user);
+        let share = self.held.shares.take(&user);
         let share = share.ok_or(ReadFailure::CannotServe("too many snapshots are held open"))?;
         let connection = self.connections.borrow().map_err(tell)?;
         let snapshot = connection.hold().map_err(tell)?;
         admit(snapshot)?;
-        let id = HeldId(self.next_held.fetch_add(1, Ordering::Relaxed));
-        let held = SnapshotConnection {
-            connection,
-            snapshot,
-        };
-        let held = HeldSnapshot {
-            held: Mutex::new(held),
-            waiting: AtomicUsize::new(0),
-            wanted: Notify::new(),
-            _share: share,
-        };
-        self.held.lock().insert(id, Arc::new(held));
-        Ok((id, snapshot))
+        let held = HeldSnapshot::new(connection, snapshot, share);
+        Ok((self.held.insert(Arc::new(held)), snapshot))
+    }
+
+    /// Returns a further id for a held snapshot, which stays open until both are closed.
+    pub fn share_snapshot(&self, id: HeldId) -> Result<HeldId, ReadFailure> {
+        Ok(self.held.insert(self.held.get(id).ok_or(CLOSED)?))
+    }
+
+    /// Runs `body` on the connection of a held snapshot. Blocks while a query uses it.
+    pub fn with_snapshot<T>(
+        &self,
+        id: HeldId,
+        body: impl FnOnce(&Connection, SnapshotPosition) -> T,
+    ) -> Result<T, ReadFailure> {
+        let held = self.held.get(id).ok_or(CLOSED)?;
+        let held = held
+            .lock_unless(|| self.held.get(id).is_none())
+            .ok_or(CLOSED)?;
+        if held.is_lost() {
+            return Err(LOST);
+        }
+        Ok(body(held.connection.connection(), held.snapshot))
     }
 
     /// Releases a held snapshot. A read that is still using it can continue to
     /// its end.
     pub fn close_snapshot(&self, id: HeldId) {
-        self.held.lock().remove(&id);
+        self.held.remove(id);
     }
 
     fn source(&self, request: &ReadRequest) -> Result<SourceConnection, ReadFailure> {
         let Some(id) = request.snapshot else {
             return Ok(SourceConnection::Newest(self.connections.clone()));
         };
-        let held = self.held.lock().get(&id).cloned();
-        held.map(SourceConnection::Held)
-            .ok_or(ReadFailure::CannotServe("the snapshot is closed"))
+        self.held.get(id).map(SourceConnection::Held).ok_or(CLOSED)
     }
 
     /// Returns `None` if the query exceeds its budget or is cancelled.
@@ -425,12 +375,11 @@ impl SourceConnection {
             }
             SourceConnection::Held(held) => {
                 let held = match turn {
-                    None => held.held.try_lock()?,
+                    None => held.try_lock()?,
                     Some(turn) => held.lock(turn)?,
                 };
-                // SQLite ends the transaction when a query runs out of memory.
-                if held.connection.connection().is_autocommit() {
-                    return Some(Err(ReadFailure::CannotServe("the snapshot is lost")));
+                if held.is_lost() {
+                    return Some(Err(LOST));
                 }
                 let outcome = body(&held.connection, held.snapshot);
                 held.connection.limit(None, None);

@@ -396,7 +396,9 @@ impl Connection {
             b'E' => self.execute(&frame.body).await,
             b'C' => self.close(&frame.body),
             b'H' => self.wire.flush().await,
-            HANDOVER => self.take_over(&frame.body).map_err(Stop::Fatal),
+            HANDOVER => Box::pin(self.take_over(&frame.body))
+                .await
+                .map_err(Stop::Fatal),
             // The remaining messages of a COPY that has failed.
             b'd' | b'c' | b'f' => Ok(()),
             other => Err(protocol_fatal(format!(

@@ -15,11 +15,11 @@ use super::objects::{Portal, PortalState};
 
 impl Connection {
     /// Handles the message with a [`Handover`]. After an error the session must end.
-    pub(super) fn take_over(&mut self, body: &[u8]) -> Result<()> {
+    pub(super) async fn take_over(&mut self, body: &[u8]) -> Result<()> {
         let handover: Handover =
             msgpack::decode(body).map_err(|error| Error::internal(error.to_string()))?;
         if let Some(block) = &handover.block {
-            self.session.continue_block(block);
+            self.session.continue_block(block).await;
         }
         for (name, statement) in handover.statements {
             self.forget_statement(&name);

@@ -273,11 +273,14 @@ impl Host {
         match call.request {
             EndpointRequest::Apply(order) => {
                 let apply = self.delivered(call.cluster, order).await?;
-                replica.apply(apply).await.map(EndpointAnswer::Applied)
+                let mut applied = replica.apply(apply).await?;
+                applied.retained_bytes = replica.retained_bytes();
+                Ok(EndpointAnswer::Applied(applied))
             }
             request @ (EndpointRequest::Fetch(_)
             | EndpointRequest::FetchMore(_)
-            | EndpointRequest::CloseFetch(_)) => replica.reads().answer(request).await,
+            | EndpointRequest::CloseFetch(_)
+            | EndpointRequest::Pinned(..)) => replica.reads().answer(request).await,
             request => {
                 let called = CallHandler {
                     runtime: &self.runtime,

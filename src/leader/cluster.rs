@@ -208,8 +208,10 @@ impl DataCluster {
                 _ => {}
             }
         }
-        let members = definition.replicas.keys();
-        let members = members.filter_map(|id| self.replicas.member(*id));
+        // The last report of a lost node must not block writes.
+        let members = definition
+            .in_sync()
+            .filter_map(|it| self.replicas.member(it.id));
         let retained = members.map(|member| member.endpoint.retained_bytes());
         storage.record(Measurement {
             prepared_bytes,

@@ -186,6 +186,11 @@ impl QueryConnection for MysqlReader {
         Ok(page)
     }
 
+    async fn abandon_search(&mut self) -> Result<()> {
+        self.pages = None;
+        Ok(())
+    }
+
     async fn nth_value(&mut self, table: &Arc<Table>, search: &NthValue) -> Result<Option<Value>> {
         let layout = self.layouts.of(table);
         layout.nth_value(&mut self.session, search).await

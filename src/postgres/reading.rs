@@ -68,6 +68,17 @@ impl QueryConnection for PostgresReader {
         self.session.close_snapshot().await
     }
 
+    async fn export_snapshot(&mut self) -> Result<Option<String>> {
+        let sql = "SELECT pg_export_snapshot()";
+        let rows = self.session.fetch(sql, Vec::new()).await?;
+        rows.first().map(|row| row.field(0)).transpose()
+    }
+
+    async fn import_snapshot(&mut self, name: &str) -> Result<LogPosition> {
+        self.session.import_snapshot(name).await?;
+        position::load(&mut self.session).await
+    }
+
     async fn load_schema(&mut self) -> Result<Arc<Schema>> {
         self.session.forget_statements();
         position::load_schema(&mut self.session).await
@@ -101,6 +112,13 @@ impl QueryConnection for PostgresReader {
         }
         self.cursor = Some(cursor);
         Ok(Some(rows))
+    }
+
+    async fn abandon_search(&mut self) -> Result<()> {
+        match self.cursor.take() {
+            Some(cursor) => cursor.close(&mut self.session).await,
+            None => Ok(()),
+        }
     }
 
     async fn nth_value(&mut self, table: &Arc<Table>, search: &NthValue) -> Result<Option<Value>> {

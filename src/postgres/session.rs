@@ -15,6 +15,7 @@ use futures::TryStreamExt;
 use futures::future::{BoxFuture, FutureExt, maybe_done, try_join3};
 use pyql_base::runtime::Runtime;
 use pyql_db_server::query::Cancellation;
+use pyql_parser::parse::literal;
 use pyql_sqlite::StorageError;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, CopyInSink, Row, RowStream, Statement};
@@ -196,6 +197,14 @@ impl Session {
         // The snapshot is taken by the next statement after it.
         let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY";
         self.queue(begin, Vec::new()).await
+    }
+
+    /// Like [`Session::open_snapshot`], for the snapshot that another session has exported.
+    pub(super) async fn import_snapshot(&mut self, name: &str) -> Result<(), StorageError> {
+        self.open_snapshot().await?;
+        self.send().await?;
+        let sql = format!("SET TRANSACTION SNAPSHOT {}", literal(name));
+        self.ask(&sql, |client| client.batch_execute(&sql)).await
     }
 
     /// Ends the snapshot.

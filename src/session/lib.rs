@@ -70,4 +70,4 @@ pub use planning::SessionPlanner;
 pub use reply::{Notice, Reply, Tag, TransactionStatus};
 pub use settings::logged::LoggedStatements;
 pub use transaction::block::TransactionBlock;
-pub use transaction::carried::CarriedBlock;
+pub use transaction::carried::{CarriedBlock, SnapshotGuard};

@@ -1,8 +1,9 @@
-//! Reads rows of a replica's file that the leader fetches, on a snapshot of its own.
+//! Reads rows of a replica's file that the leader fetches.
 //!
 //! Rows that are not returned at once are read in the order of their keys, so that reading can
 //! continue after any of them.
 
+use std::borrow::Borrow;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -16,7 +17,6 @@ use pyql_types::{Row, Value, row_bytes};
 use rusqlite::{Connection, params_from_iter};
 
 use super::hash::key_of;
-use super::position::{self, LogPosition};
 use super::{StorageError, file, stored_row, stored_schema};
 
 /// The size of the rows that are returned at once, in bytes.
@@ -25,22 +25,31 @@ const FOUND_BYTES: usize = 8 << 20;
 /// The maximum number of rows of a small table.
 const SMALL_ROWS: usize = 4096;
 
-/// An open snapshot of a file.
-pub struct FileSnapshot {
-    connection: Connection,
-    pub log_position: LogPosition,
+/// A snapshot of a file, which an open transaction of the connection keeps.
+pub struct FileSnapshot<C = Connection> {
+    pub connection: C,
     pub schema: Arc<Schema>,
     /// The key of the last row that was read, if the last search has more.
-    last: Option<Row>,
+    pub last: Option<Row>,
 }
 
+/// A snapshot on a connection that belongs to another owner.
+pub type BorrowedSnapshot<'a> = FileSnapshot<&'a Connection>;
+
 impl FileSnapshot {
+    /// Opens a snapshot on a connection of its own.
     pub fn open(path: &Path) -> Result<FileSnapshot, StorageError> {
         let connection = file::open_reader(path)?;
         connection.execute_batch("BEGIN")?;
+        FileSnapshot::on(connection)
+    }
+}
+
+impl<C: Borrow<Connection>> FileSnapshot<C> {
+    /// Reads the schema in the open transaction of a connection.
+    pub fn on(connection: C) -> Result<FileSnapshot<C>, StorageError> {
         Ok(FileSnapshot {
-            log_position: position::load(&connection)?,
-            schema: stored_schema::load(&connection)?,
+            schema: stored_schema::load(connection.borrow())?,
             connection,
             last: None,
         })
@@ -50,7 +59,10 @@ impl FileSnapshot {
     pub fn is_small(&self, table: TableId) -> Result<bool, StorageError> {
         let name = quote(&self.table(table)?.storage_name());
         let more = format!("SELECT EXISTS (SELECT 1 FROM {name} LIMIT 1 OFFSET {SMALL_ROWS})");
-        let more: bool = self.connection.query_row(&more, [], |row| row.get(0))?;
+        let more: bool = self
+            .connection
+            .borrow()
+            .query_row(&more, [], |row| row.get(0))?;
         Ok(!more)
     }
 
@@ -92,7 +104,7 @@ impl FileSnapshot {
             terms.join(" AND "),
             search.offset
         );
-        let mut select = self.connection.prepare(&sql)?;
+        let mut select = self.connection.borrow().prepare(&sql)?;
         let values = search.conditions.iter().map(|it| values::encode(&it.value));
         let mut stored = select.query(params_from_iter(values))?;
         let Some(row) = stored.next()? else {
@@ -168,7 +180,7 @@ impl FileSnapshot {
         values: impl Iterator<Item = &'a Value>,
         room: &mut usize,
     ) -> Result<Vec<Row>, StorageError> {
-        let mut select = self.connection.prepare_cached(sql)?;
+        let mut select = self.connection.borrow().prepare_cached(sql)?;
         let values = values.map(values::encode);
         let mut stored = select.query(params_from_iter(values))?;
         let mut rows = Vec::new();

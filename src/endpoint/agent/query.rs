@@ -27,6 +27,9 @@ use crate::transport::Transport;
 use crate::user_database::OpenReplica;
 use crate::{Fault, Read, ReadError, ReadLevel, RowStream};
 
+/// The types of a result's columns, and its rows.
+type TypedRows = (Vec<Type>, RowStream);
+
 impl AgentReplica {
     /// The schema of the replica; `None` if the database is no replica.
     pub async fn schema(&self) -> Result<Option<Arc<Schema>>> {
@@ -44,7 +47,7 @@ impl AgentReplica {
     pub fn select<'a>(
         &'a self,
         statement: &'a Translation,
-    ) -> BoxFuture<'a, Result<Option<(Vec<Type>, RowStream)>>> {
+    ) -> BoxFuture<'a, Result<Option<TypedRows>>> {
         Box::pin(async move {
             let engine = self.database.engine();
             if engine == EngineKind::Postgres || engine == EngineKind::Mysql && !self.is_replica() {

@@ -18,6 +18,7 @@ use pyql_vfs::wal_index;
 use super::Embedded;
 use crate::apply_batch::failed;
 use crate::gate::Gate;
+use crate::reads::source::SharedSnapshot;
 use crate::whole::job::{QueryJob, QuerySource};
 use crate::whole::message::QueryAnswer;
 use crate::whole::service::QueryService;
@@ -41,7 +42,13 @@ impl Embedded {
             reader: self.reader.clone(),
             schema: Mutex::default(),
         };
-        QueryService::new(Box::new(file), &self.gate, copies, &self.runtime)
+        QueryService::new(
+            Box::new(file),
+            &self.gate,
+            &self.reads.pinned,
+            copies,
+            &self.runtime,
+        )
     }
 }
 
@@ -76,7 +83,10 @@ impl QuerySource for FileQueries {
             parameters: job.request.parameters.clone(),
             context: Arc::new(context),
             overlay: None,
-            snapshot: None,
+            snapshot: match job.shared_snapshot() {
+                Some(SharedSnapshot::Held(id)) => Some(*id),
+                _ => None,
+            },
             cancel: job.cancel.clone(),
         };
         let losses = wal_index::losses();
@@ -85,7 +95,7 @@ impl QuerySource for FileQueries {
             return Err(ReadFailure::CannotServe("the index of its log was truncated").into());
         }
         let changed = self.gate.last_change(snapshot.applied, &tables);
-        job.set_snapshot(snapshot.applied, changed);
+        job.set_snapshot(snapshot.applied, changed)?;
         match answer {
             Answer::Ready(rows) => job.add(rows).await?,
             Answer::Flowing(mut batches) => {

@@ -1,56 +1,125 @@
 //! Opens snapshots of a replica's file, from which the leader reads rows if the replica
 //! is in another process.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use parking_lot::Mutex;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::recent::ChangeHistory;
 use pyql_executor::connections::SnapshotPosition;
-use pyql_sqlite::{StorageError, fetch};
-use pyql_types::Value;
+use pyql_executor::read::{Admit, HeldId, ReadFailure, Reader};
+use pyql_sqlite::StorageError;
+use pyql_sqlite::fetch::{BorrowedSnapshot, FileSnapshot};
 use pyql_types::fetch::{FetchedRows, NthValue, RowFilter, RowRequest};
 use pyql_types::id::TableId;
+use pyql_types::{Row, Value};
 use pyql_vfs::wal_index;
 
 use crate::Fault;
 use crate::apply_batch::failed;
 use crate::boundary::SortedValues;
-use crate::reads::{SnapshotSource, SourceSnapshot};
+use crate::reads::source::{SharedSnapshot, SnapshotSource, SourceSnapshot};
 
 /// The file of a replica.
 pub(super) struct FileSource {
     pub(super) runtime: Runtime,
-    pub(super) path: PathBuf,
+    pub(super) reader: Arc<Reader>,
     pub(super) recent: Arc<ChangeHistory>,
 }
 
 struct OpenFileSnapshot {
     runtime: Runtime,
+    held: ClosingSnapshot,
     reached: SnapshotPosition,
     schema: Arc<Schema>,
-    snapshot: Arc<Mutex<fetch::FileSnapshot>>,
+    /// See [`FileSnapshot::last`].
+    last: Option<Row>,
     /// The number of WAL index truncations that had been detected when the snapshot was opened.
     losses: u64,
+}
+
+/// A held snapshot that is closed when this is dropped.
+struct ClosingSnapshot {
+    reader: Arc<Reader>,
+    id: HeldId,
+}
+
+impl Drop for ClosingSnapshot {
+    fn drop(&mut self) {
+        self.reader.close_snapshot(self.id);
+    }
 }
 
 impl OpenFileSnapshot {
     /// Reads from the snapshot on another thread.
     async fn read<T: Send + 'static>(
-        &self,
-        read: impl FnOnce(&mut fetch::FileSnapshot) -> Result<T, StorageError> + Send + 'static,
+        &mut self,
+        read: impl FnOnce(&mut BorrowedSnapshot<'_>) -> Result<T, StorageError> + Send + 'static,
     ) -> Result<T, StorageError> {
-        let snapshot = self.snapshot.clone();
-        let read = move || read(&mut snapshot.lock());
-        let found = self.runtime.blocking(read).await?;
+        let reader = self.held.reader.clone();
+        let id = self.held.id;
+        let schema = self.schema.clone();
+        let last = self.last.take();
+        let read = move || {
+            reader.with_snapshot(id, |connection, _| {
+                let mut snapshot = FileSnapshot {
+                    connection,
+                    schema,
+                    last,
+                };
+                read(&mut snapshot).map(|found| (found, snapshot.last))
+            })
+        };
+        let (found, last) = self.runtime.blocking(read).await.map_err(unreadable)??;
+        self.last = last;
         if wal_index::losses() == self.losses {
             Ok(found)
         } else {
             Err(StorageError::failed("the index of its log was truncated"))
         }
+    }
+}
+
+/// Reads the position and the schema of a held snapshot.
+pub(super) async fn describe(
+    reader: &Arc<Reader>,
+    id: HeldId,
+    runtime: &Runtime,
+) -> Result<(SnapshotPosition, Arc<Schema>), StorageError> {
+    let reader = reader.clone();
+    let read = move || {
+        reader.with_snapshot(id, |it, reached| {
+            Ok((reached, FileSnapshot::on(it)?.schema))
+        })
+    };
+    runtime.blocking(read).await.map_err(unreadable)?
+}
+
+fn unreadable(failure: ReadFailure) -> StorageError {
+    StorageError::failed(failure.to_string())
+}
+
+impl FileSource {
+    /// Wraps the snapshot that `hold` opens.
+    async fn open_by(
+        &self,
+        hold: impl FnOnce() -> Result<HeldId, ReadFailure>,
+    ) -> Result<Box<dyn SourceSnapshot>, StorageError> {
+        let losses = wal_index::losses();
+        let held = ClosingSnapshot {
+            reader: self.reader.clone(),
+            id: hold().map_err(unreadable)?,
+        };
+        let (reached, schema) = describe(&self.reader, held.id, &self.runtime).await?;
+        Ok(Box::new(OpenFileSnapshot {
+            runtime: self.runtime.clone(),
+            held,
+            reached,
+            schema,
+            last: None,
+            losses,
+        }))
     }
 }
 
@@ -61,22 +130,14 @@ impl SnapshotSource for FileSource {
     }
 
     async fn open(&self) -> Result<Box<dyn SourceSnapshot>, Fault> {
-        let path = self.path.clone();
-        let losses = wal_index::losses();
-        let opened = self
-            .runtime
-            .blocking(move || fetch::FileSnapshot::open(&path));
-        let snapshot = opened.await.map_err(failed)?;
-        Ok(Box::new(OpenFileSnapshot {
-            runtime: self.runtime.clone(),
-            reached: SnapshotPosition {
-                applied: snapshot.log_position.applied,
-                schema: snapshot.log_position.schema,
-            },
-            schema: snapshot.schema.clone(),
-            snapshot: Arc::new(Mutex::new(snapshot)),
-            losses,
-        }))
+        let any: Admit = Arc::new(|_| Ok(()));
+        let hold = || Ok(self.reader.open_snapshot(None, &any)?.0);
+        self.open_by(hold).await.map_err(failed)
+    }
+
+    async fn open_held(&self, id: HeldId) -> Result<Box<dyn SourceSnapshot>, Fault> {
+        let hold = || self.reader.share_snapshot(id);
+        self.open_by(hold).await.map_err(failed)
     }
 }
 
@@ -136,6 +197,15 @@ impl SourceSnapshot for OpenFileSnapshot {
         let (found, left) = read.await?;
         *wanted = left;
         Ok(found)
+    }
+
+    async fn abandon_search(&mut self) -> Result<(), StorageError> {
+        self.last = None;
+        Ok(())
+    }
+
+    async fn share(&mut self) -> Result<Option<SharedSnapshot>, StorageError> {
+        Ok(Some(SharedSnapshot::Held(self.held.id)))
     }
 
     async fn end(self: Box<Self>) {}

@@ -252,6 +252,7 @@ impl WriterThread {
                     gate.take_grant(grant, log_position.applied);
                 }
                 Ok(ApplyResult {
+                    retained_bytes: 0,
                     position: self.position_of(&log_position),
                     outcomes,
                     asks: gate.now(),

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use pyql_base::limits::{Limits, TemporaryFile};
 use pyql_base::runtime::{Instant, Runtime};
@@ -25,6 +25,8 @@ pub(super) struct SharedRowCache {
     /// Counts the changes that remove rows which still exist. It grows before they are
     /// committed.
     pub(super) evictions: AtomicU64,
+    /// Whether some table is so large that only a part of it was fetched.
+    pub(super) is_partial: AtomicBool,
     /// Locked while rows are fetched.
     pub(super) state: tokio::sync::Mutex<RowCacheState>,
 }
@@ -62,6 +64,7 @@ impl SharedRowCache {
             rows: created.await.map_err(failed)?,
             queue: LookupQueue::default(),
             evictions: AtomicU64::new(0),
+            is_partial: AtomicBool::new(false),
             state: tokio::sync::Mutex::new(RowCacheState {
                 applied: Index(0),
                 schema: None,

@@ -16,7 +16,9 @@ use super::limited::GrowingScan;
 use super::spec::FetchSpec;
 use crate::calls::{ReplicaClient, unexpected};
 use crate::gate::Gate;
-use crate::message::{EndpointAnswer, EndpointRequest, Fetch, Fetched, FetchedSnapshot};
+use crate::message::{
+    CallResult, EndpointAnswer, EndpointRequest, Fetch, Fetched, FetchedSnapshot, PinStep,
+};
 use crate::{Fault, ReadError, ReadLevel};
 
 /// The time limit for the replica to return some rows.
@@ -156,9 +158,10 @@ impl Refresh<'_> {
     }
 
     async fn fetch(&self, request: Fetch) -> Result<FetchedSnapshot, ReadError> {
-        let asked = self
-            .calls
-            .ask_for_rows(FETCH_MAX, EndpointRequest::Fetch(request));
+        let asked = self.ask(match self.spec.pinned {
+            Some(pinned) => EndpointRequest::Pinned(pinned, PinStep::Fetch(request)),
+            None => EndpointRequest::Fetch(request),
+        });
         match asked.await.map_err(unanswered)? {
             EndpointAnswer::Fetched(Fetched::Snapshot(snapshot)) => Ok(snapshot),
             EndpointAnswer::Fetched(Fetched::Schema(version)) => Err(ReadError::Schema(version)),
@@ -168,6 +171,10 @@ impl Refresh<'_> {
             }
             _ => unexpected().map_err(unanswered),
         }
+    }
+
+    async fn ask(&self, request: EndpointRequest) -> CallResult {
+        self.calls.ask_for_rows(FETCH_MAX, request).await
     }
 
     /// Stores fetched rows, and fetches the rest of the snapshot. Returns the error if
@@ -214,9 +221,10 @@ impl Refresh<'_> {
                 return Ok(Err(error));
             }
             let Some(id) = more else { break };
-            let next = self
-                .calls
-                .ask_for_rows(FETCH_MAX, EndpointRequest::FetchMore(id));
+            let next = self.ask(match self.spec.pinned {
+                Some(pinned) => EndpointRequest::Pinned(pinned, PinStep::FetchMore(id)),
+                None => EndpointRequest::FetchMore(id),
+            });
             (outdated, found) = match next.await.map_err(unanswered)? {
                 EndpointAnswer::FetchedMore(next) => {
                     more = more.filter(|_| next.more);

@@ -11,17 +11,19 @@ use pyql_types::id::{Incarnation, SchemaVersion, TableId};
 
 use super::cache::{RowCacheState, SharedRowCache};
 use super::limited::GrowingScan;
-use crate::ReadLevel;
+use crate::{ReadLevel, SnapshotId};
 
 /// The rows and the consistency that a query requires of the cache.
 pub(super) struct FetchSpec<'a> {
     pub(super) incarnation: Incarnation,
     pub(super) level: ReadLevel,
     pub(super) schema: SchemaVersion,
-    /// `None` means all rows of all tables.
+    /// `None` means all rows of all small tables.
     pub(super) rows: Option<Pushdown>,
     /// The query, for the keys of joined rows and the probes of limited scans.
     pub(super) read: Option<&'a ReadRequest>,
+    /// The snapshot from which rows are read, unless it is the newest.
+    pub(super) pinned: Option<SnapshotId>,
     pub(super) limits: &'a Arc<Limits>,
 }
 
@@ -31,9 +33,17 @@ impl FetchSpec<'_> {
         let contents = &state.contents;
         let schema = state.schema.as_ref().filter(|it| it.version == self.schema);
         let Some(needed) = &self.rows else {
-            let all = [RowFilter::All { after: None }];
-            let tables = schema.iter().flat_map(|schema| schema.tables.keys());
-            return tables.flat_map(|id| contents.missing(*id, &all)).collect();
+            let tables = schema.iter().flat_map(|schema| schema.tables.values());
+            let unknown = tables.filter(|table| !contents.has_some(table.id));
+            let if_small = unknown.map(|table| RowRequest {
+                table: table.id,
+                rows: RowFilter::With {
+                    positions: table.key_positions(),
+                    values: Vec::new(),
+                },
+                or_all: true,
+            });
+            return if_small.collect();
         };
         let is_stored = |id: TableId| schema.is_none_or(|schema| schema.table(id).is_some());
         let stored = needed.rows.iter().filter(|(id, _)| is_stored(**id));

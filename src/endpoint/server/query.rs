@@ -14,7 +14,8 @@ use pyql_executor::dialect;
 use pyql_executor::read::Admit;
 
 use super::source::Readers;
-use crate::reads::SnapshotSource;
+use crate::apply_batch::failed;
+use crate::reads::source::{SharedSnapshot, SnapshotSource};
 use crate::whole::job::{QueryJob, QuerySource, ended};
 use crate::whole::message::QueryAnswer;
 
@@ -25,7 +26,17 @@ const CANCEL_MAX: Duration = Duration::from_secs(2);
 impl QuerySource for Readers {
     async fn run(&self, job: &mut QueryJob<'_>, admit: Admit) -> Result<(), QueryAnswer> {
         let cancel = job.cancel;
-        let opened = cancel.run_until_cancelled(self.snapshot()).await;
+        let open = async {
+            let Some(SharedSnapshot::Exported(name)) = job.shared_snapshot() else {
+                return self.snapshot().await;
+            };
+            self.connection()
+                .await?
+                .open(Some(name))
+                .await
+                .map_err(failed)
+        };
+        let opened = cancel.run_until_cancelled(open).await;
         let mut snapshot = opened.ok_or_else(ended)??;
         let cancellation = snapshot.connection().cancellation();
         let ran = cancel.run_until_cancelled(self.run_in(job, &mut snapshot, admit));
@@ -89,7 +100,7 @@ impl Readers {
         let (query, context) = job.bind(&schema)?;
         let tables = dialect::tables(&query).into_iter();
         let changed = tables.map(|table| recent.last_change(table)).max();
-        job.set_snapshot(applied, changed.unwrap_or(applied));
+        job.set_snapshot(applied, changed.unwrap_or(applied))?;
         let call = QueryCall {
             query: &query,
             parameters: &job.request.parameters,

@@ -19,7 +19,7 @@ use pyql_types::id::TableId;
 use crate::Fault;
 use crate::apply_batch::failed;
 use crate::boundary::SortedValues;
-use crate::reads::{SnapshotSource, SourceSnapshot};
+use crate::reads::source::{SharedSnapshot, SnapshotSource, SourceSnapshot};
 
 /// The maximum number of idle connections: enough for the queries that run at once, and those
 /// that are ending their snapshots.
@@ -151,6 +151,15 @@ impl SourceSnapshot for OpenServerSnapshot {
         wanted: &mut Vec<RowRequest>,
     ) -> Result<Vec<FetchedRows>, StorageError> {
         self.snapshot.find(wanted).await
+    }
+
+    async fn abandon_search(&mut self) -> Result<(), StorageError> {
+        self.snapshot.connection().abandon_search().await
+    }
+
+    async fn share(&mut self) -> Result<Option<SharedSnapshot>, StorageError> {
+        let name = self.snapshot.connection().export_snapshot().await?;
+        Ok(name.map(SharedSnapshot::Exported))
     }
 
     async fn end(self: Box<Self>) {

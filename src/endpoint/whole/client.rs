@@ -137,7 +137,6 @@ impl WholeReads {
                 "row policies, a security barrier or a system relation",
             ),
             (read.overlay.is_some(), "rows that only this session has"),
-            (read.snapshot.is_some(), "the snapshot of its transaction"),
         ];
         if let Some((_, reason)) = reasons.into_iter().find(|(holds, _)| *holds) {
             return Err(reason.to_owned());
@@ -147,6 +146,7 @@ impl WholeReads {
             incarnation: read.incarnation,
             level: read.level,
             schema: read.schema,
+            pinned: read.snapshot,
             catalog: read.delegation.catalog,
             knows_stable: self.calls.is_leader(),
             may_wait: !read.delegation.only_whole,
@@ -400,7 +400,7 @@ fn late_error(error: ReadError) -> Error {
         ReadError::NotSent(reason) => {
             let message = format!("the replica cannot finish the query because of {reason}");
             Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-                .hint("In a REPEATABLE READ transaction, the query runs on a node.")
+                .hint("Behind a view with security_barrier, the query runs on a node.")
         }
         ReadError::Failed(cause) => ReadFailure::Database(cause).into(),
         other => Error::unavailable(other.to_string()),

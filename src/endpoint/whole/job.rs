@@ -22,6 +22,8 @@ use tokio_util::sync::CancellationToken;
 use super::codec;
 use super::message::{QueryAnswer, QueryRequest, ResultPart, UNANNOUNCED_BYTES_MAX};
 use crate::gate::Gate;
+use crate::reads::pinned::{Pinned, PinnedSnapshots};
+use crate::reads::source::SharedSnapshot;
 use crate::{Fault, ReadLevel};
 
 /// The maximum number of queries that the database works on at once, so that it has time left for
@@ -46,6 +48,7 @@ pub(crate) trait QuerySource: Send + Sync {
 pub(super) struct QueryRunner {
     pub(super) gate: Arc<Gate>,
     source: Box<dyn QuerySource>,
+    pinned: Arc<PinnedSnapshots>,
     limits: Arc<NodeLimits>,
     turns: Semaphore,
     decoded: Mutex<DecodedQueries>,
@@ -67,6 +70,8 @@ pub(crate) struct QueryJob<'a> {
     runner: &'a QueryRunner,
     answers: &'a mpsc::Sender<QueryAnswer>,
     turn: Option<SemaphorePermit<'a>>,
+    /// The snapshot whose rows the query must see, unless it reads the newest.
+    pinned: Option<Arc<Pinned>>,
     /// See [`ResultPart`].
     applied: Index,
     changed: Index,
@@ -78,11 +83,13 @@ impl QueryRunner {
     pub(super) fn new(
         source: Box<dyn QuerySource>,
         gate: &Arc<Gate>,
+        pinned: &Arc<PinnedSnapshots>,
         limits: NodeLimits,
     ) -> QueryRunner {
         QueryRunner {
             gate: gate.clone(),
             source,
+            pinned: pinned.clone(),
             limits: Arc::new(limits),
             turns: Semaphore::new(RUNNING_MAX),
             decoded: Mutex::default(),
@@ -102,6 +109,7 @@ impl QueryRunner {
             runner: self,
             answers,
             turn: None,
+            pinned: None,
             applied: Index(0),
             changed: Index(0),
             rows: Vec::new(),
@@ -129,7 +137,9 @@ impl QueryJob<'_> {
         let (level, incarnation) = (request.level, request.incarnation);
         runner.gate.enter(level, incarnation).await?;
         let gate = runner.gate.clone();
-        let admit = gate.admit(level, incarnation, request.schema, false);
+        self.pinned = request.pinned.map(|id| runner.pinned.get(id)).transpose()?;
+        let is_held = self.shared_snapshot().is_some();
+        let admit = gate.admit(level, incarnation, request.schema, is_held);
         let catalog = request.catalog.filter(|_| level == ReadLevel::Strong);
         let admit: Admit = Arc::new(move |snapshot| {
             admit(snapshot)?;
@@ -163,9 +173,26 @@ impl QueryJob<'_> {
     }
 
     /// Records the applied index of the snapshot, and the last entry that may have changed the
-    /// query's tables. Must be called before rows are added.
-    pub(crate) fn set_snapshot(&mut self, applied: Index, changed: Index) {
-        (self.applied, self.changed) = (applied, changed.min(applied));
+    /// query's tables. Must be called before rows are added. A later snapshot can stand in for a
+    /// pinned one only if these tables are the same in both.
+    pub(crate) fn set_snapshot(
+        &mut self,
+        applied: Index,
+        changed: Index,
+    ) -> Result<(), QueryAnswer> {
+        self.changed = changed.min(applied);
+        self.applied = self.pinned.as_ref().map_or(applied, |it| it.applied);
+        if self.changed > self.applied {
+            return Err(QueryAnswer::Unfinished(
+                "changes since its snapshot".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns the snapshot to run in; `None` for a new one.
+    pub(crate) fn shared_snapshot(&self) -> Option<&SharedSnapshot> {
+        self.pinned.as_ref()?.shared.as_ref()
     }
 
     /// Adds rows of the result. Waits while the node has not taken earlier ones.

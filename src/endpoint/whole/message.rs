@@ -10,7 +10,7 @@ use pyql_types::settings::Settings;
 use pyql_types::{Row, Value};
 use serde::{Deserialize, Serialize};
 
-use crate::ReadLevel;
+use crate::{ReadLevel, SnapshotId};
 
 /// The time after which an agent answers [`QueryAnswer::Pending`].
 pub(super) const PENDING_AFTER: Duration = Duration::from_secs(1);
@@ -53,6 +53,8 @@ pub struct QueryRequest {
     pub incarnation: Incarnation,
     pub level: ReadLevel,
     pub schema: SchemaVersion,
+    /// The pinned snapshot whose rows the query must see.
+    pub pinned: Option<SnapshotId>,
     /// See [`Delegation::catalog`](crate::Delegation::catalog).
     pub catalog: Option<Index>,
     /// Whether the node knows the stable index, and itself holds back rows that it does not cover.

@@ -20,6 +20,7 @@ use super::message::{
 };
 use crate::gate::Gate;
 use crate::message::{EndpointAnswer, Fetched};
+use crate::reads::pinned::PinnedSnapshots;
 
 /// The maximum number of queries that run, wait for their turn or wait for their clients. Each may
 /// have a connection to the database.
@@ -53,13 +54,14 @@ impl QueryService {
     pub(crate) fn new(
         source: Box<dyn QuerySource>,
         gate: &Arc<Gate>,
+        pinned: &Arc<PinnedSnapshots>,
         path: &Path,
         runtime: &Runtime,
     ) -> QueryService {
         let limits = NodeLimits::new(None, path.parent().unwrap_or(path));
         QueryService {
             runtime: runtime.clone(),
-            runner: Arc::new(QueryRunner::new(source, gate, limits)),
+            runner: Arc::new(QueryRunner::new(source, gate, pinned, limits)),
             open: Arc::default(),
             places: Arc::new(Semaphore::new(OPEN_MAX)),
             tasks: TaskSet::new(runtime),

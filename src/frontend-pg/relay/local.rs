@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, SqlState};
-use pyql_session::{CarriedBlock, TransactionStatus};
+use pyql_session::{CarriedBlock, SnapshotGuard, TransactionStatus};
 
 use super::journal::ResumeJournal;
 use super::request::{may_be_local, statement_name};
@@ -36,7 +36,9 @@ pub(super) struct LocalSession {
     replaced: Vec<(String, Option<Arc<WireStatement>>)>,
     /// The open block after the last request that was answered.
     block: Option<CarriedBlock>,
-    /// Whether that block has an unnamed portal with a result.
+    /// The snapshot of the block that the leader continues.
+    pub(super) moved: Option<SnapshotGuard>,
+    /// Whether the open block has an unnamed portal with a result.
     has_portal: bool,
     /// Whether only the leader can continue the block.
     must_move: bool,
@@ -49,6 +51,7 @@ impl LocalSession {
             unshared: BTreeSet::new(),
             replaced: Vec::new(),
             block: None,
+            moved: None,
             has_portal: false,
             must_move: false,
         }
@@ -230,6 +233,7 @@ impl LocalSession {
                 statements.push((name, own.map(|it| it.described())));
             }
         }
+        self.moved = self.block.as_ref().map(|it| it.guard.clone());
         let handover = Handover {
             block: self.block.take(),
             has_portal: std::mem::take(&mut self.has_portal),

@@ -2,8 +2,8 @@
 //! on the node that leads.
 //!
 //! Each request is tried here while the leader has no open transaction of the session. That
-//! includes READ COMMITTED blocks, as long as they only read. If this node cannot answer a
-//! request, the leader gets it as if nothing had happened, after a
+//! includes READ COMMITTED and READ ONLY blocks, as long as they only read. If this node cannot
+//! answer a request, the leader gets it as if nothing had happened, after a
 //! [`Handover`](crate::introduction::Handover) with the open block and the new prepared statements.
 
 use std::sync::Arc;
@@ -166,6 +166,7 @@ impl LocalReads {
         let has_new_state = std::mem::take(&mut conversation.has_new_state);
         let changed = conversation.journal.take_changed();
         let Some(local) = &mut self.local else { return };
+        local.moved = None;
         let connection = &mut local.connection;
         let state = conversation.state.as_ref();
         let follows = !has_new_state || state.is_some_and(|it| connection.session.adopt(it));

@@ -19,76 +19,78 @@ impl OpenTransaction {
     /// Logs the changes and waits until every in-sync replica has applied them.
     /// The caller has already checked deferred constraints. `cancel` has an
     /// effect only until the transaction is proposed to the log.
-    pub fn commit(mut self, cancel: &CancellationToken) -> BoxFuture<'_, Result<Option<Index>>> {
-        Box::pin(async move {
-            let mut write_set = std::mem::take(&mut self.write_set);
-            let bulk = match write_set.take_bulk() {
-                Some(bulk) => Some(bulk.complete().await?),
-                None => None,
-            };
-            let writes = write_set.into_writes();
-            let logged = !writes.is_empty() || !self.changes.is_empty() || bulk.is_some();
-            // A write that found no rows uses up its request id, since a repetition might find some.
-            let idempotency_record = self.idempotency_record.take().filter(|it| {
-                logged || it.signal.is_some() || it.client.is_some() && !it.results.is_empty()
-            });
-            if !logged
-                && idempotency_record.is_none()
-                && !self.used_sequence
-                && self.sequences.is_empty()
-            {
-                self.rollback();
-                return Ok(None);
-            }
-            let read = if logged { self.read_set() } else { None };
-            self.mark_reads(read.as_ref());
-            let schema = match self.base.take().or(self.schema.take()) {
-                Some(schema) => schema,
-                None => self.cluster.definition()?.schema.clone(),
-            };
-            let id = self.cluster.ids.next();
-            let tables_in_chunks = bulk.iter().flat_map(|it| &it.tables).copied().collect();
-            let content = match (self.changes.is_empty(), bulk) {
-                (true, None) => CommitContent::Writes(writes),
-                (true, Some(completed)) => CommitContent::Chunked(completed),
-                (false, bulk) => {
-                    let (mut steps, chunks) = self.take_steps(writes, bulk);
-                    let then = steps.split_off(1);
-                    let first = steps.pop().unwrap_or_default();
-                    let entry = Box::new(SchemaEntry {
-                        cluster: self.cluster.id,
-                        id,
-                        before: schema.version,
-                        changes: first.changes,
-                        writes: first.writes,
-                        then,
-                        chunks,
-                        sequence_values: Vec::new(),
-                        settled: None,
-                        idempotency_records: Vec::new(),
-                    });
-                    CommitContent::Schema {
-                        entry,
-                        tables_in_chunks,
-                    }
+    pub fn commit(self, cancel: &CancellationToken) -> BoxFuture<'_, Result<Option<Index>>> {
+        Box::pin(self.log_and_wait(cancel))
+    }
+
+    async fn log_and_wait(mut self, cancel: &CancellationToken) -> Result<Option<Index>> {
+        let mut write_set = std::mem::take(&mut self.write_set);
+        let bulk = match write_set.take_bulk() {
+            Some(bulk) => Some(bulk.complete().await?),
+            None => None,
+        };
+        let writes = write_set.into_writes();
+        let logged = !writes.is_empty() || !self.changes.is_empty() || bulk.is_some();
+        // A write that found no rows uses up its request id, since a repetition might find some.
+        let idempotency_record = self.idempotency_record.take().filter(|it| {
+            logged || it.signal.is_some() || it.client.is_some() && !it.results.is_empty()
+        });
+        if !logged
+            && idempotency_record.is_none()
+            && !self.used_sequence
+            && self.sequences.is_empty()
+        {
+            self.rollback();
+            return Ok(None);
+        }
+        let read = if logged { self.read_set()? } else { None };
+        self.mark_reads(read.as_ref());
+        let schema = match self.base.take().or(self.schema.take()) {
+            Some(schema) => schema,
+            None => self.cluster.definition()?.schema.clone(),
+        };
+        let id = self.cluster.ids.next();
+        let tables_in_chunks = bulk.iter().flat_map(|it| &it.tables).copied().collect();
+        let content = match (self.changes.is_empty(), bulk) {
+            (true, None) => CommitContent::Writes(writes),
+            (true, Some(completed)) => CommitContent::Chunked(completed),
+            (false, bulk) => {
+                let (mut steps, chunks) = self.take_steps(writes, bulk);
+                let then = steps.split_off(1);
+                let first = steps.pop().unwrap_or_default();
+                let entry = Box::new(SchemaEntry {
+                    cluster: self.cluster.id,
+                    id,
+                    before: schema.version,
+                    changes: first.changes,
+                    writes: first.writes,
+                    then,
+                    chunks,
+                    sequence_values: Vec::new(),
+                    settled: None,
+                    idempotency_records: Vec::new(),
+                });
+                CommitContent::Schema {
+                    entry,
+                    tables_in_chunks,
                 }
-            };
-            self.submitted = true;
-            let order = CommitRequest {
-                id,
-                content,
-                growth: self.growth,
-                user: self.user,
-                schema,
-                read,
-                sequence_values: self.sequences.moved(),
-                idempotency_record,
-            };
-            let decided = submit(&self.cluster, HeldLocks::Of(self.owner), order, cancel).await;
-            self.snapshot = None;
-            let (index, _) = decided.map_err(Refused::into_error)?;
-            Ok(Some(index))
-        })
+            }
+        };
+        self.submitted = true;
+        let order = CommitRequest {
+            id,
+            content,
+            growth: self.growth,
+            user: self.user,
+            schema,
+            read,
+            sequence_values: self.sequences.moved(),
+            idempotency_record,
+        };
+        let decided = submit(&self.cluster, HeldLocks::Of(self.owner), order, cancel).await;
+        self.snapshot = None;
+        let (index, _) = decided.map_err(Refused::into_error)?;
+        Ok(Some(index))
     }
 
     /// Logs changes that the caller has put together under the locks of this transaction.
@@ -181,14 +183,19 @@ impl OpenTransaction {
     }
 
     /// Returns the tables that must not have changed since they were read, if
-    /// the transaction is SERIALIZABLE.
-    fn read_set(&self) -> Option<ReadSet> {
-        let snapshot = self.snapshot_index()?;
+    /// the transaction is SERIALIZABLE. Fails with 40001 if the changes since its snapshot were not
+    /// recorded.
+    fn read_set(&self) -> Result<Option<ReadSet>> {
+        let snapshot = match &self.snapshot {
+            None => return Ok(None),
+            Some(it) if it.watch.is_none() => return Err(super::concurrent_update()),
+            Some(it) => it.held.index,
+        };
         let serializable = self.isolation == Isolation::Serializable;
-        serializable.then(|| ReadSet {
+        Ok(serializable.then(|| ReadSet {
             snapshot,
             tables: self.tables_read.iter().copied().collect(),
-        })
+        }))
     }
 }
 

@@ -16,9 +16,9 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::Reservation;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::Schema;
-use pyql_endpoint::{Overlay, SnapshotId};
+use pyql_endpoint::{FollowerSnapshot, Overlay, SnapshotId};
 use pyql_parser::command::Isolation;
-use pyql_types::id::{Index, SchemaVersion, TableId, UserId};
+use pyql_types::id::{Incarnation, Index, SchemaVersion, TableId, UserId};
 use pyql_types::idempotency::IdempotencyRecord;
 use tokio_util::sync::CancellationToken;
 
@@ -101,15 +101,19 @@ pub struct HeldSnapshot {
     pub member: Arc<Member>,
     pub id: SnapshotId,
     pub index: Index,
+    pub incarnation: Incarnation,
+    /// Whether only one statement reads it, which can begin again with another.
+    pub is_of_statement: bool,
 }
 
 struct Snapshot {
     held: HeldSnapshot,
     /// The schema at the time of the snapshot.
     schema: Arc<Schema>,
-    /// Keeps recording changed keys while the snapshot is open.
-    _watch: ChangeWatch,
-    closer: SnapshotCloser,
+    /// Keeps recording changed keys while the snapshot is open. Without it, conflicts cannot be
+    /// found, and the transaction must not write.
+    watch: Option<ChangeWatch>,
+    closer: Arc<SnapshotCloser>,
 }
 
 /// Closes a snapshot on its replica when the transaction ends.
@@ -285,14 +289,39 @@ impl OpenTransaction {
     }
 
     /// Keeps a snapshot with this schema until the transaction ends. `watch` must have
-    /// begun before it was opened.
-    pub fn keep_snapshot(&mut self, held: HeldSnapshot, schema: Arc<Schema>, watch: ChangeWatch) {
+    /// begun before it was opened; only a read-only transaction needs none.
+    pub fn keep_snapshot(
+        &mut self,
+        mut held: HeldSnapshot,
+        schema: Arc<Schema>,
+        watch: Option<ChangeWatch>,
+    ) {
+        held.is_of_statement = false;
         self.snapshot = Some(Snapshot {
-            closer: SnapshotCloser::new(&self.cluster, &held),
+            closer: Arc::new(SnapshotCloser::new(&self.cluster, &held)),
             held,
             schema,
-            _watch: watch,
+            watch,
         });
+    }
+
+    /// On a follower, describes the snapshot for the leader. It outlasts the transaction as long
+    /// as the closer is kept.
+    pub fn offer_snapshot(&self) -> Option<(FollowerSnapshot, Arc<SnapshotCloser>)> {
+        let Snapshot {
+            held,
+            schema,
+            closer,
+            ..
+        } = self.snapshot.as_ref()?;
+        let offered = FollowerSnapshot {
+            replica: held.member.id,
+            incarnation: held.incarnation,
+            id: held.id,
+            index: held.index,
+            schema: schema.version,
+        };
+        Some((offered, closer.clone()))
     }
 
     /// Records the tables that a statement reads. If one of them has changed

@@ -1,13 +1,14 @@
 //! Transaction blocks that begin on a follower, and move to the leader when they need it.
 
 use pyql_base::error::Result;
-use pyql_parser::command::{Isolation, SessionStatement, TransactionModes, TransactionStatement};
+use pyql_dispatch::read::adopt_snapshot;
+use pyql_parser::command::{SessionStatement, TransactionModes, TransactionStatement};
 use pyql_planner::Plan;
 use pyql_planner::statement::Statement;
 
 use super::Session;
 use crate::settings::statements::{set, value_text};
-use crate::transaction::carried::{BlockStep, CarriedBlock};
+use crate::transaction::carried::{BlockStep, CarriedBlock, SnapshotGuard};
 
 impl Session {
     /// Whether a plan ends the open block and leaves nothing behind. A follower can run it even
@@ -30,18 +31,11 @@ impl Session {
         use TransactionStatement as T;
         let block = &self.env.block;
         let takes_step = block.is_explicit() && block.steps.has_room();
-        let is_read_committed = |modes: &TransactionModes| {
-            let present = block.isolation(self.env.settings.parsed());
-            modes.isolation.unwrap_or(present) == Isolation::ReadCommitted
-        };
         let can_run = match &plan.statement {
-            Statement::Transaction(T::Begin(modes) | T::Start(modes)) => {
-                block.steps.has_room() && is_read_committed(modes)
-            }
-            Statement::Transaction(T::Modes(modes)) => takes_step && is_read_committed(modes),
-            Statement::Transaction(T::Savepoint(_) | T::Release(_) | T::RollbackTo(_)) => {
-                takes_step
-            }
+            Statement::Transaction(T::Begin(_) | T::Start(_)) => block.steps.has_room(),
+            Statement::Transaction(
+                T::Modes(_) | T::Savepoint(_) | T::Release(_) | T::RollbackTo(_),
+            ) => takes_step,
             Statement::Transaction(T::Commit { .. } | T::Rollback { .. }) => !block.is_explicit(),
             Statement::Session(S::Set { .. } | S::Reset { .. }) => takes_step,
             Statement::Session(S::Show { .. } | S::ShowAll) => true,
@@ -80,11 +74,17 @@ impl Session {
     /// Returns what the leader needs to continue the explicit block of a follower, if one is open.
     pub fn carried_block(&self) -> Option<CarriedBlock> {
         let block = &self.env.block;
+        let (snapshot, _closer) = block
+            .transaction()
+            .and_then(|it| it.offer_snapshot())
+            .unzip();
         Some(CarriedBlock {
             time: block.time().filter(|_| block.is_explicit())?,
             steps: block.steps.clone(),
             has_queried: block.has_queried(),
             is_failed: block.is_failed(),
+            snapshot,
+            guard: SnapshotGuard { _closer },
         })
     }
 
@@ -100,9 +100,15 @@ impl Session {
     }
 
     /// Continues a follower's block at the leader. If a step cannot be repeated, as after the loss
-    /// of a role that it has set, the block can only be rolled back.
-    pub fn continue_block(&mut self, carried: &CarriedBlock) {
-        let repeated = self.repeat_steps(carried);
+    /// of a role that it has set, or if its snapshot is gone, the block can only be rolled back.
+    pub async fn continue_block(&mut self, carried: &CarriedBlock) {
+        let mut repeated = self.repeat_steps(carried);
+        if let Some(snapshot) = carried.snapshot.filter(|_| repeated.is_ok()) {
+            self.env.open_transaction();
+            if let Some(transaction) = self.env.block.transaction_mut() {
+                repeated = Box::pin(adopt_snapshot(transaction, snapshot)).await;
+            }
+        }
         let block = &mut self.env.block;
         block.replace_revoked(repeated.err());
         if carried.has_queried {

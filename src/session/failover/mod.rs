@@ -168,22 +168,34 @@ impl Failover<'_> {
 
     /// Whether a follower can run a plan as a read without side effects.
     pub fn reads_anywhere(&self, plan: &Plan) -> bool {
-        self.suits_follower() && runs_on_follower(plan)
+        self.suits_follower() && runs_on_follower(plan) && self.suits_isolation(plan)
     }
 
-    /// Whether a follower can run statements with the session's settings and isolation level now.
+    /// Whether a follower may run a query at the isolation level of the open block.
+    fn suits_isolation(&self, plan: &Plan) -> bool {
+        let block = &self.env.block;
+        if !block.is_open()
+            || block.isolation(self.env.settings.parsed()) == Isolation::ReadCommitted
+        {
+            return true;
+        }
+        // Tools such as pg_dump begin with other queries, and then copy whole tables. The leader
+        // would have to fetch these from a snapshot here.
+        let is_of_application = block.has_queried() || !plan.system && !plan.tables.is_empty();
+        // Only the leader records the changes with which a write could conflict.
+        block.stays_read_only() && is_of_application
+    }
+
+    /// Whether a follower can run statements with the session's settings now.
     pub(crate) fn suits_follower(&self) -> bool {
         let parsed = self.env.settings.parsed();
-        let block = &self.env.block;
         // The leader ends sessions that seem to be idle for too long.
         let may_be_idle = parsed.idle_session_timeout.is_none();
         // It also knows what the session has written.
         let is_known = matches!(parsed.consistency, Consistency::Strong | Consistency::Any);
         // Only the leader reaches all replicas.
         let is_any = parsed.replica.is_none();
-        // A snapshot cannot move to the leader.
-        let can_move = !block.is_open() || block.isolation(parsed) == Isolation::ReadCommitted;
-        let is_suited = may_be_idle && is_known && is_any && can_move;
+        let is_suited = may_be_idle && is_known && is_any;
         is_suited && self.env.database.cluster().replicas.is_informed()
     }
 

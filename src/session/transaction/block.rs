@@ -213,6 +213,14 @@ impl TransactionBlock {
         self.modes.read_only.unwrap_or(defaults.read_only)
     }
 
+    /// Whether the block is read-only, and also after the end of any of its savepoints.
+    pub(crate) fn stays_read_only(&self) -> bool {
+        let earlier = self.savepoints.iter().map(|it| it.read_only);
+        earlier
+            .chain([self.modes.read_only])
+            .all(|it| it == Some(true))
+    }
+
     pub(crate) fn deferrable(&self) -> Option<bool> {
         self.modes.deferrable
     }

@@ -1,7 +1,12 @@
 //! The state with which a transaction block moves from a follower to the leader.
 //!
-//! Such a block is READ COMMITTED and has only read, so it has no snapshot, locks or rows.
+//! Such a block has only read, so it has no locks or rows. If it has a snapshot, it is READ ONLY,
+//! and the snapshot stays on the follower's replica.
 
+use std::sync::Arc;
+
+use pyql_endpoint::FollowerSnapshot;
+use pyql_leader::transaction::SnapshotCloser;
 use pyql_parser::command::TransactionModes;
 use serde::{Deserialize, Serialize};
 
@@ -9,13 +14,22 @@ use serde::{Deserialize, Serialize};
 const STEPS_MAX: usize = 64;
 
 /// An explicit transaction block that a follower has run so far.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub struct CarriedBlock {
     /// The value of `now()`.
     pub(crate) time: i64,
     pub(crate) steps: BlockSteps,
     pub(crate) has_queried: bool,
     pub(crate) is_failed: bool,
+    pub(crate) snapshot: Option<FollowerSnapshot>,
+    #[serde(skip)]
+    pub guard: SnapshotGuard,
+}
+
+/// Keeps the snapshot of a follower's block open, if it has one, so that a leader can adopt it.
+#[derive(Clone, Default)]
+pub struct SnapshotGuard {
+    pub(crate) _closer: Option<Arc<SnapshotCloser>>,
 }
 
 /// The changes of a block's modes, settings and savepoints, in order.

@@ -127,6 +127,7 @@ impl Fake {
         position.durable = request.upto;
         let asks = Stamp(1);
         Ok(ApplyResult {
+            retained_bytes: 0,
             position: position.clone(),
             outcomes,
             asks,
