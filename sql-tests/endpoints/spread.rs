@@ -15,7 +15,7 @@ const LONG: &str = "SELECT count(*) FROM numbers a, numbers b WHERE a.n + b.n > 
 const LONG_ANSWER: &str = "499500";
 
 /// The number of long reads within which each replica with a high weight must have answered one.
-const LONG_READS_MAX: usize = 200;
+const LONG_READS_MAX: usize = 40;
 
 const WEIGHTS: &str = "SELECT weight FROM pyql.replicas ORDER BY id";
 const HAVE_ANSWERED: &str = "SELECT reads > 0 FROM pyql.replicas ORDER BY id";

@@ -126,6 +126,7 @@ impl ClusterReadRequest {
             overlay: self.overlay.clone(),
             snapshot: self.snapshot.as_ref().map(|held| held.id),
             cancel: self.cancel.clone(),
+            until_rows: None,
             delegation: Delegation {
                 is_guarded: self.is_guarded,
                 only_whole,
@@ -485,11 +486,13 @@ async fn ask(
 ) -> Result<QueryRows, ReadError> {
     let member = &*attempt.member;
     let incarnation = attempt.incarnation.ok_or(UNKNOWN)?;
+    let measured = route.measure(cluster, attempt);
     let read = Read {
         schema,
+        until_rows: measured.clone().map(|it| it as _),
         ..request.for_replica(cluster, incarnation, attempt.only_whole)?
     };
-    let _busy = InFlightRead::on(member);
+    let _busy = measured.is_none().then(|| InFlightRead::on(member));
     let restart = request.context.restart_point();
     let began = cluster.runtime.now();
     let read = if attempt.only_whole {
@@ -497,6 +500,9 @@ async fn ask(
     } else {
         Some(member.endpoint.read(read).await)
     };
+    if let (Some(measured), Some(Ok(_))) = (measured, &read) {
+        measured.has_run.store(true, Ordering::Relaxed);
+    }
     let took = cluster.runtime.now().since(began);
     route.record(cluster, attempt, read.as_ref(), took);
     let read = match read {

@@ -9,10 +9,11 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use pyql_base::error::Result;
+use pyql_base::runtime::{Instant, Runtime};
 use pyql_catalog::{Cluster, Replica};
 use pyql_endpoint::{QueryMode, QueryRows, ReadError};
 use pyql_executor::dialect::tables;
@@ -21,7 +22,7 @@ use pyql_expression::query::Query;
 use pyql_expression::visit;
 use pyql_leader::chosen::ChosenReplica;
 use pyql_leader::cluster::DataCluster;
-use pyql_leader::read_times::{Expected, Shape};
+use pyql_leader::read_times::{Expected, ReadTimes, Shape};
 use pyql_leader::replica::Member;
 use pyql_leader::transaction::HeldSnapshot;
 use pyql_types::id::Incarnation;
@@ -281,7 +282,22 @@ impl Route {
         }
     }
 
-    /// Records the result of an attempt for later routes. It is `None` if the patience has run out.
+    /// Begins to measure an attempt on the node's own replica, if its time can affect a route.
+    pub(super) fn measure(&self, cluster: &DataCluster, attempt: &Attempt) -> Option<Arc<OwnRead>> {
+        let shape = self.shape.filter(|_| attempt.is_own())?;
+        attempt.member.in_flight.fetch_add(1, Ordering::Relaxed);
+        Some(Arc::new(OwnRead {
+            member: attempt.member.clone(),
+            times: cluster.read_times.clone(),
+            runtime: cluster.runtime.clone(),
+            shape,
+            began: cluster.runtime.now(),
+            has_run: AtomicBool::new(false),
+        }))
+    }
+
+    /// Records a failure, or the answer of a joined database, for later routes. The result is
+    /// `None` if the patience has run out.
     pub(super) fn record(
         &self,
         cluster: &DataCluster,
@@ -297,9 +313,6 @@ impl Route {
             (Some(Err(ReadError::CannotServe(_))), _) if took >= REFUSAL_MAX => {
                 times.record_failure(id, took, cluster.runtime.now());
             }
-            (Some(Ok(_)), Some(shape)) if attempt.is_own() => {
-                times.record_on_node(shape, took, cluster.runtime.now());
-            }
             (Some(Ok(_)) | None, Some(shape)) if attempt.only_whole => {
                 times.record_on_joined(shape, id, Some(took), cluster.runtime.now());
             }
@@ -309,6 +322,28 @@ impl Route {
                 times.record_on_joined(shape, id, None, cluster.runtime.now());
             }
             _ => {}
+        }
+    }
+}
+
+/// A read on the node's own replica. It is in flight until this is dropped, which records its time.
+pub(super) struct OwnRead {
+    member: Arc<Member>,
+    times: Arc<ReadTimes>,
+    runtime: Runtime,
+    shape: Shape,
+    began: Instant,
+    /// Whether the replica has accepted the read.
+    pub(super) has_run: AtomicBool,
+}
+
+impl Drop for OwnRead {
+    fn drop(&mut self) {
+        self.member.in_flight.fetch_sub(1, Ordering::Relaxed);
+        if *self.has_run.get_mut() {
+            let now = self.runtime.now();
+            self.times
+                .record_on_node(self.shape, now.since(self.began), now);
         }
     }
 }

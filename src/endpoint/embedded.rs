@@ -429,7 +429,8 @@ impl Endpoint for Embedded {
             snapshot: request.snapshot.map(|SnapshotId(id)| HeldId(id)),
             cancel: request.cancel,
         };
-        let (snapshot, answer) = self.reader.read(read, admit).await?;
+        let read = self.reader.read_holding(read, admit, request.until_rows);
+        let (snapshot, answer) = read.await?;
         if wal_index::losses() != losses {
             return Err(ReadError::CannotServe("the index of its log was truncated"));
         }

@@ -37,6 +37,7 @@ use async_trait::async_trait;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Agent, EngineKind, SequenceValues};
+use pyql_executor::read::UntilRows;
 use pyql_executor::sizes::SizeEstimate;
 use pyql_expression::context::Context;
 use pyql_expression::monitor::Stored;
@@ -471,6 +472,8 @@ pub struct Read {
     pub snapshot: Option<SnapshotId>,
     pub cancel: CancellationToken,
     pub delegation: Delegation,
+    /// Only a replica in this process keeps it, since the others answer with their first rows.
+    pub until_rows: Option<UntilRows>,
 }
 
 /// The terms on which a replica in another process answers a query.

@@ -8,6 +8,7 @@
 mod held;
 pub mod now;
 
+use std::cell::Cell;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -113,6 +114,9 @@ impl From<ReadFailure> for Error {
 /// Decides whether a read may use a snapshot.
 pub type Admit = Arc<dyn Fn(SnapshotPosition) -> Result<(), ReadFailure> + Send + Sync>;
 
+/// A value that a query keeps until it has computed its first rows, or has ended.
+pub type UntilRows = Arc<dyn Send + Sync>;
+
 /// The rows of a query.
 #[derive(Debug)]
 pub enum Answer {
@@ -185,6 +189,17 @@ impl Reader {
         request: ReadRequest,
         admit: Admit,
     ) -> Result<(SnapshotPosition, Answer), ReadFailure> {
+        self.read_holding(request, admit, None).await
+    }
+
+    /// Like [`Reader::read`], which returns a stream before it has rows. `until_rows` tells the
+    /// caller when it has.
+    pub async fn read_holding(
+        &self,
+        request: ReadRequest,
+        admit: Admit,
+        until_rows: Option<UntilRows>,
+    ) -> Result<(SnapshotPosition, Answer), ReadFailure> {
         let overlay = request.overlay.as_deref();
         let limits = &request.context.limits;
         let rendered = limits.run(|| self.plans.get(&request.query, overlay))?;
@@ -217,6 +232,7 @@ impl Reader {
             cancel: request.cancel.clone(),
             closing: self.closing.clone(),
             opened: Some(opened),
+            until_rows: Cell::new(until_rows),
             rows,
             gathered: Vec::new(),
             ended: false,
@@ -409,6 +425,7 @@ struct StreamingQuery {
     cancel: CancellationToken,
     closing: CancellationToken,
     opened: Option<oneshot::Sender<Result<SnapshotPosition, ReadFailure>>>,
+    until_rows: Cell<Option<UntilRows>>,
     rows: mpsc::Sender<Result<Vec<Row>>>,
     /// Batches that were buffered to release the snapshot for another query.
     gathered: Vec<Vec<Row>>,
@@ -473,6 +490,7 @@ impl StreamingQuery {
         let mut gathered_bytes = 0;
         let mut pass = |batch: Vec<Row>, bytes: usize| {
             scope::hand_over_rows();
+            self.until_rows.set(None);
             if gathered.is_empty() {
                 match self.send(batch, bytes, source, turn)? {
                     Sending::Sent => return Ok(()),

@@ -58,7 +58,7 @@ pub struct DataCluster {
     pub channels: Channels,
     pub prepared: PreparedOwners,
     pub statistics: Statistics,
-    pub read_times: ReadTimes,
+    pub read_times: Arc<ReadTimes>,
     /// The next value of `txid_current()`.
     transaction_number: AtomicU64,
     pub allocator: Arc<SequenceAllocator>,
@@ -138,7 +138,7 @@ impl DataCluster {
         let cluster = DataCluster {
             id,
             statistics: Statistics::new(runtime.unix_micros() + UNIX_EPOCH),
-            read_times: ReadTimes::default(),
+            read_times: Arc::default(),
             runtime,
             log,
             replicas,

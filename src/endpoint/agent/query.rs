@@ -85,6 +85,7 @@ impl AgentReplica {
                 overlay: None,
                 snapshot: None,
                 cancel: CancellationToken::new(),
+                until_rows: None,
                 delegation: crate::Delegation::default(),
             };
             let rows = match engine {

@@ -213,6 +213,7 @@ fn select(position: &ReplicaPosition, level: ReadLevel) -> Read {
         locks: Vec::new(),
     };
     Read {
+        until_rows: None,
         delegation: crate::Delegation::default(),
         incarnation: position.incarnation,
         level,
