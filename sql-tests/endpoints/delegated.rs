@@ -2,8 +2,7 @@
 
 use std::time::Instant;
 
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
+use futures::future::join_all;
 use tokio_postgres::{Client, NoTls};
 
 use super::alone::{Joined, consists_of, counted_reads, print_share};
@@ -63,9 +62,9 @@ CREATE USER ann;
 GRANT CONNECT ON DATABASE sent TO ann;
 GRANT ALL ON items, parts, secrets, over_secrets, unchanged, computed TO ann;";
 
-/// The bounds of an agent: the queries that run at once, and all that it takes.
+/// The bounds of an agent: the queries of one user that run at once, and that have connections.
 const RUNNING_MAX: usize = 8;
-const OPEN_MAX: usize = 32;
+const CONNECTED_MAX: usize = 20;
 
 /// Starts a node with a data cluster, which a database joins.
 async fn start(joined: Joined, extra: &[&str]) -> (Testbed, super::Agent) {
@@ -257,24 +256,54 @@ async fn locked(testbed: &Testbed, database: &str) -> Client {
 const WAITING: &str = "SELECT count(*) FROM pg_stat_activity, pg_stat_clear_snapshot() \
     WHERE wait_event = 'relation' AND datname = current_database() AND query LIKE '%count(%'";
 
+/// One user's long queries and open cursors hold up neither other users nor writes.
 pub(crate) async fn queries_are_bounded() {
-    let (testbed, _agent) = start(Joined::Server(Engine::Postgres), &[]).await;
+    let (testbed, _agent) = start(Joined::Server(Engine::Postgres), &["--no-embedded"]).await;
+    let client = testbed.client(NAME).await;
+    consists_of(&client, "postgres in_sync").await;
+    let ann = reader(&testbed).await;
     let mut clients = Vec::new();
-    for _ in 0..OPEN_MAX + 2 {
-        clients.push(on_agent(&testbed).await);
+    for _ in 0..2 * CONNECTED_MAX {
+        clients.push(testbed.client(NAME).await);
     }
     let direct = locked(&testbed, NAME).await;
-    let mut answers = FuturesUnordered::from_iter(clients.iter().map(|it| answer(it, COUNT)));
-    for _ in 0..2 {
-        assert_eq!(answers.next().await.expect("a query is refused"), "57P03");
+    let meanwhile = async {
+        becomes(&direct, WAITING, &RUNNING_MAX.to_string()).await;
+        run(&client, "INSERT INTO parts SELECT max(id) + 1 FROM parts").await;
+        assert_eq!(answer(&ann, "SELECT max(id) FROM parts").await, "3");
+        assert_eq!(answer(&direct, WAITING).await, RUNNING_MAX.to_string());
+        run(&direct, "COMMIT").await;
+    };
+    let answers = join_all(clients.iter().map(|it| answer(it, COUNT)));
+    assert_eq!(
+        tokio::join!(answers, meanwhile).0,
+        ["3000"; 2 * CONNECTED_MAX]
+    );
+
+    run(&ann, "BEGIN").await;
+    let large = "SELECT repeat('x', 20000) FROM items";
+    for number in 0..=CONNECTED_MAX {
+        run(
+            &ann,
+            &format!("DECLARE c{number} NO SCROLL CURSOR FOR {large}; FETCH c{number}"),
+        )
+        .await;
     }
-    becomes(&direct, WAITING, &RUNNING_MAX.to_string()).await;
-    // The replica still applies writes.
-    let client = testbed.client(NAME).await;
-    run(&client, "INSERT INTO parts VALUES (3, 'three')").await;
-    assert_eq!(answer(&direct, "SELECT count(*) FROM parts").await, "4");
-    run(&direct, "COMMIT").await;
-    assert_eq!(answers.collect::<Vec<_>>().await, ["3000"; OPEN_MAX]);
+    assert_eq!(watched(&client, COUNT).await, ("3000".to_owned(), true));
+    assert_eq!(answer(&ann, COUNT).await, "3000");
+}
+
+/// Creates a user who may only read, and connects as that user.
+async fn reader(testbed: &Testbed) -> Client {
+    let admin = testbed.client(NAME).await;
+    run(&admin, "CREATE USER ann PASSWORD 'ann12345'").await;
+    run(&admin, "GRANT CONNECT ON DATABASE sent TO ann").await;
+    run(&admin, "GRANT SELECT ON items, parts TO ann").await;
+    testbed
+        .node
+        .client_as("ann", "ann12345", NAME)
+        .await
+        .expect("she can log in")
 }
 
 /// An agent that is killed before the first row costs a retry. The queries of a killed node end.

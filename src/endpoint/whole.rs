@@ -6,6 +6,7 @@
 //!
 //! Not handled: queries that must see an overlay. Their rows are fetched.
 
+mod admission;
 pub(crate) mod client;
 mod codec;
 pub(crate) mod job;

@@ -23,7 +23,7 @@ use crate::reads::source::{SharedSnapshot, SnapshotSource, SourceSnapshot};
 
 /// The maximum number of idle connections: enough for the queries that run at once, and those
 /// that are ending their snapshots.
-const IDLE_MAX: usize = 12;
+const IDLE_MAX: usize = 20;
 
 /// The connections for reading.
 #[derive(Clone)]

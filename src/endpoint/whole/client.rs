@@ -23,8 +23,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::codec;
 use super::message::{
-    KEEP_EVERY, PENDING_AFTER, QueryAnswer, QueryId, QueryRequest, QueryStep, ResultPart,
-    SentContext, SentError, UNANNOUNCED_BYTES_MAX,
+    KEEP_EVERY, PENDING_AFTER, QueryAccount, QueryAnswer, QueryId, QueryRequest, QueryStep,
+    ResultPart, SentContext, SentError, UNANNOUNCED_BYTES_MAX,
 };
 use crate::calls::{ReplicaClient, TRANSIT_MAX};
 use crate::message::{EndpointAnswer, EndpointRequest};
@@ -143,6 +143,10 @@ impl WholeReads {
         }
         Ok(QueryRequest {
             format: Format::own(),
+            account: QueryAccount {
+                user: xxh3_64(read.context.actor.login.as_bytes()),
+                writes: matches!(read.level, ReadLevel::Evaluate(_)) && read.snapshot.is_none(),
+            },
             incarnation: read.incarnation,
             level: read.level,
             schema: read.schema,
@@ -268,14 +272,22 @@ impl SentQuery {
     async fn next(&mut self) -> Result<QueryAnswer, Fault> {
         let mut announced = None;
         loop {
+            let asked_at = self.calls.runtime.now();
             let answer = self.ask(announced).await?;
             self.is_open = !answer.is_last();
             if matches!(answer, QueryAnswer::Pending) {
+                // Only an agent that answers too early is waited for.
+                self.calls
+                    .runtime
+                    .sleep_until(asked_at + PENDING_AFTER / 2)
+                    .await;
                 continue;
             }
             self.number += 1;
             match answer {
-                QueryAnswer::Announced(bytes) => announced = Some(bytes.min(ANNOUNCED_BYTES_MAX)),
+                QueryAnswer::Announced(bytes) if announced.is_none() => {
+                    announced = Some(bytes.min(ANNOUNCED_BYTES_MAX));
+                }
                 answer => return Ok(answer),
             }
         }

@@ -5,10 +5,12 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use pyql_base::limits::NodeLimits;
+use pyql_base::runtime::{Runtime, Share};
 use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
 use pyql_executor::read::{Admit, ReadFailure};
@@ -16,19 +18,19 @@ use pyql_expression::context::Context;
 use pyql_expression::query::Query;
 use pyql_types::id::{Index, SchemaVersion};
 use pyql_types::{Row, row_bytes};
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use super::admission::{QueryAdmission, QueryTurn};
 use super::codec;
-use super::message::{QueryAnswer, QueryRequest, ResultPart, UNANNOUNCED_BYTES_MAX};
+use super::message::{QueryAccount, QueryAnswer, QueryRequest, ResultPart, UNANNOUNCED_BYTES_MAX};
 use crate::gate::Gate;
 use crate::reads::pinned::{Pinned, PinnedSnapshots};
 use crate::reads::source::SharedSnapshot;
 use crate::{Fault, ReadLevel};
 
-/// The maximum number of queries that the database works on at once, so that it has time left for
-/// applying the log. Queries that wait for their clients do not count.
-const RUNNING_MAX: usize = 8;
+/// The time for which a query waits for others to return their connections.
+const CONNECTION_WAIT: Duration = Duration::from_secs(1);
 
 /// The size in bytes from which collected rows are sent.
 const PART_BYTES: usize = 1 << 20;
@@ -46,11 +48,12 @@ pub(crate) trait QuerySource: Send + Sync {
 
 /// What the queries of one replica share.
 pub(super) struct QueryRunner {
+    runtime: Runtime,
     pub(super) gate: Arc<Gate>,
     source: Box<dyn QuerySource>,
     pinned: Arc<PinnedSnapshots>,
     limits: Arc<NodeLimits>,
-    turns: Semaphore,
+    admission: QueryAdmission,
     decoded: Mutex<DecodedQueries>,
 }
 
@@ -69,7 +72,7 @@ pub(crate) struct QueryJob<'a> {
     pub(crate) cancel: &'a CancellationToken,
     runner: &'a QueryRunner,
     answers: &'a mpsc::Sender<QueryAnswer>,
-    turn: Option<SemaphorePermit<'a>>,
+    turn: Option<QueryTurn<'a>>,
     /// The snapshot whose rows the query must see, unless it reads the newest.
     pinned: Option<Arc<Pinned>>,
     /// See [`ResultPart`].
@@ -85,13 +88,15 @@ impl QueryRunner {
         gate: &Arc<Gate>,
         pinned: &Arc<PinnedSnapshots>,
         limits: NodeLimits,
+        runtime: &Runtime,
     ) -> QueryRunner {
         QueryRunner {
+            runtime: runtime.clone(),
             gate: gate.clone(),
             source,
             pinned: pinned.clone(),
             limits: Arc::new(limits),
-            turns: Semaphore::new(RUNNING_MAX),
+            admission: QueryAdmission::new(),
             decoded: Mutex::default(),
         }
     }
@@ -132,8 +137,10 @@ impl QueryJob<'_> {
         if request.may_wait {
             self.wait_for_turn().await?;
         } else if !request.explains {
-            self.turn = Some(runner.turns.try_acquire().map_err(|_| QueryAnswer::Busy)?);
+            let turn = runner.admission.try_turn(request.account);
+            self.turn = Some(turn.ok_or(QueryAnswer::Busy)?);
         }
+        let _connection = self.count_connection().await?;
         let (level, incarnation) = (request.level, request.incarnation);
         runner.gate.enter(level, incarnation).await?;
         let gate = runner.gate.clone();
@@ -148,11 +155,27 @@ impl QueryJob<'_> {
         runner.source.run(self, admit).await
     }
 
-    /// Waits until fewer than [`RUNNING_MAX`] other queries run. The node bounds the wait.
+    /// Waits until the database may work on the query. The statement's time limit bounds the wait.
     async fn wait_for_turn(&mut self) -> Result<(), QueryAnswer> {
-        let turn = self.cancel.run_until_cancelled(self.runner.turns.acquire());
-        self.turn = Some(turn.await.and_then(Result::ok).ok_or_else(ended)?);
+        let turn = self.runner.admission.turn(self.request.account);
+        let turn = self.cancel.run_until_cancelled(turn);
+        self.turn = Some(turn.await.flatten().ok_or_else(ended)?);
         Ok(())
+    }
+
+    /// Waits until the account may have another connection. After [`CONNECTION_WAIT`] the query is
+    /// refused, since its own session may have the cursors that keep them.
+    async fn count_connection(&self) -> Result<Share<QueryAccount>, QueryAnswer> {
+        let runtime = &self.runner.runtime;
+        let deadline = runtime.now() + CONNECTION_WAIT;
+        loop {
+            match self.runner.admission.connect(self.request.account) {
+                Some(share) => return Ok(share),
+                None if !self.request.may_wait => return Err(QueryAnswer::Busy),
+                None if runtime.now() < deadline => runtime.sleep(CONNECTION_WAIT / 100).await,
+                None => return Err(QueryAnswer::Unfinished("too many open cursors".to_owned())),
+            }
+        }
     }
 
     /// Returns the query and its context, for the schema whose version the request names.

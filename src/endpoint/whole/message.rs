@@ -45,11 +45,21 @@ pub enum QueryStep {
     Close,
 }
 
+/// The queries that have one share of a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct QueryAccount {
+    /// A hash of the name with which the user has logged in.
+    pub user: u64,
+    /// Whether they find the rows of writes, which do not wait for the user's reads.
+    pub writes: bool,
+}
+
 /// A bound query, with all that its result depends on.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct QueryRequest {
     /// The format of the node. In another one, the same bytes may be another query.
     pub format: Format,
+    pub account: QueryAccount,
     pub incarnation: Incarnation,
     pub level: ReadLevel,
     pub schema: SchemaVersion,

@@ -9,22 +9,22 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyql_base::limits::NodeLimits;
-use pyql_base::runtime::{Runtime, TaskSet};
+use pyql_base::runtime::{Runtime, Shares, TaskSet};
 use pyql_types::id::Index;
-use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use super::job::{QueryRunner, QuerySource, ended};
 use super::message::{
-    ABANDONED_AFTER, PENDING_AFTER, QueryAnswer, QueryId, QueryRequest, QueryStep,
+    ABANDONED_AFTER, PENDING_AFTER, QueryAccount, QueryAnswer, QueryId, QueryRequest, QueryStep,
 };
 use crate::gate::Gate;
 use crate::message::{EndpointAnswer, Fetched};
 use crate::reads::pinned::PinnedSnapshots;
 
-/// The maximum number of queries that run, wait for their turn or wait for their clients. Each may
-/// have a connection to the database.
-const OPEN_MAX: usize = 32;
+/// The maximum number of queries that run, wait for their turn or wait for their clients; see
+/// [`Shares`].
+const OPEN_MAX: usize = 512;
 
 /// The number of answers that wait for the node: one part and its announcement.
 const ANSWERS_AHEAD: usize = 2;
@@ -37,7 +37,7 @@ pub struct QueryService {
     runtime: Runtime,
     runner: Arc<QueryRunner>,
     open: Arc<Mutex<HashMap<QueryId, Arc<OpenQuery>>>>,
-    places: Arc<Semaphore>,
+    places: Arc<Shares<QueryAccount>>,
     tasks: TaskSet,
 }
 
@@ -61,9 +61,9 @@ impl QueryService {
         let limits = NodeLimits::new(None, path.parent().unwrap_or(path));
         QueryService {
             runtime: runtime.clone(),
-            runner: Arc::new(QueryRunner::new(source, gate, pinned, limits)),
+            runner: Arc::new(QueryRunner::new(source, gate, pinned, limits, runtime)),
             open: Arc::default(),
-            places: Arc::new(Semaphore::new(OPEN_MAX)),
+            places: Shares::new(OPEN_MAX),
             tasks: TaskSet::new(runtime),
         }
     }
@@ -91,7 +91,7 @@ impl QueryService {
 
     /// Starts a query. `None` if there are too many.
     fn begin(&self, id: QueryId, request: Box<QueryRequest>) -> Option<Arc<OpenQuery>> {
-        let place = self.places.clone().try_acquire_owned().ok()?;
+        let place = self.places.take(&request.account)?;
         let (sender, receiver) = mpsc::channel(ANSWERS_AHEAD);
         let query = Arc::new(OpenQuery {
             answers: tokio::sync::Mutex::new((0, receiver)),
