@@ -291,6 +291,15 @@ pub(crate) async fn queries_are_bounded() {
     }
     assert_eq!(watched(&client, COUNT).await, ("3000".to_owned(), true));
     assert_eq!(answer(&ann, COUNT).await, "3000");
+    // Changes of other tables do not end the cursors.
+    run(
+        &client,
+        "CREATE TABLE more (); TRUNCATE parts; ALTER TABLE parts ADD extra int",
+    )
+    .await;
+    run(&ann, "MOVE ALL c0").await;
+    run(&client, "TRUNCATE items").await;
+    assert_eq!(answer(&ann, "MOVE ALL c1").await, "57P03");
 }
 
 /// Creates a user who may only read, and connects as that user.

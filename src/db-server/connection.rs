@@ -138,8 +138,8 @@ pub trait QueryConnection: Send {
         call: QueryCall<'_>,
     ) -> std::result::Result<WholeQuery, QueryFailure>;
 
-    /// Runs the query that was translated last, once, in the open snapshot. After a failure, or if
-    /// the stream is dropped before its end, the connection must not be used again.
+    /// Runs the query that was translated last, once, as the last use of the open snapshot. After a
+    /// failure, or if the stream is dropped before its end, the connection must not be used again.
     async fn run<'a>(
         &'a mut self,
         query: &'a WholeQuery,

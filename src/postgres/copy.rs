@@ -24,7 +24,7 @@ pub(super) async fn replace(
     session
         .run("BEGIN; CREATE SCHEMA IF NOT EXISTS public")
         .await?;
-    session.exclude_snapshots().await?;
+    session.exclude_snapshots(&[]).await?;
     for table in source.schema.tables.values() {
         // A table that was dropped and made again in the meantime inherits no privileges.
         let earlier = old.and_then(|old| old.table_named(table.namespace, &table.name));

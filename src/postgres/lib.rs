@@ -81,6 +81,7 @@ impl Server for Config {
         Ok(Box::new(reading::PostgresReader {
             session,
             cursor: None,
+            scope: session::QueryScope::UNLIMITED,
         }))
     }
 

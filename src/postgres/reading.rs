@@ -9,6 +9,7 @@ use futures::stream::{BoxStream, Fuse, try_unfold};
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{LookUp, Outcomes, QueryConnection, Result, SMALL_BYTES};
 use pyql_db_server::query::{Cancellation, QueryCall, QueryFailure, RowBatches, WholeQuery};
+use pyql_executor::dialect;
 use pyql_sqlite::position::LogPosition;
 use pyql_sqlite::transfer::READ_BYTES;
 use pyql_types::fetch::{Condition, NthValue};
@@ -18,7 +19,7 @@ use tokio_postgres::RowStream;
 
 use super::fetch::{self, RowsWhere};
 use super::schema::side_table;
-use super::session::Session;
+use super::session::{QueryScope, Session};
 use super::values::{Parameter, receive_row};
 use super::{edits, position, rows, running, translate};
 use crate::errors::{RowFields, storage_error};
@@ -27,6 +28,8 @@ pub(super) struct PostgresReader {
     pub(super) session: Session,
     /// The open cursor, if some of the rows that satisfy conditions were read.
     pub(super) cursor: Option<RowsWhere>,
+    /// That of the query that was translated last.
+    pub(super) scope: QueryScope,
 }
 
 #[async_trait]
@@ -35,6 +38,11 @@ impl QueryConnection for PostgresReader {
         &mut self,
         call: QueryCall<'_>,
     ) -> std::result::Result<WholeQuery, QueryFailure> {
+        self.scope = QueryScope {
+            tables: dialect::tables(call.query),
+            row_bytes: call.context.limits.statement_bytes(),
+            temporary_bytes: call.context.limits.temporary_bytes(),
+        };
         Ok(translate::translate(call, self.session.version())?)
     }
 
@@ -42,7 +50,7 @@ impl QueryConnection for PostgresReader {
         &'a mut self,
         query: &'a WholeQuery,
     ) -> std::result::Result<RowBatches<'a>, QueryFailure> {
-        running::run(&mut self.session, query).await
+        running::run(&mut self.session, query, &self.scope).await
     }
 
     fn cancellation(&self) -> Box<dyn Cancellation> {

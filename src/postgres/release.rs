@@ -36,7 +36,7 @@ pub(super) async fn release(
     let own = read_types(session).await?;
     // Definitions name tables and sequences without their schema.
     session.run("BEGIN; SET LOCAL search_path = public").await?;
-    session.exclude_snapshots().await?;
+    session.exclude_snapshots(&[]).await?;
     // This locks all tables, so that no later step fails for that reason.
     session.run(edits::DROP).await?;
     for table in schema

@@ -12,14 +12,15 @@ use tokio_postgres::RowStream;
 use tokio_postgres::types::Type as ServerType;
 
 use super::errors::storage_error;
-use super::session::Session;
+use super::session::{QueryScope, Session};
 use super::stored::server_type;
 use super::values::{Parameter, receive};
 
-/// Starts a query in the open snapshot.
+/// Starts a query as the last one of the open snapshot.
 pub(super) async fn run<'a>(
     session: &'a mut Session,
     query: &'a WholeQuery,
+    scope: &'a QueryScope,
 ) -> Result<RowBatches<'a>, QueryFailure> {
     let mut parameters = Vec::with_capacity(query.parameters.len());
     for (ty, value) in &query.parameters {
@@ -27,11 +28,13 @@ pub(super) async fn run<'a>(
         let declared = declared.ok_or_else(|| Untranslatable(format!("a value of type {ty}")))?;
         parameters.push((Parameter::value(value, ty), declared));
     }
-    let rows = session.stream_optimized(&query.text, parameters).await?;
+    let rows = session
+        .stream_optimized(&query.text, parameters, scope)
+        .await?;
     let rows = Box::pin(rows.map_err(failure)?.fuse());
     let session = &*session;
     let batches = try_unfold(rows, move |mut rows| async move {
-        let batch = next_batch(rows.as_mut(), &query.columns);
+        let batch = next_batch(rows.as_mut(), &query.columns, scope.row_bytes);
         let batch = session.wait(batch).await??;
         Ok((!batch.is_empty()).then_some((batch, rows)))
     });
@@ -42,6 +45,7 @@ pub(super) async fn run<'a>(
 async fn next_batch(
     mut rows: Pin<&mut Fuse<RowStream>>,
     columns: &[Type],
+    row_bytes_max: usize,
 ) -> Result<Vec<Row>, QueryFailure> {
     let other_type = || Untranslatable("a result of another type".to_owned());
     let mut batch = Vec::new();
@@ -52,6 +56,9 @@ async fn next_batch(
         let received = received.map_err(failure)?;
         if batch.is_empty() && !has_types(&received, columns) {
             return Err(other_type().into());
+        }
+        if received.raw_size_bytes() > row_bytes_max {
+            return Err(Untranslatable("the size of a row".to_owned()).into());
         }
         let mut row = Row::with_capacity(columns.len());
         for (position, ty) in columns.iter().enumerate() {

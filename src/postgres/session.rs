@@ -17,6 +17,8 @@ use pyql_base::runtime::Runtime;
 use pyql_db_server::query::Cancellation;
 use pyql_parser::parse::literal;
 use pyql_sqlite::StorageError;
+use pyql_types::id::TableId;
+use pyql_types::name::joined;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, CopyInSink, Row, RowStream, Statement};
 
@@ -35,6 +37,9 @@ const CONNECT_MAX: Duration = Duration::from_secs(10);
 const LOCK_CLASS: i32 = i32::from_be_bytes(*b"pyql");
 const WRITER_LOCK: i32 = 1;
 const SNAPSHOT_LOCK: i32 = 2;
+
+/// The class of the advisory locks that a translated query has on the ids of its tables.
+const TABLE_LOCK_CLASS: i32 = LOCK_CLASS + 1;
 
 /// The time for which a change of tables waits for the sessions that it has ended, and the number
 /// of times that it ends those that have opened a snapshot in the meantime.
@@ -96,8 +101,26 @@ pub struct Session {
     connection: WatchedConnection,
     /// The server's major version.
     version: i32,
+    /// Whether `temp_file_limit` is set for each query: the user may, and the owner has not set it.
+    limits_files: bool,
     statements: HashMap<String, Statement>,
     queue: Vec<QueuedStatement>,
+}
+
+/// The tables and the limits of a translated query.
+pub(super) struct QueryScope {
+    pub(super) tables: Vec<TableId>,
+    /// A larger row is not decoded, which would take several times its size.
+    pub(super) row_bytes: usize,
+    pub(super) temporary_bytes: u64,
+}
+
+impl QueryScope {
+    pub(super) const UNLIMITED: QueryScope = QueryScope {
+        tables: Vec::new(),
+        row_bytes: usize::MAX,
+        temporary_bytes: u64::MAX,
+    };
 }
 
 struct QueuedStatement {
@@ -121,6 +144,7 @@ impl Session {
                 connection: opened
                     .map_err(|_| StorageError::failed("PostgreSQL does not answer"))??,
                 version: 0,
+                limits_files: false,
                 statements: HashMap::new(),
                 queue: Vec::new(),
             };
@@ -128,7 +152,8 @@ impl Session {
                 .run(&format!("{SETTINGS}{LOOK_UP_PLANS}{KEEP_ALIVE}"))
                 .await?;
             let sql = "SELECT current_setting('server_version_num')::int, \
-                   current_setting('server_encoding')";
+                   current_setting('server_encoding'), current_setting('is_superuser')::bool \
+                   AND current_setting('temp_file_limit') = '-1'";
             let found = session.fetch(sql, Vec::new()).await?;
             let found = found.first().ok_or_else(|| gone("settings"))?;
             let (version, encoding): (i32, &str) = (found.field(0)?, found.field(1)?);
@@ -138,6 +163,7 @@ impl Session {
                  with {encoding}"
                 )));
             }
+            session.limits_files = found.field(2)?;
             session.version = version / 10_000;
             Ok(session)
         })
@@ -210,8 +236,8 @@ impl Session {
     /// Ends the snapshot.
     pub(super) async fn close_snapshot(&mut self) -> Result<(), StorageError> {
         self.queue("COMMIT", Vec::new()).await?;
-        let unlock = format!("SELECT pg_advisory_unlock_shared({LOCK_CLASS}, {SNAPSHOT_LOCK})");
-        self.queue(&unlock, Vec::new()).await?;
+        self.queue("SELECT pg_advisory_unlock_all()", Vec::new())
+            .await?;
         self.send().await.map(drop)
     }
 
@@ -221,23 +247,32 @@ impl Session {
         self.statements.retain(|sql, _| lasting(sql));
     }
 
-    /// Ends the sessions that have snapshots, with their running queries, and prevents others
-    /// until the end of the transaction.
-    pub(super) async fn exclude_snapshots(&mut self) -> Result<(), StorageError> {
-        let class = LOCK_CLASS;
-        let object = SNAPSHOT_LOCK;
-        // A session may open a snapshot between the two steps, and start a long query.
+    /// Ends the sessions with snapshots in which they may read one of these tables, or any table
+    /// if none is named. Prevents new snapshots until the end of the transaction.
+    pub(super) async fn exclude_snapshots(
+        &mut self,
+        tables: &[TableId],
+    ) -> Result<(), StorageError> {
+        let end = "PERFORM pg_terminate_backend(pid) FROM pg_locks WHERE locktype = 'advisory' \
+             AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
+             AND pid <> pg_backend_pid()";
+        let of_tables = match tables {
+            [] => String::new(),
+            _ => format!(
+                "AND objid IN ({})",
+                joined(tables.iter().map(TableId::to_string))
+            ),
+        };
+        // A session may open a snapshot between the first two steps, and start a long query.
         self.run(&format!(
             "DO $$ DECLARE usual text := current_setting('lock_timeout'); BEGIN \
              SET LOCAL lock_timeout = '{EXCLUSION_WAIT}'; \
              FOR attempt IN 1..{EXCLUSION_ATTEMPTS} LOOP BEGIN \
-             PERFORM pg_terminate_backend(pid) FROM pg_locks \
-             WHERE locktype = 'advisory' AND classid = {class}::oid AND objid = {object}::oid \
-             AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
-             AND pid <> pg_backend_pid(); \
-             PERFORM pg_advisory_xact_lock({class}, {object}); EXIT; \
+             {end} AND classid = {LOCK_CLASS} AND objid = {SNAPSHOT_LOCK}; \
+             PERFORM pg_advisory_xact_lock({LOCK_CLASS}, {SNAPSHOT_LOCK}); EXIT; \
              EXCEPTION WHEN lock_not_available THEN \
              IF attempt = {EXCLUSION_ATTEMPTS} THEN RAISE; END IF; END; END LOOP; \
+             {end} AND classid = {TABLE_LOCK_CLASS} {of_tables}; \
              PERFORM set_config('lock_timeout', usual, true); END $$"
         ))
         .await
@@ -339,14 +374,28 @@ impl Session {
         &mut self,
         sql: &str,
         parameters: Vec<(Parameter, Type)>,
+        scope: &QueryScope,
     ) -> Result<Result<RowStream, tokio_postgres::Error>, StorageError> {
+        // The snapshot reads no other tables from now on, so their changes need not end it.
+        let lock = |id: &TableId| {
+            format!("SELECT pg_advisory_xact_lock_shared({TABLE_LOCK_CLASS}, {id});")
+        };
+        let mut before: String = scope.tables.iter().map(lock).collect();
+        if !scope.tables.is_empty() {
+            before += "SELECT pg_advisory_unlock_all();";
+        }
+        before += OPTIMIZED_PLANS;
+        if self.limits_files {
+            let kib = (scope.temporary_bytes >> 10).min(i32::MAX as u64);
+            before += &format!("SET LOCAL temp_file_limit = {kib}");
+        }
         self.send().await?;
         let bytes = sql.len() + parameters.iter().map(|it| it.0.size()).sum::<usize>();
         let client = self.connection.client();
         // Each statement is sent when it is first polled. The answer to the last follows all rows,
         // so it is not awaited. If it fails, so does the transaction.
         let started = try_join3(
-            client.batch_execute(OPTIMIZED_PLANS),
+            client.batch_execute(&before),
             client.query_typed_raw(sql, parameters),
             async {
                 let sent = client.batch_execute(LOOK_UP_PLANS).now_or_never();

@@ -45,7 +45,6 @@ pub(super) fn translate(call: QueryCall<'_>, version: i32) -> Result<WholeQuery,
         text: translator.query(call.query)?,
         parameters: translator.parameters,
         columns: call.query.columns.iter().map(|it| it.ty.clone()).collect(),
-        // A query is refused if it depends on a setting that differs from the server's session.
     })
 }
 

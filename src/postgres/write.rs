@@ -29,7 +29,7 @@ pub(super) async fn write(
     let table = &changes.table;
     let name = table.qualified();
     if changes.emptied {
-        session.exclude_snapshots().await?;
+        session.exclude_snapshots(&[table.id]).await?;
         let sides = changes.entries.iter().map(|it| side_table(it.index));
         let tables = joined(std::iter::once(name.clone()).chain(sides));
         session.run(&format!("TRUNCATE {tables}")).await?;

@@ -99,13 +99,13 @@ impl WriteConnection for Session {
         write::write(self, changes).await
     }
 
-    async fn begin_steps(&mut self, _: &Schema, steps: &[DdlBatch<'_>]) -> Result<()> {
-        if steps
-            .iter()
-            .flat_map(|it| it.changes)
-            .any(|it| it.table().is_some())
-        {
-            self.exclude_snapshots().await?;
+    async fn begin_steps(&mut self, before: &Schema, steps: &[DdlBatch<'_>]) -> Result<()> {
+        let changes = steps.iter().flat_map(|it| it.changes);
+        let mut tables: Vec<_> = changes.filter_map(SchemaChange::table).collect();
+        // No snapshot knows the new ones.
+        tables.retain(|id| before.table(*id).is_some());
+        if !tables.is_empty() {
+            self.exclude_snapshots(&tables).await?;
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use pyql_parser::keywords::{Exclusion, FrameUnits};
 use pyql_types::{Type, Value};
 
 use super::Translator;
-use super::functions::{COUNT_MAX, FIELDS, INTERVAL_FIELDS, Rule, rule};
+use super::functions::{COUNT_MAX, FIELDS, INTERVAL_FIELDS, Rule, SHORT_BYTES_MAX, rule};
 use super::types::{
     Translated, collated, is_plain, is_utc, refuse, require_equality, require_order,
 };
@@ -127,6 +127,14 @@ impl Translator<'_> {
             (Rule::SmallCount, [_, count]) => {
                 matches!(self.constant(count)?, Some(Value::Int(count))
                     if count.unsigned_abs() <= COUNT_MAX)
+            }
+            (Rule::ShortTexts, [_, texts @ ..]) => {
+                let mut are_short = true;
+                for text in texts {
+                    are_short &= matches!(self.constant(text)?, Some(Value::Text(text))
+                        if text.len() <= SHORT_BYTES_MAX);
+                }
+                are_short
             }
             (Rule::Object, _) => {
                 let mut has_keys = arguments.len().is_multiple_of(2);

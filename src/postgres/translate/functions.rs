@@ -34,6 +34,9 @@ pub(super) enum Rule {
     Utc,
     /// The second argument is a constant whose absolute value is at most [`COUNT_MAX`].
     SmallCount,
+    /// The arguments after the first are constants of at most [`SHORT_BYTES_MAX`]. Its time or its
+    /// result grows with the product of their sizes, and the server does not interrupt it.
+    ShortTexts,
     /// The server's function depends on its locale, so this one of the replica is called.
     Replaced(&'static str),
     /// ILIKE, which becomes this operator over texts in lower case.
@@ -65,6 +68,9 @@ pub(super) const INTERVAL_FIELDS: &[&str] = FIELDS.split_at(9).0;
 /// The number of digits or characters up to which all versions round and cut alike.
 pub(super) const COUNT_MAX: u64 = 1000;
 
+/// The size of a short text, in bytes.
+pub(super) const SHORT_BYTES_MAX: usize = 100;
+
 /// Each rule with the ids of its functions.
 pub(super) const LISTED: &[(Rule, &str)] = &[
     (
@@ -85,9 +91,12 @@ pub(super) const LISTED: &[(Rule, &str)] = &[
          character_length_text character_length_bpchar octet_length_text octet_length_bytea
          substring_text_int4 substring_text_int4_int4 substr_text_int4 substr_text_int4_int4
          left_text_int4 strpos_text_text position_text_text starts_with_text_text
-         btrim_text btrim_text_text ltrim_text ltrim_text_text rtrim_text rtrim_text_text
-         replace_text_text_text reverse_text textcat_text_text like_escape_text_text
+         btrim_text ltrim_text rtrim_text reverse_text textcat_text_text like_escape_text_text
          textlike_text_text textnlike_text_text bpcharlike_bpchar_text bpcharnlike_bpchar_text",
+    ),
+    (
+        Rule::ShortTexts,
+        "btrim_text_text ltrim_text_text rtrim_text_text replace_text_text_text",
     ),
     (Rule::Since(14), "split_part_text_text_int4"),
     (Rule::Replaced("pyql.fold_case"), "lower_text"),

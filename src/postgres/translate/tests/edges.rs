@@ -96,6 +96,7 @@ fn arguments(function: FunctionRef, rule: Rule) -> Vec<(Vec<Expression>, bool)> 
         Rule::Field => all[0] = (constants(&Type::Text, &FIELDS.join("|")), true),
         Rule::Utc => all[0] = (constants(&Type::Text, "UTC|Etc/UTC|gmt"), true),
         Rule::SmallCount => all[1] = (constants(&Type::Int4, "-1000|-1|0|1|1000"), true),
+        Rule::ShortTexts => all[1..].iter_mut().for_each(|it| it.1 = true),
         Rule::Object => all.insert(0, (constants(&Type::Text, "é\""), true)),
         _ => {}
     }
@@ -136,8 +137,12 @@ struct Comparison {
 impl Comparison {
     async fn new() -> Comparison {
         let pair = Pair::new("CREATE TABLE t (id int PRIMARY KEY)").await;
+        let mut reader = reader(&pair).await;
+        // This prepares the statements that end a snapshot, which a failed one could not.
+        reader.close_snapshot().await.unwrap();
+        reader.open_snapshot().await.unwrap();
         Comparison {
-            reader: reader(&pair).await,
+            reader,
             pair,
             differences: Vec::new(),
         }
