@@ -78,6 +78,13 @@ pub(crate) async fn are_run_by_their_node(group: &Group) -> Vec<String> {
     let mut forger = session(node).await;
     let found = exchange(&mut forger, &message(b'>', b"\x80"), b'Z').await;
     wrong.check("a message that only nodes send", &found, "");
+    let skipped = [
+        message(b'P', b"\0bad\0\0\0"),
+        message(b'p', b""),
+        message(b'S', b""),
+    ];
+    let found = exchange(&mut session(node).await, &skipped.concat(), b'Z').await;
+    wrong.check("a password after the login", found.trim_matches('E'), "");
     values(&leader, "DROP TABLE notes").await;
     wrong.0
 }

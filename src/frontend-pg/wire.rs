@@ -231,7 +231,8 @@ impl Wire {
         let is_from_node = tag == HANDOVER && self.delivery.is_some();
         let limit = limit(tag)
             .or(is_from_node.then_some(MAX_LARGE_MESSAGE))
-            .filter(|_| self.open.is_some() || tag == b'p')
+            // Relays leave passwords out of their journals, so a late one would shift what they resend.
+            .filter(|_| self.open.is_some() != (tag == b'p'))
             .ok_or_else(|| protocol_fatal(format!("invalid frontend message type {tag}")))?;
         if !(4..=limit).contains(&length) {
             return Err(protocol_fatal("invalid message length"));
