@@ -300,6 +300,14 @@ pub(crate) async fn queries_are_bounded() {
     run(&ann, "MOVE ALL c0").await;
     run(&client, "TRUNCATE items").await;
     assert_eq!(answer(&ann, "MOVE ALL c1").await, "57P03");
+
+    let id = answer(&client, "SELECT id FROM pyql.replicas").await;
+    run(&ann, "ROLLBACK").await;
+    run(&ann, &format!("SET pyql.replica = {id}")).await;
+    assert_eq!(answer(&ann, COUNT).await, "0");
+    run(&client, &format!("CALL pyql.set_replica_weight({id}, 0)")).await;
+    assert_eq!(answer(&ann, COUNT).await, "42501");
+    assert_eq!(answer(&on_agent(&testbed).await, COUNT).await, "0");
 }
 
 /// Creates a user who may only read, and connects as that user.

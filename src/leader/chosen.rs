@@ -1,7 +1,7 @@
 //! The replica that a session has chosen for its reads.
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::{Cluster, Replica, ReplicaState};
+use pyql_catalog::{Cluster, Replica, ReplicaState, User};
 use pyql_types::id::ReplicaId;
 use uuid::Uuid;
 
@@ -40,6 +40,18 @@ impl ChosenReplica {
             ReplicaState::InSync => Ok(replica),
             state => Err(self.unusable(state.name())),
         }
+    }
+
+    /// Fails with 42501 if the replica has the weight 0 and the user could not change that.
+    pub fn check_right(self, definition: &Cluster, user: &User) -> Result<()> {
+        if self.of(definition).is_ok_and(|it| it.weight == 0)
+            && !definition.is_administered_by(user)
+        {
+            let message = format!("permission denied for replica \"{self}\"");
+            let error = Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message);
+            return Err(error.detail("Only the owner and admins may read a replica of weight 0."));
+        }
+        Ok(())
     }
 
     /// The error for a replica in a state in which it answers no reads.

@@ -263,13 +263,24 @@ impl Session {
     }
 }
 
-/// Checks that a plan may run in the open block, if any, and opens the transaction if it needs it.
+/// Checks that a plan may run in the open block and on the chosen replica, if there are any. Opens
+/// the transaction if the plan needs it.
 fn enter_block(env: &mut Environment, plan: &Plan) -> Result<()> {
     if let Statement::Schema(statement) = &plan.statement
         && statement.is_concurrent
         && env.block.is_explicit()
     {
         return Err(not_in_block(&format!("{} CONCURRENTLY", statement.tag)));
+    }
+    let of_transaction = env.block.transaction().and_then(|it| it.replica);
+    for chosen in env
+        .settings
+        .parsed()
+        .replica
+        .into_iter()
+        .chain(of_transaction)
+    {
+        chosen.check_right(&*env.database.cluster().definition()?, env.identity.user())?;
     }
     env.block.note_query();
     let only_reads =
