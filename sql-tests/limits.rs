@@ -192,6 +192,9 @@ async fn planned(sandbox: &Sandbox, wrong: &mut Vec<String>) {
     let nested = format!("SELECT {}'a b'{}", "ROW(".repeat(28), ")".repeat(28));
     let padded = "SELECT array_fill('a'::text, ARRAY[90])::char(10000000)[]";
     let growing = "DO $$ DECLARE r record; BEGIN SELECT 1 INTO r; LOOP SELECT r a, r b INTO r; END LOOP; END $$";
+    let slow_key = "CREATE TABLE keyed (n int);
+        CREATE UNIQUE INDEX ON keyed ((repeat('a', n) ~ '(a{1,200}){1,20}[bc]'));
+        INSERT INTO keyed VALUES (10000)";
     let variables: String = (0..15_000).map(|it| format!("v{it} int;")).collect();
     let timed = "SET statement_timeout = '300ms'";
     for (limit, sql, expected) in [
@@ -206,6 +209,7 @@ async fn planned(sandbox: &Sandbox, wrong: &mut Vec<String>) {
         ("RESET ALL", "SELECT dig(1)".to_owned(), "54001"),
         ("RESET ALL", growing.to_owned(), "54001"),
         ("RESET ALL", padded.to_owned(), "54000"),
+        ("RESET ALL", slow_key.to_owned(), "54000"),
     ] {
         client.batch_execute(limit).await.expect("a limit is set");
         let found = state(&client, &sql).await;

@@ -79,6 +79,8 @@ fn step_cost(step: &Expression, parameters: &[Value]) -> Option<usize> {
         Kind::Call { function, .. } => match function.operator? {
             operator if is_comparison(operator) => Some(comparison(has_long())),
             "*" | "/" | "%" if has_long() => None,
+            // Adding numbers of different scales multiplies one of them.
+            "+" | "-" if has_long() => Some(4 * COMPUTATION),
             "+" | "-" | "*" | "/" | "%" => {
                 let are_numbers = operands.iter().all(|part| part.ty.is_number());
                 are_numbers.then_some(COMPUTATION)

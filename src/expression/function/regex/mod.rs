@@ -21,6 +21,7 @@ use regex_automata::hybrid::dfa;
 use regex_automata::nfa::thompson;
 use regex_automata::util::syntax;
 use regex_automata::{Anchored, Input, MatchKind};
+use regex_syntax::hir::{Hir, HirKind};
 
 use super::memo::Memo;
 
@@ -50,6 +51,8 @@ pub(super) fn is_like(source: &str, pattern: &str, flags: &str) -> Result<bool> 
 /// A compiled expression.
 struct Expression {
     regex: Regex,
+    /// See [`positions`].
+    positions: usize,
     text: String,
     /// The expression with its alternatives in reverse order, if it has both
     /// alternatives and groups.
@@ -58,6 +61,17 @@ struct Expression {
     choice: Choice,
     /// An automaton that finds the longest match; `None` if it cannot be built.
     longest: OnceCell<Option<(dfa::DFA, RefCell<dfa::Cache>)>>,
+}
+
+/// The number of characters and classes in an expression whose repetitions are written out.
+fn positions(expression: &Hir) -> usize {
+    let inner = expression.kind().subs().iter().map(positions);
+    let inner = inner.fold(0, usize::saturating_add);
+    match expression.kind() {
+        HirKind::Literal(text) => text.0.len(),
+        HirKind::Repetition(it) => inner.saturating_mul(it.max.unwrap_or(it.min).max(1) as usize),
+        _ => inner.max(1),
+    }
 }
 
 /// How the end of a match is determined.
@@ -77,8 +91,11 @@ impl Expression {
         flags.global = false;
         flags.alphabet = Alphabet::needed(pattern, source);
         let key = (pattern.to_owned(), flags);
-        EXPRESSIONS
-            .with(|known| known.get(&key, pattern.len(), || Expression::compile(pattern, flags)))
+        let compile = || Expression::compile(pattern, flags);
+        let expression = EXPRESSIONS.with(|known| known.get(&key, pattern.len(), compile))?;
+        // At worst, each byte is tried at each position.
+        spend(source.len().saturating_mul(expression.positions))?;
+        Ok(expression)
     }
 
     fn compile(pattern: &str, mut flags: Flags) -> Result<Expression> {
@@ -98,6 +115,7 @@ impl Expression {
         };
         Ok(Expression {
             regex,
+            positions: syntax::parse(&translated.text).map_or(pattern.len(), |it| positions(&it)),
             text: translated.text,
             reversed,
             ignore_case: flags.ignore_case,
