@@ -43,7 +43,8 @@ pub(super) const EQUATED: &[(Class, &str)] = &[
     (Float, "CAST({0} AS DOUBLE)"),
     (Decimal, "CAST({0} AS DECIMAL(65, {1}))"),
     (Date, "CAST({0} AS DATE)"),
-    (Time, "CAST({0} AS TIME(6))"),
+    // MySQL would first try to read a bare parameter as a date.
+    (Time, "CAST(CONVERT({0} USING ascii) AS TIME(6))"),
     (Timestamp, "CAST({0} AS DATETIME(6))"),
     (Timestamptz, "CAST({0} AS DATETIME(6))"),
     (Uuid, "(CONVERT({0} USING ascii) COLLATE ascii_bin)"),

@@ -168,6 +168,7 @@ impl Translator<'_> {
         if left.class != right.class || left.class == Class::Other {
             return refuse("a comparison of these types");
         }
+        self.check_precision(left, right)?;
         self.meet(left, right);
         Ok(())
     }
@@ -188,6 +189,10 @@ impl Translator<'_> {
 
     fn among(&mut self, operand: &Expression, list: &[Term], negated: bool) -> Result<String> {
         let mut operand = self.term(operand)?;
+        // MySQL compares the texts of the times in a list.
+        if !self.is_mariadb && operand.class == Class::Time {
+            return refuse("a list of times, which may have different precisions");
+        }
         list.iter()
             .try_for_each(|it| self.equate(&mut operand, it))?;
         if list.is_empty() {
@@ -218,6 +223,10 @@ impl Translator<'_> {
             }
             (Name::Operator(_), [left, right]) if *ty == Type::Bool => {
                 let (mut one, other) = (self.compared(left, right)?, self.compared(right, left)?);
+                // The server turns NOT (a <> b) into an equality.
+                if matches!(name, Name::Operator("=" | "<>")) {
+                    self.check_precision(&one, &other)?;
+                }
                 self.meet(&mut one, &other);
                 vec![one, other]
             }

@@ -54,7 +54,14 @@ impl Translator<'_> {
             having_keys: None,
         };
         let items = select.from.iter().map(|it| self.item(it));
-        let from = joined(items.collect::<Result<Vec<_>>>()?);
+        let mut from = joined(items.collect::<Result<Vec<_>>>()?);
+        if from.is_empty() {
+            // As in `SELECT EXISTS (…)`.
+            if self.has_subquery || select.grouped {
+                return refuse("a query without FROM");
+            }
+            from = "DUAL".to_owned();
+        }
         let filter = select.filter.as_ref();
         let filter = filter.map(|it| self.condition(it, &relations));
         Ok(Clauses {
@@ -203,6 +210,14 @@ impl Translator<'_> {
         let (left, right) = (self.item(sides[0])?, self.item(sides[1])?);
         let optional = optional.map(|it| visit::relations_of(from_ref(it)));
         self.optional.extend(optional.iter().flatten());
+        // MySQL makes it a semijoin, and then skips conditions on the rows that have no partner.
+        let mut is_subquery = |it: &Expression| visit::subquery(it).is_some();
+        if !self.is_mariadb
+            && optional.is_some()
+            && on.is_some_and(|it| visit::any(it, &mut is_subquery))
+        {
+            return refuse("a subquery in the condition of an outer join");
+        }
         let searched = optional.unwrap_or_else(|| self.level.relations.clone());
         let on = on.map(|it| self.condition(it, &searched)).transpose()?;
         let on = on.as_deref().unwrap_or("TRUE");
@@ -392,7 +407,6 @@ fn select_of(query: &Query) -> Result<&Select> {
         Body::Values(_) => refuse("VALUES"),
         Body::SetOperation { .. } => refuse("a set operation"),
         Body::Select(it) if matches!(it.distinct, Distinct::On(_)) => refuse("DISTINCT ON"),
-        Body::Select(it) if it.from.is_empty() => refuse("a query without FROM"),
         Body::Select(select) => Ok(select),
     }
 }

@@ -217,6 +217,14 @@ impl<'a> Translator<'a> {
                 term.source = Source::Column(stored.native);
                 term
             }
+            // MySQL overlooks that an outer join makes a parameter NULL.
+            Some(Relation::Derived(columns))
+                if !self.is_mariadb
+                    && self.optional.contains(&relation)
+                    && columns.iter().any(|it| it.sql.contains(MARK)) =>
+            {
+                return refuse("a constant in the subquery of an outer join");
+            }
             Some(Relation::Derived(columns)) if column < columns.len() => Term {
                 sql: format!("r{}.c{column}", relation.0),
                 ..columns[column].clone()
@@ -260,6 +268,27 @@ impl<'a> Translator<'a> {
         {
             (left.sql, left.source) = (format!("COALESCE({})", left.sql), Source::Computed);
         }
+    }
+
+    /// Fails if MySQL could round one term to find the other, a column of dates or times, in an
+    /// index. It does not check the rows that it finds.
+    pub(super) fn check_precision(&self, left: &Term, right: &Term) -> Result<()> {
+        let is_rounded = |column: &Term, other: &Term| match (column.source, other.source) {
+            (Source::Column(Native::Date), _) => other.class != Class::Date,
+            (Source::Column(native @ (Native::Time(..6) | Native::Datetime(..6))), source) => {
+                match source {
+                    Source::Value(at) => {
+                        !holds(native, &self.values[at]) && !self.values[at].1.is_null()
+                    }
+                    _ => source != column.source,
+                }
+            }
+            _ => false,
+        };
+        if !self.is_mariadb && (is_rounded(left, right) || is_rounded(right, left)) {
+            return refuse("the equality of times with different precisions");
+        }
+        Ok(())
     }
 
     /// Makes a term a key for sorting or grouping. The server would compare only the beginnings of
