@@ -6,7 +6,7 @@ use pyql_parser::keywords::{Exclusion, FrameUnits};
 use pyql_types::{Type, Value};
 
 use super::Translator;
-use super::functions::{COUNT_MAX, FIELDS, INTERVAL_FIELDS, Rule, SHORT_BYTES_MAX, rule};
+use super::functions::{COUNT_MAX, FIELDS, INTERVAL_FIELDS, PATTERNS, Rule, SHORT_BYTES_MAX, rule};
 use super::types::{
     Translated, collated, is_plain, is_utc, refuse, require_equality, require_order,
 };
@@ -135,6 +135,10 @@ impl Translator<'_> {
                         if text.len() <= SHORT_BYTES_MAX);
                 }
                 are_short
+            }
+            (Rule::Template, [_, template]) => {
+                matches!(self.constant(template)?, Some(Value::Text(template))
+                    if template.split(['-', '/', '.', ':', ' ']).all(|it| PATTERNS.contains(&it)))
             }
             (Rule::Object, _) => {
                 let mut has_keys = arguments.len().is_multiple_of(2);

@@ -34,6 +34,8 @@ pub(super) enum Rule {
     Utc,
     /// The second argument is a constant whose absolute value is at most [`COUNT_MAX`].
     SmallCount,
+    /// The second argument is a constant template of [`PATTERNS`] with separators between them.
+    Template,
     /// The arguments after the first are constants of at most [`SHORT_BYTES_MAX`]. Its time or its
     /// result grows with the product of their sizes, and the server does not interrupt it.
     ShortTexts,
@@ -68,6 +70,11 @@ pub(super) const INTERVAL_FIELDS: &[&str] = FIELDS.split_at(9).0;
 /// The number of digits or characters up to which all versions round and cut alike.
 pub(super) const COUNT_MAX: u64 = 1000;
 
+/// The patterns of `to_char` that depend on neither the locale nor the version.
+pub(super) const PATTERNS: [&str; 11] = [
+    "YYYY", "IYYY", "Q", "MM", "Mon", "IW", "DD", "Dy", "HH24", "MI", "SS",
+];
+
 /// The size of a short text, in bytes.
 pub(super) const SHORT_BYTES_MAX: usize = 100;
 
@@ -97,6 +104,10 @@ pub(super) const LISTED: &[(Rule, &str)] = &[
     (
         Rule::ShortTexts,
         "btrim_text_text ltrim_text_text rtrim_text_text replace_text_text_text",
+    ),
+    (
+        Rule::Template,
+        "to_char_timestamp_text to_char_timestamptz_text",
     ),
     (Rule::Since(14), "split_part_text_text_int4"),
     (Rule::Replaced("pyql.fold_case"), "lower_text"),

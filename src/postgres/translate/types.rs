@@ -17,6 +17,9 @@ const UTC_NAMES: [&str; 4] = ["UTC", "Etc/UTC", "GMT", "Etc/GMT"];
 /// The first version that reads `0x10` and `1_000` as numbers.
 const VERSION_WITH_PREFIXES: i32 = 16;
 
+/// The first version that casts the null of jsonb to NULL instead of failing.
+const VERSION_WITH_JSON_NULL: i32 = 18;
+
 pub(super) fn refuse<T>(construct: impl Display) -> Translated<T> {
     Err(Untranslatable(construct.to_string()))
 }
@@ -167,6 +170,9 @@ impl Target<'_> {
             (Type::Text | Type::Varchar(_), Bool | Uuid) => true,
             (Type::Text | Type::Varchar(_), _) if to.is_integer() || matches!(to, Numeric(_)) => {
                 self.version < VERSION_WITH_PREFIXES
+            }
+            (Type::Jsonb, _) if to.is_integer() || matches!(to, Bool | Numeric(_)) => {
+                self.version < VERSION_WITH_JSON_NULL
             }
             (Bool, Int4) | (Int4, Bool) => true,
             (Date | Timestamp(_) | Timestamptz(_), Date | Timestamp(_) | Timestamptz(_)) => true,

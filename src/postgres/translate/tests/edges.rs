@@ -13,7 +13,7 @@ use pyql_types::settings::Io;
 use pyql_types::text::to_text;
 
 use super::*;
-use crate::translate::functions::{FIELDS, LISTED, Rule, rule};
+use crate::translate::functions::{FIELDS, LISTED, PATTERNS, Rule, rule};
 
 /// The values of each type, separated by `|`.
 const EDGES: [(Type, &str); 17] = [
@@ -97,6 +97,7 @@ fn arguments(function: FunctionRef, rule: Rule) -> Vec<(Vec<Expression>, bool)> 
         Rule::Utc => all[0] = (constants(&Type::Text, "UTC|Etc/UTC|gmt"), true),
         Rule::SmallCount => all[1] = (constants(&Type::Int4, "-1000|-1|0|1|1000"), true),
         Rule::ShortTexts => all[1..].iter_mut().for_each(|it| it.1 = true),
+        Rule::Template => all[1] = (constants(&Type::Text, &PATTERNS.join("-")), true),
         Rule::Object => all.insert(0, (constants(&Type::Text, "é\""), true)),
         _ => {}
     }
