@@ -25,7 +25,7 @@ use pyql_catalog::schema::Table;
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::evaluate;
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::query::{Body, From, Query, RelationId, Select};
+use pyql_expression::query::{Body, CommonTable, From, Query, RelationId, Select};
 use pyql_expression::visit;
 use pyql_parser::keywords::JoinKind;
 use pyql_types::fetch::{Comparison, Condition, RowFilter};
@@ -106,11 +106,15 @@ impl Analyzer<'_> {
     /// limit of a query that has this one in its FROM, at any depth.
     fn query(&mut self, query: &Query, passed: &[Expression], outer: Option<&Limit<'_>>) {
         for common in &query.with {
-            self.query(&common.query, &[], None);
+            self.query(&common.query, &terms_of_common(query, common), None);
         }
         match &query.body {
             Body::Select(select) => {
                 let own = Limit::of(query, select, &|it| self.value(it));
+                // Without an order the rows depend on what is cached. A query that calls routines runs
+                // several times, and must find the same ones.
+                let is_repeatable = select.grouped || !query.order_by.is_empty();
+                let own = own.filter(|_| is_repeatable || self.context.calling.replay.is_none());
                 self.select(select, passed, own.as_ref().or(outer));
             }
             Body::Values(_) => {}
@@ -288,8 +292,8 @@ impl Analyzer<'_> {
         })
     }
 
-    /// Matches `column IN (values)` and `column = ANY (array)`. Returns the column and
-    /// the values.
+    /// Matches `column IN (values)`, `column = ANY (array)` and `column = a OR column = b`.
+    /// Returns the column and the values.
     fn list(
         &self,
         table: &Table,
@@ -297,6 +301,16 @@ impl Analyzer<'_> {
         term: &Expression,
     ) -> Option<(usize, Vec<Row>)> {
         let (operand, values) = match &term.kind {
+            ExpressionKind::Or(terms) if terms.len() <= VALUES_MAX => {
+                let (position, _) = equality(terms.first()?, relation)?;
+                let values = terms.iter().map(|term| {
+                    let (column, value) = equality(term, relation)?;
+                    let is_usable = column == position && may_search(table, column, &value.ty);
+                    let value = is_usable.then(|| self.value(value))??;
+                    (!value.is_null()).then(|| vec![value])
+                });
+                return Some((position, values.collect::<Option<_>>()?));
+            }
             ExpressionKind::InList {
                 operand,
                 list,
@@ -371,6 +385,32 @@ impl Analyzer<'_> {
         let is_infinite = matches!(&value, Value::Numeric(number) if number.is_infinite());
         (!is_infinite).then_some(value)
     }
+}
+
+/// The terms of WHERE that can be passed to a CTE. There are some only if the CTE is the whole
+/// FROM of its query, and nothing else can name it.
+fn terms_of_common(query: &Query, table: &CommonTable) -> Vec<Expression> {
+    let mut is_used_once = query.with.len() == 1 && !table.recursive;
+    visit::own_expressions(query, &mut |it| {
+        is_used_once &= !visit::any(it, &mut |part| visit::subquery(part).is_some());
+    });
+    if let Body::Select(select) = &query.body
+        && let (
+            [
+                From::Common {
+                    relation, common, ..
+                },
+            ],
+            Some(filter),
+        ) = (&select.from[..], &select.filter)
+        && is_used_once
+        && *common == table.id
+    {
+        let mut terms = Vec::new();
+        add_terms(filter, &mut terms);
+        return subquery::passed_terms(&table.query, *relation, &terms);
+    }
+    Vec::new()
 }
 
 /// The terms that the needed rows of each side of a join satisfy, if its own satisfy `terms`.

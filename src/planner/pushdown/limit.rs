@@ -5,7 +5,7 @@
 //! row that is sorted must come from one row of this table, and not depend on its other rows.
 //!
 //! Not handled: DISTINCT, GROUP BY, windows, CTEs and partitioned tables between the limit and the
-//! table, queries that refer to an outer one, and LIMIT without ORDER BY.
+//! table, queries that refer to an outer one, and joins with LIMIT but without ORDER BY.
 
 use std::sync::Arc;
 
@@ -60,11 +60,18 @@ impl<'a> Limit<'a> {
         select: &'a Select,
         evaluate: &dyn Fn(&Expression) -> Option<Value>,
     ) -> Option<Limit<'a>> {
+        let any_order = key_columns(query, select);
         let (orders, count) = if select.grouped {
             (extremes(query, select)?, 1)
         } else {
             let count = row_count(query, evaluate)?;
-            (vec![sort_keys(query, select)?], count)
+            let mut keys = sort_keys(query, select)?;
+            keys.extend(any_order.iter().map(|expression| Key {
+                expression,
+                descending: false,
+                nulls_first: false,
+            }));
+            (vec![keys], count)
         };
         let (table, _) = stored(select, orders.first()?.first()?.expression)?;
         let scans = orders.iter().map(|keys| {
@@ -127,6 +134,42 @@ fn row_count(query: &Query, evaluate: &dyn Fn(&Expression) -> Option<Value>) -> 
     let limit = count(query.limit.as_ref()?)?;
     let offset = query.offset.as_ref().map_or(Some(0), count)?;
     Some(limit.checked_add(offset)?.max(1).unsigned_abs())
+}
+
+/// The first columns of the primary key, if the query may return any rows of one table or view.
+/// With OFFSET there are none, since the pages of a result would depend on which rows are cached.
+fn key_columns(query: &Query, select: &Select) -> Vec<Expression> {
+    let (relation, types): (_, Vec<&Type>) = match &select.from[..] {
+        _ if query.limit.is_none() || query.offset.is_some() || !query.order_by.is_empty() => {
+            return Vec::new();
+        }
+        [
+            From::Table {
+                relation, table, ..
+            },
+        ] => (relation, table.columns.iter().map(|it| &it.ty).collect()),
+        [
+            From::Subquery {
+                relation, query, ..
+            },
+        ] if reads_one_table(query) => (relation, query.columns.iter().map(|it| &it.ty).collect()),
+        _ => return Vec::new(),
+    };
+    let key_part = |number| {
+        let columns = types.iter().enumerate();
+        let mut columns = columns.map(|(at, ty)| Expression::column(*relation, at, (*ty).clone()));
+        columns.find(|it| {
+            stored(select, it)
+                .is_some_and(|(table, at)| table.key_positions().get(number) == Some(&at))
+        })
+    };
+    (0..SORT_COLUMNS_MAX).map_while(key_part).collect()
+}
+
+/// Whether a query returns rows of one table, in no order on which an outer LIMIT could rely.
+fn reads_one_table(query: &Query) -> bool {
+    query.order_by.is_empty()
+        && matches!(&query.body, Body::Select(it) if matches!(it.from[..], [From::Table { .. }]))
 }
 
 /// The keys of ORDER BY, if the query sorts exactly the rows of its FROM and WHERE.

@@ -146,6 +146,15 @@ const SEARCHES: &[(&str, &str)] = &[
     ("SELECT * FROM t WHERE id IN (1, 2, NULL)", "t [0]=1|2"),
     ("SELECT * FROM t WHERE id = NULL::int", "t [0]="),
     ("SELECT * FROM t WHERE id = 1 OR kind = 2", "t all"),
+    ("SELECT * FROM t WHERE id = 1 OR id = 2", "t [0]=1|2"),
+    (
+        "WITH w AS (TABLE t) SELECT * FROM w WHERE id = 5",
+        "t [0]=5",
+    ),
+    (
+        "WITH w AS (TABLE t) SELECT (SELECT sum(x) FROM w) FROM w WHERE id = 5",
+        "t all",
+    ),
     ("SELECT * FROM t WHERE id <> 1", "t all"),
     ("SELECT * FROM t WHERE id NOT IN (1)", "t all"),
     ("SELECT * FROM u WHERE b = 2 AND a = 1", "u [0, 1]=1+2"),
@@ -212,7 +221,7 @@ const SEARCHES: &[(&str, &str)] = &[
     ),
     (
         "SELECT * FROM (SELECT x FROM t LIMIT 5) s WHERE x > 1",
-        "t all",
+        "t 5 of all by +0",
     ),
     (
         "SELECT * FROM (SELECT DISTINCT ON (kind) x FROM t) s WHERE x > 1",
@@ -309,7 +318,8 @@ const LIMITS: &[(&str, &str)] = &[
 /// Queries whose result may depend on any row of `t`.
 const UNLIMITED: &[&str] = &[
     "SELECT * FROM t ORDER BY x",
-    "SELECT * FROM t LIMIT 1",
+    "SELECT * FROM t LIMIT 1 OFFSET 1",
+    "SELECT * FROM (SELECT * FROM t ORDER BY x) s LIMIT 1",
     "SELECT * FROM t ORDER BY x LIMIT NULL",
     "SELECT * FROM t ORDER BY -x LIMIT 1",
     "SELECT * FROM t ORDER BY x::text LIMIT 1",
