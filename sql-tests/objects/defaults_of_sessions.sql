@@ -44,3 +44,18 @@ SELECT current_setting('transaction_isolation') AS isolation, current_setting('t
 SELECT setting FROM pg_settings WHERE name IN ('transaction_isolation', 'transaction_read_only') ORDER BY name;
 COMMIT;
 SELECT current_setting('transaction_isolation');
+-- RESET ALL and SET SESSION CHARACTERISTICS end with their transaction, as SET does.
+SET lock_timeout = '3s';
+BEGIN;
+RESET ALL;
+SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY;
+ROLLBACK;
+SELECT current_setting('lock_timeout') AS timeout, current_setting('default_transaction_read_only') AS read_only;
+BEGIN;
+SET LOCAL statement_timeout = '1min';
+RESET ALL;
+SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY, DEFERRABLE;
+COMMIT;
+SELECT current_setting('lock_timeout') AS timeout, current_setting('default_transaction_read_only') AS read_only;
+SHOW default_transaction_deferrable;
+RESET ALL;

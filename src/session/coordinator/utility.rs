@@ -65,7 +65,7 @@ impl Session {
             S::Reset { name } => set(env, name, None, false).map(|()| done("RESET")),
             S::ResetAll => {
                 env.settings
-                    .change(&mut env.identity, SessionVariables::reset_all);
+                    .reset_all(&mut env.identity, env.block.is_open());
                 Ok(done("RESET"))
             }
             S::Channel(statement) => {

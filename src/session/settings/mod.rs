@@ -136,12 +136,7 @@ impl SessionSettings {
             SetScope::Session => {}
             SetScope::Statement => self.variables = before,
             SetScope::SessionIfCommitted | SetScope::Transaction => {
-                let outcomes = self
-                    .outcomes
-                    .get_or_insert_with(|| SettingsAfterTransaction {
-                        rolled_back: before.clone(),
-                        committed: before,
-                    });
+                let outcomes = self.outcomes(before);
                 if scope == SetScope::SessionIfCommitted {
                     outcomes.committed.set(name, value)?;
                 }
@@ -149,6 +144,23 @@ impl SessionSettings {
         }
         self.derive(identity);
         Ok(())
+    }
+
+    /// Runs RESET ALL. In a transaction block, a rollback undoes it.
+    pub(crate) fn reset_all(&mut self, identity: &mut SessionIdentity, is_in_block: bool) {
+        if is_in_block {
+            self.outcomes(self.variables.clone()).committed.reset_all();
+        }
+        self.change(identity, SessionVariables::reset_all);
+    }
+
+    /// Returns the settings for the end of the transaction, which begin as `before`.
+    fn outcomes(&mut self, before: SessionVariables) -> &mut SettingsAfterTransaction {
+        self.outcomes
+            .get_or_insert_with(|| SettingsAfterTransaction {
+                rolled_back: before.clone(),
+                committed: before,
+            })
     }
 
     /// Changes the variables without recording that for the end of the transaction.

@@ -103,15 +103,25 @@ fn set_mode(env: &mut Environment, name: &str, value: Option<&str>) -> Result<()
 
 /// Runs SET SESSION CHARACTERISTICS AS TRANSACTION.
 pub(crate) fn set_default_modes(env: &mut Environment, modes: TransactionModes) -> Result<()> {
-    env.settings.change(&mut env.identity, |variables| {
-        if let Some(isolation) = modes.isolation {
-            variables.set("default_transaction_isolation", Some(isolation.name()))?;
+    for (name, value) in [
+        (
+            "default_transaction_isolation",
+            modes.isolation.map(Isolation::name),
+        ),
+        (
+            "default_transaction_read_only",
+            modes.read_only.map(on_or_off),
+        ),
+        (
+            "default_transaction_deferrable",
+            modes.deferrable.map(on_or_off),
+        ),
+    ] {
+        if value.is_some() {
+            set(env, name, value, false)?;
         }
-        if let Some(read_only) = modes.read_only {
-            variables.set("default_transaction_read_only", Some(on_or_off(read_only)))?;
-        }
-        Ok(())
-    })
+    }
+    Ok(())
 }
 
 /// Returns the value of a setting as SHOW prints it.
