@@ -151,7 +151,7 @@ async fn exchange(stream: &mut TcpStream, request: &[u8], last: u8) -> String {
     all
 }
 
-/// The messages of JDBC, asyncpg and psycopg, and what the leader knows of them afterwards.
+/// The messages of JDBC, asyncpg, pg8000 and psycopg, and what the leader knows of them afterwards.
 async fn drivers(counts: &mut Counts, node: &Sandbox) {
     let parse = |name: &str, sql: &str| message(b'P', format!("{name}\0{sql}\0\0\0").as_bytes());
     let bind = |name: &str| message(b'B', format!("\0{name}\0\0\0\0\0\0\0").as_bytes());
@@ -159,6 +159,9 @@ async fn drivers(counts: &mut Counts, node: &Sandbox) {
     let run = |name, limit| [bind(name), execute(limit)].concat();
     let query = |sql: &str| message(b'Q', format!("{sql}\0").as_bytes());
     let sync = || message(b'S', b"");
+    let flush = || message(b'H', b"");
+    let bind_named = message(b'B', b"p\0a\0\0\0\0\0\0\0");
+    let fetch = || message(b'E', b"p\0\0\0\0\x05");
     let read = "SELECT id FROM notes";
     let many = "SELECT generate_series(1, 3)";
     let large = "SELECT repeat('x', 100000)";
@@ -166,6 +169,16 @@ async fn drivers(counts: &mut Counts, node: &Sandbox) {
     let requests = [
         (vec![parse("", "BEGIN"), run("", 1), parse("a", read), run("a", 0), sync()], "1: 12C12DCZT"),
         (vec![parse("end", "COMMIT"), run("end", 1), sync()], "0: 12CZI"),
+        (vec![query("BEGIN")], "0: CZT"),
+        (vec![bind("a"), flush(), execute(0), flush(), sync()], "1: 2DCZT"),
+        (vec![bind_named, fetch(), sync()], "1: 2DCZT"),
+        (vec![fetch(), parse("", "COMMIT"), run("", 0), sync()], "0: C12CZI"),
+        (vec![query("BEGIN")], "0: CZT"),
+        (vec![parse("", many), message(b'B', b"p\0\0\0\0\0\0\0\0"), message(b'E', b"p\0\0\0\0\x01"),
+            parse("", large), run("", 0), sync()], "0: 12Ds12DCZT"),
+        (vec![fetch(), parse("", "COMMIT"), run("", 0), sync()], "0: DDC12CZI"),
+        (vec![query(read)], "1: TDCZI"),
+        (vec![run("", 0), sync()], "0: EZI"),
         (vec![query("BEGIN")], "0: CZT"),
         (vec![parse("b", read), message(b'D', b"Sb\0"), message(b'H', b"")], "0: 1tT"),
         (vec![run("b", 1), sync()], "1: 2DsZT"),

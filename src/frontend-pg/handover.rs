@@ -33,7 +33,7 @@ impl Connection {
                 planner.list_statement(&name, &planned.sql, &planned.plan);
             }
         }
-        if handover.has_portal {
+        for name in &handover.portals {
             let plan = Arc::new(Plan::empty());
             let portal = Portal {
                 sql: plan.text.clone(),
@@ -45,7 +45,7 @@ impl Connection {
                 },
                 reservation: self.session.control().reserve(0)?,
             };
-            self.portals.insert("", portal);
+            self.portals.insert(name, portal);
         }
         Ok(())
     }

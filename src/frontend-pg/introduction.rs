@@ -161,8 +161,8 @@ pub(super) struct StatementDescription {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Handover {
     pub(super) block: Option<CarriedBlock>,
-    /// Whether the block has an unnamed portal, which has then returned all its rows.
-    pub(super) has_portal: bool,
+    /// The names of the block's portals, which have returned all their rows.
+    pub(super) portals: Vec<String>,
     /// The prepared statements that have changed; `None` for those that were closed.
     pub(super) statements: Vec<(String, Option<StatementDescription>)>,
 }

@@ -25,6 +25,11 @@ impl<T> NamedMap<T> {
         }
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &T)> {
+        let named = self.named.iter().map(|(name, it)| (name.as_str(), it));
+        self.unnamed.iter().map(|it| ("", it)).chain(named)
+    }
+
     pub(super) fn insert(&mut self, name: &str, thing: T) {
         self.note(name);
         match name {

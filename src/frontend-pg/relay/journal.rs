@@ -185,6 +185,11 @@ impl ResumeJournal {
         (self.has_all_statements() && changed.len() < CHANGED_MAX).then_some(changed)
     }
 
+    /// Whether the session is known to have no state that only its leader has, such as cursors.
+    pub(super) fn is_free(&self) -> bool {
+        self.is_free
+    }
+
     /// Notes that no other leader can continue the session.
     pub(super) fn bind(&mut self) {
         self.is_free = false;

@@ -15,7 +15,7 @@ use crate::attempt::{LocalAttempt, needs_leader};
 use crate::connection::Connection;
 use crate::error::Stop;
 use crate::introduction::Handover;
-use crate::objects::{PortalState, WireStatement};
+use crate::objects::{Portal, PortalState, WireStatement};
 
 /// The maximum number of named statements whose changes the leader has not seen.
 const UNSHARED_MAX: usize = 256;
@@ -25,7 +25,11 @@ const UNSHARED_MAX: usize = 256;
 const OWN_ERRORS: [&[u8; 2]; 7] = [b"21", b"22", b"25", b"3B", b"3F", b"42", b"P0"];
 
 /// The messages with which a request may end after its last statement has sent rows.
-const LAST_MESSAGES: [&[u8]; 2] = [b"S\0\0\0\x04", b"C\0\0\0\x06P\0S\0\0\0\x04"];
+const LAST_MESSAGES: [&[u8]; 3] = [
+    b"S\0\0\0\x04",
+    b"C\0\0\0\x06P\0S\0\0\0\x04",
+    b"H\0\0\0\x04S\0\0\0\x04",
+];
 
 /// The session on this node that mirrors the one at the leader.
 pub(super) struct LocalSession {
@@ -38,8 +42,11 @@ pub(super) struct LocalSession {
     block: Option<CarriedBlock>,
     /// The snapshot of the block that the leader continues.
     pub(super) moved: Option<SnapshotGuard>,
-    /// Whether the open block has an unnamed portal with a result.
-    has_portal: bool,
+    /// The names of the open block's portals that have a result.
+    portals: Vec<String>,
+    /// Whether a portal has had more rows than were asked for. Its query then runs twice, so later
+    /// portals with names go straight to the leader.
+    fetches_in_parts: bool,
     /// Whether only the leader can continue the block.
     must_move: bool,
 }
@@ -52,7 +59,8 @@ impl LocalSession {
             replaced: Vec::new(),
             block: None,
             moved: None,
-            has_portal: false,
+            portals: Vec::new(),
+            fetches_in_parts: false,
             must_move: false,
         }
     }
@@ -87,6 +95,7 @@ impl LocalSession {
             Err(Stop::Statement(error)) => {
                 if connection.wire.sent() == sent && !(is_synced && is_final(connection, &error)) {
                     tracing::debug!(%error, "a request goes to the leader");
+                    self.fetches_in_parts |= keeps_rows(connection);
                     connection.wire.out.clear();
                     connection.wire.put_back(&request[..taken]);
                     return Ok(false);
@@ -147,10 +156,23 @@ impl LocalSession {
                     return connection.statements_of(&frame.body).await;
                 }
                 b'P' => connection.parse(&frame.body)?,
+                // A cursor at the leader may have the portal's name.
+                b'B' if frame.body.first() != Some(&0)
+                    && (self.fetches_in_parts || !journal.is_free()) =>
+                {
+                    return Err(needs_leader().into());
+                }
                 b'B' => connection.bind(&frame.body)?,
                 b'D' => connection.describe(&frame.body)?,
-                b'E' => connection.execute(&frame.body).await?,
+                b'E' => {
+                    connection.execute(&frame.body).await?;
+                    // A later statement could send rows or fail, and so make the attempt final.
+                    if !LAST_MESSAGES.contains(&rest) && keeps_rows(connection) {
+                        return Err(needs_leader().into());
+                    }
+                }
                 b'C' => connection.close(&frame.body)?,
+                b'H' if !rest.is_empty() => {}
                 _ if has_planned && !is_current && !has_queried || keeps_rows(connection) => {
                     return Err(needs_leader().into());
                 }
@@ -191,15 +213,19 @@ impl LocalSession {
         let connection = &self.connection;
         for (name, _) in self.replaced.drain(..) {
             let exists = connection.statements.get(&name).is_some();
-            if exists || journal.statements.contains_key(&name) {
+            // The journal does not have an unnamed statement that the leader has used.
+            if exists || name.is_empty() || journal.statements.contains_key(&name) {
                 self.unshared.insert(name);
             } else {
                 self.unshared.remove(&name);
             }
         }
         self.block = connection.session.carried_block();
-        let portal = connection.portals.get("").filter(|_| self.block.is_some());
-        self.has_portal = portal.is_some_and(|it| !matches!(it.state, PortalState::Spent));
+        let portals = connection.portals.iter().filter(|_| self.block.is_some());
+        let portals = portals.filter(|(_, it)| !matches!(it.state, PortalState::Spent));
+        self.portals.clear();
+        self.portals
+            .extend(portals.map(|(name, _)| name.to_owned()));
     }
 
     /// Returns to the state after the last answered request, from which the leader continues.
@@ -236,7 +262,7 @@ impl LocalSession {
         self.moved = self.block.as_ref().map(|it| it.guard.clone());
         let handover = Handover {
             block: self.block.take(),
-            has_portal: std::mem::take(&mut self.has_portal),
+            portals: std::mem::take(&mut self.portals),
             statements,
         };
         (handover.block.is_some() || !handover.statements.is_empty()).then_some(handover)
@@ -262,7 +288,7 @@ fn is_final(connection: &Connection, error: &Error) -> bool {
 
 /// Whether a portal with unsent rows would outlast the request. It could not move to the leader.
 fn keeps_rows(connection: &Connection) -> bool {
-    let state = connection.portals.get("").map(|it| &it.state);
+    let has_rows = |it: &Portal| matches!(&it.state, PortalState::Rows { source, .. } if !source.is_exhausted());
     connection.session.status() != TransactionStatus::Idle
-        && matches!(state, Some(PortalState::Rows { source, .. }) if !source.is_exhausted())
+        && connection.portals.iter().any(|(_, it)| has_rows(it))
 }

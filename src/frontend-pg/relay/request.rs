@@ -7,7 +7,7 @@ use crate::frame::HEADER_BYTES;
 use crate::message::{MessageReader, lone_string};
 
 /// Longer requests go to the leader.
-const REQUEST_BYTES_MAX: usize = 16 << 10;
+const REQUEST_BYTES_MAX: usize = 256 << 10;
 
 /// The first words of the statements that a follower may run.
 const LOCAL_WORDS: [&str; 15] = [
@@ -45,43 +45,47 @@ pub(super) enum Request {
 
 /// Classifies the request at the beginning of the bytes.
 ///
-/// A candidate is a simple query, or messages up to Sync in which only the unnamed portal is bound
-/// and executed once. Messages that bind nothing may also end with Flush.
+/// A candidate is a simple query, or messages up to Sync in which each portal is executed once,
+/// right after it was bound. Messages that bind nothing may also end with Flush.
 pub(super) fn first(bytes: &[u8]) -> Request {
     let mut length = 0;
-    let mut is_bound = false;
+    let mut bound = None;
     let mut has_run = false;
+    // The result if no Sync has come after a Flush, for which the client may be waiting.
+    let mut flushed = None;
     loop {
         let rest = &bytes[length..];
         let Some([tag, size @ ..]) = rest.first_chunk::<HEADER_BYTES>().copied() else {
-            return Request::Incomplete;
+            return flushed.unwrap_or(Request::Incomplete);
         };
         let size = u32::from_be_bytes(size) as usize + 1;
         if size < HEADER_BYTES || length + size > REQUEST_BYTES_MAX || !b"QPBDECSH".contains(&tag) {
-            return Request::Other;
+            return flushed.unwrap_or(Request::Other);
         }
         let Some(body) = rest.get(HEADER_BYTES..size) else {
-            return Request::Incomplete;
+            return flushed.unwrap_or(Request::Incomplete);
         };
         let fits = match (tag, body) {
             (b'Q', _) => length == 0 && lone_string(body).is_ok_and(may_all_be_local),
-            (b'P', _) => !is_bound && second_string(body).is_some_and(may_be_local),
-            (b'B', [0, ..]) => !std::mem::replace(&mut is_bound, true),
-            (b'E', [0, ..]) => std::mem::take(&mut is_bound),
-            (b'D', b"P\0") => is_bound,
-            (b'C', b"P\0") | (b'S', []) => !is_bound,
-            (b'D' | b'C', [b'S', ..]) => true,
-            (b'H', []) => !is_bound && !has_run,
+            (b'P', _) => bound.is_none() && second_string(body).is_some_and(may_be_local),
+            (b'B', _) => bound.replace(first_string(body)).is_none(),
+            (b'E', _) => bound.take() == Some(first_string(body)),
+            (b'D', [b'P', name @ ..]) => bound == Some(first_string(name)),
+            (b'C', [b'P', ..]) | (b'S', []) => bound.is_none(),
+            (b'D' | b'C', [b'S', ..]) | (b'H', []) => true,
             _ => false,
         };
         // Other names depend on the client's encoding.
         if !fits || statement_name(tag, body).is_some_and(|name| !name.is_ascii()) {
-            return Request::Other;
+            return flushed.unwrap_or(Request::Other);
         }
         has_run |= tag == b'E';
         length += size;
-        if matches!(tag, b'Q' | b'S' | b'H') {
-            return Request::Candidate(length);
+        match tag {
+            b'Q' | b'S' => return Request::Candidate(length),
+            b'H' if bound.is_none() && !has_run => flushed = Some(Request::Candidate(length)),
+            b'H' => flushed = flushed.or(Some(Request::Other)),
+            _ => {}
         }
     }
 }
@@ -90,10 +94,15 @@ pub(super) fn first(bytes: &[u8]) -> Request {
 pub(super) fn statement_name(tag: u8, body: &[u8]) -> Option<&[u8]> {
     let from_name = match (tag, body) {
         (b'Q', _) => &[],
-        (b'P', rest) | (b'B', [0, rest @ ..]) | (b'D' | b'C', [b'S', rest @ ..]) => rest,
+        (b'P', rest) | (b'D' | b'C', [b'S', rest @ ..]) => rest,
+        (b'B', _) => body.get(first_string(body).len() + 1..)?,
         _ => return None,
     };
-    from_name.split(|byte| *byte == 0).next()
+    Some(first_string(from_name))
+}
+
+fn first_string(bytes: &[u8]) -> &[u8] {
+    bytes.split(|byte| *byte == 0).next().unwrap_or_default()
 }
 
 fn second_string(body: &[u8]) -> Option<&str> {
@@ -169,10 +178,10 @@ mod tests {
             &[&bind, &sync],
             &[&execute, &sync],
             &[&begin, &query("SELECT 1")],
-            &[&message(b'B', b"p\0s1\0\0\0\0\0\0\0")],
+            &[&message(b'B', b"p\0s1\0\0\0\0\0\0\0"), &execute],
             &[&message(b'C', "Sé\0".as_bytes()), &sync],
             &[b"S\0\0\0\0"],
-            &[b"Q\0\x01\0\0"],
+            &[b"Q\0\x10\0\0"],
             &[&message(b'X', b"")],
         ] {
             assert_eq!(first(&messages.concat()), Request::Other, "{messages:?}");
