@@ -39,6 +39,8 @@ enum Members {
     Stay,
     /// A fourth node joins and is removed during the fault.
     Change,
+    /// The nodes stay, and a joined database is the only replica.
+    Joined,
 }
 
 macro_rules! faults {
@@ -91,6 +93,14 @@ fn rolling_upgrade() {
     run(Fault::Upgrade, Members::Stay, 1);
 }
 
+#[test]
+#[ignore = "long; runs with ./test all"]
+fn on_a_joined_database() {
+    for fault in [Fault::Pause, Fault::TwoLeadersPause, Fault::Partition] {
+        run(fault, Members::Joined, 2);
+    }
+}
+
 /// Prints a line even if the test passes.
 fn say(line: &str) {
     writeln!(std::io::stderr(), "faults: {line}").expect("the output is open");
@@ -136,6 +146,9 @@ async fn under_load(fault: Fault, members: Members, rounds: usize) -> Vec<String
     let mut nemesis = Nemesis::prepare(fault, &stage, &load)
         .await
         .expect("the group starts");
+    if members == Members::Joined {
+        stage.move_to_endpoint().await.expect("the database joins");
+    }
     let mut clients = clients::start(&load);
     rest_reads::start(&load, &mut clients);
     let is_changing = Cell::new(members == Members::Change);

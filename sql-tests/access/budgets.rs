@@ -290,8 +290,8 @@ impl Checks<'_> {
         self.admin("CALL pyql.set_limit('storage_bytes_per_user', 1000, 'ida')")
             .await;
         let deadline = Instant::now() + MEASURED_MAX;
-        let rewrite = "UPDATE t SET a = '' WHERE id = 10";
-        while ida.batch_execute(rewrite).await.is_ok() {
+        let adds_nothing = "DELETE FROM t WHERE id = 10";
+        while ida.batch_execute(adds_nothing).await.is_ok() {
             assert!(Instant::now() < deadline, "the snapshot does not count");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

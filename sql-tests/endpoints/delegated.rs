@@ -253,7 +253,8 @@ async fn locked(testbed: &Testbed, database: &str) -> Client {
 }
 
 /// Counts the clients' queries that wait for the lock. The comparison of replicas may wait too.
-const WAITING: &str = "SELECT count(*) FROM pg_stat_activity, pg_stat_clear_snapshot() \
+const WAITING: &str = "DO 'BEGIN PERFORM pg_stat_clear_snapshot(); END'; \
+    SELECT count(*) FROM pg_stat_activity \
     WHERE wait_event = 'relation' AND datname = current_database() AND query LIKE '%count(%'";
 
 /// One user's long queries and open cursors hold up neither other users nor writes.

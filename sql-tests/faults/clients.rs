@@ -173,12 +173,18 @@ impl Client {
         let level = began.as_secs() as usize % LEVELS.len();
         let first = began.as_secs() as i64 / 4;
         let name = LEVELS[level].1;
+        let writes = self.random.random_ratio(3, 4);
+        let access = if writes { "" } else { "READ ONLY" };
         let mut steps = Vec::new();
         let statements = async {
-            column(&session.sql, &format!("BEGIN ISOLATION LEVEL {name}")).await?;
+            column(
+                &session.sql,
+                &format!("BEGIN ISOLATION LEVEL {name} {access}"),
+            )
+            .await?;
             for _ in 0..self.random.random_range(1..=4) {
                 let key = (first + self.random.random_range(0..3)) % LISTS;
-                if self.random.random() {
+                if writes && self.random.random() {
                     let value = self.load.new_value();
                     steps.push(Step::Append(key, value));
                     column(
@@ -187,10 +193,11 @@ impl Client {
                     )
                     .await?;
                 } else {
-                    let lock = if self.random.random_ratio(1, 4) {
-                        "FOR UPDATE"
-                    } else {
-                        ""
+                    let lock = match (self.random.random_ratio(1, 4), writes) {
+                        (true, true) => "FOR UPDATE",
+                        // The transaction moves to the leader, with its snapshot.
+                        (true, false) => "AND random() < 2",
+                        (false, _) => "",
                     };
                     let list = column(
                         &session.sql,

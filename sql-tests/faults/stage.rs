@@ -112,6 +112,13 @@ impl Stage {
 
     /// Moves the data cluster from the nodes to a SQLite file on another host.
     pub(super) async fn move_to_endpoint(&self) -> Result<(), String> {
+        // With a large table, the agent keeps the snapshots of transactions.
+        ask(
+            0,
+            DATABASE,
+            "CREATE TABLE large AS SELECT generate_series(1, 5000)",
+        )
+        .await?;
         let token = json(&get(0, "/auth/token/join").await?);
         let flags = format!(
             "rest --db sqlite:{}/shop.db --no-embedded --action join --cluster {DATABASE} --cluster-svc {} --join-token {}",

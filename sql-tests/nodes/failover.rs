@@ -17,10 +17,16 @@ use crate::cluster::http;
 /// The number of ways in which [`write`] inserts.
 const WAYS: i64 = 8;
 
+const KEEPS_SNAPSHOT: (&str, &str, &str) = (
+    "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT count(*) FROM answered",
+    "SELECT 'kept' FROM answered HAVING count(*) = 0 AND random() < 2; COMMIT",
+    "kept",
+);
+
 /// What a session does before the loss of the leader, what after it, and the answer to that.
-const SESSIONS: [(&str, &str, &str); 11] = [
+const SESSIONS: [(&str, &str, &str); 13] = [
     (
-        "BEGIN ISOLATION LEVEL REPEATABLE READ; SAVEPOINT a",
+        "BEGIN ISOLATION LEVEL REPEATABLE READ; SAVEPOINT a; SELECT 1",
         "ROLLBACK TO a",
         "40001",
     ),
@@ -34,8 +40,11 @@ const SESSIONS: [(&str, &str, &str); 11] = [
         "INSERT INTO answered VALUES (-2); ROLLBACK TO a; SHOW a.b; COMMIT",
         "kept",
     ),
+    // On both nodes, one of which becomes the leader.
+    KEEPS_SNAPSHOT,
+    KEEPS_SNAPSHOT,
     (
-        "BEGIN ISOLATION LEVEL SERIALIZABLE",
+        "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT 1",
         "ROLLBACK AND CHAIN; SHOW transaction_isolation",
         "serializable",
     ),

@@ -314,3 +314,35 @@ async fn is_shown_and_stopped(wrong: &mut Differences, node: &Sandbox, leader: &
     let ended = format!("SELECT 'ended' WHERE NOT EXISTS ({state})");
     wrong.check("an idle client", &first_rows(leader, &ended).await, "ended");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long; runs with ./test all"]
+async fn a_follower_s_snapshot_counts_towards_storage() {
+    let group = Group::start(2).await;
+    let admin = group.admin(0).await;
+    let writer = group.nodes[0].client().await;
+    let reader = group.nodes[1].client().await;
+    let limit =
+        |bytes: u32| format!("CALL pyql.set_limit('storage_bytes_per_user', {bytes}, 'demo')");
+    values(&admin, &limit(1_000_000_000)).await;
+    values(&writer, "CREATE TABLE t (id int PRIMARY KEY, a text)").await;
+    let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT count(*) FROM t";
+    begin_on_follower(&group.nodes[1], &reader, begin).await;
+    // More than the usual size of the write-ahead log.
+    for id in 0..14 {
+        values(
+            &writer,
+            &format!("INSERT INTO t VALUES ({id}, repeat('x', 4000000))"),
+        )
+        .await;
+    }
+    values(&admin, &limit(1000)).await;
+    for (request, expected) in [("SELECT 1", "53400"), ("COMMIT", "")] {
+        values(&reader, request).await;
+        let deadline = Instant::now() + 2 * REACH_MAX;
+        while answer(&writer, "DELETE FROM t WHERE id = 0").await != expected {
+            assert!(Instant::now() < deadline, "no {expected:?} after {request}");
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    }
+}
