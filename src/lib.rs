@@ -55,7 +55,7 @@
 //!    are returned once all replicas in sync have applied the changes that it has seen.
 //!
 //! If this fails before a row was sent, the request is relayed, so most errors come from the
-//! leader. A READ COMMITTED block runs at the follower too, until a statement needs the leader.
+//! leader. A READ COMMITTED or READ ONLY block runs at the follower too, until it needs the leader.
 //!
 //! If the query is known to be long, `dispatch::route` may choose a joined database instead.
 //! `endpoint::whole` sends the bound query to its agent, where `postgres::translate` or
@@ -150,6 +150,8 @@
 //! - **outcome**: the result of a transaction that is the same on every
 //!   replica: success, or an error caused by the data.
 //! - **peer**: another node of the group.
+//! - **pinned snapshot**: one that a replica's process keeps open for the leader. It is *adopted* if
+//!   a follower had opened it for a transaction that has moved since.
 //! - **plain read**: a query outside a transaction block that locks and changes nothing.
 //! - **plan**: a statement as data, with resolved names and types.
 //! - **point write**: a write by the full primary key that reads no other rows.
