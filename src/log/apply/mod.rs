@@ -132,8 +132,11 @@ impl CommandMachine {
                 Ok(Answer::default())
             }
             Some(Command::Schema(entry)) => {
-                self.note_definition(index);
-                Ok(self.schema(index, entry))
+                let answer = self.schema(index, entry);
+                if answer.refused.is_none() {
+                    self.note_definition(index);
+                }
+                Ok(answer)
             }
             Some(Command::Fence { node, boot }) => {
                 self.fence(FencingEntry {
