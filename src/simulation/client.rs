@@ -41,8 +41,14 @@ pub(super) enum WriteMethod {
 }
 
 pub(super) fn session(dispatch: &Arc<Dispatch>) -> Session {
+    session_with(dispatch, "strong")
+}
+
+pub(super) fn session_with(dispatch: &Arc<Dispatch>, consistency: &str) -> Session {
+    let settings = [("pyql.consistency".to_owned(), consistency.to_owned())];
     let user = dispatch.catalog().user_named(NAME).unwrap().clone();
-    Session::open(dispatch.clone(), user, NAME, &[]).expect("a leader serves all data clusters")
+    Session::open(dispatch.clone(), user, NAME, &settings)
+        .expect("a leader serves all data clusters")
 }
 
 /// Runs a statement, and returns the lists that it selects.
@@ -194,18 +200,17 @@ impl World {
     /// Reads all lists without recording the read in the history.
     pub(super) async fn read_at(&self, node: u64, may_be_stale: bool) -> Option<Lists> {
         let process = self.process(node);
-        let state = self.session.get()?.clone();
+        let (state, consistency) = if may_be_stale {
+            (self.stale_session.get()?.clone(), "any")
+        } else {
+            (self.session.get()?.clone(), "strong")
+        };
         let serving = process.node.get()?.clone();
         let read = process.run(async move {
             let mut session = match serving.dispatch() {
-                Some(dispatch) => session(&dispatch),
+                Some(dispatch) => session_with(&dispatch, consistency),
                 None => Session::for_follower_reads(serving.following(), &state)?,
             };
-            if may_be_stale {
-                sql(&mut session, "SET pyql.consistency = 'any'")
-                    .await
-                    .unwrap();
-            }
             sql(&mut session, READ)
                 .await
                 .inspect_err(|error| tracing::debug!(?error, "no read"))

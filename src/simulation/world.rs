@@ -22,7 +22,7 @@ use pyql_session::SessionState;
 use pyql_types::id::NodeId;
 
 use super::Verdict;
-use super::client::{KEYS, WriteMethod, session, sql};
+use super::client::{KEYS, WriteMethod, session, session_with, sql};
 use super::history::{self, Effect, Operation};
 use super::network::{Message, Network, transport};
 use super::process::{AGENT, DATABASE, Process, copy_files};
@@ -43,6 +43,8 @@ pub(super) struct World {
     pub(super) items: AtomicU64,
     /// A session at the leader, for which other nodes read.
     pub(super) session: OnceLock<SessionState>,
+    /// The same for a session that accepts stale reads.
+    pub(super) stale_session: OnceLock<SessionState>,
     directory: PathBuf,
     /// The last process of each machine.
     processes: Mutex<BTreeMap<u64, Arc<Process>>>,
@@ -58,6 +60,7 @@ impl World {
             trace: Mutex::default(),
             items: AtomicU64::new(1),
             session: OnceLock::new(),
+            stale_session: OnceLock::new(),
             directory: directory.to_owned(),
             processes: Mutex::default(),
             tasks: TaskSet::new(runtime),
@@ -308,6 +311,8 @@ impl World {
             .admin
             .create_cluster(NAME, owner, None)
             .await?;
+        let stale = || session_with(&dispatch, "any").failover().state();
+        self.stale_session.get_or_init(stale);
         let session = &mut session(&dispatch);
         self.session.get_or_init(|| session.failover().state());
         sql(
