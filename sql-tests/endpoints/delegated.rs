@@ -139,6 +139,10 @@ pub(crate) async fn queries_are_sent(joined: Joined) -> Vec<String> {
     if !shown.contains("Sent: whole") {
         wrong.push(shown);
     }
+    let slow = "SELECT count(*) FROM items WHERE name LIKE '%' || repeat('a', 300)";
+    if !matches!(joined, Joined::File) && watched(&client, slow).await.1 {
+        wrong.push(format!("{slow} was sent"));
+    }
     wrong.extend(long_queries_end(&testbed, joined).await);
 
     let client = testbed.client(NAME).await;

@@ -14,6 +14,10 @@ use pyql_expression::query::Query;
 use pyql_sqlite::StorageError;
 use pyql_types::{Row, Type, Value};
 
+/// The maximum size of a pattern that is sent. One match may take the product of its size and that
+/// of the text, and servers do not interrupt it.
+pub const SHORT_TEXT_BYTES_MAX: usize = 256;
+
 /// A bound query with the values on which its result depends.
 #[derive(Clone, Copy)]
 pub struct QueryCall<'a> {

@@ -1,5 +1,6 @@
 //! Translates expressions.
 
+use pyql_db_server::query::SHORT_TEXT_BYTES_MAX;
 use pyql_expression::coerce::is_relabel;
 use pyql_expression::expression::{Aggregate, Expression, ExpressionKind as Kind};
 use pyql_expression::function::{Function, FunctionRef, Intrinsic};
@@ -447,6 +448,9 @@ fn within_range(sql: String, ty: &Type) -> String {
 /// Rewrites a pattern for the escape character `!`. The driver would misread a backslash in the
 /// statement.
 fn like_pattern(pattern: &str) -> Result<String> {
+    if pattern.len() > SHORT_TEXT_BYTES_MAX {
+        return refuse("a long pattern");
+    }
     let mut rewritten = String::new();
     let mut characters = pattern.chars();
     while let Some(mut next) = characters.next() {

@@ -1,12 +1,13 @@
 //! Translates the calls of functions, operators, aggregates and window functions.
 
+use pyql_db_server::query::SHORT_TEXT_BYTES_MAX;
 use pyql_expression::expression::{Aggregate, Expression, Frame, FrameBound, Window};
 use pyql_expression::function::{Function, Intrinsic, Volatility};
 use pyql_parser::keywords::{Exclusion, FrameUnits};
 use pyql_types::{Type, Value};
 
 use super::Translator;
-use super::functions::{COUNT_MAX, FIELDS, INTERVAL_FIELDS, PATTERNS, Rule, SHORT_BYTES_MAX, rule};
+use super::functions::{COUNT_MAX, FIELDS, INTERVAL_FIELDS, PATTERNS, Rule, rule};
 use super::types::{
     Translated, collated, is_plain, is_utc, refuse, require_equality, require_order,
 };
@@ -128,11 +129,11 @@ impl Translator<'_> {
                 matches!(self.constant(count)?, Some(Value::Int(count))
                     if count.unsigned_abs() <= COUNT_MAX)
             }
-            (Rule::ShortTexts, [_, texts @ ..]) => {
+            (Rule::ShortTexts | Rule::IgnoresCase(_), [_, texts @ ..]) => {
                 let mut are_short = true;
                 for text in texts {
                     are_short &= matches!(self.constant(text)?, Some(Value::Text(text))
-                        if text.len() <= SHORT_BYTES_MAX);
+                        if text.len() <= SHORT_TEXT_BYTES_MAX);
                 }
                 are_short
             }

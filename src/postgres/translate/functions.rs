@@ -36,12 +36,12 @@ pub(super) enum Rule {
     SmallCount,
     /// The second argument is a constant template of [`PATTERNS`] with separators between them.
     Template,
-    /// The arguments after the first are constants of at most [`SHORT_BYTES_MAX`]. Its time or its
+    /// The arguments after the first are short constants. Its time or its
     /// result grows with the product of their sizes, and the server does not interrupt it.
     ShortTexts,
     /// The server's function depends on its locale, so this one of the replica is called.
     Replaced(&'static str),
-    /// ILIKE, which becomes this operator over texts in lower case.
+    /// ILIKE, which becomes this operator over texts in lower case. Its pattern is a short constant.
     IgnoresCase(&'static str),
 }
 
@@ -75,9 +75,6 @@ pub(super) const PATTERNS: [&str; 11] = [
     "YYYY", "IYYY", "Q", "MM", "Mon", "IW", "DD", "Dy", "HH24", "MI", "SS",
 ];
 
-/// The size of a short text, in bytes.
-pub(super) const SHORT_BYTES_MAX: usize = 100;
-
 /// Each rule with the ids of its functions.
 pub(super) const LISTED: &[(Rule, &str)] = &[
     (
@@ -98,12 +95,12 @@ pub(super) const LISTED: &[(Rule, &str)] = &[
          character_length_text character_length_bpchar octet_length_text octet_length_bytea
          substring_text_int4 substring_text_int4_int4 substr_text_int4 substr_text_int4_int4
          left_text_int4 strpos_text_text position_text_text starts_with_text_text
-         btrim_text ltrim_text rtrim_text reverse_text textcat_text_text like_escape_text_text
-         textlike_text_text textnlike_text_text bpcharlike_bpchar_text bpcharnlike_bpchar_text",
+         btrim_text ltrim_text rtrim_text reverse_text textcat_text_text like_escape_text_text",
     ),
     (
         Rule::ShortTexts,
-        "btrim_text_text ltrim_text_text rtrim_text_text replace_text_text_text",
+        "btrim_text_text ltrim_text_text rtrim_text_text replace_text_text_text
+         textlike_text_text textnlike_text_text bpcharlike_bpchar_text bpcharnlike_bpchar_text",
     ),
     (
         Rule::Template,

@@ -96,7 +96,7 @@ fn arguments(function: FunctionRef, rule: Rule) -> Vec<(Vec<Expression>, bool)> 
         Rule::Field => all[0] = (constants(&Type::Text, &FIELDS.join("|")), true),
         Rule::Utc => all[0] = (constants(&Type::Text, "UTC|Etc/UTC|gmt"), true),
         Rule::SmallCount => all[1] = (constants(&Type::Int4, "-1000|-1|0|1|1000"), true),
-        Rule::ShortTexts => all[1..].iter_mut().for_each(|it| it.1 = true),
+        Rule::ShortTexts | Rule::IgnoresCase(_) => all[1..].iter_mut().for_each(|it| it.1 = true),
         Rule::Template => all[1] = (constants(&Type::Text, &PATTERNS.join("-")), true),
         Rule::Object => all.insert(0, (constants(&Type::Text, "é\""), true)),
         _ => {}
