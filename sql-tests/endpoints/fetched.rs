@@ -36,6 +36,8 @@ CREATE VIEW named WITH (security_barrier) AS SELECT id, name FROM owners;
 CREATE FUNCTION twice(x int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 2 * x; END';
 CREATE FUNCTION owner_name(x int) RETURNS text LANGUAGE plpgsql
     AS 'BEGIN RETURN (SELECT name FROM named WHERE id = x); END';
+CREATE FUNCTION depth(x int) RETURNS int LANGUAGE plpgsql
+    AS 'BEGIN RETURN coalesce((SELECT depth(id - 1) + 1 FROM named WHERE id = x), 0); END';
 ALTER TABLE events ENABLE ROW LEVEL SECURITY;
 CREATE POLICY most ON events USING (id % 7 <> 0) WITH CHECK (true);
 GRANT ALL ON events, owned, orphans, named TO reader;";
@@ -62,6 +64,7 @@ const NARROW: &[&str] = &[
     "SELECT count(*) FROM (SELECT FROM events WHERE id % 3 = 0 LIMIT 70) AS some_rows",
     "SELECT sum(kind) FROM events WHERE id = 1 OR id = 12",
     "WITH e AS (TABLE events) SELECT kind FROM e WHERE id = 13",
+    "SELECT depth(25)",
     "SELECT owner_name(owner) FROM events WHERE id = 5",
     "WITH gone AS (DELETE FROM events WHERE id = 8 RETURNING kind) SELECT * FROM gone",
     "BEGIN",

@@ -18,6 +18,7 @@ use super::read::{self, ClusterReadRequest};
 use super::route::{Attempt, Route, Routing};
 use super::run::{PlanCall, RunResult, query_rows, read_request};
 use super::{Dispatch, point};
+use crate::snapshots;
 
 impl Dispatch {
     /// Describes how a plan would be executed: as which kind of statement, on
@@ -47,7 +48,8 @@ impl Dispatch {
                         read_request(cluster, &inner, plan.shared_query(query)).await?;
                     if let Some(transaction) = transaction.as_deref_mut() {
                         request.overlay = transaction.overlay()?;
-                        request.snapshot = read::snapshot_of(transaction, &call.schema).await?;
+                        request.snapshot =
+                            snapshots::snapshot_of(transaction, &call.schema).await?;
                         request.schema = transaction.read_version(&call.schema, &plan.tables)?;
                     }
                     if plan.uses_temporary() {

@@ -31,6 +31,7 @@ mod relations;
 mod route;
 mod run;
 pub mod serving;
+pub mod snapshots;
 pub mod transactions;
 
 use std::sync::Arc;

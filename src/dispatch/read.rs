@@ -20,8 +20,7 @@ use pyql_base::runtime::Instant;
 use pyql_catalog::Cluster;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::{
-    Delegation, FollowerSnapshot, Overlay, QueryRows, Read, ReadError, ReadLevel, ReadNow,
-    RowStream,
+    Delegation, Overlay, QueryRows, Read, ReadError, ReadLevel, ReadNow, RowStream,
 };
 use pyql_executor::dialect::tables;
 use pyql_expression::context::Context;
@@ -32,9 +31,8 @@ use pyql_leader::cluster::DataCluster;
 use pyql_leader::refused::{Refused, cancelled};
 use pyql_leader::replica::lease::LEASE;
 use pyql_leader::replica::{Member, Replicas};
-use pyql_leader::transaction::{HeldSnapshot, OpenTransaction};
-use pyql_parser::command::Isolation;
-use pyql_types::id::{Incarnation, Index, ReplicaId, SchemaVersion, TableId, UserId};
+use pyql_leader::transaction::HeldSnapshot;
+use pyql_types::id::{Incarnation, Index, ReplicaId, SchemaVersion, TableId};
 use pyql_types::{Row, Value, row_bytes};
 use tokio_util::sync::CancellationToken;
 
@@ -48,7 +46,7 @@ const READ_WAIT_MAX: Duration = Duration::from_secs(5);
 const ROUND_WAIT: Duration = Duration::from_millis(5);
 
 /// The error for a replica whose state is not known yet.
-const UNKNOWN: ReadError =
+pub(crate) const UNKNOWN: ReadError =
     ReadError::CannotServe("its last applied log entry has not been determined yet");
 
 /// A query with everything that a replica needs to run it.
@@ -184,11 +182,11 @@ async fn ask_snapshot(
     })
 }
 
-fn snapshot_gone(error: ReadError) -> Error {
+pub(crate) fn snapshot_gone(error: ReadError) -> Error {
     match error {
         ReadError::Failed(cause) => Error::of_engine(
             SqlState::SERIALIZATION_FAILURE,
-            "the transaction's snapshot is gone: the database failed",
+            "the transaction's snapshot is gone: its replica has failed, or has changed a table",
             cause,
         ),
         error => Error::new(
@@ -252,7 +250,7 @@ async fn ask_in_turn(
 }
 
 /// A search for a replica that can answer, in rounds over the in-sync replicas.
-struct ReplicaSearch<'a> {
+pub(crate) struct ReplicaSearch<'a> {
     cluster: &'a DataCluster,
     /// The schema version of the plan, or a later one under which the query can
     /// run as well.
@@ -271,7 +269,7 @@ struct ReplicaSearch<'a> {
 }
 
 impl<'a> ReplicaSearch<'a> {
-    fn of(cluster: &'a DataCluster, schema: SchemaVersion) -> ReplicaSearch<'a> {
+    pub(crate) fn of(cluster: &'a DataCluster, schema: SchemaVersion) -> ReplicaSearch<'a> {
         cluster.replicas.idle.note_use();
         ReplicaSearch {
             cluster,
@@ -297,7 +295,11 @@ impl<'a> ReplicaSearch<'a> {
 
     /// Records why a replica did not answer. Returns the error if no other
     /// replica would answer either.
-    fn record_failure(&mut self, member: &Member, error: ReadError) -> Result<(), Refused> {
+    pub(crate) fn record_failure(
+        &mut self,
+        member: &Member,
+        error: ReadError,
+    ) -> Result<(), Refused> {
         match error {
             ReadError::Statement(error) => return Err(error.into()),
             ReadError::Schema(has) if has > self.schema => return Err(Refused::Replan),
@@ -321,7 +323,7 @@ impl<'a> ReplicaSearch<'a> {
     /// Returns the level for a strong read after waiting for a lease has timed out. On a slow
     /// network, leases may expire before they arrive; a majority of the voters is then asked
     /// instead.
-    async fn without_lease(&self, level: ReadLevel) -> Option<ReadLevel> {
+    pub(crate) async fn without_lease(&self, level: ReadLevel) -> Option<ReadLevel> {
         let log = &self.cluster.log;
         let replicas = &self.cluster.replicas;
         let has_waited = self.reason.is_some()
@@ -345,7 +347,7 @@ impl<'a> ReplicaSearch<'a> {
     }
 
     /// Waits for the next round. Fails if another round would not help.
-    async fn wait_for_next_round(&mut self, refused: &str) -> Result<(), Refused> {
+    pub(crate) async fn wait_for_next_round(&mut self, refused: &str) -> Result<(), Refused> {
         self.cluster.log.check_leading()?;
         if !std::mem::replace(&mut self.has_tried_all, true) {
             self.deadline = self.cluster.runtime.now() + READ_WAIT_MAX;
@@ -568,110 +570,4 @@ impl Drop for InFlightRead<'_> {
     fn drop(&mut self) {
         self.0.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
-}
-
-/// Returns the snapshot that all statements of a transaction read. The first statement
-/// opens it with the schema that it was planned against. Returns `None` under READ
-/// COMMITTED.
-pub async fn snapshot_of(
-    transaction: &mut OpenTransaction,
-    planned: &Arc<Schema>,
-) -> Result<Option<HeldSnapshot>, Refused> {
-    if transaction.isolation == Isolation::ReadCommitted {
-        return Ok(None);
-    }
-    if transaction.snapshot_index().is_none() {
-        let cluster = &transaction.cluster;
-        let chosen = transaction.replica;
-        let user = transaction.user;
-        let watch = cluster.locks.watch_from(cluster.replicas.stable());
-        let schema = transaction.stored_schema(planned).clone();
-        let held = hold_snapshot(cluster, chosen, ReadLevel::Strong, schema.version, user).await?;
-        transaction.keep_snapshot(held, schema, Some(watch));
-    }
-    Ok(transaction.snapshot())
-}
-
-/// Continues a read-only transaction on the snapshot that a follower has opened for it. Fails with
-/// 40001 if that is gone.
-pub async fn adopt_snapshot(
-    transaction: &mut OpenTransaction,
-    offered: FollowerSnapshot,
-) -> Result<()> {
-    let replicas = transaction.cluster.replicas.clone();
-    let definition = transaction.cluster.definition()?;
-    // If nothing was applied since, a replica here has the same rows, which need not be fetched.
-    if definition.schema.version == offered.schema
-        && let Some(own) = replicas.least_busy(&definition)
-        && let Ok(held) = open(&own, ReadLevel::Any, offered.schema, transaction.user).await
-    {
-        if held.index == offered.index {
-            transaction.keep_snapshot(held, definition.schema.clone(), None);
-            return Ok(());
-        }
-        own.endpoint.close_snapshot(held.id).await;
-    }
-    let removed = || snapshot_gone(ReadError::CannotServe("it was removed"));
-    let member = replicas.member(offered.replica).ok_or_else(removed)?;
-    let adopted = member.endpoint.adopt_snapshot(offered).await;
-    let (id, schema) = adopted.map_err(snapshot_gone)?;
-    let held = HeldSnapshot {
-        member,
-        id,
-        index: offered.index,
-        incarnation: offered.incarnation,
-        is_of_statement: false,
-    };
-    transaction.keep_snapshot(held, schema, None);
-    Ok(())
-}
-
-/// Opens a snapshot on the chosen replica, or else on the least busy one that can do so
-/// and has this schema.
-pub async fn hold_snapshot(
-    cluster: &DataCluster,
-    chosen: Option<ChosenReplica>,
-    level: ReadLevel,
-    schema: SchemaVersion,
-    user: Option<UserId>,
-) -> Result<HeldSnapshot, Refused> {
-    let mut level = level_on(cluster, chosen, level).await?;
-    let mut search = ReplicaSearch::of(cluster, schema);
-    let routing = Routing {
-        cluster,
-        chosen,
-        movable: None,
-        is_drawn: true,
-    };
-    loop {
-        for Attempt { member, .. } in routing.route()?.attempts {
-            match open(&member, level, schema, user).await {
-                Ok(held) => return Ok(held),
-                Err(error) => search.record_failure(&member, error)?,
-            }
-        }
-        search
-            .wait_for_next_round("no replica may open a snapshot now")
-            .await?;
-        level = search.without_lease(level).await.unwrap_or(level);
-    }
-}
-
-async fn open(
-    member: &Arc<Member>,
-    level: ReadLevel,
-    schema: SchemaVersion,
-    user: Option<UserId>,
-) -> Result<HeldSnapshot, ReadError> {
-    let incarnation = member.incarnation().ok_or(UNKNOWN)?;
-    let endpoint = &member.endpoint;
-    let opened = endpoint.open_snapshot(level, incarnation, schema, user);
-    let (id, index) = opened.await?;
-    Ok(HeldSnapshot {
-        member: member.clone(),
-        id,
-        index,
-        incarnation,
-        is_of_statement: true,
-    })
 }

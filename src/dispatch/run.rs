@@ -30,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 use super::evaluate::{Evaluator, RoutineCaller, WriteOutput, WriteStatement};
 use super::read::{self, ClusterReadRequest};
 use super::{Dispatch, point};
+use crate::snapshots;
 
 /// An INSERT that returns more values is expected not to fit into an idempotency record.
 const RETURNED_VALUES_MAX: usize = 1000;
@@ -248,7 +249,7 @@ pub(super) async fn query_rows(
         Box::pin(evaluator.load_converted_tables(&call.plan.tables)).await?;
     }
     transaction.note_reads(call.plan.tables_read());
-    let snapshot = read::snapshot_of(transaction, &call.schema).await?;
+    let snapshot = snapshots::snapshot_of(transaction, &call.schema).await?;
     let mut request = read_request(cluster, call, shared).await?;
     request.schema = transaction.read_version(&call.schema, &call.plan.tables)?;
     request.overlay = transaction.overlay()?;

@@ -129,14 +129,7 @@ impl RowFetcher {
         pinned: Option<SnapshotId>,
         request: Read,
     ) -> Result<QueryRows, ReadError> {
-        let mut read = ReadRequest {
-            query: request.query,
-            parameters: request.parameters,
-            context: request.context,
-            overlay: request.overlay,
-            snapshot: None,
-            cancel: request.cancel,
-        };
+        let mut read = on_cache(&request);
         if let Some(id) = request.snapshot.filter(|_| pinned.is_none()) {
             let held = self.held(id)?;
             read.snapshot = Some(held.id);
@@ -145,16 +138,7 @@ impl RowFetcher {
                 .run(keep, &held.cache, read, (request.level, held.index))
                 .await;
         }
-        let spec = FetchSpec {
-            incarnation: request.incarnation,
-            level: request.level,
-            schema: request.schema,
-            rows: Some(stored_rows(&read)),
-            read: Some(&read),
-            pinned,
-            limits: &read.context.limits,
-        };
-        let filled = self.refresh_cache(&spec).await?;
+        let filled = self.fill(pinned, &request, &read).await?;
         read.snapshot = filled.snapshot.as_ref().map(|it| it.id);
         self.run(
             filled.admit,
@@ -163,6 +147,25 @@ impl RowFetcher {
             (request.level, filled.index),
         )
         .await
+    }
+
+    /// Fetches the rows of a query.
+    async fn fill(
+        &self,
+        pinned: Option<SnapshotId>,
+        request: &Read,
+        read: &ReadRequest,
+    ) -> Result<FilledCache, ReadError> {
+        let spec = FetchSpec {
+            incarnation: request.incarnation,
+            level: request.level,
+            schema: request.schema,
+            rows: Some(stored_rows(read)),
+            read: Some(read),
+            pinned,
+            limits: &read.context.limits,
+        };
+        self.refresh_cache(&spec).await
     }
 
     fn held(&self, id: SnapshotId) -> Result<HeldCacheSnapshot, ReadError> {
@@ -215,27 +218,44 @@ impl RowFetcher {
         if self.cache(&spec).await?.is_partial.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        let FilledCache {
-            cache,
-            admit,
-            index,
-            is_partial,
-            ..
-        } = self.refresh_cache(&spec).await?;
-        if is_partial {
-            return Ok(None);
-        }
-        let (id, snapshot) = cache.rows.reader().open_snapshot(user, &admit)?;
-        let index = index.max(snapshot.applied);
+        let filled = self.refresh_cache(&spec).await?;
+        (!filled.is_partial)
+            .then(|| self.hold(filled, schema, user))
+            .transpose()
+    }
+
+    /// Opens a snapshot of the cache with the rows of one query.
+    pub(super) async fn open_snapshot_for(
+        &self,
+        request: &Read,
+        user: Option<UserId>,
+    ) -> Result<(SnapshotId, Index), ReadError> {
+        let filled = self.fill(None, request, &on_cache(request)).await?;
+        self.hold(filled, request.schema, user)
+    }
+
+    fn hold(
+        &self,
+        filled: FilledCache,
+        schema: SchemaVersion,
+        user: Option<UserId>,
+    ) -> Result<(SnapshotId, Index), ReadError> {
+        let reader = filled.cache.rows.reader();
+        let (id, index) = if let Some(snapshot) = &filled.snapshot {
+            (reader.share_snapshot(snapshot.id)?, filled.index)
+        } else {
+            let (id, snapshot) = reader.open_snapshot(user, &filled.admit)?;
+            (id, filled.index.max(snapshot.applied))
+        };
         let opened = SnapshotId(self.runtime.random_u64());
         let held = HeldCacheSnapshot {
-            cache,
+            cache: filled.cache,
             id,
             index,
             schema,
         };
         self.snapshots.lock().insert(opened, held);
-        Ok(Some((opened, index)))
+        Ok((opened, index))
     }
 
     pub(super) fn close_snapshot(&self, id: SnapshotId) {
@@ -323,5 +343,17 @@ impl RowFetcher {
         if current.as_ref().is_some_and(|it| Arc::ptr_eq(it, useless)) {
             *current = None;
         }
+    }
+}
+
+/// The request that runs a query on the newest rows of a cache.
+fn on_cache(read: &Read) -> ReadRequest {
+    ReadRequest {
+        query: read.query.clone(),
+        parameters: read.parameters.clone(),
+        context: read.context.clone(),
+        overlay: read.overlay.clone(),
+        snapshot: None,
+        cancel: read.cancel.clone(),
     }
 }

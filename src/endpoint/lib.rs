@@ -141,6 +141,16 @@ pub trait Endpoint: Send + Sync {
         Err(NO_QUERIES)
     }
 
+    /// Like [`Endpoint::open_snapshot`], for several runs of one query and nothing else.
+    async fn open_snapshot_for(
+        &self,
+        read: Read,
+        user: Option<UserId>,
+    ) -> Result<(SnapshotId, Index), ReadError> {
+        self.open_snapshot(read.level, read.incarnation, read.schema, user)
+            .await
+    }
+
     /// Continues a snapshot that the replica's node has opened as a follower. Returns an id that
     /// is closed by itself, and the snapshot's schema.
     async fn adopt_snapshot(

@@ -458,6 +458,16 @@ impl Endpoint for Remote {
         self.reads.open_snapshot(request, user).await
     }
 
+    async fn open_snapshot_for(
+        &self,
+        read: Read,
+        user: Option<UserId>,
+    ) -> Result<(SnapshotId, Index), ReadError> {
+        let opened = self.reads.open_snapshot_for(&read, user);
+        let opened = read.cancel.run_until_cancelled(opened).await;
+        opened.ok_or_else(cancelled)?
+    }
+
     async fn adopt_snapshot(
         &self,
         snapshot: FollowerSnapshot,

@@ -23,6 +23,7 @@ use super::collecting::collecting;
 use super::evaluator::Evaluator;
 use crate::read;
 use crate::read::ClusterReadRequest;
+use crate::snapshots;
 
 impl Evaluator<'_> {
     /// Evaluates expressions in rounds until all routines that they call have run. `work` gets a
@@ -94,11 +95,10 @@ impl Evaluator<'_> {
         mut request: ClusterReadRequest,
     ) -> Result<(Index, Vec<Row>), Refused> {
         let cluster = self.transaction.cluster.clone();
-        let user = self.transaction.user;
         let mut _closer = None;
         if request.snapshot.is_none() {
-            let held =
-                read::hold_snapshot(&cluster, None, request.level, request.schema, user).await?;
+            let wanted = snapshots::WantedSnapshot::of_query(self.transaction, &request);
+            let held = wanted.hold(None).await?;
             _closer = Some(SnapshotCloser::new(&cluster, &held));
             request.level = ReadLevel::Evaluate(held.index);
             request.snapshot = Some(held);

@@ -20,8 +20,8 @@ use pyql_types::{Row, Value, row_bytes};
 use super::caller::RoutineCaller;
 use super::fired::AfterTriggerQueue;
 use super::snapshot::StatementSnapshot;
-use crate::read;
 use crate::read::ClusterReadRequest;
+use crate::snapshots;
 
 /// The maximum number of times that a statement is evaluated because data that
 /// it had read was changed.
@@ -182,7 +182,7 @@ impl Evaluator<'_> {
     /// Creates a read request that reads the transaction's snapshot and the rows
     /// that it has written.
     pub async fn read_request(&mut self, query: Arc<Query>) -> Result<ClusterReadRequest, Refused> {
-        let snapshot = read::snapshot_of(self.transaction, &self.schema).await?;
+        let snapshot = snapshots::snapshot_of(self.transaction, &self.schema).await?;
         let schema = self.transaction.read_version(&self.schema, &self.tables)?;
         let (level, snapshot, overlay) = match &self.snapshot {
             Some(snapshot) => {

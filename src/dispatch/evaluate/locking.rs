@@ -26,7 +26,7 @@ use pyql_types::id::{Index, TableId};
 use pyql_types::{Row, Type, Value};
 
 use super::evaluator::{ATTEMPTS_MAX, Evaluator};
-use crate::read;
+use crate::snapshots;
 
 /// The minimum number of additional rows to read after some were skipped
 /// because other transactions had locked them.
@@ -178,7 +178,7 @@ impl Evaluator<'_> {
             .inline_locking_subqueries(Arc::new(query.clone()))
             .await?;
         let (asked, keys) = evaluation::of_locks(query)?;
-        read::snapshot_of(self.transaction, &self.schema).await?;
+        snapshots::snapshot_of(self.transaction, &self.schema).await?;
         for key in &keys {
             self.lock_table(key.table.id, Mode::RowShare).await?;
             if key.table.includes_partitions() {

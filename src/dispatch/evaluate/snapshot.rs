@@ -16,7 +16,7 @@ use pyql_planner::constraints::Rules;
 use pyql_types::id::TableId;
 use pyql_types::{Row, encode};
 
-use crate::read;
+use crate::snapshots;
 
 /// The snapshot of a statement, and the changes that the statement has made
 /// since.
@@ -48,14 +48,13 @@ impl StatementSnapshot {
         schema: &Arc<Schema>,
         tables: &[TableId],
     ) -> Result<StatementSnapshot, Refused> {
-        let (held, closer) = match read::snapshot_of(transaction, schema).await? {
+        let (held, closer) = match snapshots::snapshot_of(transaction, schema).await? {
             Some(held) => (held, None),
             None => {
                 let version = transaction.read_version(schema, tables)?;
                 let level = ReadLevel::Evaluate(transaction.cluster.replicas.evaluation_index());
-                let cluster = &transaction.cluster;
-                let user = transaction.user;
-                let held = read::hold_snapshot(cluster, None, level, version, user).await?;
+                let wanted = snapshots::WantedSnapshot::new(transaction, level, version);
+                let held = wanted.hold(None).await?;
                 let closer = SnapshotCloser::new(&transaction.cluster, &held);
                 (held, Some(closer))
             }

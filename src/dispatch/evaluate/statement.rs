@@ -14,7 +14,7 @@ use pyql_types::id::TableId;
 use super::evaluator::{ATTEMPTS_MAX, EvaluationResult, Evaluator, Interrupted, WriteOutput};
 use super::snapshot::StatementSnapshot;
 use super::writing::WriteStatement;
-use crate::read;
+use crate::snapshots;
 
 /// The number of failed evaluations after which a statement locks its whole
 /// table.
@@ -58,7 +58,7 @@ impl Evaluator<'_> {
     ) -> EvaluationResult<WriteOutput> {
         // The snapshot is taken before the statement waits for locks: it must
         // not show later changes.
-        read::snapshot_of(self.transaction, &self.schema).await?;
+        snapshots::snapshot_of(self.transaction, &self.schema).await?;
         let mode = if attempt >= ATTEMPTS_BEFORE_TABLE {
             Mode::ForUpdate
         } else {

@@ -38,6 +38,7 @@ use super::found::RowBatches;
 use super::queries::all_rows;
 use crate::read;
 use crate::read::ClusterReadRequest;
+use crate::snapshots;
 
 impl Evaluator<'_> {
     /// Applies one schema change in the transaction, and fills the column that
@@ -310,7 +311,7 @@ impl Evaluator<'_> {
     /// Returns the rows of a table as the replicas have them.
     async fn stored_rows(&mut self, table: &Arc<Table>) -> Result<RowBatches, Refused> {
         let cluster = self.transaction.cluster.clone();
-        let snapshot = read::snapshot_of(self.transaction, &self.schema).await?;
+        let snapshot = snapshots::snapshot_of(self.transaction, &self.schema).await?;
         let level = match &snapshot {
             Some(held) => ReadLevel::Evaluate(held.index),
             None => ReadLevel::Evaluate(cluster.replicas.evaluation_index()),

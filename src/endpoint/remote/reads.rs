@@ -138,6 +138,15 @@ impl RemoteReads {
         Ok((pin.id, pin.index))
     }
 
+    /// Needs no connection to the database, for which nested calls of routines would wait.
+    pub(super) async fn open_snapshot_for(
+        &self,
+        read: &Read,
+        user: Option<UserId>,
+    ) -> Result<(SnapshotId, Index), ReadError> {
+        self.fetching.open_snapshot_for(read, user).await
+    }
+
     pub(super) async fn adopt_snapshot(
         &self,
         snapshot: FollowerSnapshot,

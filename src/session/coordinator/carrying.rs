@@ -1,7 +1,7 @@
 //! Transaction blocks that begin on a follower, and move to the leader when they need it.
 
 use pyql_base::error::Result;
-use pyql_dispatch::read::adopt_snapshot;
+use pyql_dispatch::snapshots::adopt_snapshot;
 use pyql_parser::command::{SessionStatement, TransactionModes, TransactionStatement};
 use pyql_planner::Plan;
 use pyql_planner::statement::Statement;

@@ -1,0 +1,161 @@
+//! Opens the snapshots that several queries share.
+
+use std::sync::Arc;
+
+use pyql_base::error::Result;
+use pyql_catalog::schema::Schema;
+use pyql_endpoint::{FollowerSnapshot, Read, ReadError, ReadLevel};
+use pyql_leader::chosen::ChosenReplica;
+use pyql_leader::cluster::DataCluster;
+use pyql_leader::refused::Refused;
+use pyql_leader::replica::Member;
+use pyql_leader::transaction::{HeldSnapshot, OpenTransaction};
+use pyql_parser::command::Isolation;
+use pyql_types::id::{SchemaVersion, UserId};
+
+use super::read::{ClusterReadRequest, ReplicaSearch, UNKNOWN, level_on, snapshot_gone};
+use super::route::{Attempt, Routing};
+
+/// The terms of a snapshot that is to be opened.
+#[derive(Clone, Copy)]
+pub(crate) struct WantedSnapshot<'a> {
+    cluster: &'a DataCluster,
+    user: Option<UserId>,
+    level: ReadLevel,
+    schema: SchemaVersion,
+    /// The only query that will read it, if that is known.
+    query: Option<&'a ClusterReadRequest>,
+}
+
+impl<'a> WantedSnapshot<'a> {
+    pub(crate) fn new(
+        transaction: &'a OpenTransaction,
+        level: ReadLevel,
+        schema: SchemaVersion,
+    ) -> WantedSnapshot<'a> {
+        WantedSnapshot {
+            cluster: &transaction.cluster,
+            user: transaction.user,
+            level,
+            schema,
+            query: None,
+        }
+    }
+
+    /// A snapshot for several runs of one query.
+    pub(crate) fn of_query(
+        transaction: &'a OpenTransaction,
+        query: &'a ClusterReadRequest,
+    ) -> WantedSnapshot<'a> {
+        WantedSnapshot {
+            query: Some(query),
+            ..WantedSnapshot::new(transaction, query.level, query.schema)
+        }
+    }
+
+    /// Opens it on the chosen replica, or else on the least busy one that can do so.
+    pub(crate) async fn hold(
+        mut self,
+        chosen: Option<ChosenReplica>,
+    ) -> Result<HeldSnapshot, Refused> {
+        let cluster = self.cluster;
+        self.level = level_on(cluster, chosen, self.level).await?;
+        let mut search = ReplicaSearch::of(cluster, self.schema);
+        let routing = Routing {
+            cluster,
+            chosen,
+            movable: None,
+            is_drawn: true,
+        };
+        loop {
+            for Attempt { member, .. } in routing.route()?.attempts {
+                match self.open(&member).await {
+                    Ok(held) => return Ok(held),
+                    Err(error) => search.record_failure(&member, error)?,
+                }
+            }
+            search
+                .wait_for_next_round("no replica may open a snapshot now")
+                .await?;
+            self.level = search.without_lease(self.level).await.unwrap_or(self.level);
+        }
+    }
+
+    async fn open(self, member: &Arc<Member>) -> Result<HeldSnapshot, ReadError> {
+        let incarnation = member.incarnation().ok_or(UNKNOWN)?;
+        let endpoint = &member.endpoint;
+        let opened = if let Some(query) = self.query {
+            let read = Read {
+                level: self.level,
+                ..query.for_replica(self.cluster, incarnation, false)?
+            };
+            endpoint.open_snapshot_for(read, self.user)
+        } else {
+            endpoint.open_snapshot(self.level, incarnation, self.schema, self.user)
+        };
+        let (id, index) = opened.await?;
+        Ok(HeldSnapshot {
+            member: member.clone(),
+            id,
+            index,
+            incarnation,
+            is_of_statement: true,
+        })
+    }
+}
+
+/// Returns the snapshot that all statements of a transaction read. The first statement
+/// opens it with the schema that it was planned against. Returns `None` under READ
+/// COMMITTED.
+pub(crate) async fn snapshot_of(
+    transaction: &mut OpenTransaction,
+    planned: &Arc<Schema>,
+) -> Result<Option<HeldSnapshot>, Refused> {
+    if transaction.isolation == Isolation::ReadCommitted {
+        return Ok(None);
+    }
+    if transaction.snapshot_index().is_none() {
+        let cluster = &transaction.cluster;
+        let watch = cluster.locks.watch_from(cluster.replicas.stable());
+        let schema = transaction.stored_schema(planned).clone();
+        let wanted = WantedSnapshot::new(transaction, ReadLevel::Strong, schema.version);
+        let held = wanted.hold(transaction.replica).await?;
+        transaction.keep_snapshot(held, schema, Some(watch));
+    }
+    Ok(transaction.snapshot())
+}
+
+/// Continues a read-only transaction on the snapshot that a follower has opened for it. Fails with
+/// 40001 if that is gone.
+pub async fn adopt_snapshot(
+    transaction: &mut OpenTransaction,
+    offered: FollowerSnapshot,
+) -> Result<()> {
+    let replicas = transaction.cluster.replicas.clone();
+    let definition = transaction.cluster.definition()?;
+    let wanted = WantedSnapshot::new(transaction, ReadLevel::Any, offered.schema);
+    // If nothing was applied since, a replica here has the same rows, which need not be fetched.
+    if definition.schema.version == offered.schema
+        && let Some(own) = replicas.least_busy(&definition)
+        && let Ok(held) = wanted.open(&own).await
+    {
+        if held.index == offered.index {
+            transaction.keep_snapshot(held, definition.schema.clone(), None);
+            return Ok(());
+        }
+        own.endpoint.close_snapshot(held.id).await;
+    }
+    let removed = || snapshot_gone(ReadError::CannotServe("it was removed"));
+    let member = replicas.member(offered.replica).ok_or_else(removed)?;
+    let adopted = member.endpoint.adopt_snapshot(offered).await;
+    let (id, schema) = adopted.map_err(snapshot_gone)?;
+    let held = HeldSnapshot {
+        member,
+        id,
+        index: offered.index,
+        incarnation: offered.incarnation,
+        is_of_statement: false,
+    };
+    transaction.keep_snapshot(held, schema, None);
+    Ok(())
+}
