@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use futures::future::{BoxFuture, FutureExt, maybe_done, try_join3};
+use futures::future::{BoxFuture, FutureExt, maybe_done, try_join};
 use pyql_base::runtime::Runtime;
 use pyql_db_server::query::Cancellation;
 use pyql_parser::parse::literal;
@@ -392,18 +392,13 @@ impl Session {
         self.send().await?;
         let bytes = sql.len() + parameters.iter().map(|it| it.0.size()).sum::<usize>();
         let client = self.connection.client();
-        // Each statement is sent when it is first polled. The answer to the last follows all rows,
-        // so it is not awaited. If it fails, so does the transaction.
-        let started = try_join3(
+        // Each statement is sent when it is first polled.
+        let started = try_join(
             client.batch_execute(&before),
             client.query_typed_raw(sql, parameters),
-            async {
-                let sent = client.batch_execute(LOOK_UP_PLANS).now_or_never();
-                sent.unwrap_or(Ok(()))
-            },
         );
         let started = self.connection.wait(bytes, started).await?;
-        Ok(started.map(|((), rows, ())| rows))
+        Ok(started.map(|((), rows)| rows))
     }
 
     /// Waits for rows to be received or sent, unless the connection falls silent.

@@ -45,6 +45,9 @@ const REFUSED_MAX: usize = 1024;
 /// The largest announced size that extends the time limit of a call, in bytes.
 const ANNOUNCED_BYTES_MAX: u64 = 16 << 20;
 
+/// Fewer bytes of rows come over a channel, which needs no further connection to the agent.
+const CHANNEL_BYTES_MAX: u64 = 256 << 10;
+
 /// The maximum length of a query's text in EXPLAIN, in bytes.
 const TEXT_BYTES_MAX: usize = 64 << 10;
 
@@ -71,6 +74,7 @@ struct Refusal {
 
 impl WholeReads {
     pub(crate) fn new(calls: &Arc<ReplicaClient>) -> WholeReads {
+        codec::prepare();
         WholeReads {
             calls: calls.clone(),
             refusals: Arc::default(),
@@ -306,8 +310,8 @@ impl SentQuery {
         let received = announced.map_or(UNANNOUNCED_BYTES_MAX, |bytes| bytes as usize);
         let limit = PENDING_AFTER + TRANSIT_MAX + transfer_max(sent + received);
         let answer = match announced {
-            Some(_) => Box::pin(self.calls.ask_within(limit, request)).await,
-            None => self.calls.exchange_within(limit, request).await,
+            Some(CHANNEL_BYTES_MAX..) => Box::pin(self.calls.ask_within(limit, request)).await,
+            _ => self.calls.exchange_within(limit, request).await,
         };
         match answer? {
             EndpointAnswer::Query(answer) => Ok(answer),

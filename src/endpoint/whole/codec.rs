@@ -13,8 +13,8 @@ use pyql_executor::dialect::stored_tables;
 use pyql_expression::context::{Context, Variables, constant_context};
 use pyql_expression::evaluate::cast::prints_names;
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::function::FunctionRef;
 use pyql_expression::function::portable::is_portable;
+use pyql_expression::function::{FunctionRef, registry};
 use pyql_expression::query::{Body, From, Query};
 use pyql_expression::visit;
 use pyql_types::id::TableId;
@@ -37,6 +37,11 @@ const TOO_LARGE: &str = "its size";
 
 /// The hash of the columns of each table that a query reads.
 type Layouts = BTreeMap<TableId, u64>;
+
+/// Builds the tables of functions, for which the first query would otherwise wait some milliseconds.
+pub(super) fn prepare() {
+    registry::all().find(|function| is_portable(function));
+}
 
 /// Encodes a query that was bound with this schema. Fails if only a node can run it.
 pub(super) fn encode(

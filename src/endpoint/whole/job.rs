@@ -90,6 +90,7 @@ impl QueryRunner {
         limits: NodeLimits,
         runtime: &Runtime,
     ) -> QueryRunner {
+        codec::prepare();
         QueryRunner {
             runtime: runtime.clone(),
             gate: gate.clone(),
