@@ -120,6 +120,10 @@ DROP TRIGGER IF EXISTS audit ON missing.pets;
 DROP FUNCTION IF EXISTS audit;
 DROP FUNCTION IF EXISTS public.audit(), missing.audit(text) CASCADE;
 DROP FUNCTION IF EXISTS audit(integer, a double precision, OUT b text, VARIADIC c text[]);
+-- A new table can name itself and its sequences.
+CREATE TABLE itself (id serial, o oid DEFAULT 'public.itself'::regclass CHECK (o = 'itself'::regclass), CHECK (o <> 'itself_id_seq'::regclass));
+ALTER TABLE itself RENAME TO still_itself;
+INSERT INTO still_itself DEFAULT VALUES RETURNING id, o::regclass;
 -- Constants of type regclass follow their relations.
 CREATE TABLE named (id int PRIMARY KEY);
 CREATE SEQUENCE counted;

@@ -65,7 +65,9 @@ impl DdlPlanner<'_> {
                 draft.edit().indexes.push(index);
             }
             TableConstraintKind::Check(expr) => {
-                let (check, _) = self.check(table, expr, name)?;
+                let (check, _) = self.seeing_draft(draft, |planner, draft| {
+                    planner.check(&draft.table, expr, name)
+                })?;
                 draft.edit().checks.push(check);
             }
             TableConstraintKind::ForeignKey { columns, reference } => {

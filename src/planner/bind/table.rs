@@ -164,35 +164,54 @@ impl DdlPlanner<'_> {
         Ok(())
     }
 
-    /// Converts the defaults of the draft's columns. They can refer to the
-    /// sequences of its serial and identity columns.
+    /// Runs `bind` with the draft's table and sequences in the schema, so that an expression can
+    /// name them, as in `'t'::regclass`. Changes that `bind` makes to the schema are discarded.
+    pub(super) fn seeing_draft<T>(
+        &mut self,
+        draft: &mut Draft,
+        bind: impl FnOnce(&mut Self, &mut Draft) -> T,
+    ) -> T {
+        let before = Arc::clone(&self.schema);
+        let schema = Arc::make_mut(&mut self.schema);
+        for sequence in &draft.sequences {
+            schema
+                .sequences
+                .insert(sequence.id, Arc::new(sequence.clone()));
+        }
+        if schema.table(draft.table.id).is_none() {
+            schema
+                .tables
+                .insert(draft.table.id, Arc::clone(&draft.table));
+        }
+        let bound = bind(self, draft);
+        self.schema = before;
+        bound
+    }
+
+    /// Converts the defaults and generation expressions of the draft's columns.
     pub(super) fn draft_defaults(&mut self, draft: &mut Draft) -> Result<()> {
         let defaults = std::mem::take(&mut draft.defaults);
         if defaults.is_empty() {
             return Ok(());
         }
-        let before = Arc::clone(&self.schema);
-        for sequence in &draft.sequences {
-            let sequences = &mut Arc::make_mut(&mut self.schema).sequences;
-            sequences.insert(sequence.id, Arc::new(sequence.clone()));
-        }
-        let bound = defaults.iter().try_for_each(|(id, expr)| {
-            let at = draft
-                .table
-                .position(*id)
-                .ok_or_else(|| Error::internal("a column was not drafted"))?;
-            let mut column = draft.table.columns[at].clone();
-            match column.generated {
-                Some(_) => {
-                    column.generated = Some(self.generation_text(expr, &draft.table, &column)?)
+        self.seeing_draft(draft, |planner, draft| {
+            defaults.iter().try_for_each(|(id, expr)| {
+                let at = draft
+                    .table
+                    .position(*id)
+                    .ok_or_else(|| Error::internal("a column was not drafted"))?;
+                let mut column = draft.table.columns[at].clone();
+                match column.generated {
+                    Some(_) => {
+                        column.generated =
+                            Some(planner.generation_text(expr, &draft.table, &column)?)
+                    }
+                    None => column.default = planner.default_text(expr, &column)?,
                 }
-                None => column.default = self.default_text(expr, &column)?,
-            }
-            draft.edit().columns[at] = column;
-            Ok(())
-        });
-        self.schema = before;
-        bound
+                draft.edit().columns[at] = column;
+                Ok(())
+            })
+        })
     }
 
     pub(super) fn column_constraints(
