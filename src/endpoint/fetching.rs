@@ -1,6 +1,6 @@
 //! Runs queries on rows that are fetched from a replica in another process.
 //!
-//! The rows that a query may need are fetched into a [`RowCache`]: those that satisfy
+//! The rows that a query may need are fetched into a `RowCache`: those that satisfy
 //! its conditions, as far as these can be sent, or a whole table if it is small. Rows
 //! that are joined with them are fetched by their keys. With ORDER BY and LIMIT, only a
 //! range of the sort columns is fetched. Before the next query, only the
