@@ -41,7 +41,7 @@ impl Tool {
     /// The same directory with another node or user.
     pub(crate) fn on(&self, node: &Sandbox, user: &str, password: &str) -> Tool {
         let variables = vec![
-            ("PYQL", env!("CARGO_BIN_EXE_pyql").to_owned()),
+            ("PYQL", crate::program().to_owned()),
             ("PYQL_URL", node.url()),
             ("PYQL_USER", user.to_owned()),
             ("PYQL_PASSWORD", password.to_owned()),

@@ -76,7 +76,7 @@ impl Sandbox {
         let mut command = Command::new("sh");
         command
             .args(["-c", &format!("{shell}; exec \"$0\" \"$@\"")])
-            .arg(env!("CARGO_BIN_EXE_pyql"))
+            .arg(crate::program())
             .args([kind, "--pg", "127.0.0.1:0", "--http", "127.0.0.1:0"])
             .args(extra)
             .env("RUST_BACKTRACE", "1");

@@ -407,7 +407,7 @@ pub(crate) async fn a_kill_at_the_first_start_leaves_a_sandbox(data: &Path) -> V
     let whole = began.elapsed();
     for step in 0..KILLS {
         let location = data.join(step.to_string());
-        let mut started = std::process::Command::new(env!("CARGO_BIN_EXE_pyql"))
+        let mut started = std::process::Command::new(crate::program())
             .args(["sandbox", "--pg", "127.0.0.1:0", "--http", "127.0.0.1:0"])
             .arg("--data")
             .arg(&location)

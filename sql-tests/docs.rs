@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
-const PROGRAM: &str = env!("CARGO_BIN_EXE_pyql");
 
 /// The length of the lines of the page about the command line.
 const WIDTH: usize = 84;
@@ -97,7 +96,10 @@ fn links_resolve_and_all_pages_are_listed() {
 }
 
 fn output(arguments: &[&str]) -> String {
-    let ran = Command::new(PROGRAM).args(arguments).env_clear().output();
+    let ran = Command::new(crate::program())
+        .args(arguments)
+        .env_clear()
+        .output();
     let ran = ran.expect("it starts");
     assert!(ran.status.success(), "{ran:?}");
     String::from_utf8(ran.stdout).expect("it is text")
@@ -174,7 +176,7 @@ fn run(script: &str, arguments: &[&str]) {
 
 #[test]
 fn a_newcomer_can_follow_readme_and_the_tour() {
-    run("walk", &[PROGRAM]);
+    run("walk", &[crate::program()]);
 }
 
 #[test]
@@ -186,5 +188,5 @@ fn a_newcomer_can_begin_with_an_empty_clone() {
 #[test]
 #[ignore = "needs a Docker engine; runs with ./test all"]
 fn the_debian_package_is_installed_and_purged() {
-    run("package", &[PROGRAM]);
+    run("package", &[crate::program()]);
 }

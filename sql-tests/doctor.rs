@@ -13,7 +13,7 @@ const REPORT_MAX: Duration = Duration::from_secs(60);
 
 /// Returns whether a command succeeds, and all that it prints with single blanks.
 fn run(command: &str, urls: &str, (user, password): (&str, &str)) -> (bool, String) {
-    let ran = Command::new(env!("CARGO_BIN_EXE_pyql"))
+    let ran = Command::new(crate::program())
         .args([
             command,
             "--url",

@@ -34,7 +34,7 @@ pub(crate) fn run_pgadmin(arguments: &[&str]) -> Result<(), String> {
 
 /// Runs a script of `sql-tests/console`, which starts its nodes itself.
 pub(crate) fn run_console(script: &str) -> Result<(), String> {
-    let arguments = [env!("CARGO_BIN_EXE_pyql"), env!("CARGO_TARGET_TMPDIR")];
+    let arguments = [crate::program(), env!("CARGO_TARGET_TMPDIR")];
     run_with(&python()?, &format!("../console/{script}"), &arguments)
 }
 

@@ -328,7 +328,7 @@ impl Agent {
     fn spawn(configure: impl FnOnce(&mut Command) -> &mut Command) -> Agent {
         let log = cluster::log_path();
         let file = std::fs::File::create(&log).expect("a log can be made");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_pyql"));
+        let mut command = Command::new(crate::program());
         let child = configure(command.args(["rest", "--http", "127.0.0.1:0"]))
             .stdout(file.try_clone().expect("a file can be shared"))
             .stderr(file)

@@ -11,7 +11,7 @@ fn run(script: &str) {
     let ran = Command::new(python)
         .arg("-B")
         .arg(script)
-        .arg(env!("CARGO_BIN_EXE_pyql"))
+        .arg(crate::program())
         .status();
     assert!(ran.expect("it starts").success());
 }

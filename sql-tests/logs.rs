@@ -104,8 +104,8 @@ async fn statements_are_logged_without_their_values() {
 }
 
 /// The collector is a server that keeps the bodies of requests.
-#[cfg(feature = "otel")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the feature otel; runs with ./test all"]
 async fn spans_reach_a_collector() {
     use axum::body::Bytes;
     use axum::routing::post;
@@ -121,6 +121,10 @@ async fn spans_reach_a_collector() {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let variables = format!("OTEL_EXPORTER_OTLP_ENDPOINT=http://{address} OTEL_SERVICE_NAME=shop");
     let mut sandbox = sandbox(directory.path(), &variables);
+    let log = std::fs::read_to_string(directory.path().join("log")).expect("there is a log");
+    if log.contains("built without the feature otel") {
+        return crate::left_out("traces, because the program was built without the feature otel");
+    }
     // In the bodies these ids are the texts "the whole trace." and "a client".
     let parent = "00-7468652077686f6c652074726163652e-6120636c69656e74-01";
     let url = format!("{}/cluster/company/table/employees/1000", sandbox.url());

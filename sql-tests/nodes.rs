@@ -126,7 +126,7 @@ pub(crate) async fn join_token(node: &Sandbox) -> String {
 
 /// Runs `pyql status`. Returns what it prints, or its error.
 fn status(urls: &str, extra: &[&str]) -> Result<String, String> {
-    let ran = Command::new(env!("CARGO_BIN_EXE_pyql"))
+    let ran = Command::new(crate::program())
         .args(["status", "--url", urls])
         .args(extra)
         .output()

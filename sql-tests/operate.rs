@@ -30,7 +30,7 @@ fn start(data: &Path, extra: &[&str]) -> (bool, String) {
     }
     flags.extend(extra);
     let output = Command::new("timeout")
-        .args([REFUSED_MAX, env!("CARGO_BIN_EXE_pyql")])
+        .args([REFUSED_MAX, crate::program()])
         .args(flags)
         .arg("--data")
         .arg(data)

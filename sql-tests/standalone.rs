@@ -223,7 +223,7 @@ pub(crate) struct Agent {
 
 impl Agent {
     pub(crate) fn start(url: &str, data: &Path, extra: &[&str]) -> Agent {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_pyql"))
+        let mut child = Command::new(crate::program())
             .args(["rest", "--db", url, "--http", "127.0.0.1:0", "--data"])
             .arg(data)
             .args(extra)

@@ -11,8 +11,6 @@ use crate::cluster::{Sandbox, has_logged, http};
 use crate::mysql::Mysql;
 use crate::nodes::{Group, PASSWORD};
 
-const PYQL: &str = env!("CARGO_BIN_EXE_pyql");
-
 /// Writes the authority `NAME.pem`, and `cert.pem` with `key.pem`, which it has issued for the
 /// name `localhost` only.
 fn issue(directory: &Path, name: &str) {
@@ -39,7 +37,10 @@ fn issue(directory: &Path, name: &str) {
 fn shell(directory: &Path, line: &str) -> String {
     let mut command = Command::new("sh");
     command.args(["-c", &format!("({line}) 2>&1")]);
-    let ran = command.current_dir(directory).env("pyql", PYQL).output();
+    let ran = command
+        .current_dir(directory)
+        .env("pyql", crate::program())
+        .output();
     String::from_utf8_lossy(&ran.expect("there is a shell").stdout).into_owned()
 }
 

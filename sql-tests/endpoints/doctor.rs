@@ -122,7 +122,7 @@ const VIOLATIONS: [(&str, &str); 14] = [
 
 /// Runs the doctor, checks its exit code, and returns all that it has printed.
 pub(super) fn doctor(url: &str, code: i32) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_pyql"))
+    let output = Command::new(crate::program())
         .args(["doctor", "--db", url])
         .output()
         .expect("pyql starts");

@@ -94,7 +94,7 @@ impl Drop for PgBouncer {
 
 /// Returns whether `pyql doctor` accepts a database, and its error.
 async fn doctor(url: &str) -> (bool, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_pyql"));
+    let mut command = Command::new(crate::program());
     command.args(["doctor", "--db", url]);
     let ran = tokio::task::spawn_blocking(move || command.output()).await;
     let ran = ran.expect("the thread ends").expect("it starts");

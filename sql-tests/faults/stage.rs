@@ -156,7 +156,7 @@ impl Stage {
             ]);
         }
         let (output, input) = std::io::pipe().expect("a pipe can be made");
-        let mut program = env!("CARGO_BIN_EXE_pyql").into();
+        let mut program = crate::program().into();
         match self.release.get() {
             Release::Previous => program = std::env::var_os("PYQL_PREVIOUS").unwrap_or(program),
             Release::UnderTest => {}

@@ -32,7 +32,7 @@ pub(super) fn join(group: &Group, name: &str, through: usize, peer: &str) -> San
 /// Runs a command on the data of a node. Returns whether it succeeds, and all that it prints.
 pub(super) fn run(group: &Group, name: &str, arguments: &str) -> (bool, String) {
     let ran = Command::new("timeout")
-        .args(["30", env!("CARGO_BIN_EXE_pyql")])
+        .args(["30", crate::program()])
         .args(arguments.split(' '))
         .arg("--data")
         .arg(data(group, name))
@@ -97,7 +97,7 @@ pub(super) async fn under_load(client: tokio_postgres::Client, work: impl Future
 fn shows_no_status(group: &Group, removed: usize, member: usize) {
     let url = group.nodes[removed].url();
     let login = ["--user=admin", "--password", PASSWORD];
-    let ran = Command::new(env!("CARGO_BIN_EXE_pyql"))
+    let ran = Command::new(crate::program())
         .args(["status", "--url", &url])
         .args(login)
         .output()
@@ -339,7 +339,7 @@ async fn nodes_take_the_variables_of_the_original() {
     let mut node = Command::new("timeout")
         .args([
             "40",
-            env!("CARGO_BIN_EXE_pyql"),
+            crate::program(),
             "node",
             "--pg=127.0.0.1:0",
             "--peer=127.0.0.1:0",

@@ -222,7 +222,7 @@ async fn losses_are_shown(group: &mut Group) {
     metric_becomes(node, "pyql_voters_reached", |it| it == 1).await;
     metric_becomes(node, "pyql_in_quorum", |it| it == 0).await;
     metric_becomes(node, "pyql_ready", |it| it == 0).await;
-    let ran = Command::new(env!("CARGO_BIN_EXE_pyql"))
+    let ran = Command::new(crate::program())
         .args(["status", "--url", &node.url()])
         .args(ADMIN)
         .output()
