@@ -166,3 +166,16 @@ select m from pairs union select sum(m) from pairs p group by p.s having count(*
 select 1.0 intersect select count(*) from pairs p group by p.n order by 1 desc;
 values (array[1]), (array['a']);
 select coalesce(d, tm) from items;
+
+-- # values that are not needed, and would fail
+select (case min_scale('-Infinity'::numeric) when to_date('x', 'YYYY') - current_date then 1 else 2 end);
+select (case min_scale('-Infinity'::numeric) when to_date('x', 'YYYY') - current_date then 1 else id end) from items order by id;
+select (case 1 + 1 when 1 then 0 when id then -1 else id end) from items order by id;
+select exists (select 1 / 0 from items), not exists (select 1 / (id - id) from items);
+select exists (select 1 / 0 from items offset 1);
+
+-- # NULL as the count of a window function or frame
+select id, nth_value(id, null) over w, ntile(null) over w, lag(id, null, 7) over w, lead(id, null) over w from items window w as (order by id) order by id;
+select id, nth_value(id, nullif(id % 3, 0)) over w, lag(id, nullif(id % 2, 0), 7) over w from items window w as (order by id) order by id;
+select count(*) over (order by id rows null preceding) from items;
+select count(*) over (order by id range between 1 preceding and null following) from items;

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::query::{Body, From, Query, RelationId};
+use pyql_expression::query::{Body, Distinct, From, Query, RelationId};
 use pyql_expression::visit;
 use pyql_planner::evaluation::{of_select, plain};
 use pyql_types::{Type, Value};
@@ -77,6 +77,39 @@ pub(super) fn as_membership(query: &Query) -> Option<Membership> {
         query: of_select(plain(inner, select.from.clone(), filter)),
         has_index,
     })
+}
+
+/// Returns the query of an EXISTS with NULL in place of its computed columns, if it has any and
+/// they cannot affect whether it has rows. PostgreSQL does not evaluate them, so they never fail.
+pub(super) fn without_values(query: &Query) -> Option<Query> {
+    let Body::Select(select) = &query.body else {
+        return None;
+    };
+    let is_computed = |it: &Expression| {
+        !matches!(
+            it.kind,
+            ExpressionKind::Column { .. } | ExpressionKind::Constant(_)
+        )
+    };
+    let columns = &select.projection;
+    if select.grouped
+        || query.offset.is_some()
+        || !columns.iter().any(is_computed)
+        || columns
+            .iter()
+            .any(|it| walk::any(it, &Expression::is_set_call))
+    {
+        return None;
+    }
+    let mut query = query.clone();
+    query.order_by.clear();
+    if let Body::Select(select) = &mut query.body {
+        select.distinct = Distinct::No;
+        for column in &mut select.projection {
+            column.kind = ExpressionKind::Constant(Value::Null);
+        }
+    }
+    Some(query)
 }
 
 /// The sides of an equality that correlates the subquery with its outer query.

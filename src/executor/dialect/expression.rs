@@ -321,7 +321,9 @@ impl Renderer<'_> {
         let value = |(condition, result): &(Expression, Expression)| {
             Some((compared_value(operand, condition)?.clone(), result.clone()))
         };
-        if let Some(values) = branches.iter().map(value).collect::<Option<Vec<_>>>() {
+        let is_fixed = walk::is_fixed(operand) && !operand.ty.is_record();
+        let values = branches.iter().map(value).collect::<Option<Vec<_>>>();
+        if let Some(values) = values.filter(|_| !is_fixed) {
             let operand = format!(" {}", self.collated(operand)?);
             return self.case(&operand, &values, otherwise);
         }
@@ -331,6 +333,17 @@ impl Renderer<'_> {
         let mut branches = branches.to_vec();
         for (condition, _) in &mut branches {
             write_out(condition, operand);
+            if is_fixed {
+                // PostgreSQL drops the comparisons with a constant NULL, and so their errors.
+                let is_known = Expression {
+                    kind: ExpressionKind::IsNull {
+                        operand: Box::new(operand.clone()),
+                        negated: true,
+                    },
+                    ty: Type::Bool,
+                };
+                condition.kind = ExpressionKind::And(vec![is_known, condition.clone()]);
+            }
         }
         self.case("", &branches, otherwise)
     }

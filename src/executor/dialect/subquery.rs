@@ -9,7 +9,7 @@ use pyql_expression::visit;
 use pyql_types::{Array, Type, Value};
 
 use super::compute::call;
-use super::exists::as_membership;
+use super::exists::{as_membership, without_values};
 use super::expression::{UNPADDED, not};
 use super::layers::is_membership;
 use super::{
@@ -70,7 +70,7 @@ impl Renderer<'_> {
     }
 
     fn search(&mut self, query: &Query, negated: bool) -> Result<String> {
-        let inner = self.query(query)?;
+        let inner = self.query(without_values(query).as_ref().unwrap_or(query))?;
         let word = if negated { "NOT EXISTS" } else { "EXISTS" };
         Ok(format!("({word} ({inner}))"))
     }

@@ -4,10 +4,10 @@
 //! Not handled: RANGE frames over times with an offset in months; sums of an
 //! int8 and its offset that exceed the range of int8, which SQLite rounds.
 
-use pyql_base::error::{Error, Result};
+use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::expression::{Expression, ExpressionKind, Frame, FrameBound, Window};
-use pyql_expression::function::resolve;
 use pyql_expression::function::window::millionths;
+use pyql_expression::function::{Intrinsic, resolve};
 use pyql_parser::keywords::{Exclusion, FrameUnits};
 use pyql_types::datetime::MICROSECONDS_PER_DAY;
 use pyql_types::{Type, Value};
@@ -25,9 +25,16 @@ impl Renderer<'_> {
     pub(super) fn window(&mut self, window: &Window, result: &Type) -> Result<String> {
         let name = window.function.name;
         let mut is_own_aggregate = false;
+        let mut count = None;
         let mut sql = if window.function.is_window() {
-            // SQLite has all of them, with the same names and results.
-            format!("{name}({})", self.list(&window.arguments)?)
+            // SQLite has all of them, with the same names. The results differ for a count of NULL.
+            let arguments = window.arguments.iter().map(|it| self.expression(it));
+            let mut arguments = arguments.collect::<Result<Vec<_>>>()?;
+            if let Some(position) = nullable_count(window) {
+                let or_one = format!("coalesce({}, 1)", arguments[position]);
+                count = Some(std::mem::replace(&mut arguments[position], or_one));
+            }
+            format!("{name}({})", arguments.join(", "))
         } else {
             match self.native_aggregate(window.function, &window.arguments, false)? {
                 Some(native) => native,
@@ -58,12 +65,12 @@ impl Renderer<'_> {
         if !window.order_by.is_empty() {
             let mut keys = Vec::new();
             for (key, descending, nulls_first) in &window.order_by {
-                let key = match measured {
-                    true if window.frame.as_ref().is_some_and(has_infinite_offset) => {
-                        self.finite(key)?
-                    }
-                    true => self.measured(key)?,
-                    false => self.collated(key)?,
+                let key = if !measured {
+                    self.collated(key)?
+                } else if window.frame.as_ref().is_some_and(may_reach_infinity) {
+                    self.finite(key)?
+                } else {
+                    self.measured(key)?
                 };
                 keys.push(key + direction(*descending, *nulls_first));
             }
@@ -75,10 +82,10 @@ impl Renderer<'_> {
             parts.push(self.frame(frame, is_scaled)?);
         }
         let sql = format!("{sql} OVER ({})", parts.join(" "));
-        Ok(if is_own_aggregate {
-            counted(window.function, sql)
-        } else {
-            sql
+        Ok(match count {
+            Some(count) => format!("(CASE WHEN {count} IS NOT NULL THEN {sql} END)"),
+            None if is_own_aggregate => counted(window.function, sql),
+            None => sql,
         })
     }
 
@@ -151,6 +158,14 @@ impl Renderer<'_> {
                 "a RANGE frame that starts infinitely far after or ends infinitely far before its row",
             ));
         }
+        for (bound, which) in [(&frame.start, "starting"), (&frame.end, "ending")] {
+            if let FrameBound::Preceding(offset) | FrameBound::Following(offset) = bound
+                && offset.is_null_constant()
+            {
+                let message = format!("frame {which} offset must not be null");
+                return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
+            }
+        }
         let units = match frame.units {
             FrameUnits::Rows => "ROWS",
             FrameUnits::Range => "RANGE",
@@ -220,9 +235,26 @@ fn has_distance(frame: &Frame) -> bool {
         && bounds.any(|bound| matches!(bound, FrameBound::Preceding(_) | FrameBound::Following(_)))
 }
 
-fn has_infinite_offset(frame: &Frame) -> bool {
-    matches!(&frame.start, FrameBound::Preceding(offset) if is_infinite(offset))
-        || matches!(&frame.end, FrameBound::Following(offset) if is_infinite(offset))
+/// Whether an offset is infinite, or a floating-point number that is known only later.
+fn may_reach_infinity(frame: &Frame) -> bool {
+    let may_be_infinite = |offset: &Expression| match offset.kind {
+        ExpressionKind::Constant(_) => is_infinite(offset),
+        _ => offset.ty == Type::Float8,
+    };
+    matches!(&frame.start, FrameBound::Preceding(offset) if may_be_infinite(offset))
+        || matches!(&frame.end, FrameBound::Following(offset) if may_be_infinite(offset))
+}
+
+/// Returns the position of the argument that counts rows or groups, if it may be NULL.
+fn nullable_count(window: &Window) -> Option<usize> {
+    // The count follows the value, and `ntile` has no value.
+    let position = match window.arguments.len() {
+        1 if window.function.is(Intrinsic::Ntile) => 0,
+        0 | 1 => return None,
+        _ => 1,
+    };
+    let count = &window.arguments[position].kind;
+    (!matches!(count, ExpressionKind::Constant(Value::Int(_)))).then_some(position)
 }
 
 fn is_infinite(offset: &Expression) -> bool {

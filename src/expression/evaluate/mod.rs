@@ -509,8 +509,12 @@ impl<S: Scope + ?Sized> Evaluator<'_, S> {
             }),
             None => None,
         };
+        // PostgreSQL drops the comparisons with a constant NULL, and so the errors of their values.
+        let is_null = scope.as_ref().is_some_and(|it| it.operand.is_null());
+        let matches_nothing = is_null && !operand.is_some_and(walk::names_outside);
         for (condition, result) in branches {
             let holds = match &scope {
+                Some(_) if matches_nothing => break,
                 Some(scope) => evaluate(condition, scope, self.context)?,
                 None => self.value(condition)?,
             };

@@ -19,6 +19,7 @@ pub enum Intrinsic {
     Max,
     BoolAnd,
     BoolOr,
+    Ntile,
 
     /// A cast that is written as a call, such as `date(x)`.
     Conversion,

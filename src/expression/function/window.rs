@@ -4,6 +4,7 @@ use pyql_base::error::{Error, Result};
 use pyql_types::datetime::MICROSECONDS_PER_DAY;
 use pyql_types::{Numeric, Value};
 
+use super::Intrinsic;
 use super::definition::{Definition, scalar, window};
 
 #[rustfmt::skip]
@@ -13,7 +14,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     window!("dense_rank", fn() -> int8),
     window!("percent_rank", fn() -> float8),
     window!("cume_dist", fn() -> float8),
-    window!("ntile", fn(int4) -> int4),
+    window!("ntile", fn(int4) -> int4).intrinsic(Intrinsic::Ntile),
     window!("lag", fn(anyelement, optional<int4>) -> anyelement),
     window!("lag", fn(anycompatible, int4, anycompatible) -> anycompatible),
     window!("lead", fn(anyelement, optional<int4>) -> anyelement),
