@@ -258,6 +258,15 @@ async fn fetched_in_parts(client: &mut tokio_postgres::Client) -> String {
         let rows = transaction.query_portal(&portal, limit).await;
         sizes.push(rows.expect("it runs").len().to_string());
     }
+    // ROLLBACK TO closes only the portals that are younger than the savepoint.
+    let older = transaction.bind(select, &[]).await.expect("it is planned");
+    transaction.batch_execute("SAVEPOINT a").await.expect("set");
+    let younger = transaction.bind(select, &[]).await.expect("it is planned");
+    let undone = transaction.batch_execute("ROLLBACK TO a").await;
+    undone.expect("it returns");
+    assert!(transaction.query_portal(&older, 1).await.is_ok());
+    let closed = transaction.query_portal(&younger, 1).await.unwrap_err();
+    assert_eq!(closed.code().map(|it| it.code()), Some("34000"));
     transaction.rollback().await.expect("it ends");
     sizes.join(" ")
 }

@@ -31,13 +31,13 @@ const SESSIONS: [(&str, &str, &str); 13] = [
         "40001",
     ),
     (
-        "BEGIN; SET LOCAL a.b = 'kept'; SAVEPOINT a; SELECT 1",
-        "ROLLBACK TO a; SHOW a.b; COMMIT",
+        "BEGIN; SET LOCAL application_name = 'kept'; SAVEPOINT a; SELECT 1",
+        "ROLLBACK TO a; SHOW application_name; COMMIT",
         "kept",
     ),
     (
-        "BEGIN; SET LOCAL a.b = 'kept'; SAVEPOINT a; SELECT 1",
-        "INSERT INTO answered VALUES (-2); ROLLBACK TO a; SHOW a.b; COMMIT",
+        "BEGIN; SET LOCAL application_name = 'kept'; SAVEPOINT a; SELECT 1",
+        "INSERT INTO answered VALUES (-2); ROLLBACK TO a; SHOW application_name; COMMIT",
         "kept",
     ),
     // On both nodes, one of which becomes the leader.

@@ -26,12 +26,13 @@ const CREATE: &str = "CREATE TABLE notes (id int PRIMARY KEY, at timestamptz);
 /// The requests of a session, separated by `|`, how many queries its node answers itself, and the
 /// values or SQLSTATEs.
 #[rustfmt::skip]
-const CASES: [(&str, &str); 25] = [
+const CASES: [(&str, &str); 26] = [
     ("BEGIN | SELECT id FROM notes | SELECT 2 | COMMIT", "2: 1 2"),
     ("START TRANSACTION READ ONLY | /* a */ TABLE notes | ROLLBACK", "1: 1 NULL"),
     ("BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY; SELECT 1 | SELECT 2; END", "2: 1 2"),
     ("BEGIN READ ONLY | COMMIT AND CHAIN | SELECT 1 | DELETE FROM notes | ROLLBACK", "1: 1 25006"),
-    ("BEGIN | SET LOCAL a.b = 1 | SHOW a.b | SELECT 2 | COMMIT | SELECT current_setting('a.b', true)", "2: 1 2 NULL"),
+    ("BEGIN | SET LOCAL a.b = 1 | RESET a.c | SELECT 2 | ROLLBACK | SELECT current_setting('a.b') = ''", "1: 2 t"),
+    ("BEGIN | SET LOCAL a.b = 1 | SHOW a.b | SELECT 2 | COMMIT | SELECT current_setting('a.b') = ''", "2: 1 2 t"),
     ("BEGIN | SET a.c = 1 | SELECT 2 | COMMIT | SELECT current_setting('a.c'), random() < 2", "1: 2 1 t"),
     ("BEGIN | SET a.c = 3 | SELECT 2 | ROLLBACK | SELECT current_setting('a.c')", "2: 2 1"),
     ("BEGIN | SELECT 1 / (id - 1) FROM notes | SELECT 1 | ROLLBACK | SELECT 2", "1: 22012 25P02 2"),

@@ -43,6 +43,8 @@ impl Connection {
                 state: PortalState::Finished {
                     tag: Tag::Counted("SELECT"),
                 },
+                // It has no rows that a rollback could make wrong.
+                bound_at: 0,
                 reservation: self.session.control().reserve(0)?,
             };
             self.portals.insert(name, portal);

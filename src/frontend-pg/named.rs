@@ -50,6 +50,11 @@ impl<T> NamedMap<T> {
         self.named.remove(name)
     }
 
+    pub(super) fn retain(&mut self, keeps: impl Fn(&T) -> bool) {
+        self.unnamed.take_if(|it| !keeps(it));
+        self.named.retain(|_, it| keeps(it));
+    }
+
     pub(super) fn clear(&mut self) {
         self.unnamed = None;
         self.named.clear();

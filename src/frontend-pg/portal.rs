@@ -66,6 +66,7 @@ impl Connection {
             described,
             formats,
             state: PortalState::Bound(parameters),
+            bound_at: self.session.block().mark(),
         };
         self.portals.insert(message.portal, portal);
         put_empty(&mut self.wire.out, b'2');
@@ -193,6 +194,11 @@ impl Connection {
         let reply = cancel_on_disconnect(&mut self.wire, &canceller, execute).await?;
         if self.attempt.is_some() {
             self.session.note_step(plan)?;
+        }
+        if let Statement::Transaction(TransactionStatement::RollbackTo(_)) = plan.statement {
+            let block = self.session.block();
+            self.portals
+                .retain(|it| !block.is_in_savepoint(it.bound_at));
         }
         self.after(plan);
         Ok(reply)

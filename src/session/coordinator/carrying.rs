@@ -37,7 +37,10 @@ impl Session {
                 T::Modes(_) | T::Savepoint(_) | T::Release(_) | T::RollbackTo(_),
             ) => takes_step,
             Statement::Transaction(T::Commit { .. } | T::Rollback { .. }) => !block.is_explicit(),
-            Statement::Session(S::Set { .. } | S::Reset { .. }) => takes_step,
+            // A new custom setting outlasts the block, so the leader's session must get it.
+            Statement::Session(S::Set { name, .. } | S::Reset { name }) => {
+                takes_step && self.env.settings.variables().get(name).is_ok()
+            }
             Statement::Session(S::Show { .. } | S::ShowAll) => true,
             _ => false,
         };

@@ -130,8 +130,10 @@ impl SessionSettings {
         value: Option<&str>,
         scope: SetScope,
     ) -> Result<()> {
-        let before = self.variables.clone();
+        let mut before = self.variables.clone();
         self.variables.set(name, value)?;
+        before.keep_custom(&self.variables);
+        self.keep_custom_after_transaction();
         match scope {
             SetScope::Session => {}
             SetScope::Statement => self.variables = before,
@@ -144,6 +146,13 @@ impl SessionSettings {
         }
         self.derive(identity);
         Ok(())
+    }
+
+    fn keep_custom_after_transaction(&mut self) {
+        if let Some(outcomes) = &mut self.outcomes {
+            outcomes.rolled_back.keep_custom(&self.variables);
+            outcomes.committed.keep_custom(&self.variables);
+        }
     }
 
     /// Runs RESET ALL. In a transaction block, a rollback undoes it.
@@ -202,7 +211,9 @@ impl SessionSettings {
         self.outcomes.clone_from(&saved.outcomes);
         let differs = self.variables != *saved.variables;
         if differs {
-            self.variables = SessionVariables::clone(&saved.variables);
+            let undone = std::mem::replace(&mut self.variables, (*saved.variables).clone());
+            self.variables.keep_custom(&undone);
+            self.keep_custom_after_transaction();
             self.derive(identity);
         }
         differs

@@ -273,12 +273,20 @@ impl SessionVariables {
             Arc::make_mut(&mut self.values)
                 .extend(own.get(name).map(|it| (name.to_owned(), it.clone())));
         }
-        // Custom settings stay defined, with an empty value.
-        let custom = own.keys().filter(|name| find(name).is_none());
-        for name in custom {
-            Arc::make_mut(&mut self.values)
-                .entry(name.clone())
-                .or_default();
+        self.define_all(&own);
+    }
+
+    /// Defines the custom settings that `other` has, with an empty value. As in PostgreSQL, such a
+    /// setting exists from its first SET to the end of the session.
+    pub(crate) fn keep_custom(&mut self, other: &SessionVariables) {
+        self.define_all(&other.values);
+    }
+
+    fn define_all(&mut self, values: &Values) {
+        for name in values.keys() {
+            if !self.values.contains_key(name) && find(name).is_none() {
+                Arc::make_mut(&mut self.values).insert(name.clone(), String::new());
+            }
         }
     }
 

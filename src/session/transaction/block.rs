@@ -41,6 +41,8 @@ pub struct TransactionBlock {
     /// level cannot change any more.
     has_queried: bool,
     savepoints: Vec<BlockSavepoint>,
+    /// The number of savepoints that the block has ever set.
+    savepoints_set: u64,
     /// Why the transaction was rolled back while the client was idle. It can no
     /// longer commit, even if the user gets access again.
     revoked: Option<Error>,
@@ -65,6 +67,8 @@ enum BlockKind {
 /// there is one, has its own list of the same savepoints for rows and locks.
 struct BlockSavepoint {
     name: String,
+    /// The number of savepoints that the block had set before.
+    number: u64,
     outside: SessionMark,
     /// The number of audited statements.
     audited: usize,
@@ -366,12 +370,24 @@ impl TransactionBlock {
         }
         self.savepoints.push(BlockSavepoint {
             name: name.to_owned(),
+            number: self.savepoints_set,
             outside,
             audited: self.audited.len(),
             deferral: self.deferral.clone(),
             deferred: self.deferred.mark(),
             read_only: self.modes.read_only,
         });
+        self.savepoints_set += 1;
+    }
+
+    /// Returns a mark of the present moment, for [`TransactionBlock::is_in_savepoint`].
+    pub fn mark(&self) -> u64 {
+        self.savepoints_set
+    }
+
+    /// Whether a mark was taken after the innermost open savepoint was set.
+    pub fn is_in_savepoint(&self, mark: u64) -> bool {
+        self.savepoints.last().is_some_and(|it| it.number < mark)
     }
 
     /// Runs RELEASE SAVEPOINT. Returns the number of savepoints before the released one.
