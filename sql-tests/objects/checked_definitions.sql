@@ -114,3 +114,33 @@ CREATE TRIGGER sold AFTER INSERT ON sale FOR EACH ROW EXECUTE FUNCTION nothing()
 ALTER TABLE sale_1_1 DISABLE TRIGGER sold;
 ALTER TABLE sale ENABLE TRIGGER sold;
 SELECT tgrelid::regclass::text, tgenabled FROM pg_trigger WHERE tgname = 'sold' ORDER BY 1;
+
+-- Options of storage must fit their object.
+CREATE TABLE stored (a int PRIMARY KEY WITH (deduplicate_items = off), b text COMPRESSION pglz) USING heap WITH (fillfactor = 50) TABLESPACE pg_default;
+CREATE TABLE misfit (a int) WITH (fastupdate = on);
+CREATE TABLE misfit (a int) PARTITION BY LIST (a) WITH (fillfactor = 50);
+CREATE TABLE misfit (a int PRIMARY KEY WITH (autovacuum_enabled = off));
+CREATE TABLE misfit (a int COMPRESSION pglz);
+CREATE TABLE misfit (a int) TABLESPACE nowhere;
+CREATE TABLE misfit (a int) USING nothing;
+CREATE INDEX ON stored (a) WITH (pages_per_range = 4);
+CREATE INDEX ON stored USING brin (a) WITH (pages_per_range = 4);
+CREATE INDEX ON stored (a) TABLESPACE nowhere;
+ALTER INDEX stored_a_idx SET (fillfactor = 50);
+ALTER TABLE stored ALTER a SET STORAGE external;
+ALTER TABLE stored ALTER a SET STORAGE plain, ALTER b SET STORAGE external;
+CREATE UNLOGGED TABLE fleeting (a int PRIMARY KEY, b int REFERENCES fleeting);
+CREATE UNLOGGED TABLE also_fleeting (a int REFERENCES fleeting, b int REFERENCES stored);
+CREATE TABLE misfit (a int REFERENCES fleeting);
+ALTER TABLE stored ADD FOREIGN KEY (a) REFERENCES fleeting;
+CREATE TABLE wide (c0 int, c1 int, c2 int, c3 int, c4 int, c5 int, c6 int, c7 int, c8 int, c9 int, c10 int, c11 int, c12 int, c13 int, c14 int, c15 int, c16 int, c17 int, c18 int, c19 int, c20 int, c21 int, c22 int, c23 int, c24 int, c25 int, c26 int, c27 int, c28 int, c29 int, c30 int, c31 int, c32 int);
+CREATE INDEX ON wide (c0, c1, c2, c3, c4, c5, c6, c7, c8, c9, c10, c11, c12, c13, c14, c15, c16, c17, c18, c19, c20, c21, c22, c23, c24, c25, c26, c27, c28, c29, c30, c31, c32);
+ALTER TABLE wide ADD UNIQUE (c0, c1, c2, c3, c4, c5, c6, c7, c8, c9, c10, c11, c12, c13, c14, c15, c16, c17, c18, c19, c20, c21, c22, c23, c24, c25, c26, c27, c28, c29, c30, c31, c32);
+ALTER TABLE wide ADD PRIMARY KEY (c0) INCLUDE (c1, c2, c3, c4, c5, c6, c7, c8, c9, c10, c11, c12, c13, c14, c15, c16, c17, c18, c19, c20, c21, c22, c23, c24, c25, c26, c27, c28, c29, c30, c31, c32);
+
+-- A custom setting exists from its first SET on, whatever becomes of that.
+BEGIN; SET LOCAL fresh.local = 1; COMMIT;
+BEGIN; SET fresh.undone = 1; ROLLBACK;
+BEGIN; SET search_path = public; SAVEPOINT a; SET fresh.saved = 1; ROLLBACK TO a; SHOW fresh.saved; COMMIT;
+SELECT set_config('fresh.called', '1', true);
+SELECT current_setting('fresh.local'), current_setting('fresh.undone'), current_setting('fresh.saved'), current_setting('fresh.called');

@@ -1,6 +1,6 @@
 //! UNLOGGED, storage parameters and the actions of ALTER TABLE that change them.
 
-use pyql_base::error::Result;
+use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::index_method::Parameters;
 
 use super::Parser;
@@ -21,20 +21,32 @@ impl Parser<'_> {
         Ok(statement)
     }
 
-    /// Parses WITH (fillfactor = 70), and skips USING heap and TABLESPACE x.
+    /// Parses WITH (fillfactor = 70), and skips USING heap and TABLESPACE pg_default.
     pub(super) fn storage_options(&mut self) -> Result<Parameters> {
         let mut parameters = Vec::new();
         loop {
             if self.mark_ahead(1, "(") && self.take_keyword("with") {
                 parameters = self.parameters()?;
             } else if self.take_keywords(&["using", "index", "tablespace"])
-                || self.take_one_of(&["using", "tablespace"]).is_some()
+                || self.take_keyword("tablespace")
             {
-                self.name()?;
+                self.only_object("tablespace", "pg_default")?;
+            } else if self.take_keyword("using") {
+                self.only_object("access method", "heap")?;
             } else if !self.take_keywords(&["without", "oids"]) {
                 return Ok(parameters);
             }
         }
+    }
+
+    /// Parses the name of the only object of its kind. Fails with 42704 for another name.
+    fn only_object(&mut self, kind: &str, only: &str) -> Result<()> {
+        let name = self.name()?.text;
+        if name != only {
+            let message = format!("{kind} \"{name}\" does not exist");
+            return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));
+        }
+        Ok(())
     }
 
     /// Parses SET LOGGED or UNLOGGED, and returns whether it is the latter.

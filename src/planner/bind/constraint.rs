@@ -17,6 +17,7 @@ use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId};
 
 use super::define::DdlPlanner;
+use super::index::check_width;
 use super::naming::joined;
 use super::scope::Clause;
 use super::table::Draft;
@@ -94,6 +95,7 @@ impl DdlPlanner<'_> {
         given: Option<&Name>,
         location: Location,
     ) -> Result<NewKey> {
+        check_width(columns.len() + options.include.len())?;
         Ok(NewKey {
             columns: self.key_columns(table, columns, location)?,
             include: self.included(table, &options.include, location)?,
@@ -195,6 +197,7 @@ impl DdlPlanner<'_> {
         given: Option<&Name>,
         location: Location,
     ) -> Result<Index> {
+        check_width(names.len() + options.include.len())?;
         let columns = self.key_columns(table, names, location)?;
         let include = self.included(table, &options.include, location)?;
         let texts = joined(
@@ -288,6 +291,7 @@ impl DdlPlanner<'_> {
             Some(parent) => parent,
             None => return Err(self.unknown_relation(&reference.table)),
         };
+        self.check_logged_parent(table.id, parent.id)?;
         let columns = self.referencing(table, names)?;
         keeps_generated(table, &columns, reference)?;
         let delete_columns = self.set_on_delete(table, names, &reference.delete_columns)?;

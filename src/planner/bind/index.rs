@@ -26,6 +26,9 @@ use super::typed_value::uses_label;
 use super::volatility::{is_declared_immutable, is_same_everywhere};
 use crate::statement::SchemaCheck;
 
+/// The maximum number of columns in an index, as in PostgreSQL, whose replicas must build it too.
+const INDEX_COLUMNS_MAX: usize = 32;
+
 impl DdlPlanner<'_> {
     pub(super) fn create_index(&mut self, create: &CreateIndex) -> Result<&'static str> {
         const TAG: &str = "CREATE INDEX";
@@ -91,6 +94,7 @@ impl DdlPlanner<'_> {
         method: IndexMethod,
         is_computed: bool,
     ) -> Result<(Index, Vec<Expression>, Option<Expression>)> {
+        check_width(create.columns.len() + create.include.len())?;
         let mut columns = Vec::with_capacity(create.columns.len());
         let mut keys = Vec::with_capacity(create.columns.len());
         for item in &create.columns {
@@ -314,4 +318,13 @@ pub(super) fn key_names(table: &Table, index: &Index, schema: &Schema) -> String
         names.extend(free);
     }
     joined(names.iter().map(String::as_str).chain(included))
+}
+
+/// Fails with 54011 if an index cannot have so many columns.
+pub(super) fn check_width(columns: usize) -> Result<()> {
+    if columns > INDEX_COLUMNS_MAX {
+        let message = format!("cannot use more than {INDEX_COLUMNS_MAX} columns in an index");
+        return Err(Error::new(SqlState::TOO_MANY_COLUMNS, message));
+    }
+    Ok(())
 }

@@ -13,7 +13,7 @@ use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 
 use super::define::DdlPlanner;
-use super::storage_parameter;
+use super::storage_parameter::{self, ParameterOwner};
 use super::typename::interval_mask;
 
 /// The greatest statistics target, as in PostgreSQL.
@@ -61,11 +61,38 @@ impl DdlPlanner<'_> {
                 // Those that an earlier version has stored may be anything.
                 let kept = self.binding.schema.properties_of(on).parameters;
                 for parameter in new.parameters.iter().filter(|own| !kept.contains(own)) {
-                    storage_parameter::check(parameter, matches!(on, CommentTarget::Column(..)))?;
+                    storage_parameter::check(parameter, self.parameter_owner(on))?;
                 }
                 let remark = Remark::Properties(new);
                 self.change(SchemaChange::Comment { on, remark })?;
             }
+        }
+        Ok(())
+    }
+
+    fn parameter_owner(&self, of: CommentTarget) -> ParameterOwner {
+        let CommentTarget::Relation(id) = of else {
+            return ParameterOwner::Column;
+        };
+        let table = TableId(id.0);
+        if self.schema.is_partitioned(table) {
+            return ParameterOwner::PartitionedTable;
+        }
+        if self.schema.table(table).is_some() || self.schema.views.contains_key(&table) {
+            return ParameterOwner::Table;
+        }
+        let mut indexes = self.schema.tables.values().flat_map(|it| &it.indexes);
+        // The index of a primary key is not among them.
+        let found = indexes.find(|it| it.id == id);
+        ParameterOwner::Index(found.map(|it| it.options.method).unwrap_or_default())
+    }
+
+    /// Fails with 42P16 if a foreign key would lead from a logged table to an unlogged one.
+    pub(super) fn check_logged_parent(&mut self, table: TableId, parent: TableId) -> Result<()> {
+        let mut is_unlogged = |id: TableId| self.relation_properties(id.0).is_unlogged;
+        if is_unlogged(parent) && !is_unlogged(table) && !table.is_temporary() {
+            let message = "constraints on permanent tables may reference only permanent tables";
+            return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
         }
         Ok(())
     }
@@ -107,7 +134,7 @@ impl DdlPlanner<'_> {
                 ColumnConstraintKind::Collate(path) => {
                     properties.collation = Some(collation(path, ty)?)
                 }
-                ColumnConstraintKind::Storage(storage) => set_storage(properties, storage)?,
+                ColumnConstraintKind::Storage(storage) => set_storage(properties, ty, storage)?,
                 _ => {}
             }
         }
@@ -237,8 +264,9 @@ impl DdlPlanner<'_> {
                 }
             }
             StorageAction::Column(name, storage) => {
-                let column = CommentTarget::Column(table.id, self.column(table, name)?.id);
-                set_storage(self.properties(column), storage)?;
+                let column = self.column(table, name)?;
+                let properties = self.properties(CommentTarget::Column(table.id, column.id));
+                set_storage(properties, &column.ty, storage)?;
             }
         }
         Ok(())
@@ -259,8 +287,18 @@ pub(super) fn collation(path: &Path, ty: &Type) -> Result<Collation> {
     Ok(found)
 }
 
-fn set_storage(column: &mut Properties, storage: &ColumnStorage) -> Result<()> {
+fn set_storage(column: &mut Properties, ty: &Type, storage: &ColumnStorage) -> Result<()> {
+    let refused = |what: &str| {
+        let message = format!("column data type {} {what}", ty.without_modifier());
+        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+    };
     match storage {
+        ColumnStorage::Storage(method) if *method != 'p' && ty.length() > 0 => {
+            return refused("can only have storage PLAIN");
+        }
+        ColumnStorage::Compression(Some(_)) if ty.length() > 0 => {
+            return refused("does not support compression");
+        }
         ColumnStorage::Statistics(target @ ..-1) => {
             let message = format!("statistics target {target} is too low");
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));

@@ -1,6 +1,4 @@
 //! Checks the names and values in WITH (…) and SET (…), so that a dump is valid in PostgreSQL too.
-//!
-//! Not handled: whether a parameter is meant for this kind of table or index.
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::index_method::{IndexMethod, OperatorClass};
@@ -19,13 +17,24 @@ const BOOLEANS: [&str; 13] = [
     "true", "false", "on", "off", "yes", "no", "1", "0", "t", "f", "y", "n", "of",
 ];
 
-/// Fails with 22023 unless a column, or else a relation, can have this parameter.
-pub(super) fn check(parameter: &(String, String), is_of_column: bool) -> Result<()> {
+/// The kinds of objects that have storage parameters.
+#[derive(Clone, Copy)]
+pub(super) enum ParameterOwner {
+    Column,
+    Table,
+    /// It stores no rows, and so takes no parameter.
+    PartitionedTable,
+    Index(IndexMethod),
+}
+
+/// Fails with 22023 unless an object of this kind can have the parameter.
+pub(super) fn check(parameter: &(String, String), owner: ParameterOwner) -> Result<()> {
     let name = &parameter.0;
-    let values = if is_of_column {
-        of_column(name)
-    } else {
-        of_relation(name)
+    let values = match owner {
+        ParameterOwner::Column => of_column(name),
+        ParameterOwner::Table => of_table(name),
+        ParameterOwner::PartitionedTable => None,
+        ParameterOwner::Index(method) => of_index(method, name),
     };
     check_value(parameter, values)
 }
@@ -85,18 +94,28 @@ fn of_column(name: &str) -> Option<AllowedValues> {
         .then_some(AllowedValues::Number(-1.0, f64::MAX))
 }
 
-fn of_relation(name: &str) -> Option<AllowedValues> {
+fn of_index(method: IndexMethod, name: &str) -> Option<AllowedValues> {
+    use AllowedValues::{Boolean, BooleanOrAuto, Number};
+    use IndexMethod::{Brin, Btree, Gin, Gist, Hash, Spgist};
+    Some(match (method, name) {
+        (Btree | Hash | Gist | Spgist, "fillfactor") => Number(10.0, 100.0),
+        (Btree, "deduplicate_items") | (Gin, "fastupdate") | (Brin, "autosummarize") => Boolean,
+        (Btree, "vacuum_cleanup_index_scale_factor") => Number(0.0, 1e10),
+        (Gist, "buffering") => BooleanOrAuto,
+        (Gin, "gin_pending_list_limit") => Number(64.0, INTEGER_MAX),
+        (Brin, "pages_per_range") => Number(1.0, 131_072.0),
+        _ => return None,
+    })
+}
+
+fn of_table(name: &str) -> Option<AllowedValues> {
     use AllowedValues::{Boolean, BooleanOrAuto, Number};
     Some(match name {
-        "autovacuum_enabled" | "user_catalog_table" | "vacuum_truncate" | "fastupdate"
-        | "autosummarize" | "deduplicate_items" => Boolean,
-        "vacuum_index_cleanup" | "buffering" => BooleanOrAuto,
+        "autovacuum_enabled" | "user_catalog_table" | "vacuum_truncate" => Boolean,
+        "vacuum_index_cleanup" => BooleanOrAuto,
         "fillfactor" => Number(10.0, 100.0),
         "toast_tuple_target" => Number(128.0, 8160.0),
         "parallel_workers" => Number(0.0, 1024.0),
-        "pages_per_range" => Number(1.0, 131_072.0),
-        "gin_pending_list_limit" => Number(64.0, INTEGER_MAX),
-        "vacuum_cleanup_index_scale_factor" => Number(0.0, 1e10),
         "log_autovacuum_min_duration" => Number(-1.0, INTEGER_MAX),
         _ => match name.strip_prefix("autovacuum_")? {
             "vacuum_threshold" | "analyze_threshold" => Number(0.0, INTEGER_MAX),
