@@ -9,6 +9,7 @@
 mod admission;
 pub(crate) mod client;
 mod codec;
+mod compact;
 pub(crate) mod job;
 pub(crate) mod message;
 pub(crate) mod service;

@@ -17,6 +17,7 @@ use pyql_executor::read::{Admit, ReadFailure};
 use pyql_expression::context::Context;
 use pyql_expression::query::Query;
 use pyql_types::id::{Index, SchemaVersion};
+use pyql_types::value::estimated_bytes;
 use pyql_types::{Row, row_bytes};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -79,6 +80,7 @@ pub(crate) struct QueryJob<'a> {
     applied: Index,
     changed: Index,
     rows: Vec<Row>,
+    /// The memory of `rows`.
     bytes: usize,
 }
 
@@ -245,7 +247,8 @@ impl QueryJob<'_> {
         if is_gated && !self.request.knows_stable {
             self.runner.gate.wait_for_stable(self.changed).await?;
         }
-        let bytes = std::mem::take(&mut self.bytes);
+        self.bytes = 0;
+        let bytes: usize = self.rows.iter().map(|row| 1 + estimated_bytes(row)).sum();
         if bytes > UNANNOUNCED_BYTES_MAX {
             self.send(QueryAnswer::Announced(bytes as u64)).await?;
         }

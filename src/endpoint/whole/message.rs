@@ -124,6 +124,7 @@ pub struct ResultPart {
     pub applied: Index,
     /// The last entry in the snapshot that may have changed the query's tables.
     pub changed: Index,
+    #[serde(with = "super::compact")]
     pub rows: Vec<Row>,
     pub is_last: bool,
 }
