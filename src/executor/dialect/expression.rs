@@ -2,6 +2,8 @@
 //! in PostgreSQL.
 
 use pyql_base::error::{Error, Result};
+use pyql_base::limits::scope;
+use pyql_expression::evaluate::is_evaluable;
 use pyql_expression::evaluate::walk::each_child;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::FunctionRef;
@@ -36,6 +38,15 @@ impl Renderer<'_> {
             }
             _ => {}
         }
+        let sql = self.composite(expression)?;
+        // Some forms repeat an operand, so nesting can double the text at each level.
+        scope::check_allocation(sql.len())?;
+        Ok(sql)
+    }
+
+    /// Renders an expression from its parts.
+    fn composite(&mut self, expression: &Expression) -> Result<String> {
+        use ExpressionKind as K;
         match &expression.kind {
             K::Constant(_) | K::Parameter(_) | K::Column { .. } => self.computed(expression),
             K::Call {
@@ -318,12 +329,18 @@ impl Renderer<'_> {
         branches: &[(Expression, Expression)],
         otherwise: Option<&Expression>,
     ) -> Result<String> {
+        // The evaluator skips the comparisons with a constant NULL, and so their errors.
+        let is_computed = |(condition, _): &(Expression, Expression)| {
+            let compared = condition.as_binary_call();
+            compared.is_none_or(|(_, _, value)| !walk::is_cast_value(value))
+        };
+        if walk::is_fixed(operand) && branches.iter().any(is_computed) && is_evaluable(expression) {
+            return self.computed(expression);
+        }
         let value = |(condition, result): &(Expression, Expression)| {
             Some((compared_value(operand, condition)?.clone(), result.clone()))
         };
-        let is_fixed = walk::is_fixed(operand) && !operand.ty.is_record();
-        let values = branches.iter().map(value).collect::<Option<Vec<_>>>();
-        if let Some(values) = values.filter(|_| !is_fixed) {
+        if let Some(values) = branches.iter().map(value).collect::<Option<Vec<_>>>() {
             let operand = format!(" {}", self.collated(operand)?);
             return self.case(&operand, &values, otherwise);
         }
@@ -333,17 +350,6 @@ impl Renderer<'_> {
         let mut branches = branches.to_vec();
         for (condition, _) in &mut branches {
             write_out(condition, operand);
-            if is_fixed {
-                // PostgreSQL drops the comparisons with a constant NULL, and so their errors.
-                let is_known = Expression {
-                    kind: ExpressionKind::IsNull {
-                        operand: Box::new(operand.clone()),
-                        negated: true,
-                    },
-                    ty: Type::Bool,
-                };
-                condition.kind = ExpressionKind::And(vec![is_known, condition.clone()]);
-            }
         }
         self.case("", &branches, otherwise)
     }

@@ -8,6 +8,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::expression::{Expression, ExpressionKind, Frame, FrameBound, Window};
 use pyql_expression::function::window::millionths;
 use pyql_expression::function::{Intrinsic, resolve};
+use pyql_expression::visit;
 use pyql_parser::keywords::{Exclusion, FrameUnits};
 use pyql_types::datetime::MICROSECONDS_PER_DAY;
 use pyql_types::{Type, Value};
@@ -15,7 +16,7 @@ use pyql_types::{Type, Value};
 use super::aggregate::counted;
 use super::compute::call;
 use super::select::direction;
-use super::{AggregateCall, AggregateKind, Renderer};
+use super::{AggregateCall, AggregateKind, Renderer, walk};
 
 /// The lowest value of `i64`, which cannot be written as a decimal literal in
 /// SQLite.
@@ -27,14 +28,9 @@ impl Renderer<'_> {
         let mut is_own_aggregate = false;
         let mut count = None;
         let mut sql = if window.function.is_window() {
-            // SQLite has all of them, with the same names. The results differ for a count of NULL.
-            let arguments = window.arguments.iter().map(|it| self.expression(it));
-            let mut arguments = arguments.collect::<Result<Vec<_>>>()?;
-            if let Some(position) = nullable_count(window) {
-                let or_one = format!("coalesce({}, 1)", arguments[position]);
-                count = Some(std::mem::replace(&mut arguments[position], or_one));
-            }
-            format!("{name}({})", arguments.join(", "))
+            let (call, nullable) = self.window_function(window)?;
+            count = nullable;
+            call
         } else {
             match self.native_aggregate(window.function, &window.arguments, false)? {
                 Some(native) => native,
@@ -87,6 +83,28 @@ impl Renderer<'_> {
             None if is_own_aggregate => counted(window.function, sql),
             None => sql,
         })
+    }
+
+    /// Renders a function that is no aggregate, without its window. SQLite has all of them, with the
+    /// same names. Also returns the count, if the result must be NULL where that is.
+    fn window_function(&mut self, window: &Window) -> Result<(String, Option<String>)> {
+        let mut name = window.function.name;
+        let arguments = window.arguments.iter().map(|it| self.expression(it));
+        let mut arguments = arguments.collect::<Result<Vec<_>>>()?;
+        let mut nullable = None;
+        if let Some(position) = nullable_count(window) {
+            let or_one = format!("coalesce({}, 1)", arguments[position]);
+            nullable = Some(std::mem::replace(&mut arguments[position], or_one));
+        }
+        // SQLite's `lag` does not reach later rows, but its `lead` reaches earlier ones.
+        if name == "lag"
+            && let Some(count) = window.arguments.get(1)
+            && !matches!(count.kind, ExpressionKind::Constant(Value::Int(0..)))
+        {
+            name = "lead";
+            arguments[1] = format!("-({})", arguments[1]);
+        }
+        Ok((format!("{name}({})", arguments.join(", ")), nullable))
     }
 
     fn aggregate_over_frame(&mut self, window: &Window, result: &Type) -> Result<String> {
@@ -184,7 +202,7 @@ impl Renderer<'_> {
 
     fn offset(&mut self, offset: &Expression, is_scaled: bool) -> Result<String> {
         // SQLite takes any offset that is no constant for NULL.
-        if !super::walk::is_fixed(offset) {
+        if !walk::is_fixed(offset) {
             return Err(Error::unsupported(
                 "a frame offset with a subquery or an outer column",
             ));
@@ -245,16 +263,19 @@ fn may_reach_infinity(frame: &Frame) -> bool {
         || matches!(&frame.end, FrameBound::Following(offset) if may_be_infinite(offset))
 }
 
-/// Returns the position of the argument that counts rows or groups, if it may be NULL.
+/// Returns the position of the argument that counts rows or groups, if it may be NULL and can be
+/// evaluated twice.
 fn nullable_count(window: &Window) -> Option<usize> {
-    // The count follows the value, and `ntile` has no value.
-    let position = match window.arguments.len() {
-        1 if window.function.is(Intrinsic::Ntile) => 0,
-        0 | 1 => return None,
+    let position = match &window.arguments[..] {
+        // Only the first row's count of `ntile` matters.
+        [count] if window.function.is(Intrinsic::Ntile) && walk::is_fixed(count) => 0,
+        [] | [_] => return None,
         _ => 1,
     };
-    let count = &window.arguments[position].kind;
-    (!matches!(count, ExpressionKind::Constant(Value::Int(_)))).then_some(position)
+    let count = &window.arguments[position];
+    let is_known = matches!(count.kind, ExpressionKind::Constant(Value::Int(_)));
+    let has_subquery = walk::any(count, &|it| visit::subquery(it).is_some());
+    (!is_known && !has_subquery && !visit::is_volatile(count)).then_some(position)
 }
 
 fn is_infinite(offset: &Expression) -> bool {
