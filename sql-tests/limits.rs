@@ -196,6 +196,9 @@ async fn planned(sandbox: &Sandbox, wrong: &mut Vec<String>) {
         CREATE UNIQUE INDEX ON keyed ((repeat('a', n) ~ '(a{1,200}){1,20}[bc]'));
         INSERT INTO keyed VALUES (10000)";
     let variables: String = (0..15_000).map(|it| format!("v{it} int;")).collect();
+    let nest = |depth, form: &str| (0..depth).fold("n".to_owned(), |it, _| form.replace('#', &it));
+    let counts = nest(20, "(SELECT lag(1, #) OVER ())");
+    let cases = nest(30, "CASE # WHEN (SELECT 1.5) THEN 1 WHEN 2.5 THEN 2 END");
     let timed = "SET statement_timeout = '300ms'";
     for (limit, sql, expected) in [
         (timed, format!("SELECT '{numbers}'::numeric[]"), "57014"),
@@ -203,6 +206,12 @@ async fn planned(sandbox: &Sandbox, wrong: &mut Vec<String>) {
             timed,
             format!("DO 'DECLARE {variables} BEGIN END'"),
             "57014",
+        ),
+        (timed, format!("SELECT {cases} FROM busy"), "57014"),
+        (
+            "SET statement_timeout = 0; SET work_mem = '16MB'",
+            format!("SELECT {counts} FROM busy"),
+            "success",
         ),
         ("RESET ALL", nested, "54000"),
         ("RESET ALL", "SELECT down(1)".to_owned(), "54001"),
@@ -451,6 +460,10 @@ const KEPT: &[(&str, &str)] = &[
     (
         "BEGIN",
         "INSERT INTO wide SELECT # * 1000 + g, repeat('x', 1000) FROM generate_series(1, 999) g",
+    ),
+    (
+        "BEGIN; SELECT set_config('a.n' || g, repeat('x', 1000), true) FROM generate_series(1, 500) g",
+        "SAVEPOINT s; SET LOCAL a.b = #",
     ),
 ];
 

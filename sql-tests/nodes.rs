@@ -267,6 +267,9 @@ async fn fetched_in_parts(client: &mut tokio_postgres::Client) -> String {
     assert!(transaction.query_portal(&older, 1).await.is_ok());
     let closed = transaction.query_portal(&younger, 1).await.unwrap_err();
     assert_eq!(closed.code().map(|it| it.code()), Some("34000"));
+    let chained = "ROLLBACK TO a; ROLLBACK AND CHAIN";
+    transaction.batch_execute(chained).await.expect("it ends");
+    assert!(transaction.query_portal(&older, 1).await.is_err());
     transaction.rollback().await.expect("it ends");
     sizes.join(" ")
 }

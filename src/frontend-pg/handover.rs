@@ -33,7 +33,7 @@ impl Connection {
                 planner.list_statement(&name, &planned.sql, &planned.plan);
             }
         }
-        for name in &handover.portals {
+        for (name, depth) in &handover.portals {
             let plan = Arc::new(Plan::empty());
             let portal = Portal {
                 sql: plan.text.clone(),
@@ -43,8 +43,7 @@ impl Connection {
                 state: PortalState::Finished {
                     tag: Tag::Counted("SELECT"),
                 },
-                // It has no rows that a rollback could make wrong.
-                bound_at: 0,
+                mark: self.session.block().mark_at(*depth),
                 reservation: self.session.control().reserve(0)?,
             };
             self.portals.insert(name, portal);

@@ -161,8 +161,9 @@ pub(super) struct StatementDescription {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Handover {
     pub(super) block: Option<CarriedBlock>,
-    /// The names of the block's portals, which have returned all their rows.
-    pub(super) portals: Vec<String>,
+    /// The names of the block's portals, which have returned all their rows, each with the number of
+    /// open savepoints that are older.
+    pub(super) portals: Vec<(String, usize)>,
     /// The prepared statements that have changed; `None` for those that were closed.
     pub(super) statements: Vec<(String, Option<StatementDescription>)>,
 }

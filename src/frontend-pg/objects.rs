@@ -72,8 +72,9 @@ pub(super) struct Portal {
     pub(super) described: Arc<Plan>,
     pub(super) formats: Formats,
     pub(super) state: PortalState,
-    /// The mark of the transaction block at Bind. ROLLBACK TO an earlier savepoint closes the portal.
-    pub(super) bound_at: u64,
+    /// The mark of the transaction block when the rows were read, or until then at Bind. ROLLBACK TO
+    /// an earlier savepoint closes the portal.
+    pub(super) mark: u64,
     /// The memory of the parameters or rows in `state`.
     pub(super) reservation: Reservation,
 }

@@ -66,7 +66,7 @@ impl Connection {
             described,
             formats,
             state: PortalState::Bound(parameters),
-            bound_at: self.session.block().mark(),
+            mark: self.session.block().mark(),
         };
         self.portals.insert(message.portal, portal);
         put_empty(&mut self.wire.out, b'2');
@@ -119,6 +119,7 @@ impl Connection {
         let formats = portal.formats.clone();
         if matches!(portal.state, PortalState::Bound(_)) {
             self.session.activity().log_statement(&portal.sql, None);
+            portal.mark = self.session.block().mark();
         }
         self.session.activity().show_statement(&portal.sql, &plan);
         refuse_if_failed(&self.session, &plan)?;
@@ -128,11 +129,7 @@ impl Connection {
                 self.join_pipeline().await?;
                 let reply = self.run_plan(&plan, parameters).await?;
                 self.extended_reply(name, &described, &formats, reply, limit)
-                    .await?;
-                if ends_transaction(&plan) {
-                    self.portals.clear();
-                }
-                Ok(())
+                    .await
             }
             PortalState::Rows { source, tag } => {
                 self.session.check_access()?;
@@ -195,13 +192,25 @@ impl Connection {
         if self.attempt.is_some() {
             self.session.note_step(plan)?;
         }
-        if let Statement::Transaction(TransactionStatement::RollbackTo(_)) = plan.statement {
-            let block = self.session.block();
-            self.portals
-                .retain(|it| !block.is_in_savepoint(it.bound_at));
-        }
+        self.close_ended_portals(plan);
         self.after(plan);
         Ok(reply)
+    }
+
+    /// Closes the portals whose transaction or savepoint a statement has ended.
+    fn close_ended_portals(&mut self, plan: &Plan) {
+        use TransactionStatement::{Commit, Prepare, Rollback, RollbackTo};
+        match plan.statement {
+            Statement::Transaction(Commit { .. } | Rollback { .. } | Prepare(_)) => {
+                self.portals.clear();
+            }
+            Statement::Transaction(RollbackTo(_)) => {
+                let block = self.session.block();
+                let is_older = |it: &Portal| block.depth_of(it.mark) < block.depth();
+                self.portals.retain(is_older);
+            }
+            _ => {}
+        }
     }
 
     async fn extended_reply(
@@ -270,17 +279,6 @@ impl Connection {
             portal.state = state;
         }
     }
-}
-
-fn ends_transaction(plan: &Plan) -> bool {
-    matches!(
-        plan.statement,
-        Statement::Transaction(
-            TransactionStatement::Commit { .. }
-                | TransactionStatement::Rollback { .. }
-                | TransactionStatement::Prepare(_)
-        )
-    )
 }
 
 /// Adds the parameter's number to an error about its value, as PostgreSQL does.

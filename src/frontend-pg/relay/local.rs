@@ -42,8 +42,8 @@ pub(super) struct LocalSession {
     block: Option<CarriedBlock>,
     /// The snapshot of the block that the leader continues.
     pub(super) moved: Option<SnapshotGuard>,
-    /// The names of the open block's portals that have a result.
-    portals: Vec<String>,
+    /// The names of the open block's portals that have a result, as in [`Handover::portals`].
+    portals: Vec<(String, usize)>,
     /// Whether a portal has had more rows than were asked for. Its query then runs twice, so later
     /// portals with names go straight to the leader.
     fetches_in_parts: bool,
@@ -223,9 +223,10 @@ impl LocalSession {
         self.block = connection.session.carried_block();
         let portals = connection.portals.iter().filter(|_| self.block.is_some());
         let portals = portals.filter(|(_, it)| !matches!(it.state, PortalState::Spent));
+        let block = connection.session.block();
+        let portals = portals.map(|(name, it)| (name.to_owned(), block.depth_of(it.mark)));
         self.portals.clear();
-        self.portals
-            .extend(portals.map(|(name, _)| name.to_owned()));
+        self.portals.extend(portals);
     }
 
     /// Returns to the state after the last answered request, from which the leader continues.

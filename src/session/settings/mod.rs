@@ -59,6 +59,14 @@ pub(crate) struct SavedSettings {
     outcomes: Option<SettingsAfterTransaction>,
 }
 
+impl SavedSettings {
+    /// Returns the memory that the copies may take. Until a transaction runs SET, all are shared.
+    pub(crate) fn bytes(&self) -> usize {
+        let outcomes = self.outcomes.as_ref();
+        outcomes.map_or(0, |it| self.variables.bytes() + it.committed.bytes())
+    }
+}
+
 /// How long the value of a SET lasts.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum SetScope {

@@ -27,6 +27,9 @@ use super::value::{
 /// included.
 const VALUES_MAX: usize = 1000;
 
+/// The maximum length of a custom setting's name, in bytes.
+const CUSTOM_NAME_BYTES_MAX: usize = 255;
+
 /// The settings that choose the session's role. [`crate::identity`] checks them.
 pub(crate) const ROLE: &str = "role";
 pub(crate) const AUTHORIZATION: &str = "session_authorization";
@@ -131,10 +134,22 @@ impl SessionVariables {
                     "Custom parameter names must be two or more simple identifiers separated by dots.",
                 ));
             }
+            if name.len() > CUSTOM_NAME_BYTES_MAX {
+                let message =
+                    format!("the name of a setting has at most {CUSTOM_NAME_BYTES_MAX} bytes");
+                return Err(Error::new(SqlState::NAME_TOO_LONG, message));
+            }
             let name = name.to_ascii_lowercase();
             let initial = self.initial.get(&name).map(String::as_str);
             let value = checked_length(value.or(initial).unwrap_or_default())?;
-            if self.values.len() >= VALUES_MAX && !self.values.contains_key(&name) {
+            let is_full =
+                |values: &Values| values.len() >= VALUES_MAX && !values.contains_key(&name);
+            if is_full(&self.values) {
+                // Otherwise names whose values are long gone would keep all others out.
+                let is_used = |name: &str, value: &str| !value.is_empty() || find(name).is_some();
+                Arc::make_mut(&mut self.values).retain(|name, value| is_used(name, value));
+            }
+            if is_full(&self.values) {
                 let message = format!("a session has at most {VALUES_MAX} settings");
                 return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
             }
@@ -284,10 +299,20 @@ impl SessionVariables {
 
     fn define_all(&mut self, values: &Values) {
         for name in values.keys() {
-            if !self.values.contains_key(name) && find(name).is_none() {
+            let has_room = self.values.len() < VALUES_MAX;
+            if has_room && !self.values.contains_key(name) && find(name).is_none() {
                 Arc::make_mut(&mut self.values).insert(name.clone(), String::new());
             }
         }
+    }
+
+    /// Returns the approximate memory of the values that were set.
+    pub(crate) fn bytes(&self) -> usize {
+        let texts = self
+            .values
+            .iter()
+            .map(|(name, value)| name.len() + value.len());
+        texts.sum::<usize>() + self.values.len() * 2 * size_of::<String>()
     }
 
     /// Returns the names and values of all settings that were set.
@@ -463,6 +488,20 @@ mod tests {
         }
         variables.set("my.own", Some("x")).unwrap();
         assert_eq!(variables.get("my.own").unwrap(), "x");
+    }
+
+    #[test]
+    fn custom_settings_are_bounded() {
+        let mut variables = SessionVariables::default();
+        let mut set = |name: &str, value| variables.set(name, Some(value)).map_err(|it| it.state());
+        let long = format!("a.{}", "b".repeat(CUSTOM_NAME_BYTES_MAX));
+        assert_eq!(set(&long, "1"), Err(SqlState::NAME_TOO_LONG));
+        for number in 0..VALUES_MAX {
+            set(&format!("a.n{number}"), "1").unwrap();
+        }
+        assert_eq!(set("a.b", "1"), Err(SqlState::CONFIGURATION_LIMIT_EXCEEDED));
+        set("a.n0", "").unwrap();
+        set("a.b", "1").unwrap();
     }
 
     #[test]

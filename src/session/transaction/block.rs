@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use pyql_auth::audit::{AuditEntry, AuditOutcome};
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::Reservation;
 use pyql_catalog::schema::Schema;
 use pyql_dispatch::evaluate::DeferredMark;
 use pyql_leader::deferral::Deferral;
@@ -83,6 +84,12 @@ pub(super) struct SessionMark {
     /// The number of locks and notifications that the transaction had.
     pub(super) effects: usize,
     pub(super) settings: SavedSettings,
+    pub(super) _reservation: Reservation,
+}
+
+/// Returns the approximate memory of a savepoint, which the open transaction has a second time.
+pub(super) fn savepoint_bytes(name: &str, settings: &SavedSettings) -> usize {
+    2 * (size_of::<BlockSavepoint>() + name.len()) + settings.bytes()
 }
 
 impl TransactionBlock {
@@ -360,7 +367,7 @@ impl TransactionBlock {
     }
 
     /// Returns the number of open savepoints.
-    pub(crate) fn depth(&self) -> usize {
+    pub fn depth(&self) -> usize {
         self.savepoints.len()
     }
 
@@ -380,14 +387,20 @@ impl TransactionBlock {
         self.savepoints_set += 1;
     }
 
-    /// Returns a mark of the present moment, for [`TransactionBlock::is_in_savepoint`].
+    /// Returns a mark of the present moment, for [`TransactionBlock::depth_of`].
     pub fn mark(&self) -> u64 {
         self.savepoints_set
     }
 
-    /// Whether a mark was taken after the innermost open savepoint was set.
-    pub fn is_in_savepoint(&self, mark: u64) -> bool {
-        self.savepoints.last().is_some_and(|it| it.number < mark)
+    /// Returns how many of the open savepoints were set before a mark.
+    pub fn depth_of(&self, mark: u64) -> usize {
+        self.savepoints.partition_point(|it| it.number < mark)
+    }
+
+    /// Returns a mark that follows so many of the open savepoints.
+    pub fn mark_at(&self, depth: usize) -> u64 {
+        let next = self.savepoints.get(depth);
+        next.map_or(self.savepoints_set, |it| it.number)
     }
 
     /// Runs RELEASE SAVEPOINT. Returns the number of savepoints before the released one.

@@ -10,7 +10,7 @@ use pyql_log::command::Command;
 use pyql_parser::command::{TransactionModes, TransactionStatement};
 use pyql_types::signal::{Notification, Signal};
 
-use super::block::{SessionMark, TransactionBlock};
+use super::block::{SessionMark, TransactionBlock, savepoint_bytes};
 use super::role_changes;
 use crate::activity::SessionActivity;
 use crate::cursor::Cursors;
@@ -53,9 +53,11 @@ impl TransactionControl<'_> {
         let env = &mut *self.env;
         match statement {
             TransactionStatement::Savepoint(name) => {
+                let settings = env.settings.save();
                 let mark = SessionMark {
+                    _reservation: env.control.reserve(savepoint_bytes(name, &settings))?,
                     effects: env.effects.savepoint(),
-                    settings: env.settings.save(),
+                    settings,
                 };
                 env.block.savepoint(name, mark);
             }
