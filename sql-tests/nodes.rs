@@ -265,7 +265,8 @@ async fn fetched_in_parts(client: &mut tokio_postgres::Client) -> String {
     let undone = transaction.batch_execute("ROLLBACK TO a").await;
     undone.expect("it returns");
     assert!(transaction.query_portal(&older, 1).await.is_ok());
-    let closed = transaction.query_portal(&younger, 1).await.unwrap_err();
+    let closed = transaction.query_portal(&younger, 1).await;
+    let closed = closed.expect_err("it is closed");
     assert_eq!(closed.code().map(|it| it.code()), Some("34000"));
     let chained = "ROLLBACK TO a; ROLLBACK AND CHAIN";
     transaction.batch_execute(chained).await.expect("it ends");
