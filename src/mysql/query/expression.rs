@@ -151,6 +151,11 @@ impl Translator<'_> {
         else {
             return refuse("a subquery of this form");
         };
+        // MariaDB finds no row for `min` or `max` of a group.
+        let mut is_aggregate = |it: &Expression| matches!(it.kind, Kind::Aggregate(_));
+        if operands.iter().any(|it| visit::any(it, &mut is_aggregate)) {
+            return refuse("an aggregate before IN with a subquery");
+        }
         let mut operand = match (&operands[..], &operators[..]) {
             ([operand], [operator]) if is_membership(operator, *all) => self.term(operand)?,
             _ => return refuse("ANY or ALL of this form"),
