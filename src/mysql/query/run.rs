@@ -166,13 +166,7 @@ fn read(field: &Field, ty: &Type) -> Option<Value> {
         (Field::Double(number), Type::Float4 | Type::Float8) => Some(Value::Float(*number)),
         (Field::Bytes(bytes), Type::Numeric(Some((precision, scale)))) => {
             let number = Numeric::parse(std::str::from_utf8(bytes).ok()?).ok()?;
-            match number {
-                // The server usually sends the scale of the type, and rounding is slow.
-                Numeric::Finite { scale: sent, .. } if i32::from(sent) == i32::from(*scale) => {
-                    Some(Value::Numeric(number))
-                }
-                _ => number.fit(*precision, *scale).ok().map(Value::Numeric),
-            }
+            number.fit(*precision, *scale).ok().map(Value::Numeric)
         }
         (Field::Bytes(bytes), _) => native::read(bytes, ty),
         (&Field::Time(false, days @ 0..=1, hours, minutes, seconds, fraction), Type::Time(_)) => {

@@ -121,7 +121,9 @@ impl Numeric {
                 scale: current,
             } => {
                 let rounded = rescale(digits, i64::from(*current), i64::from(scale));
-                if rounded.abs() >= power_of_ten(i64::from(precision)) {
+                // The power is slow, and a number below 8^precision needs none.
+                let may_overflow = rounded.bits() > 3 * u64::from(precision);
+                if may_overflow && rounded.abs() >= power_of_ten(i64::from(precision)) {
                     let integer_digits = i64::from(precision) - i64::from(scale);
                     let limit = match integer_digits {
                         0 => "1".to_owned(),
