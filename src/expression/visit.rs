@@ -285,6 +285,13 @@ pub fn part_within(expression: &Expression, test: &mut dyn FnMut(&Expression) ->
     found || subquery(expression).is_some_and(|query| any_within(query, test))
 }
 
+/// Whether the expression calls an aggregate outside of its subqueries.
+pub fn contains_aggregate(expression: &Expression) -> bool {
+    any(expression, &mut |part| {
+        matches!(part.kind, ExpressionKind::Aggregate(_))
+    })
+}
+
 /// Whether the expression or a subquery in it calls a volatile function.
 pub fn is_volatile(expression: &Expression) -> bool {
     part_within(expression, &mut is_volatile_call)

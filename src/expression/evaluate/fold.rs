@@ -34,7 +34,7 @@ fn stands_alone(expression: &Expression) -> bool {
     let mut is_known = |part: &Expression| match &part.kind {
         ExpressionKind::Column { .. } | ExpressionKind::Parameter(_) => false,
         // Such a result depends on the authors of the statement, who are known only after planning.
-        ExpressionKind::Call { function, .. } => !function.is_outward && !function.is_set(),
+        ExpressionKind::Call { function, .. } => !function.is_outward,
         _ => true,
     };
     is_evaluable(expression) && walk::all(expression, &mut is_known)

@@ -152,8 +152,7 @@ impl Translator<'_> {
             return refuse("a subquery of this form");
         };
         // MariaDB finds no row for `min` or `max` of a group.
-        let mut is_aggregate = |it: &Expression| matches!(it.kind, Kind::Aggregate(_));
-        if operands.iter().any(|it| visit::any(it, &mut is_aggregate)) {
+        if operands.iter().any(visit::contains_aggregate) {
             return refuse("an aggregate before IN with a subquery");
         }
         let mut operand = match (&operands[..], &operators[..]) {

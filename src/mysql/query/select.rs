@@ -394,9 +394,7 @@ impl Clauses<'_> {
 
     /// Whether all rows form one group, which the server could not tell from the select list.
     pub(super) fn lacks_aggregate(&self) -> bool {
-        let mut is_aggregate = |it: &Expression| matches!(it.kind, Kind::Aggregate(_));
-        let mut columns = self.columns.iter();
-        self.is_one_group() && !columns.any(|it| visit::any(it, &mut is_aggregate))
+        self.is_one_group() && !self.columns.iter().any(visit::contains_aggregate)
     }
 }
 

@@ -63,7 +63,10 @@ impl Binder<'_> {
     /// Binds the arguments before WITHIN GROUP, and keeps them for the check of the groups.
     fn direct_arguments(&mut self, call: &Call, location: Location) -> Result<Vec<Expression>> {
         let direct = self.expressions(&call.arguments)?;
-        if direct.iter().any(super::select::contains_aggregate) {
+        if direct
+            .iter()
+            .any(pyql_expression::visit::contains_aggregate)
+        {
             let message = "aggregate function calls cannot be nested";
             return Err(self.error(SqlState::GROUPING_ERROR, location, message));
         }

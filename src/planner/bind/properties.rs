@@ -81,9 +81,9 @@ impl DdlPlanner<'_> {
         if self.schema.table(table).is_some() || self.schema.views.contains_key(&table) {
             return ParameterOwner::Table;
         }
-        let mut indexes = self.schema.tables.values().flat_map(|it| &it.indexes);
+        let indexed = self.schema.table_with_part(id);
         // The index of a primary key is not among them.
-        let found = indexes.find(|it| it.id == id);
+        let found = indexed.and_then(|table| table.indexes.iter().find(|it| it.id == id));
         ParameterOwner::Index(found.map(|it| it.options.method).unwrap_or_default())
     }
 

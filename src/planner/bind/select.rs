@@ -5,6 +5,7 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{
     Body, CommonTable, Distinct, Query as Bound, Select as BoundSelect, SortBy, SortKey,
 };
+use pyql_expression::visit;
 use pyql_parser::syntax;
 use pyql_parser::syntax::{Expr, Location, Node, Query, Select, SelectItem, SortItem};
 use pyql_types::Type;
@@ -275,7 +276,7 @@ impl Binder<'_> {
                 format!("{what} are not allowed in GROUP BY"),
             )
         };
-        if contains_aggregate(&key) {
+        if visit::contains_aggregate(&key) {
             return Err(refused(SqlState::GROUPING_ERROR, "aggregate functions"));
         }
         if has_window(std::slice::from_ref(&key)) {
@@ -505,10 +506,4 @@ impl Binder<'_> {
         }
         Ok(Some(value))
     }
-}
-
-pub(super) fn contains_aggregate(expression: &Expression) -> bool {
-    pyql_expression::visit::any(expression, &mut |part| {
-        matches!(part.kind, ExpressionKind::Aggregate(_))
-    })
 }
