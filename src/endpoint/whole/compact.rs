@@ -1,7 +1,7 @@
 //! The rows of a result in MessagePack, for `#[serde(with)]`.
 //!
-//! The derived form of a [`Value`] names its variant, and comparing these names is most of the
-//! time that a node spends on a row. Here the common values are MessagePack's own: nil, a boolean,
+//! The derived form of a [`Value`] names its variant, which makes a row several times as
+//! large. Here the common values are MessagePack's own: nil, a boolean,
 //! an integer, a float or a string. A numeric with up to 18 digits is the pair of its digits and
 //! its scale. All others keep the derived form, which is a map.
 
