@@ -29,7 +29,7 @@ pub(crate) struct Tool {
 
 impl Tool {
     pub(crate) fn new(node: &Sandbox, user: &str, password: &str) -> Tool {
-        let directory = Arc::new(tempfile::tempdir().expect("a directory can be made"));
+        let directory = Arc::new(crate::directory());
         let variables = Vec::new();
         Tool {
             variables,

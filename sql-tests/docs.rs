@@ -149,7 +149,7 @@ fn the_command_line_page_is_current() {
 
 #[test]
 fn each_command_has_a_man_page_and_is_completed() {
-    let directory = tempfile::tempdir().expect("a directory can be made");
+    let directory = crate::directory();
     output(&["man", directory.path().to_str().expect("it is text")]);
     let script = output(&["completions", "bash"]);
     for (command, _) in commands(&["pyql"]) {

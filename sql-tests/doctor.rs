@@ -76,7 +76,7 @@ async fn the_doctor_finds_the_faults_of_a_group() {
     let (is_fine, told) = run("doctor", &url, ("demo", "demo1234"));
     assert!(!is_fine && told.contains("of an admin"), "{told}");
 
-    let directory = tempfile::tempdir().expect("a directory can be made");
+    let directory = crate::directory();
     let third = join_neglected(&group, directory.path());
     let neglected = [
         "ok nodes 3 of 3 ready; the group survives the loss of 1",

@@ -114,7 +114,7 @@ impl Testbed {
 
     /// Starts the node with further flags.
     async fn start_with(extra: &[&str]) -> Testbed {
-        let directory = tempfile::tempdir().expect("a directory can be made");
+        let directory = crate::directory();
         let password = format!("--admin-password={PASSWORD}");
         let flags = ["--peer", "127.0.0.1:0", "--init", &password];
         let flags = Vec::from_iter(flags.iter().chain(extra).map(|flag| (*flag).to_owned()));

@@ -29,7 +29,7 @@ const VALUES: &str = r#"SELECT true, '\x01'::bytea, 1::int2, 1.5::float8, 12.50,
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fuzz_targets_survive_mutations() {
-    let data = tempfile::tempdir().expect("a directory can be made");
+    let data = crate::directory();
     let mut sandbox = Sandbox::on(data.path());
     let client = sandbox.client().await;
     run(&client, crate::backup::BANK).await;

@@ -373,7 +373,7 @@ const LARGE: &[&str] = &[
 ];
 
 pub(crate) async fn large_values_stop_nobody() -> Vec<String> {
-    let data = tempfile::tempdir().expect("a directory can be made");
+    let data = crate::directory();
     let memory = (MEMORY_MIB << 20).to_string();
     let sandbox = Sandbox::with(data.path(), &["--memory".to_owned(), memory]);
     let sandbox = Arc::new(sandbox);
@@ -469,7 +469,7 @@ const KEPT: &[(&str, &str)] = &[
 
 /// Many sessions that each keep little must not use all memory.
 pub(crate) async fn kept_memory_has_a_limit() -> Vec<String> {
-    let data = tempfile::tempdir().expect("a directory can be made");
+    let data = crate::directory();
     let memory = (MEMORY_MIB << 20).to_string();
     let sandbox = Sandbox::with(data.path(), &["--memory".to_owned(), memory]);
     let client = sandbox.client().await;

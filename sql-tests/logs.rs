@@ -40,7 +40,7 @@ fn psql(sandbox: &Sandbox, commands: &[&str]) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn statements_are_logged_without_their_values() {
-    let directory = tempfile::tempdir().expect("a directory can be made");
+    let directory = crate::directory();
     let directory = directory.path();
     let variables = "PYQL_LOG_MIN_DURATION_STATEMENT=0 RUST_LOG=warn,pyql::statement=info";
     let sandbox = sandbox(directory, variables);
@@ -118,7 +118,7 @@ async fn spans_reach_a_collector() {
     let address = listener.local_addr().expect("it listens");
     tokio::spawn(axum::serve(listener, routes).into_future());
 
-    let directory = tempfile::tempdir().expect("a directory can be made");
+    let directory = crate::directory();
     let variables = format!("OTEL_EXPORTER_OTLP_ENDPOINT=http://{address} OTEL_SERVICE_NAME=shop");
     let mut sandbox = sandbox(directory.path(), &variables);
     let log = std::fs::read_to_string(directory.path().join("log")).expect("there is a log");

@@ -23,7 +23,7 @@ impl Mysql {
     }
 
     pub(crate) fn with(options: &[String]) -> Mysql {
-        let directory = tempfile::tempdir().expect("a directory can be made");
+        let directory = crate::directory();
         let listener = std::net::TcpListener::bind("127.0.0.1:0");
         let port = listener
             .and_then(|it| it.local_addr())

@@ -116,7 +116,7 @@ pub(crate) const USER: [&str; 4] = ["--user", "demo", "--password", "demo1234"];
 
 /// Runs all requests on an SQLite file.
 pub(crate) async fn over_sqlite() -> Vec<String> {
-    let directory = tempfile::tempdir().expect("a directory can be made");
+    let directory = crate::directory();
     let path = directory.path().join("company.db");
     let file = rusqlite::Connection::open(&path).expect("a file can be made");
     file.execute_batch(EXISTING).expect("a table can be made");
@@ -126,7 +126,7 @@ pub(crate) async fn over_sqlite() -> Vec<String> {
 
 /// Runs all requests on a PostgreSQL database.
 pub(crate) async fn over_postgresql() -> Vec<String> {
-    let directory = tempfile::tempdir().expect("a directory can be made");
+    let directory = crate::directory();
     let server = Postgres::start();
     let connect = async |database: &str| {
         let mut config = tokio_postgres::Config::new();
@@ -154,7 +154,7 @@ pub(crate) async fn over_postgresql() -> Vec<String> {
 
 /// Runs all requests on a MariaDB database.
 pub(crate) async fn over_mysql() -> Vec<String> {
-    let directory = tempfile::tempdir().expect("a directory can be made");
+    let directory = crate::directory();
     let server = Mysql::start();
     server.create("company", &EXISTING.replace("timestamp", "datetime"));
     let url = server.url("company");

@@ -87,7 +87,7 @@ fn psql(node: &Sandbox, tls: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_ports_use_the_certificate_and_reload_it() {
-    let directory = tempfile::tempdir().expect("a directory can be made");
+    let directory = crate::directory();
     let here = directory.path();
     issue(here, "old");
     let start = |name: &str, flags: &[String]| {
@@ -186,7 +186,7 @@ fn check_modes(directory: &Path, url: &str, is_connected: impl Fn(&str) -> bool)
 
 #[test]
 fn sslmode_for_postgresql() {
-    let directory = tempfile::tempdir().expect("a directory can be made");
+    let directory = crate::directory();
     let here = directory.path();
     issue(here, "other");
     issue(here, "own");
@@ -205,7 +205,7 @@ fn sslmode_for_postgresql() {
 
 #[test]
 fn sslmode_for_mysql() {
-    let directory = tempfile::tempdir().expect("a directory can be made");
+    let directory = crate::directory();
     let here = directory.path();
     issue(here, "other");
     issue(here, "own");
@@ -265,7 +265,7 @@ async fn register_as_each(sandbox: &Sandbox) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_audit_log_and_log_statement() {
-    let directory = tempfile::tempdir().expect("a directory can be made");
+    let directory = crate::directory();
     let log = directory.path().join("log");
     let variables = "export PYQL_LOG_FORMAT=json PYQL_LOG_STATEMENT=ddl";
     let shell = format!("{variables}; exec 2>'{}'", log.display());

@@ -272,7 +272,7 @@ pub(crate) async fn alone_behind_nodes(seed: u64) -> Vec<String> {
         "--no-embedded",
     ];
     let database = format!("postgres://test@127.0.0.1:{}/postgres", server.port);
-    let directory = tempfile::tempdir().expect("a directory can be made");
+    let directory = crate::directory();
     let _agent = Agent::start(&database, &directory.path().join("rest"), &joins);
     consists_of(&group.nodes[0].client().await, "postgres in_sync").await;
     let mut wrong = nodes::a_follower_serves_like_the_leader(&group).await;

@@ -434,7 +434,7 @@ async fn restored(testbed: &Testbed) -> Vec<String> {
 /// The disk with the tables of a database is full for a while. This needs the right to
 /// mount one.
 async fn full(testbed: &Testbed) -> Vec<String> {
-    let directory = tempfile::tempdir().expect("a directory can be made");
+    let directory = crate::directory();
     let Some(disk) = Mounted::new(directory.path()) else {
         println!("LEFT OUT: no file system can be mounted for a full disk");
         return Vec::new();

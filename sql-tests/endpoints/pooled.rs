@@ -37,7 +37,7 @@ impl PgBouncer {
             .and_then(|listener| listener.local_addr())
             .expect("a free port")
             .port();
-        let directory = tempfile::tempdir().expect("a directory can be made");
+        let directory = crate::directory();
         let file = directory.path().join("pgbouncer.ini");
         let text = format!(
             "[databases]\nshop = host=127.0.0.1 port={server} user=test\n[pgbouncer]\n\

@@ -115,7 +115,7 @@ async fn weights_are_set(testbed: &Testbed, client: &Client, ids: &[&str]) -> Ve
 pub(crate) async fn followers_read_joined_databases() -> Vec<String> {
     let group = Group::start(3).await;
     let server = Postgres::start();
-    let directory = tempfile::tempdir().expect("a directory can be made");
+    let directory = crate::directory();
     let (url, token) = (group.nodes[0].url(), join_token(&group.nodes[0]).await);
     let join = |database: &str| {
         let flags = [
