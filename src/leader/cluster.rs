@@ -178,20 +178,15 @@ impl DataCluster {
         let mut measured = storage.measured();
         // This is read first, so that a commit in between counts twice rather than not at all.
         let prepared_bytes = self.log.with_signals(self.id, |it| it.prepared.growth());
-        let is_unwritten = definition.last_write <= definition.created_at;
-        storage.await_measurement(if is_unwritten {
-            measured.at
-        } else {
-            definition.last_write
-        });
-        if !is_unwritten
+        storage.await_measurement();
+        if definition.last_write > definition.created_at
             && measured.is_outdated(definition.last_write, definition.replicas.values())
         {
             let at = self.replicas.stable();
             let own = self.clone();
             let sizes = move || {
                 let all = [Stored::Database(own.id.oid()), Stored::FreePages];
-                all.map(|stored| own.statistics.size(&own.replicas, stored))
+                all.map(|stored| own.replicas.measure(stored))
             };
             let here = ReplicaLocation::Embedded(self.log.node());
             let mut replicas = definition.replicas.values();

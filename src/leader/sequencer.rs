@@ -189,8 +189,16 @@ impl SequencerTask {
             (delay.collect(&runtime, &mut queue, &mut waiting, BATCH_TRANSACTIONS_MAX)).await;
             let count = waiting.len();
             self.order(std::mem::take(&mut waiting)).await;
+            self.storage.note_logged(|| self.last_write());
             delay.logged(count + queue.len(), runtime.now());
         }
+    }
+
+    /// The last entry that has changed the data cluster since its creation; 0 if there is none.
+    fn last_write(&self) -> Index {
+        let written = self.replicas.definition();
+        let written = written.filter(|it| it.last_write > it.created_at);
+        written.map_or(Index(0), |it| it.last_write)
     }
 
     /// Waits until the replicas have applied enough of the log.

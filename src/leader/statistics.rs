@@ -126,8 +126,7 @@ impl Statistics {
         self.reset_at.store(now, Ordering::Relaxed);
     }
 
-    /// Measures a size on a local replica, on the calling thread. `None` if no local replica is in
-    /// sync.
+    /// Like [`Replicas::measure`], but reuses the result of a slow measurement for a while.
     pub fn size(&self, replicas: &Replicas, stored: Stored) -> Result<Option<SizeEstimate>> {
         let began = replicas.runtime.now();
         let mut sizes = self.sizes.lock();
@@ -136,11 +135,7 @@ impl Statistics {
             return Ok(Some(*size));
         }
         drop(sizes);
-        let size = replicas.definition().and_then(|definition| {
-            let mut members = definition.in_sync().filter_map(|it| replicas.member(it.id));
-            members.find_map(|it| it.endpoint.measure(&definition.schema, stored))
-        });
-        let size = size.transpose()?;
+        let size = replicas.measure(stored)?;
         let took = replicas.runtime.now().since(began);
         if let Some(size) = size.filter(|_| took > QUICK_MEASURE) {
             let until = began + took * SIZE_REUSE;

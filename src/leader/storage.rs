@@ -75,6 +75,8 @@ struct StorageState {
     measured: Measurement,
     /// The estimated bytes of the transactions that the measurement may not include.
     unmeasured: u64,
+    /// The part of `unmeasured` that is in the log, and the last write among those entries.
+    logged: (Index, u64),
     /// An entry, and the part of `unmeasured` that a measurement after it includes.
     awaited: Option<(Index, u64)>,
 }
@@ -107,11 +109,20 @@ impl Storage {
         measured.file_bytes + measured.retained_bytes + beyond_free
     }
 
-    /// Called before a measurement, with the last entry that has changed the data cluster.
-    pub fn await_measurement(&self, last_write: Index) {
+    /// Notes that all admitted transactions are in the log or have failed. `last_write` returns the
+    /// last entry that has changed the data cluster, or 0 if none has.
+    pub(super) fn note_logged(&self, last_write: impl FnOnce() -> Index) {
         let mut state = self.state.lock();
-        let unmeasured = state.unmeasured;
-        state.awaited.get_or_insert((last_write, unmeasured));
+        if state.logged.1 < state.unmeasured {
+            state.logged = (last_write(), state.unmeasured);
+        }
+    }
+
+    /// Called before a measurement. It cannot include transactions that are not yet in the log.
+    pub fn await_measurement(&self) {
+        let mut state = self.state.lock();
+        let logged = state.logged;
+        state.awaited.get_or_insert(logged);
     }
 
     /// Replaces the estimates of the transactions that a measurement includes.
@@ -120,6 +131,7 @@ impl Storage {
         state.measured = measured;
         if let Some((_, included)) = state.awaited.take_if(|(entry, _)| *entry <= measured.at) {
             state.unmeasured -= included;
+            state.logged.1 -= included;
         }
     }
 
@@ -273,12 +285,24 @@ mod tests {
         storage.allow(Some(StorageAllowance::new(1 << 20, 0)));
         assert!(insert(&storage));
         let estimate = storage.used();
-        storage.await_measurement(Index(5));
+        storage.note_logged(|| Index(5));
+        storage.await_measurement();
         storage.record(measured(4, 100, 0));
         assert_eq!(storage.used(), 100 + estimate);
         assert!(insert(&storage));
-        storage.await_measurement(Index(6));
+        storage.note_logged(|| Index(6));
+        storage.await_measurement();
         storage.record(measured(5, 700, 0));
         assert_eq!(storage.used(), 700 + estimate);
+    }
+
+    #[test]
+    fn a_measurement_keeps_the_estimate_of_a_transaction_on_its_way_to_the_log() {
+        let storage = Storage::default();
+        storage.allow(Some(StorageAllowance::new(1 << 20, 0)));
+        assert!(insert(&storage));
+        storage.await_measurement();
+        storage.record(measured(4, 100, 0));
+        assert_eq!(storage.used(), 1100);
     }
 }

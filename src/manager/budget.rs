@@ -21,6 +21,8 @@ const MEASURE_EVERY: Duration = Duration::from_secs(1);
 pub struct Budgets {
     group: Arc<GroupHandle>,
     clusters: Arc<OpenClusters>,
+    /// Held during a measurement, so that an older one cannot replace the allowances of a newer.
+    measuring: tokio::sync::Mutex<()>,
 }
 
 impl Budgets {
@@ -28,14 +30,15 @@ impl Budgets {
         Budgets {
             group: clusters.group.clone(),
             clusters: clusters.clone(),
+            measuring: tokio::sync::Mutex::default(),
         }
     }
 
     /// Measures the storage at intervals. Never returns.
     pub(super) async fn run(self: Arc<Self>) {
         loop {
-            self.group.runtime.sleep(MEASURE_EVERY).await;
             self.measure_storage().await;
+            self.group.runtime.sleep(MEASURE_EVERY).await;
         }
     }
 
@@ -71,6 +74,7 @@ impl Budgets {
 
     /// Tells each sequencer how much the data clusters of its owner have left.
     pub async fn measure_storage(&self) {
+        let _alone = self.measuring.lock().await;
         let catalog = self.group.catalog();
         let mut by_owner = BTreeMap::<UserId, Vec<_>>::new();
         for definition in catalog.clusters.values() {

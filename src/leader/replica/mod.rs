@@ -33,11 +33,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use pyql_base::error::Result;
 use pyql_base::metrics::{Metrics, ReadCounter};
 use pyql_base::runtime::{Instant, Runtime, TaskSet};
 use pyql_catalog::{Cluster, Replica, ReplicaState, SequenceValues, Settled};
 use pyql_endpoint::Endpoint;
 use pyql_endpoint::shared_index::SharedIndex;
+use pyql_executor::sizes::SizeEstimate;
+use pyql_expression::monitor::Stored;
 use pyql_log::Log;
 use pyql_log::command::Command;
 use pyql_types::id::{ClusterId, Incarnation, Index, ReplicaId, TransactionId};
@@ -240,6 +243,16 @@ impl Replicas {
 
     pub fn replica(&self, id: ReplicaId) -> Option<Replica> {
         self.definition()?.replicas.get(&id).cloned()
+    }
+
+    /// Measures a size on a local replica, on the calling thread. `None` if no local replica is in
+    /// sync.
+    pub fn measure(&self, stored: Stored) -> Result<Option<SizeEstimate>> {
+        let size = self.definition().and_then(|definition| {
+            let mut members = definition.in_sync().filter_map(|it| self.member(it.id));
+            members.find_map(|it| it.endpoint.measure(&definition.schema, stored))
+        });
+        size.transpose()
     }
 
     /// The index up to which all in-sync replicas have applied the log.
