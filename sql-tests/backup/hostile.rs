@@ -14,7 +14,7 @@ use rand::{Rng, SeedableRng};
 
 use super::{BANK, Tool, databases, dumped};
 use crate::cluster::{Sandbox, has_logged};
-use crate::endpoints::{answer, run};
+use crate::endpoints::run;
 
 type Parts = Vec<(Header, Vec<u8>)>;
 
@@ -178,6 +178,17 @@ async fn forged_backups_are_refused() {
     tool.says(forge(&tool, &parts), "has the state");
 }
 
+/// Whether the connection is lost or the error is internal. `DEFAULT nextval(18868)` may name no
+/// sequence, as in PostgreSQL, which reports that as an internal error too.
+fn is_harm(error: &tokio_postgres::Error) -> bool {
+    error.as_db_error().is_none_or(|error| {
+        error.code().code().starts_with("XX")
+            && !error
+                .message()
+                .starts_with("could not open relation with OID")
+    })
+}
+
 /// Whatever is accepted must leave a data cluster that works.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes minutes"]
@@ -205,11 +216,8 @@ async fn random_changes_of_a_backup_do_no_harm() {
                 "TABLE pg_index",
                 "DELETE FROM employees",
             ] {
-                let answer = answer(&client, sql).await;
-                assert!(
-                    !answer.starts_with("XX") && !answer.contains("closed"),
-                    "{sql}: {answer}"
-                );
+                let answer = client.simple_query(sql).await;
+                assert!(!answer.as_ref().is_err_and(is_harm), "{sql}: {answer:?}");
             }
         }
         assert_eq!(databases(&client).await, "company");

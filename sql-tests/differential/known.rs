@@ -62,7 +62,8 @@ impl Known {
         };
         let holds = |words: &str| {
             let mut words = words.split(" | ");
-            words.any(|word| difference.statement.contains(word))
+            let texts = difference.parameters.iter().chain([&difference.statement]);
+            words.any(|word| texts.clone().any(|text| text.contains(word)))
         };
         let is = |words: &str| {
             let mut words = words.split(" | ");

@@ -44,6 +44,8 @@ pub(super) struct Difference {
     /// A short description, which must stay the same when the case is reduced.
     pub(super) kind: String,
     pub(super) statement: String,
+    /// The values of the statement's parameters, as text.
+    pub(super) parameters: Vec<String>,
     pub(super) ours: Answer,
     pub(super) theirs: Answer,
 }
@@ -229,7 +231,7 @@ impl Stage {
         self.used = case.kind != Kind::Reads;
         let mut failed = [false; 2];
         for step in &case.steps {
-            let (text, _) = step.text(case.protocol);
+            let (text, parameters) = step.text(case.protocol);
             let (ours, theirs) = tokio::join!(
                 self.ours.run(step, case.protocol),
                 self.theirs.run(step, case.protocol)
@@ -252,6 +254,7 @@ impl Stage {
                 return Ok(Some(Difference {
                     kind,
                     statement: text,
+                    parameters,
                     ours,
                     theirs,
                 }));
@@ -260,6 +263,7 @@ impl Stage {
         Ok((failed == [false, true]).then(|| Difference {
             kind: "both commit".to_owned(),
             statement: String::new(),
+            parameters: Vec::new(),
             ours: Answer::default(),
             theirs: Answer::default(),
         }))

@@ -124,6 +124,8 @@ DROP FUNCTION IF EXISTS audit(integer, a double precision, OUT b text, VARIADIC 
 CREATE TABLE itself (id serial, o oid DEFAULT 'public.itself'::regclass CHECK (o = 'itself'::regclass), CHECK (o <> 'itself_id_seq'::regclass));
 ALTER TABLE itself RENAME TO still_itself;
 INSERT INTO still_itself DEFAULT VALUES RETURNING id, o::regclass;
+-- A restored table has another oid, which the row would not match.
+DELETE FROM still_itself;
 -- Constants of type regclass follow their relations.
 CREATE TABLE named (id int PRIMARY KEY);
 CREATE SEQUENCE counted;
