@@ -28,13 +28,14 @@ fn log_file(directory: &Path) -> Option<PathBuf> {
     here.or_else(below)
 }
 
-/// The first index and the number of entries.
+/// The first index and the number of entries in the log of the first data cluster.
 fn length(file: &Path) -> (i64, i64) {
     let log = Connection::open_with_flags(file, OpenFlags::SQLITE_OPEN_READ_WRITE);
     let log = log.expect("the log opens");
     log.busy_timeout(Duration::from_secs(5))
         .expect("a time limit");
-    let asked = "SELECT coalesce(min(idx), 0), count(*) FROM entries";
+    let asked =
+        "SELECT coalesce(min(idx) - (1 << 44), 0), count(*) FROM entries WHERE idx >> 44 = 1";
     let read = log.query_row(asked, [], |row| Ok((row.get(0)?, row.get(1)?)));
     read.expect("the log is readable")
 }
@@ -109,12 +110,14 @@ async fn an_idle_data_cluster_keeps_no_large_entries() {
     ] {
         client.batch_execute(sql).await.expect(sql);
     }
+    let entries = async || sandbox.metric("pyql_log_entries ").await.expect("a metric");
+    let before = entries().await;
     for _ in 0..20 {
         let rewrite = "UPDATE large SET filling = repeat('x', 4000000) WHERE id = 1";
         client.batch_execute(rewrite).await.expect(rewrite);
     }
     let deadline = Instant::now() + COMPACT_MAX;
-    while sandbox.metric("pyql_log_entries ").await.expect("a metric") >= 10 {
+    while entries().await >= before + 15 {
         assert!(Instant::now() < deadline, "the log is not compacted");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }

@@ -73,7 +73,7 @@ async fn fill(data: &Path, client: &Client) {
     let deadline = Instant::now() + COMPACT_MAX;
     loop {
         let log = rusqlite::Connection::open_with_flags(&log, flags).expect("the log opens");
-        let first = "SELECT coalesce(min(idx), 0) FROM entries";
+        let first = "SELECT coalesce(min(idx) - (1 << 44), 0) FROM entries WHERE idx >> 44 = 1";
         let first = log.query_row(first, [], |row| row.get::<_, i64>(0));
         if first.is_ok_and(|first| first > 1) {
             return;

@@ -12,6 +12,7 @@ pub(crate) mod reads;
 mod recovery;
 pub(crate) mod repeats;
 mod rest_reads;
+mod shards;
 pub(crate) mod signals;
 pub(crate) mod transactions;
 mod upgrades;
@@ -32,7 +33,7 @@ pub(crate) const PASSWORD: &str = "secret1234";
 const REACH_MAX: Duration = Duration::from_secs(30);
 
 /// A group of nodes with the user, the data cluster and the sample data of a
-/// sandbox. The first node leads at the beginning.
+/// sandbox. The data cluster is on every node, and the first one leads it at the beginning.
 pub(crate) struct Group {
     pub(crate) nodes: Vec<Sandbox>,
     /// The number of replicas that the data cluster should have.
@@ -72,6 +73,8 @@ impl Group {
         admin.batch_execute(users).await.expect("the user is new");
         let database = "CREATE DATABASE company OWNER demo";
         admin.batch_execute(database).await.expect("it is new");
+        let everywhere = "CALL pyql.set_placement(5, -1, database => 'company')";
+        admin.batch_execute(everywhere).await.expect("it is valid");
         let demo = group.nodes[0].client().await;
         let sample = format!("BEGIN; {TABLES} {ROWS} COMMIT");
         demo.batch_execute(&sample).await.expect("it is new");
@@ -150,7 +153,7 @@ pub(crate) fn status_is_shown(group: &Group) -> Vec<String> {
     // Addresses and leases vary.
     words.retain(|word| !word.contains('.'));
     let expected = "NODE ADDRESS STATE BEHIND 1 leader 0 2 follower 0 \
-        CLUSTER OWNER IN SYNC company demo 2 of 2 \
+        CLUSTER OWNER IN SYNC LEADER NODES LAST CHANGE company demo 2 of 2 1 1,2 the database was created \
         CLUSTER REPLICA ENGINE ADDRESS STATE BEHIND LEASE NOTE \
         company 0 sqlite in_sync 0 company 1 sqlite in_sync 0";
     let mut wrong = Differences::default();
@@ -486,7 +489,7 @@ pub(crate) async fn a_leader_without_a_replica(group: &Group) -> Vec<String> {
     wrong.0
 }
 
-/// Returns the node that leads.
+/// Returns the first node that leads a data cluster.
 async fn leader(group: &Group) -> usize {
     let deadline = Instant::now() + REACH_MAX;
     while Instant::now() < deadline {
@@ -495,13 +498,39 @@ async fn leader(group: &Group) -> usize {
             let answer = http().get(url).send().await;
             let Ok(answer) = answer else { continue };
             let text = answer.text().await.unwrap_or_default();
-            if text.lines().any(|line| line == "pyql_leader 1") {
+            if text.lines().any(|line| {
+                line.strip_prefix("pyql_clusters_led ")
+                    .is_some_and(|it| it != "0")
+            }) {
                 return number;
             }
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     panic!("no node leads");
+}
+
+/// Lets the leader of `company` lead all data clusters, and returns it.
+async fn common_leader(group: &Group) -> usize {
+    let admin = group.admin(0).await;
+    assert_eq!(values(&admin, "CALL pyql.pause_balancer()").await, "");
+    let others = "SELECT name, (SELECT leader FROM pyql.clusters WHERE name = 'company') AS wanted FROM pyql.clusters \
+        WHERE name <> 'pyql' AND (leader = (SELECT leader FROM pyql.clusters WHERE name = 'company')) IS NOT TRUE";
+    let deadline = Instant::now() + REACH_MAX;
+    while let rows @ [_, ..] = &admin.query(others, &[]).await.expect("it runs")[..] {
+        assert!(Instant::now() < deadline, "the leaders do not move");
+        for row in rows {
+            let (name, wanted): (String, Option<i64>) = (row.get(0), row.get(1));
+            // It fails while `company` has no leader.
+            drop(
+                admin
+                    .execute("CALL pyql.move_leader($1, $2)", &[&wanted, &name])
+                    .await,
+            );
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    leader(group).await
 }
 
 /// While the leader is stopped, the others elect one and keep it: a session on it lasts.

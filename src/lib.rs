@@ -7,7 +7,7 @@
 //!
 //! ## At the follower
 //!
-//! `frontend-pg::startup` reads the startup message and finds the leader (`find_leader`), which
+//! `frontend-pg::startup` reads the startup message and finds the leader of the database (`dispatch::leaders`), which
 //! authenticates the client and has its session. The follower runs a `relay::Relay`, which first
 //! offers each request to `relay::reads::LocalReads::answer`. What is not answered there goes to
 //! the leader unchanged (`Relay::pass`), and the responses come back the same way. The relay keeps
@@ -73,8 +73,8 @@
 //! | `cli`, `node`, `rest` | the commands, and what each starts and stops |
 //! | `frontend-pg`, `frontend-http`, `frontend` | the protocols of clients |
 //! | `backup`, `session` | backups and restores; a client's settings, cursors and transaction |
-//! | `dispatch` | runs a plan |
-//! | `manager` | the group: its nodes and users, where replicas are, how much log is kept |
+//! | `dispatch` | runs a plan; opens the node's members, and finds leaders |
+//! | `manager` | nodes and users, where data clusters and replicas are, how much log is kept |
 //! | `leader` | one data cluster: locks, the order of writes, their delivery, and repairs |
 //! | `host`, `endpoint` | a node's own replicas; one replica, in this process or in another |
 //! | `system` | `pg_catalog`, `information_schema` and the schema `pyql` |
@@ -82,7 +82,7 @@
 //! | `existing` | the description of tables that other programs have made |
 //! | `executor` | runs queries, on SQLite |
 //! | `planner`, `expression`, `parser` | from SQL or JSON to a plan; functions and the evaluator |
-//! | `log`, `vfs` | Raft and its state machine; SQLite's file operations |
+//! | `log`, `vfs` | the Raft groups and their state machines; SQLite's file operations |
 //! | `peer`, `auth` | connections between nodes; passwords and tokens |
 //! | `catalog`, `types` | schemas, users and replicas as data; values |
 //! | `base` | errors, limits, metrics, TLS, and the runtime that `simulation` replaces |
@@ -97,10 +97,13 @@
 //! - **applied index**: the index of the last log entry that a replica has
 //!   applied. The replica stores it in its own database, in the same
 //!   transaction as the rows.
+//! - **assignment**: the members that the directory wants a data cluster to have.
 //! - **backup**: the definitions and rows of a data cluster at one index, in
 //!   numbered *parts* with checksums.
 //! - **batch**: a log entry with the writes of one or more transactions. An *apply batch* is
 //!   the run of entries that a replica applies in one call.
+//! - **catalog**: the state of the system group: nodes, users and the directory. A node trusts its
+//!   copy while it has a *catalog lease*.
 //! - **channel**: a connection for short calls of the leader to an agent. In `leader::channels`,
 //!   a channel of LISTEN and NOTIFY.
 //! - **chunk**: a part of a transaction that is too large for one log entry. When replicas
@@ -111,6 +114,7 @@
 //!   copy. SQL clients see it as a database.
 //! - **deparse**: to print as SQL. `expression::deparse` prints plans, and
 //!   `expression::function::deparse_stored` prints stored definitions as the catalogs show them.
+//! - **directory**: the catalog's list of data clusters, with their owners and placements.
 //! - **embedded replica**: a replica in a SQLite file of a node's own process.
 //! - **endpoint**: the component that owns the connection to one database, and applies entries
 //!   and runs reads on it. Not a URL or a port.
@@ -120,8 +124,9 @@
 //! - **fencing entry**: the log entry with which a leader starts. Entries proposed under
 //!   an earlier one have no effect after it. The part of a Raft term under one fencing
 //!   entry is a *fenced term*.
-//! - **follower**: a node that does not lead. It answers reads and relays all else.
-//! - **group**: the nodes that agree through Raft. One of them leads.
+//! - **follower**: a member that does not lead. It answers reads and relays all else.
+//! - **group**: the members that agree on one log through Raft. One of them leads. Each data
+//!   cluster has a group, and all nodes are in the *system group*.
 //! - **guarded plan**: one with row policies, a security barrier or rows of system relations. It
 //!   is never sent whole.
 //! - **handover**: the message with which a follower passes an open transaction that has only read,
@@ -138,20 +143,22 @@
 //!   and again whenever its database may have returned to an older state.
 //! - **index**: the number of a log entry, unless an index of a table is meant.
 //! - **joined database**: a user's own database that has become a replica, through an agent.
-//! - **leader**: the node that orders writes and runs all statements but followers' reads.
+//! - **leader**: the node that orders a group's writes and runs all statements but followers' reads.
 //! - **lease**: the permission of a replica to answer strong reads, valid for
 //!   half a second.
 //! - **location**: where a replica's endpoint runs. In the parser and planner, an offset in
 //!   the text of a statement.
 //! - **lock**: a lock on a key or a table, held by an open transaction or a running write.
 //!   The leader's *lock manager* keeps them in memory.
-//! - **log**: the entries on which the nodes have agreed through Raft.
-//! - **node**: a process with front ends and a vote in the Raft group.
+//! - **log**: the entries on which a group has agreed through Raft.
+//! - **member**: a node's part in a group, as a *voter* or a *read replica*.
+//! - **node**: a process with front ends and members.
 //! - **outcome**: the result of a transaction that is the same on every
 //!   replica: success, or an error caused by the data.
-//! - **peer**: another node of the group.
+//! - **peer**: another node.
 //! - **pinned snapshot**: one that a replica's process keeps open for the leader. It is *adopted* if
 //!   a follower had opened it for a transaction that has moved since.
+//! - **placement**: an owner's rules for the members of a data cluster.
 //! - **plain read**: a query outside a transaction block that locks and changes nothing.
 //! - **plan**: a statement as data, with resolved names and types.
 //! - **point write**: a write by the full primary key that reads no other rows.
@@ -187,6 +194,7 @@
 //!   entry is committed.
 //! - **stable index**: the last index that all replicas in sync have applied.
 //! - **strong read**: a read that sees every acknowledged write.
+//! - **tombstone**: the directory's permission for a node to delete a member.
 //! - **truncation index**: the index up to which all nodes may delete log entries.
 //! - **undo point**: a state of an open transaction to which a failed statement or
 //!   ROLLBACK TO SAVEPOINT returns.

@@ -27,6 +27,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is cut off and refuses clients."
           description: "Check the network between the peer ports."
+      - alert: PyqlClusterWithoutQuorum
+        expr: pyql_clusters_without_quorum > 0 and pyql_in_quorum == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has a data cluster whose other voters it does not reach."
+          description: "Start the missing nodes. pyql.members shows the data cluster as unknown."
       - alert: PyqlNodeNotReady
         expr: pyql_ready == 0 and pyql_in_quorum == 1
         for: 15m

@@ -71,7 +71,7 @@ pub(super) async fn leader_among(nodes: &[usize]) -> Result<usize, String> {
         for &node in nodes {
             if get(node, "/metrics")
                 .await
-                .is_ok_and(|it| it.contains("\npyql_leader 1"))
+                .is_ok_and(|it| it.contains("\npyql_clusters_led 1"))
             {
                 return Ok(node);
             }
@@ -103,6 +103,7 @@ impl Stage {
         is_ready(0).await?;
         ask(0, "pyql", &format!("CREATE DATABASE {DATABASE}")).await?;
         ask(0, DATABASE, &load::tables()).await?;
+        ask(0, DATABASE, "CALL pyql.set_placement(voters => 5)").await?;
         for node in [1, 2] {
             self.start(node, &["--join", &url(0, "")]);
             is_ready(node).await?;

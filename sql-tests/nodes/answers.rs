@@ -14,7 +14,7 @@ use tokio_postgres::Client;
 use super::activity::first_rows;
 use super::failover::is_replaced;
 use super::repeats::answer;
-use super::{Differences, Group, PASSWORD, leader, values};
+use super::{Differences, Group, PASSWORD, common_leader, leader, values};
 use crate::cluster::{Sandbox, http};
 
 /// The time for requests to reach the log. It is shorter than the lease of the paused node.
@@ -116,7 +116,7 @@ pub(crate) async fn reach_other_nodes(group: &mut Group) -> Vec<String> {
 
 /// Returns the node that was killed.
 async fn outlast_the_leader(group: &Group, ways: &[Way], wrong: &mut Differences) -> usize {
-    let lost = leader(group).await;
+    let lost = common_leader(group).await;
     let own = &group.nodes[(lost + 1) % 3];
     let paused = &group.nodes[(lost + 2) % 3];
     let admin = group.admin((lost + 1) % 3).await;
@@ -171,7 +171,7 @@ async fn outlast_the_leader(group: &Group, ways: &[Way], wrong: &mut Differences
 
 /// Kills the leader after a procedure has committed a row. It must neither run again nor succeed.
 async fn interrupt_a_procedure(group: &mut Group) -> String {
-    let lost = leader(group).await;
+    let lost = common_leader(group).await;
     let own = &group.nodes[(lost + 1) % 3];
     let client = own.client().await;
     let watcher = own.client().await;
@@ -192,7 +192,7 @@ async fn interrupt_a_procedure(group: &mut Group) -> String {
 
 /// Kills the leader as soon as it has created a data cluster, and returns a row of that.
 async fn survives_its_leader(group: &Group) -> String {
-    let lost = leader(group).await;
+    let lost = common_leader(group).await;
     let own = &group.nodes[(lost + 1) % 3];
     let admin = group.admin((lost + 1) % 3).await;
     values(&admin, "CREATE DATABASE young OWNER demo").await;
@@ -214,7 +214,7 @@ async fn survives_its_leader(group: &Group) -> String {
 
 /// A client of a leader that is paused and replaced learns the outcome of its write.
 pub(crate) async fn reach_a_former_leader(group: &Group) -> Vec<String> {
-    let lost = leader(group).await;
+    let lost = common_leader(group).await;
     let mut wrong = Differences::default();
     let node = |number: usize| &group.nodes[(lost + number) % 3];
     let client = node(0).client().await;

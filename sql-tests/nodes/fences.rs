@@ -105,6 +105,9 @@ async fn a_restored_node_loses_its_vote_and_gets_it_back() {
     shows(&group.nodes[2], VOTERS, "1 2 3").await;
     group.is_whole().await;
     assert!(has_logged("votes when it has caught up"));
+    let settled = "SELECT node FROM pyql.members WHERE state IN ('leader', 'follower') \
+        AND NOT EXISTS (SELECT FROM pyql.jobs WHERE kind = 'move') ORDER BY 1";
+    shows(&group.nodes[2], settled, "1 2 3").await;
     group.nodes[0].kill();
     is_replaced(&group.admin(2).await, 0).await;
     let client = group.nodes[2].client().await;

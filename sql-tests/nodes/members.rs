@@ -33,7 +33,7 @@ pub(crate) async fn a_node_keeps_no_replicas() {
     );
     let full = start("full", &["--join", &bare.url()]);
     let began = Instant::now();
-    while full.metric("pyql_leader").await != Some(1) {
+    while full.metric("pyql_clusters_led ").await != Some(1) {
         assert!(began.elapsed() < REACH_MAX, "the other node takes the lead");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

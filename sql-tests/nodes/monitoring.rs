@@ -118,8 +118,12 @@ async fn waits_are_shown(group: &Group) {
         expected.replace("demo", "NULL")
     );
     assert_eq!(
-        values(&guest, "SELECT kind FROM pyql.jobs WHERE replica IS NULL").await,
-        "compare"
+        values(
+            &guest,
+            "SELECT kind FROM pyql.jobs WHERE replica IS NULL ORDER BY 1"
+        )
+        .await,
+        "compact_log compare"
     );
     let seen = get(node, "/pyql/status", "stranger").await;
     for relation in ["transactions", "jobs", "replicas"] {

@@ -316,6 +316,7 @@ async fn follow_the_names_of_databases(group: &Group) {
         assert_eq!(values(&admin, sql).await, "");
         let found = tokio::join!(caller.ask(follower, &shop), caller.ask(follower, &store));
         assert_eq!((found.0.0, found.1.0), expected, "{sql}");
+        super::common_leader(group).await;
         for (status, line) in [(expected.0, &shop), (expected.1, &store)] {
             if status == 200 {
                 caller.ask_until_local(follower, line).await;

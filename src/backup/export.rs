@@ -10,7 +10,9 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::defaults::DefaultScope;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_catalog::{Catalog, Cluster, Replica, ReplicaLocation, ReplicaState, SequenceValues};
+use pyql_catalog::{
+    Catalog, Cluster, ClusterState, Replica, ReplicaLocation, ReplicaState, SequenceValues,
+};
 use pyql_endpoint::CopySource;
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::refused::dropped;
@@ -41,7 +43,7 @@ const FIRST_ROWS: u32 = 2;
 
 /// Answers the calls of a backup until its job is to end.
 pub(super) async fn run(job: &Job, name: &str, calls: &mut Calls) -> Result<()> {
-    let cluster = job.dispatch.clusters.named(name, &*job.user()?)?;
+    let cluster = job.dispatch.cluster.named(name, &*job.user()?)?;
     if cluster.is_system() {
         return Err(Error::unsupported("a backup of the system's own database"));
     }
@@ -91,8 +93,8 @@ async fn snapshot(job: &Job, cluster: &DataCluster) -> Result<(CopyFile, Head, D
     let mut time = cluster.runtime.unix_micros();
     let state = cluster.log.state();
     let _hold = job.dispatch.manager()?.compactor.hold_log(state.applied);
-    let catalog = &state.catalog;
-    let before = catalog.cluster(cluster.id).ok_or_else(dropped)?;
+    let (catalog, entry) = (&job.dispatch.catalog(), cluster.entry()?);
+    let before = state.cluster.as_ref().ok_or_else(dropped)?;
     wait_until_stable(cluster, before.last_write).await?;
     let (file, copy) = copy_any(job, cluster, before).await?;
     // The positions of sequences are not in the replicas, and may have moved since.
@@ -107,11 +109,11 @@ async fn snapshot(job: &Job, cluster: &DataCluster) -> Result<(CopyFile, Head, D
     let schema = copy.schema.without_imports();
     let head = Head {
         format: catalog.common_format(),
-        group: cluster.log.group(),
-        epoch: catalog.epoch.map_or(0, |it| it.number),
+        group: cluster.log.node.group(),
+        epoch: before.epoch.map_or(0, |it| it.number),
         cluster: cluster.id,
-        name: before.name.clone(),
-        owner: name_of(catalog, before.owner).unwrap_or_default(),
+        name: entry.name.clone(),
+        owner: name_of(catalog, entry.owner).unwrap_or_default(),
         index: copy.index.max(state.applied),
         time,
         rows: 0,
@@ -120,7 +122,7 @@ async fn snapshot(job: &Job, cluster: &DataCluster) -> Result<(CopyFile, Head, D
     Ok((
         file,
         head,
-        definitions(&job.dispatch.catalog(), before, schema, sequence_values),
+        definitions(&job.dispatch.catalog(), &entry, schema, sequence_values),
     ))
 }
 
@@ -161,7 +163,7 @@ fn name_of(catalog: &Catalog, user: UserId) -> Option<String> {
 async fn copy_any(
     job: &Job,
     cluster: &DataCluster,
-    before: &Cluster,
+    before: &ClusterState,
 ) -> Result<(CopyFile, CopySource)> {
     let mut sources: Vec<&Replica> = before.in_sync().collect();
     let here = ReplicaLocation::Embedded(job.dispatch.node());

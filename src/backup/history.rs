@@ -1,13 +1,14 @@
 //! Reads a data cluster's log entries after a backup, for point-in-time recovery.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::SequenceValue;
 use pyql_endpoint::Delivery;
 use pyql_host::delivery::{DELIVERY_BYTES_MAX, delivery};
 use pyql_log::command::Command;
-use pyql_log::{Log, LogEntry};
+use pyql_log::{Log, LogEntry, Logs};
 use pyql_types::id::{ClusterId, Index, ObjectId, TransactionId};
 
 use super::format::{Head, shown_time};
@@ -21,22 +22,51 @@ pub(super) struct History {
     skipped: BTreeSet<(Index, TransactionId)>,
 }
 
+/// Returns the log of the data cluster of which a backup was made, with all acknowledged entries.
+/// Fails with 55000 if this node does not have it.
+pub(super) async fn source_log(logs: &Logs, head: &Head) -> Result<Arc<Log>> {
+    let Some(log) = logs.get(head.cluster) else {
+        return Err(match logs.node.catalog().cluster(head.cluster) {
+            _ if head.group != logs.node.group() => {
+                unreachable("the backup was not made from the log of this group of nodes")
+            }
+            Some(_) => unreachable(format!(
+                "the log of \"{}\" is not on node {}",
+                head.name,
+                logs.node.id()
+            ))
+            .hint("Restore under a new name, or move a replica there with pyql.move_replica."),
+            None => unreachable(format!(
+                "the log of \"{}\" is no longer on node {}",
+                head.name,
+                logs.node.id()
+            ))
+            .hint("Nodes that run with --keep-log keep the log of a dropped database."),
+        });
+    };
+    log.catch_up().await.map(|()| log)
+}
+
 /// Fails with 55000 unless the log of this group leads from a backup to a moment. Returns
 /// the index after which its entries are needed.
 pub(super) fn check_reach(log: &Log, head: &Head, at: i64, now: i64) -> Result<Index> {
     let state = log.state();
     let made = shown_time(head.time);
     // A recovery may have lost the last entries of the epoch before.
-    let is_in_log = state.catalog.epoch.map_or(head.epoch == 0, |it| {
-        head.epoch == it.number || head.epoch == it.number - 1 && head.index <= it.after
-    });
-    let last_write = state.catalog.cluster(head.cluster).map(|it| it.last_write);
+    let is_in_log = state
+        .cluster
+        .as_ref()
+        .and_then(|it| it.epoch)
+        .map_or(head.epoch == 0, |it| {
+            head.epoch == it.number || head.epoch == it.number - 1 && head.index <= it.after
+        });
+    let last_write = state.cluster.as_ref().map(|it| it.last_write);
     let is_unchanged = last_write.is_some_and(|it| it <= head.index);
     Err(if at < head.time {
         unreachable(format!("the backup is of a later moment, {made}"))
     } else if at > now {
         unreachable(format!("it is only {} on the leader", shown_time(now)))
-    } else if head.group != log.group() || !is_in_log || head.index > state.applied {
+    } else if head.group != log.node.group() || !is_in_log || head.index > state.applied {
         unreachable("the backup was not made from the log of this group of nodes")
     } else if head.lacks_imports {
         unreachable("the backup was made while tables were being imported")

@@ -100,10 +100,12 @@ async fn begin(
     let mut stage = stage.await?;
     let head = &mut stage.reader.head;
     let now = job.dispatch.runtime().unix_micros();
-    let compactor = &job.dispatch.manager()?.compactor;
-    let hold = restore.at.map(|_| compactor.hold_log(head.index));
+    let mut hold = None;
     if let Some(at) = restore.at {
-        head.index = check_reach(&job.dispatch.group.log, head, at, now)?;
+        let leading = job.dispatch.services.leading(Some(head.cluster));
+        hold = leading.and_then(|it| Some(it.manager().ok()?.compactor.hold_log(head.index)));
+        let log = history::source_log(&job.dispatch.group.parts.logs, head).await?;
+        head.index = check_reach(&log, head, at, now)?;
     }
     Ok((Arc::new(Mutex::new(stage)), hold))
 }
@@ -172,10 +174,8 @@ async fn replay(
     (head, at): (&Head, i64),
     sequence_values: &mut SequenceValues,
 ) -> Result<()> {
-    let (log, told) = (
-        &job.dispatch.group.log,
-        job.begin("applying the log", "entries"),
-    );
+    let told = job.begin("applying the log", "entries");
+    let log = &history::source_log(&job.dispatch.group.parts.logs, head).await?;
     let history = History::find(log, head, at).await?;
     let mut after = head.index;
     while let entries = history::page(log, after, history.end).await?

@@ -1,4 +1,4 @@
-//! Backups and restores, on the node that leads. A client such as `pyql backup` moves the
+//! Backups and restores, on the node that leads their data cluster. A client such as `pyql backup` moves the
 //! parts ([`format`](mod@format)); no node knows where they are stored.
 //!
 //! A backup ([`export`]) takes the same copy of a replica as a repair does, and reads its
@@ -61,24 +61,27 @@ const YIELDS_AFTER: Duration = Duration::from_secs(10);
 
 type Jobs = HashMap<(UserId, Uuid), Arc<Job>>;
 
-/// The backups and restores of a term.
+/// The backups and restores of a node.
+#[derive(Default)]
 pub struct Backups {
-    dispatch: Arc<Dispatch>,
     jobs: Arc<Mutex<Jobs>>,
 }
 
-impl Backups {
-    pub fn new(dispatch: Arc<Dispatch>) -> Backups {
-        Backups {
-            dispatch,
-            jobs: Arc::default(),
-        }
-    }
+/// Removes a job from the list when its task ends.
+struct JobSlot(Arc<Mutex<Jobs>>, (UserId, Uuid));
 
+impl Drop for JobSlot {
+    fn drop(&mut self) {
+        self.0.lock().remove(&self.1);
+    }
+}
+
+impl Backups {
     /// Starts a job under an id that the client has chosen, or returns the one that runs.
     /// Fails with 57P03 while there are too many.
     pub fn begin(
         &self,
+        dispatch: &Arc<Dispatch>,
         user: &User,
         client: Option<SocketAddr>,
         id: Uuid,
@@ -100,12 +103,15 @@ impl Backups {
             return Err(error);
         }
         entry.log_pending(AuditOutcome::Unknown);
-        let (job, mut calls) = Job::new(&self.dispatch, user, id, request);
+        let (job, mut calls) = Job::new(dispatch, user, id, request);
         jobs.insert(key, job.clone());
+        drop(jobs);
         let own = job.clone();
-        let all = self.jobs.clone();
-        self.dispatch.group.spawn("backup or restore", async move {
+        let slot = JobSlot(self.jobs.clone(), key);
+        dispatch.group.spawn("backup or restore", async move {
+            let _slot = slot;
             let work = async {
+                let _lead = own.dispatch.group.keep_lead();
                 match &own.request {
                     JobRequest::Backup { cluster } => export::run(&own, cluster, &mut calls).await,
                     JobRequest::Restore(restore) => import::run(&own, restore, &mut calls).await,
@@ -116,9 +122,16 @@ impl Backups {
             let ended = ended.unwrap_or_else(|_| Err(Error::internal("the job has failed")));
             entry.end_with(ended.as_ref().err());
             own.end(ended, &mut calls).await;
-            all.lock().remove(&key);
         });
         Ok(job)
+    }
+
+    /// Whether any user has a job with this id.
+    pub fn has(&self, id: Uuid) -> bool {
+        self.jobs
+            .lock()
+            .iter()
+            .any(|(key, job)| key.1 == id && !job.cancel.is_cancelled())
     }
 
     /// Finds a job of this user.

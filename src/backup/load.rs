@@ -11,14 +11,15 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::SchemaStep;
 use pyql_catalog::defaults::DefaultScope;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_catalog::{Cluster, EngineKind, ReplicaState, SequenceValue};
+use pyql_catalog::{ClusterState, EngineKind, ReplicaState, SequenceValue};
 use pyql_expression::context::constant_context;
 use pyql_leader::chunks::{ENTRY_BYTES_MAX, abandon, log_chunk};
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::lock::{Contended, LockKey, Mode};
 use pyql_leader::order::{CommitContent, CommitRequest};
 use pyql_leader::transaction::{OpenTransaction, ReadState, WaitLimits};
-use pyql_log::command::{ChunkList, Command, SchemaEntry};
+use pyql_log::command::{CatalogCommand, ChunkList, SchemaEntry};
+use pyql_manager::budget;
 use pyql_manager::restoring::restoring_name;
 use pyql_parser::command::Isolation;
 use pyql_session::checked_default;
@@ -31,7 +32,7 @@ use pyql_types::write::Write;
 use super::changes::{after_rows, before_rows, removal};
 use super::check::rules_of;
 use super::format::Definitions;
-use super::job::Job;
+use super::job::{Job, no_job};
 use super::message::Restore;
 use super::privileges::{RestoreTarget, access_notes, with_own_roles};
 use super::renumber::Renumbering;
@@ -63,7 +64,7 @@ impl StagedRestore {
 /// Loads the contents into the data cluster that is to have them. A new one gets its name last.
 pub(super) async fn load(job: &Job, restore: &Restore, staged: &StagedRestore) -> Result<()> {
     let dispatch = &job.dispatch;
-    let admin = &dispatch.manager()?.admin;
+    let admin = &dispatch.admin().on_behalf_of(vec![job.user]);
     let catalog = dispatch.catalog();
     let user = job.user()?;
     let target = RestoreTarget::find(&catalog, &user, restore)?;
@@ -73,37 +74,35 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &StagedRestore) -
         (&user, target.owner()),
         restore,
     )?;
-    let replace = |id| Box::pin(replace(job, (restore, &target), id, (staged, &schema)));
+    let replace = |cluster| Box::pin(replace(job, (restore, &target), cluster, (staged, &schema)));
     match &target {
         RestoreTarget::Existing { id, .. } => {
-            replace(*id).await?;
-            notes.extend(
-                dispatch
-                    .catalog()
-                    .cluster(*id)
-                    .into_iter()
-                    .flat_map(|it| replica_notes(it)),
-            );
+            let cluster = dispatch.group.parts.led(*id).ok_or_else(no_job)?;
+            replace(cluster.clone()).await?;
+            notes.extend(cluster.definition().iter().flat_map(|it| replica_notes(it)));
         }
         RestoreTarget::New { name, owner } => {
             let hidden = restoring_name(dispatch.runtime().random_u64());
             let filled = async {
-                let id = admin.create_cluster(&hidden, *owner, None).await?;
-                replace(id).await?;
+                let id = admin
+                    .create_cluster(&hidden, *owner, Some(dispatch.node()))
+                    .await?;
+                let first = dispatch.services.first_term(id).await?;
+                let _lead = first.group.keep_lead();
+                replace(first.cluster.get()?).await?;
                 notes.extend(set_defaults(job, id, &staged.definitions).await?);
-                admin.rename_cluster(id, name, None).await
+                admin.rename_cluster(id, name).await
             };
             let filled = filled.await;
             let now = dispatch.catalog();
             if let Some(left) = now.clusters.values().find(|it| it.name == hidden) {
                 // If this fails too, the next leader drops it.
-                let _ = admin.drop_cluster(left.id, None).await;
+                let _ = dispatch.admin().drop_cluster(left.id).await;
             }
             filled?;
             notes.extend(access_notes(&staged.definitions, name));
         }
     }
-    dispatch.clusters.spread_catalog().await;
     tracing::info!(
         cluster = restore.cluster,
         user = user.name,
@@ -114,7 +113,7 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &StagedRestore) -
 }
 
 /// Returns the notes for the owner of joined databases after a restore in place.
-fn replica_notes(cluster: &Cluster) -> Vec<String> {
+fn replica_notes(cluster: &ClusterState) -> Vec<String> {
     let mut notes = Vec::new();
     if cluster.replicas.values().any(|it| it.location.is_remote()) {
         notes.push("the tables in joined databases are new: privileges, indexes and views that you had added there must be created again".to_owned());
@@ -145,8 +144,8 @@ async fn set_defaults(job: &Job, id: ClusterId, definitions: &Definitions) -> Re
                     cluster,
                     user: None,
                 };
-                let command = Command::Defaults(sessions, change);
-                job.dispatch.group.agree(command).await?;
+                let command = CatalogCommand::Defaults(sessions, change);
+                job.dispatch.admin().change(command).await?;
             }
             Err(error) => notes.push(format!(
                 "the setting {name} is left out: {}",
@@ -160,10 +159,9 @@ async fn set_defaults(job: &Job, id: ClusterId, definitions: &Definitions) -> Re
 async fn replace(
     job: &Job,
     (restore, target): (&Restore, &RestoreTarget),
-    id: ClusterId,
+    cluster: Arc<DataCluster>,
     (staged, schema): (&StagedRestore, &Schema),
 ) -> Result<()> {
-    let cluster = job.dispatch.clusters.get(id)?;
     let transaction = OpenTransaction::new(cluster.clone(), Isolation::ReadCommitted, false);
     let limits = WaitLimits {
         cancel: job.cancel.clone(),
@@ -236,7 +234,7 @@ async fn replace(
 /// The bytes that a restore adds to a data cluster. Fails with 53400 if its owner lacks the room.
 async fn growth(job: &Job, cluster: &DataCluster, staged: &StagedRestore) -> Result<u64> {
     // The last measurement may be a second old.
-    job.dispatch.manager()?.budgets.measure_storage().await;
+    budget::measure_storage(&job.dispatch.group.parts).await;
     let storage = &cluster.sequencer.storage;
     // The new tables take the pages of the old ones.
     let measured = storage.measured();

@@ -1,6 +1,7 @@
 //! The JSON messages about backups and restores between clients and the leader.
 
 use pyql_base::error::{Error, SqlState};
+use pyql_types::id::ClusterId;
 use serde::{Deserialize, Serialize};
 
 /// The SQLSTATE of the error for a job that the leader does not have, or no longer has.
@@ -24,6 +25,9 @@ pub struct Restore {
     pub no_owner: bool,
     /// The moment up to which the log is applied, in microseconds since 1970.
     pub at: Option<i64>,
+    /// With `at`, the data cluster of which the backup was made. It selects a node with that log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<ClusterId>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -7,6 +7,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::id::UserId;
 
 use super::budget::{Limit, Setting};
+use super::placement::Placement;
 use super::{Catalog, Cluster, User, UserKind};
 
 /// The memory that is planned for each replica: an empty one takes about a third of it.
@@ -28,7 +29,7 @@ const USER_PART: u64 = 4;
 
 impl Catalog {
     /// The value of a limit for the data clusters of an owner; `None` if there is no limit.
-    /// `disk` is the size of the leader's disk in bytes. Admins have only the limits of the group
+    /// `disk` is the size of this node's disk in bytes. Admins have only the limits of the group
     /// and those that were set for them by name.
     pub fn limit(&self, limit: Limit, owner: UserId, disk: Option<u64>) -> Option<u64> {
         let set_for = |user| {
@@ -47,7 +48,10 @@ impl Catalog {
             Limit::Databases => {
                 let fitting =
                     nodes.map(|it| it.memory / REPLICA_BYTES / u64::from(it.replicas.max(1)));
-                Some(fitting.min()?.max(DATABASES_MIN))
+                // Further nodes take a share of the data clusters.
+                let copies = u64::from(Placement::default().voters);
+                let nodes = (self.nodes.len() as u64).max(copies);
+                Some((fitting.min()? * nodes / copies).max(DATABASES_MIN))
             }
             Limit::DefinitionBytes => {
                 let bytes = nodes.map(|node| node.memory).min()? / DEFINITIONS_PART;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use pyql_types::id::{Index, NodeId, Term};
+use pyql_types::id::{Index, Term};
 use serde::{Deserialize, Serialize};
 
 /// The hint that explains how to migrate data from versions 0.1 and 0.2.
@@ -22,10 +22,10 @@ pub struct Format(pub u32);
 
 impl Format {
     /// The oldest format whose directories, nodes and agents this version accepts: that of 0.3.0.
-    pub const OLDEST: Format = Format(9);
+    pub const OLDEST: Format = Format(10);
 
     /// The format of this version.
-    const LATEST: Format = Format(9);
+    const LATEST: Format = Format(10);
 
     /// The format of an imaginary next release, with which tests rehearse a rolling upgrade.
     pub const SIMULATED: Format = Format(Format::LATEST.0 + 1);
@@ -74,6 +74,4 @@ pub struct Epoch {
     pub after: Index,
     /// The first term, which is far beyond those of the lost nodes.
     pub term: Term,
-    /// New nodes get higher ids than this.
-    pub last_node: NodeId,
 }

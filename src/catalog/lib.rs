@@ -1,8 +1,8 @@
-//! The replicated catalog: data clusters and their schemas, users, nodes and
-//! replicas.
+//! The replicated state, without the rows. The system group has the [`Catalog`]: nodes, users and
+//! the directory of data clusters. The group of each data cluster has its [`ClusterState`]: schema,
+//! sequences and replicas.
 //!
-//! Only the state machine of the log changes it. All other code reads immutable
-//! snapshots.
+//! Only the state machines of the logs change it. All other code reads immutable snapshots.
 //!
 //! It is only data: it does no I/O, and never parses the SQL of definitions ([`stored_sql`]).
 
@@ -29,6 +29,7 @@ pub mod object_privileges;
 mod orphans;
 pub mod partition;
 mod partition_lookup;
+pub mod placement;
 pub mod privilege;
 mod privilege_lookup;
 pub mod properties;
@@ -53,12 +54,13 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::id::{
-    Boot, ClusterId, Incarnation, Index, NodeId, ObjectId, ReplicaId, SchemaVersion, TransactionId,
+    ClusterId, Incarnation, Index, NodeId, ObjectId, ReplicaId, SchemaVersion, TransactionId,
     UserId,
 };
 use serde::{Deserialize, Serialize};
 
 use group::{Format, Version};
+use placement::{Assignment, GroupRecord, Labels, Placement, Tombstone};
 use schema::Schema;
 use shared_map::SharedMap;
 
@@ -69,23 +71,30 @@ pub const SYSTEM_CLUSTER: &str = "pyql";
 /// programs connect to the last two by default.
 pub const SYSTEM_NAMES: [&str; 3] = [SYSTEM_CLUSTER, "postgres", "template1"];
 
-/// The replicated state, without the rows.
+/// The state of the system group, of which every node has a copy.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Catalog {
     pub nodes: BTreeMap<NodeId, Node>,
     /// The users by id. They are behind an `Arc`, since every write takes a new snapshot of the
     /// catalog.
     pub users: Arc<BTreeMap<UserId, Arc<User>>>,
+    /// The directory of data clusters.
     pub clusters: BTreeMap<ClusterId, Arc<Cluster>>,
     /// The key that signs user and join tokens; `None` until it is generated.
     pub token_key: Option<TokenKey>,
     /// The id of the system cluster `pyql` in the REST API.
     pub system_cluster: Option<ClusterId>,
     pub next_replica: u64,
+    /// The number of the last [member](placement::MemberId) that was assigned.
+    pub last_member: u64,
+    /// Whether the balancer only restores missing members and empties leaving nodes.
+    pub is_balancer_paused: bool,
     /// The nodes that were removed. Their ids and certificates are refused.
     pub removed: Arc<Vec<KnownNode>>,
-    /// The last recovery from the loss of a majority.
-    pub epoch: Option<group::Epoch>,
+    /// The number of recoveries of the system group from the loss of its majority.
+    pub recoveries: u64,
+    /// New nodes get higher ids than this, since nodes that were lost may have admitted others.
+    pub skipped_node: Option<NodeId>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub defaults: Arc<Vec<defaults::Defaults>>,
     pub joins: Arc<joins::Joins>,
@@ -93,9 +102,11 @@ pub struct Catalog {
     pub names: Arc<Vec<NameBinding>>,
     /// The limits that admins have set.
     pub limits: Arc<Vec<budget::Setting>>,
-    /// The index of the last entry that has changed users, data clusters, replicas or a schema.
-    #[serde(default)]
+    /// The index of the last entry that every node must apply before it serves clients.
     pub defined_at: Index,
+    /// The index of the last entry that may have taken a right away. A change that was checked
+    /// against an earlier state is refused.
+    pub revoked_at: Index,
 }
 
 /// Binds the unqualified name of a data cluster to one owner's, for a set of users.
@@ -121,13 +132,19 @@ pub struct Node {
     pub memory: u64,
     /// The index of the log entry that registered these addresses.
     pub since: Index,
-    /// The boot id with which the node last started a sequencer.
-    pub boot: Option<Boot>,
     pub version: Version,
     /// Whether the removal of the node has begun. It cannot be undone.
     pub is_leaving: bool,
     /// A node that has joined under the address of this one.
     pub successor: Option<NodeId>,
+    /// The failure domain of the node. The voters of a data cluster spread over zones.
+    pub zone: Option<String>,
+    pub labels: Labels,
+    /// The node's members with lower numbers take no part in their groups, because it was started
+    /// from an older copy of its directory.
+    pub barred_below: u64,
+    /// The members whose data the node may delete, until it says that it has.
+    pub tombstones: Vec<Tombstone>,
 }
 
 /// Where other nodes reach a node, and how they recognise it.
@@ -200,7 +217,8 @@ impl std::fmt::Debug for ScramVerifier {
     }
 }
 
-/// A data cluster: a set of tables of which every replica has a full copy.
+/// The directory's entry for a data cluster: a set of tables of which every replica has a full
+/// copy.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Cluster {
     pub id: ClusterId,
@@ -219,6 +237,18 @@ pub struct Cluster {
     pub created: String,
     /// The endpoint or node that created the data cluster.
     pub created_by: String,
+    /// The index of the system log's entry that created the data cluster.
+    pub created_at: Index,
+    pub placement: Placement,
+    pub group: GroupRecord,
+    /// The uuids of its joined databases. A database is a replica of one data cluster only.
+    pub joined: BTreeSet<uuid::Uuid>,
+}
+
+/// The state of a data cluster's own group, of which each of its members has a copy.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ClusterState {
+    pub id: ClusterId,
     pub schema: Arc<Schema>,
     /// The current value of each sequence.
     pub sequence_values: SequenceValues,
@@ -240,12 +270,19 @@ pub struct Cluster {
     /// Schema versions that were reverted. Writes planned against them have no
     /// effect.
     pub skipped_versions: Vec<SchemaVersion>,
-    /// The index of the entry that created the data cluster. Its replicas start
-    /// after it.
+    /// The index of the entry that founded this state. The replicas start after it.
     pub created_at: Index,
     /// The index of the last entry with writes or schema changes of this data
     /// cluster.
     pub last_write: Index,
+    /// The index of the last entry that has changed the schema or the replicas.
+    pub defined_at: Index,
+    /// All replicas that the data cluster has ever had have lower ids.
+    pub next_replica: u64,
+    /// The newest assignment that a leader has read in the directory.
+    pub assignment: Assignment,
+    /// The last recovery of this group from the loss of its majority.
+    pub epoch: Option<group::Epoch>,
 }
 
 /// The state before a schema change, from which it can be reverted.
@@ -420,24 +457,17 @@ impl Catalog {
             .keys()
             .copied()
             .chain(self.removed.iter().map(|it| it.id));
-        ids.chain(self.epoch.map(|it| it.last_node))
-            .max()
-            .unwrap_or(NodeId(0))
+        ids.chain(self.skipped_node).max().unwrap_or(NodeId(0))
     }
 
     pub fn was_removed(&self, node: NodeId) -> bool {
         self.removed.iter().any(|it| it.id == node)
     }
 
-    /// Whether a replica's location is on a node that is being removed, or was removed.
-    pub fn is_leaving(&self, location: &ReplicaLocation) -> bool {
-        match location {
-            ReplicaLocation::Embedded(node) => self
-                .nodes
-                .get(node)
-                .map_or_else(|| self.was_removed(*node), |it| it.is_leaving),
-            ReplicaLocation::Remote(_) => false,
-        }
+    /// Whether a node is being removed, or was removed.
+    pub fn is_leaving(&self, node: NodeId) -> bool {
+        let known = self.nodes.get(&node);
+        known.map_or_else(|| self.was_removed(node), |it| it.is_leaving)
     }
 
     pub fn user_named(&self, name: &str) -> Option<&Arc<User>> {
@@ -503,8 +533,7 @@ impl Catalog {
         self.clusters.get(&id)
     }
 
-    /// A definition of the system cluster for SQL sessions that connect to it:
-    /// without tables and replicas, owned by the first admin.
+    /// An entry for the system cluster, which the directory does not list. The first admin owns it.
     pub fn system_definition(&self) -> Option<Cluster> {
         let mut users = self.users.values();
         let admin = users.find(|user| user.kind == UserKind::Admin)?;
@@ -517,7 +546,20 @@ impl Catalog {
             guests: BTreeSet::new(),
             created: String::new(),
             created_by: String::new(),
-            schema: Arc::default(),
+            created_at: Index(0),
+            placement: Placement::default(),
+            group: GroupRecord::default(),
+            joined: BTreeSet::new(),
+        })
+    }
+}
+
+impl ClusterState {
+    /// The state of a data cluster without tables and replicas, founded by the entry at `index`.
+    pub fn empty(id: ClusterId, index: Index) -> ClusterState {
+        ClusterState {
+            id,
+            schema: Arc::new(Schema::empty()),
             sequence_values: SequenceValues::default(),
             replicas: BTreeMap::new(),
             no_embedded: false,
@@ -526,13 +568,20 @@ impl Catalog {
             skip_spans: Vec::new(),
             undo: None,
             skipped_versions: Vec::new(),
-            created_at: Index(0),
-            last_write: Index(0),
-        })
+            created_at: index,
+            last_write: index,
+            defined_at: index,
+            next_replica: 0,
+            assignment: Assignment::default(),
+            epoch: None,
+        }
     }
-}
 
-impl Cluster {
+    /// Whether a replica is on a node to which the data cluster is no longer assigned.
+    pub fn is_retiring(&self, location: &ReplicaLocation) -> bool {
+        matches!(location, ReplicaLocation::Embedded(node) if self.assignment.on(*node).is_none())
+    }
+
     pub fn in_sync(&self) -> impl Iterator<Item = &Replica> {
         self.replicas
             .values()

@@ -59,7 +59,8 @@ impl Nodes {
         let ask = async |position: usize| {
             (
                 position,
-                self.ask_one(&self.urls[position], path, login).await,
+                self.ask_one((&self.urls[position], path), login, None)
+                    .await,
             )
         };
         let mut positions = 0..self.urls.len();
@@ -86,13 +87,29 @@ impl Nodes {
         }
     }
 
+    /// Sends a POST once, to the first node that answers at all.
+    pub(super) async fn post(
+        &self,
+        path: &str,
+        login: &(String, String),
+        body: &serde_json::Value,
+    ) -> Result<String> {
+        let (url, _) = self.ask("/pyql/status/node", Some(login)).await?;
+        self.ask_one((url, path), Some(login), Some(body)).await
+    }
+
+    /// Sends a GET, or with a body a POST.
     async fn ask_one(
         &self,
-        url: &str,
-        path: &str,
+        (url, path): (&str, &str),
         login: Option<&(String, String)>,
+        body: Option<&serde_json::Value>,
     ) -> Result<String> {
-        let mut request = self.client.get(format!("{url}{path}")).timeout(ANSWER_MAX);
+        let request = match body {
+            Some(body) => self.client.post(format!("{url}{path}")).json(body),
+            None => self.client.get(format!("{url}{path}")),
+        };
+        let mut request = request.timeout(ANSWER_MAX);
         if let Some((user, password)) = login {
             request = request.basic_auth(user, Some(password));
         }
@@ -107,7 +124,7 @@ impl Nodes {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
                 Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, reason)
             }
-            StatusCode::NOT_FOUND => {
+            StatusCode::NOT_FOUND if body.is_none() => {
                 Error::unavailable(format!("no node, or one of a version without {path}"))
             }
             _ => Error::unavailable(reason),

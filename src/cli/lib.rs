@@ -101,9 +101,10 @@ enum Command {
     Backup(backup::Backup),
     /// Restores a backup, under a new name or in place of a data cluster.
     Restore(backup::Restore),
-    /// Makes a stopped node the only one of its group, after most nodes were lost for good.
+    /// Continues a group or one data cluster, after most of its nodes were lost for good.
     ///
-    /// Writes that only the lost nodes had are gone. Use --dry-run beside each survivor first, and
+    /// Writes that only the lost nodes had are gone. With --cluster, a data cluster continues from
+    /// its best member. Otherwise a stopped node becomes the only one of its group: use --dry-run beside each survivor first, and
     /// recover only the one whose log is the latest.
     Recover(recover::Recover),
     /// Generates objects of Kubernetes, and applies them with kubectl.

@@ -73,6 +73,9 @@ impl Listen {
             http: address(&self.http)?,
             group: None,
             replicas: 1,
+            zone: None,
+            labels: Default::default(),
+            replace_after: pyql_manager::REPLACE_AFTER,
             tls: self.tls.config(),
             transaction_bytes: self.transaction_memory,
             log_retention: LogRetention {

@@ -10,6 +10,7 @@ use pyql_auth::password::random_verifier;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::UserKind;
+use pyql_catalog::placement::parse_labels;
 use pyql_dispatch::serving::NodeRole;
 use pyql_node::{Bootstrap, GroupConfig, Node as Running};
 use pyql_peer::joining::JoinCredentials;
@@ -17,6 +18,7 @@ use pyql_peer::joining::JoinCredentials;
 use super::listen::{Listen, address};
 use super::run::{print, until_stopped, wait_for_signal};
 use super::secret::secret;
+use super::times::duration;
 use super::tls::{ClientFlags, Hangups};
 
 /// The interval at which a node that has started warns that it knows no leader.
@@ -58,6 +60,22 @@ pub(super) struct Node {
     /// databases have them
     #[arg(long, env = "PYQL_NO_EMBEDDED")]
     no_embedded: bool,
+    /// The failure domain of this node, such as a rack or a data centre. The voters of each
+    /// database spread over zones
+    #[arg(long, env = "PYQL_ZONE", value_name = "NAME")]
+    zone: Option<String>,
+    /// A label by which databases select this node; it can be repeated
+    #[arg(
+        long = "label",
+        env = "PYQL_LABELS",
+        value_name = "KEY=VALUE",
+        value_delimiter = ','
+    )]
+    labels: Vec<String>,
+    /// The time after which the databases of a silent node get new replicas on other nodes; 10min
+    /// by default
+    #[arg(long, env = "PYQL_REPLACE_AFTER", value_name = "DURATION", value_parser = duration)]
+    replace_after: Option<Duration>,
     /// Founds a new group, unless there are data
     #[arg(long, conflicts_with = "join")]
     init: bool,
@@ -100,6 +118,14 @@ impl Node {
         let hangups = Hangups::catch()?;
         let mut config = self.listen.config(self.data)?;
         config.replicas = u32::from(!self.no_embedded);
+        config.zone = self.zone.filter(|it| !it.is_empty());
+        config.labels = parse_labels(
+            self.labels
+                .iter()
+                .map(String::as_str)
+                .filter(|it| !it.is_empty()),
+        )?;
+        config.replace_after = self.replace_after.unwrap_or(config.replace_after);
         let password = secret(self.admin_password, self.admin_password_file.as_deref())?;
         let login =
             secret(self.join_token, self.join_token_file.as_deref())?.map(JoinCredentials::Token);
@@ -138,7 +164,7 @@ impl Node {
 async fn greet(node: &Running, runtime: &Runtime, password: Option<String>) -> Result<()> {
     let role = loop {
         match runtime
-            .timeout(LEADER_PATIENCE, node.serving.leader())
+            .timeout(LEADER_PATIENCE, node.groups.system.leader())
             .await
         {
             Ok(role) => break role,
@@ -176,7 +202,7 @@ async fn first_admin(
     runtime: &Runtime,
     password: Option<String>,
 ) -> Result<Option<String>> {
-    let Some(dispatch) = node.serving.dispatch() else {
+    let Some(dispatch) = node.groups.system.dispatch() else {
         return Ok(None);
     };
     if !dispatch.catalog().users.is_empty() {
@@ -193,9 +219,8 @@ async fn first_admin(
     let chosen = password.as_ref().or(generated.as_ref());
     let verifier = chosen.map(|chosen| random_verifier(chosen, dispatch.runtime()));
     dispatch
-        .manager()?
-        .admin
-        .create_user(ADMIN, None, UserKind::Admin, verifier, None)
+        .admin()
+        .create_user(ADMIN, None, UserKind::Admin, verifier)
         .await?;
     Ok(generated)
 }

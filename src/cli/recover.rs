@@ -3,23 +3,40 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use pyql_base::error::Result;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
-use pyql_node::recover::{Recovery, RecoverySource, recover};
+use pyql_dispatch::recovery::ClusterRecovery;
+use pyql_manager::recovery::RecoverySource;
+use pyql_node::recover::{Recovery, recover};
 
+use super::ask::{Nodes, URL};
 use super::run::print;
+use super::secret::Login;
+use super::tls::ClientFlags;
 
 const COSTS: &str = "
 What this may cost:
-- Writes that only the lost nodes had are gone, even if they were acknowledged. That includes
-  changes of users and rights. Sequences may return their values again.
+- Writes that only the lost nodes had are gone, even if they were acknowledged.
+  Sequences may return their values again.
 - Writes whose clients got no answer, or 08007, may take effect.
 - A joined database that has later writes than this node is copied afresh. The rows in which it
   differs are kept first (SELECT * FROM pyql.differences). To keep all of it, back it up now.
+";
+
+const CLUSTER_COSTS: &str = "\
+- A lost node that returns deletes what it has of the database. To keep that, copy its data
+  directory before it starts.
+";
+
+const GROUP_COSTS: &str = "\
+- Changes of users and rights that only the lost nodes had are gone too.
 - The removed nodes refuse clients once they reach this one. If most of them run and cannot reach
   it, or have removed it, they go on as a second group. Keep them stopped, or empty their data
   directories.
 ";
+
+const UNCHANGED: &str = "\nNothing was changed.\n";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -27,28 +44,72 @@ Examples:
   pyql recover --data /var/lib/pyql --dry-run
 
   # Then, beside one survivor only
-  pyql recover --data /var/lib/pyql";
+  pyql recover --data /var/lib/pyql
+
+  # One data cluster, while the others go on
+  pyql recover --cluster shop --user admin --password-file admin-password";
 
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Recover {
     /// The data directory of the surviving node, which must be stopped
-    #[arg(long, env = "PYQL_DATA")]
-    data: PathBuf,
+    #[arg(long, env = "PYQL_DATA", required_unless_present = "cluster")]
+    data: Option<PathBuf>,
+    /// Recovers only this data cluster, through a running node. Needs an admin
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// With --cluster: the REST addresses of nodes, with commas in between
+    #[arg(long, env = "PYQL_URL", value_delimiter = ',', default_value = URL)]
+    url: Vec<String>,
+    #[command(flatten)]
+    login: Login,
+    #[command(flatten)]
+    trust: ClientFlags,
     /// Only tells what would be done
     #[arg(long)]
     dry_run: bool,
 }
 
 impl Recover {
-    pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
+    pub(super) async fn run(mut self, runtime: Runtime) -> Result<()> {
+        match self.cluster.take() {
+            Some(name) => self.recover_cluster(&name, &runtime).await,
+            None => self.recover_group(&runtime).await,
+        }
+    }
+
+    async fn recover_cluster(self, name: &str, runtime: &Runtime) -> Result<()> {
+        let nodes = Nodes::new(&self.url, self.trust.roots()?, runtime)?;
+        let encoded = utf8_percent_encode(name, NON_ALPHANUMERIC);
+        let path = format!("/cluster/{encoded}/placement/recover");
+        let body = serde_json::json!({"dry_run": self.dry_run});
+        let answer = nodes.post(&path, &self.login.required()?, &body).await?;
+        let recovery: ClusterRecovery = serde_json::from_str(&answer)
+            .map_err(|error| Error::internal(format!("another answer than expected: {error}")))?;
+        let survivor = recovery.survivor;
+        for id in recovery.removed {
+            print(&format!("The member on node {id} is given up.\n"));
+        }
+        let source = explained(recovery.source);
+        print(&format!("On node {survivor}, database {name} {source}.\n"));
+        print(&format!("{COSTS}{CLUSTER_COSTS}"));
+        print(if self.dry_run {
+            UNCHANGED
+        } else {
+            "\nThe database is served again in a moment, and then gets new members.\n"
+        });
+        Ok(())
+    }
+
+    async fn recover_group(self, runtime: &Runtime) -> Result<()> {
+        let data = self.data.unwrap_or_default();
         let Recovery {
             survivor,
             epoch,
             end: (term, end),
             removed,
             clusters,
-        } = recover(&self.data, self.dry_run, &runtime).await?;
+        } = recover(&data, self.dry_run, runtime).await?;
         print(&format!(
             "The log of node {survivor} ends in term {term} at entry {end}.\n\
              Of several survivors, recover the one with the highest term, and of those the one with the highest entry.\n"
@@ -59,9 +120,9 @@ impl Recover {
         for (name, source) in clusters {
             print(&format!("Database {name} {}.\n", explained(source)));
         }
-        print(COSTS);
+        print(&format!("{COSTS}{GROUP_COSTS}"));
         print(&if self.dry_run {
-            "\nNothing was changed.\n".to_owned()
+            UNCHANGED.to_owned()
         } else {
             format!(
                 "\nNode {survivor} is the only node of epoch {epoch}. Start it, and let new nodes join.\n"
@@ -81,6 +142,9 @@ fn explained(source: RecoverySource) -> &'static str {
         RecoverySource::Joined => {
             "continues from its joined databases. If all are ahead of the log, it is not served: \
              drop it, which leaves them their tables, and let one of them found it again"
+        }
+        RecoverySource::Elsewhere => {
+            "CANNOT BE SERVED: it was only on other nodes. Drop it, and restore it from a backup"
         }
         RecoverySource::Nothing => {
             "CANNOT BE SERVED: this node lacks rows that are no longer in the log. Put back the file \

@@ -8,23 +8,22 @@ use pyql_catalog::{Cluster, User};
 use pyql_expression::context::Context;
 use pyql_expression::monitor::Stored;
 use pyql_leader::cluster::DataCluster;
-use pyql_manager::{GroupHandle, Manager, OpenClusters};
+use pyql_manager::{GroupHandle, budget};
 use pyql_system::statistics::{DatabaseCounts, StatementCounts};
 use pyql_system::work::{JobView, QuorumView, TransactionView};
-use pyql_system::{LiveState, LockView, NodeView, ReplicaView, SessionView};
+use pyql_system::{ClusterSummary, LiveState, LockView, NodeView, ReplicaView, SessionView};
 use pyql_types::difference::Difference;
 use pyql_types::id::{ClusterId, NodeId, ReplicaId, TableId, UserId};
 use pyql_types::two_phase::PreparedTransaction;
 
 use super::registry::SessionRegistry;
+use super::report::{ClusterDetails, Gathered};
 use super::transactions;
 
 /// The live state of the node and its group, as one statement's system relations show it.
 pub(super) struct NodeLiveState {
     pub(super) group: Arc<GroupHandle>,
-    pub(super) clusters: Arc<OpenClusters>,
-    /// `None` on a follower, which refuses the relations that need it.
-    pub(super) manager: Option<Arc<Manager>>,
+    pub(super) gathered: Arc<Gathered>,
     pub(super) registry: Arc<SessionRegistry>,
     pub(super) own: Arc<DataCluster>,
     pub(super) user: Arc<User>,
@@ -32,29 +31,29 @@ pub(super) struct NodeLiveState {
 }
 
 impl NodeLiveState {
-    fn managed<T: Default>(&self, read: impl FnOnce(&Manager) -> T) -> T {
-        self.manager.as_deref().map(read).unwrap_or_default()
+    /// The data clusters whose replicas the session sees: its own, or in the system cluster all
+    /// that its user may access. There are no details of those whose leader has not answered.
+    fn shown(&self) -> impl Iterator<Item = (&Cluster, Option<&ClusterDetails>)> {
+        let is_shown = |it: &&Cluster| {
+            it.id == self.own.id || self.own.is_system() && it.is_visible_to(&self.user)
+        };
+        let all = self.context.catalog.clusters.values().map(|it| &**it);
+        let details = |id| self.gathered.clusters.get(&id)?.details.as_ref();
+        all.filter(is_shown).map(move |it| (it, details(it.id)))
     }
 
-    /// The data clusters whose replicas the session sees: its own, or in
-    /// the system cluster all that its user may access.
-    fn shown(&self) -> Vec<Arc<DataCluster>> {
-        if !self.own.is_system() {
-            return vec![self.own.clone()];
-        }
-        let mut all = self.clusters.all();
-        all.retain(|it| it.definition().is_ok_and(|it| it.is_visible_to(&self.user)));
-        all
+    fn details(&self) -> impl Iterator<Item = &ClusterDetails> {
+        self.shown().filter_map(|(_, details)| details)
     }
 }
 
 impl LiveState for NodeLiveState {
     fn nodes(&self) -> BTreeMap<NodeId, NodeView> {
-        self.managed(|manager| manager.nodes.views())
+        self.gathered.system.nodes.clone()
     }
 
     fn usage(&self, limit: Limit, owner: UserId) -> (Option<u64>, u64) {
-        self.managed(|manager| manager.budgets.usage(limit, owner))
+        budget::usage(&self.group.parts, limit, owner)
     }
 
     fn quorum(&self) -> QuorumView {
@@ -62,33 +61,52 @@ impl LiveState for NodeLiveState {
     }
 
     fn jobs(&self) -> Vec<JobView> {
-        self.managed(|manager| manager.jobs(&self.shown()))
+        let of_clusters = self.details().flat_map(|it| &it.jobs);
+        of_clusters
+            .chain(&self.gathered.system.jobs)
+            .cloned()
+            .collect()
     }
 
     fn replicas(&self) -> Vec<ReplicaView> {
-        let shown = self.shown().into_iter();
-        self.managed(|manager| shown.flat_map(|it| manager.replicas_of(&it)).collect())
+        let of_cluster = |(cluster, details): (&Cluster, Option<&ClusterDetails>)| match details {
+            Some(details) => details.replicas.clone(),
+            None => vec![ReplicaView {
+                cluster: cluster.name.clone(),
+                state: "unknown".into(),
+                reason: Some("no leader of the data cluster has answered".to_owned()),
+                ..ReplicaView::default()
+            }],
+        };
+        self.shown().flat_map(of_cluster).collect()
+    }
+
+    fn summary(&self, cluster: ClusterId) -> Option<ClusterSummary> {
+        if self.context.catalog.system_cluster == Some(cluster) {
+            return Some(ClusterSummary {
+                leader: self.quorum().leader?,
+                replicas: 0,
+                in_sync: 0,
+                members: Vec::new(),
+            });
+        }
+        Some(self.gathered.clusters.get(&cluster)?.summary.clone())
     }
 
     fn differences(&self) -> Vec<(ReplicaId, Difference)> {
         // They are rows of any table, whatever its privileges and policies are.
         let actor = &self.context.actor;
-        let shown = self.shown();
-        let is_open = |it: &Cluster| {
-            let user = actor.user.as_ref();
-            user.is_some_and(|user| it.is_shared_with(user.id))
-                && (it.schema.privileges.is_empty() || actor.is_superuser)
+        let is_shared = |it: &Cluster| {
+            actor
+                .user
+                .as_ref()
+                .is_some_and(|user| it.is_shared_with(user.id))
         };
-        let open = shown
-            .iter()
-            .filter(|it| it.definition().is_ok_and(|it| is_open(&it)));
-        let differences = open
-            .flat_map(|it| it.replicas.members())
-            .flat_map(|member| {
-                let saved_rows = member.endpoint.saved_rows().into_iter();
-                saved_rows.map(move |row| (member.id, row))
-            });
-        differences.collect()
+        let shared = self
+            .shown()
+            .filter_map(|(cluster, details)| details.filter(|_| is_shared(cluster)));
+        let open = shared.filter(|it| !it.has_privileges || actor.is_superuser);
+        open.flat_map(|it| it.differences.clone()).collect()
     }
 
     fn sessions(&self) -> Vec<SessionView> {
@@ -96,8 +114,14 @@ impl LiveState for NodeLiveState {
     }
 
     fn transactions(&self) -> Vec<TransactionView> {
+        if self.own.is_system() {
+            return self
+                .details()
+                .flat_map(|it| it.transactions.clone())
+                .collect();
+        }
         // Transactions that a follower runs have no locks, and its last report may be old.
-        transactions::views(&self.shown(), &self.registry.views())
+        transactions::views(std::slice::from_ref(&self.own), &self.registry.views())
     }
 
     fn locks(&self) -> BTreeSet<LockView> {
@@ -105,19 +129,15 @@ impl LiveState for NodeLiveState {
     }
 
     fn prepared(&self) -> Vec<Arc<PreparedTransaction>> {
-        self.own
-            .log
-            .with_signals(self.own.id, |it| it.prepared.all())
+        self.own.log.with_signals(|it| it.prepared.all())
     }
 
     fn database(&self, id: ClusterId) -> Option<DatabaseCounts> {
-        let cluster = if id == self.own.id {
-            self.own.clone()
-        } else {
-            self.clusters.get(id).ok()?
-        };
-        let schema = cluster.definition().ok()?.schema.clone();
-        Some(cluster.statistics.counts(|it| schema.table(it).is_some()))
+        if id != self.own.id {
+            return Some(self.gathered.clusters.get(&id)?.counts.clone());
+        }
+        let schema = self.own.definition().ok()?.schema.clone();
+        Some(self.own.statistics.counts(|it| schema.table(it).is_some()))
     }
 
     fn statements(&self) -> Vec<StatementCounts> {

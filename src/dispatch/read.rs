@@ -17,7 +17,7 @@ use std::time::Duration;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::Limits;
 use pyql_base::runtime::Instant;
-use pyql_catalog::Cluster;
+use pyql_catalog::ClusterState;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::{
     Delegation, Overlay, QueryRows, Read, ReadError, ReadLevel, ReadNow, RowStream,
@@ -95,15 +95,17 @@ impl ClusterReadRequest {
     }
 
     /// Returns the index of the definitions against which the query's privileges were checked, or
-    /// 0 if the catalog has changed between that check and the creation of the context.
+    /// 0 if they or the users may have changed since that check.
     fn checked_at(&self, cluster: &DataCluster) -> Index {
-        let Context { catalog, actor, .. } = &*self.context;
-        let is_checked = |definition: &&Arc<Cluster>| {
-            definition.schema.version == self.schema
-                && actor.roles.is_current(catalog, Some(definition))
-        };
-        let checked = catalog.cluster(cluster.id).filter(is_checked);
-        checked.map_or(Index(0), |_| catalog.defined_at)
+        let node = &cluster.log.node;
+        let has_rights = node.lease.is_valid()
+            && node.with_catalog(|catalog| {
+                let entry = catalog.cluster(cluster.id).map(|it| &**it);
+                self.context.actor.roles.is_current(catalog, entry)
+            });
+        let is_checked = |it: &Arc<ClusterState>| has_rights && it.schema.version == self.schema;
+        let checked = cluster.replicas.definition().filter(is_checked);
+        checked.map_or(Index(0), |it| it.defined_at)
     }
 
     /// Returns the request for one replica.
@@ -387,7 +389,7 @@ pub struct PlainRead<'a> {
 /// Returns `None` if it cannot, for any reason: then use [`read`].
 pub fn read_now(
     replicas: &Replicas,
-    definition: &Cluster,
+    definition: &ClusterState,
     read: &PlainRead<'_>,
 ) -> Option<Vec<Row>> {
     let member = replicas.least_busy(definition)?;

@@ -7,16 +7,16 @@ use dashmap::DashMap;
 use parking_lot::Mutex;
 use pyql_expression::monitor::Interrupt;
 use pyql_system::SessionView;
-use pyql_system::work::{Activity, ClientInfo};
+use pyql_system::work::{Activity, ClientInfo, Word};
 use pyql_types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// The sessions of this node by process id.
 pub struct SessionRegistry {
     all: DashMap<i32, Arc<SessionEntry>>,
-    /// The time at which the followers were last polled, and their reads by process id.
+    /// The time at which the nodes were last polled, and their follower reads by process id.
     reads: Mutex<(i64, HashMap<i32, Activity>)>,
-    /// The sessions that only a follower has, as of the last poll. It is locked after `reads`.
+    /// The sessions that run on other nodes, as of the last poll. It is locked after `reads`.
     remote: Mutex<HashMap<i32, Arc<SessionEntry>>>,
     /// When the node began to serve sessions, in microseconds since 2000-01-01 UTC.
     pub since: i64,
@@ -36,13 +36,25 @@ pub struct SessionEntry {
     pub interrupt: Box<dyn Fn(Interrupt) + Send + Sync>,
     /// The session's owner id in the lock manager of its data cluster.
     pub owner: u64,
+    /// `None` if the session runs on this node.
+    pub elsewhere: Option<Elsewhere>,
 }
 
-/// A session that only a follower has, as that node reports it.
+/// What is known of a session on another node.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Elsewhere {
+    pub node: NodeId,
+    /// The process ids of the sessions for whose locks it waits.
+    pub blockers: Vec<i32>,
+}
+
+/// A session as its node reports it.
 #[derive(Serialize, Deserialize)]
 pub(super) struct RemoteSession {
-    process: i32,
-    node: NodeId,
+    pub(super) process: i32,
+    elsewhere: Elsewhere,
+    reader: Option<NodeId>,
+    owner: u64,
     user: String,
     database: u32,
     application: String,
@@ -57,11 +69,12 @@ impl RemoteSession {
             database: self.database,
             application: Mutex::new(self.application),
             client: self.client,
-            reader: Some(self.node),
+            reader: self.reader,
             activity: Mutex::new(self.activity),
-            // It is interrupted through `reader`, and has no locks.
+            // It is interrupted through its node.
             interrupt: Box::new(|_| {}),
-            owner: u64::MAX,
+            owner: self.owner,
+            elsewhere: Some(self.elsewhere),
         };
         (self.process, Arc::new(entry))
     }
@@ -101,21 +114,39 @@ impl SessionRegistry {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.all.is_empty()
+    /// Whether a session of the data cluster with this oid runs on this node.
+    pub(super) fn has_database(&self, database: u32) -> bool {
+        self.all.iter().any(|it| it.database == database)
+    }
+
+    /// Returns a session that runs on this node.
+    pub(super) fn local(&self, process: i32) -> Option<Arc<SessionEntry>> {
+        self.all.get(&process).map(|it| it.clone())
+    }
+
+    /// Forgets a session of another node, because it has ended.
+    pub(super) fn forget(&self, process: i32) {
+        self.remote.lock().remove(&process);
     }
 
     pub fn get(&self, process: i32) -> Option<Arc<SessionEntry>> {
-        let own = self.all.get(&process).map(|it| it.clone());
-        own.or_else(|| self.remote.lock().get(&process).cloned())
+        self.local(process)
+            .or_else(|| self.remote.lock().get(&process).cloned())
     }
 
-    /// The sessions of this follower that the leader does not have.
-    pub(super) fn unknown_to_leader(&self) -> Vec<RemoteSession> {
-        let reported = |process: i32, entry: &SessionEntry| {
+    /// Describes the sessions for another node. `blockers` returns `None` for those to leave out.
+    pub(super) fn report(
+        &self,
+        node: NodeId,
+        blockers: impl Fn(&SessionEntry) -> Option<Vec<i32>>,
+    ) -> Vec<RemoteSession> {
+        let reported = |(process, entry): (i32, Arc<SessionEntry>)| {
+            let blockers = blockers(&entry)?;
             Some(RemoteSession {
                 process,
-                node: entry.reader?,
+                elsewhere: Elsewhere { node, blockers },
+                reader: entry.reader,
+                owner: entry.owner,
                 user: entry.user.to_string(),
                 database: entry.database,
                 application: entry.application.lock().clone(),
@@ -123,9 +154,8 @@ impl SessionRegistry {
                 activity: entry.activity.lock().clone(),
             })
         };
-        let all = self.all.iter();
-        all.filter_map(|it| reported(*it.key(), it.value()))
-            .collect()
+        let all = Vec::from_iter(self.all.iter().map(|it| (*it.key(), it.value().clone())));
+        all.into_iter().filter_map(reported).collect()
     }
 
     /// The sessions that show a statement, by process id.
@@ -137,7 +167,7 @@ impl SessionRegistry {
         all.filter(|it| it.1.statement_at.is_some()).collect()
     }
 
-    /// Stores the reads that the followers have reported, unless a later poll has finished
+    /// Stores the reads and sessions that the nodes have reported, unless a later poll has finished
     /// already.
     pub(super) fn learn_reads(
         &self,
@@ -158,7 +188,7 @@ impl SessionRegistry {
     }
 
     /// Returns the sessions, merged with the follower reads of the last poll.
-    pub(super) fn views_with_reads(&self) -> Vec<SessionView> {
+    pub fn views_with_reads(&self) -> Vec<SessionView> {
         let (asked_at, reads) = &*self.reads.lock();
         let remote = self.remote.lock().clone();
         self.views_with(&remote, |process, own| match reads.get(&process) {
@@ -184,12 +214,12 @@ impl SessionRegistry {
                 owner: entry.owner,
                 began: activity.block.map(|(began, _)| began),
                 application: entry.application.lock().clone(),
-                state: match activity.block {
+                state: Word::from(match activity.block {
                     _ if activity.is_active => "active",
                     Some((_, true)) => "idle in transaction (aborted)",
                     Some(_) => "idle in transaction",
                     None => "idle",
-                },
+                }),
                 client: entry.client,
                 activity,
             }
@@ -198,7 +228,12 @@ impl SessionRegistry {
             .all
             .iter()
             .map(|it| view(*it.key(), it.value()))
-            .chain(remote.iter().map(|(process, entry)| view(*process, entry)))
+            .chain(
+                remote
+                    .iter()
+                    .filter(|it| !self.all.contains_key(it.0))
+                    .map(|(process, entry)| view(*process, entry)),
+            )
             .collect();
         views.sort_by_key(|view| view.id);
         views

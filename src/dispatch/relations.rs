@@ -53,7 +53,7 @@ impl Dispatch {
                     step.plan = Arc::new(self.inlined(view, &step.plan)?);
                 }
             }
-            statement => self.system.inline(view, statement)?,
+            statement => self.system().inline(view, statement)?,
         }
         Ok(Plan {
             statement,
@@ -75,7 +75,7 @@ impl Dispatch {
         let restart = context.restart_point();
         let read = || {
             restart();
-            let system = &self.system;
+            let system = self.system();
             system.read(&view, query, &call.parameters, &context)
         };
         let rows = call.context.limits.run(read)?;
@@ -91,38 +91,31 @@ impl Dispatch {
         if self.manager.is_none() && !runs_on_follower(call.plan) {
             return Err(Error::unavailable("the leader runs this statement"));
         }
-        let mut definition = cluster.definition()?;
+        let mut sequence_values = cluster.definition()?.sequence_values.clone();
         let temporary = call
             .schema
             .sequences
             .keys()
             .rev()
             .take_while(|it| it.is_temporary());
-        let sequence_values =
-            temporary.filter_map(|id| Some((*id, call.temporary.allocator.get(*id)?)));
-        for (id, sequence_value) in
-            sequence_values.chain(call.sequences.iter().flat_map(|own| own.moved()))
-        {
-            Arc::make_mut(&mut definition)
-                .sequence_values
-                .insert(id, sequence_value);
-        }
+        let temporary = temporary.filter_map(|id| Some((*id, call.temporary.allocator.get(*id)?)));
+        sequence_values.extend(temporary.chain(call.sequences.iter().flat_map(|own| own.moved())));
         let user = &call.user;
         let live = NodeLiveState {
             group: self.group.clone(),
-            clusters: self.clusters.clone(),
-            manager: self.manager.clone(),
-            registry: self.registry.clone(),
+            gathered: self.gathered.lock().clone(),
+            registry: self.registry().clone(),
             own: cluster.clone(),
             user: user.clone(),
             context: call.context.clone(),
         };
         Ok(CatalogView {
             catalog: call.context.catalog.clone(),
-            cluster: definition,
+            cluster: cluster.entry()?,
+            sequence_values,
             schema: call.schema.clone(),
-            system: self.system.schema().clone(),
-            system_tables: self.system.tables().clone(),
+            system: self.system().schema().clone(),
+            system_tables: self.system().tables().clone(),
             user: user.clone(),
             context: call.context.clone(),
             live: Box::new(live),

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use pyql_base::error::Result;
 use pyql_base::runtime::{Instant, Runtime};
-use pyql_catalog::{Cluster, Replica};
+use pyql_catalog::{ClusterState, Replica};
 use pyql_endpoint::{QueryMode, QueryRows, ReadError};
 use pyql_executor::dialect::tables;
 use pyql_expression::expression::ExpressionKind;
@@ -126,7 +126,7 @@ impl Routing<'_> {
     /// The leader answers what a follower cannot.
     fn at_follower(
         &self,
-        definition: &Cluster,
+        definition: &ClusterState,
         mut own: Vec<Attempt>,
         mut joined: Vec<Attempt>,
     ) -> Route {
@@ -237,7 +237,7 @@ impl Routing<'_> {
         });
     }
 
-    fn in_sync(&self, definition: &Cluster, mode: QueryMode) -> Vec<Attempt> {
+    fn in_sync(&self, definition: &ClusterState, mode: QueryMode) -> Vec<Attempt> {
         let attempts = definition.in_sync().filter_map(|it| self.attempt(it));
         attempts
             .filter(|it| it.member.endpoint.queries() == mode)

@@ -126,7 +126,7 @@ impl Dispatch {
         transaction: Option<&mut OpenTransaction>,
     ) -> Result<RunResult, Refused> {
         if self.manager.is_none() {
-            self.clusters.follow_replicas(cluster);
+            self.cluster.follow_replicas(cluster);
         }
         if !call.plan.system || call.plan.is_system_query() {
             return self.run_plan(cluster, call, transaction).await;

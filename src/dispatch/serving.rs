@@ -1,19 +1,16 @@
-//! Which node serves clients at the moment, as this node knows it.
+//! The role of this node in one group, and the terms in which it leads.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result};
-use pyql_log::Leadership;
-use pyql_manager::NodeParts;
+use pyql_log::{Leadership, Log};
 use pyql_types::id::NodeId;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
-use super::Dispatch;
-
-/// The maximum time that a client waits until a leader is elected.
-const LEADER_WAIT: Duration = Duration::from_secs(5);
+use super::{Dispatch, NodeServices};
 
 /// The pause before a newly elected node tries again to start its term.
 const RETRY: Duration = Duration::from_millis(500);
@@ -38,12 +35,17 @@ pub enum NodeRole {
     CutOff(Error),
 }
 
-/// The role of this node, for its front ends.
+/// The role of this node in one group, for its front ends.
 pub struct Serving {
-    parts: Arc<NodeParts>,
-    role: watch::Sender<NodeRole>,
+    pub log: Arc<Log>,
+    services: Arc<NodeServices>,
+    pub(super) role: watch::Sender<NodeRole>,
     /// Runs reads while another node leads. It is created when a client first needs it.
     following: OnceLock<Arc<Dispatch>>,
+    /// Cancelled when the member is closed or the node stops.
+    closing: CancellationToken,
+    /// Cancelled when [`Serving::follow`] has returned.
+    closed: CancellationToken,
 }
 
 /// The role of a node that does not lead.
@@ -53,47 +55,25 @@ fn following(now: Leadership) -> NodeRole {
 }
 
 impl Serving {
-    pub fn new(parts: Arc<NodeParts>) -> Arc<Serving> {
-        let role = watch::Sender::new(NodeRole::Unknown);
+    pub(super) fn new(services: &Arc<NodeServices>, log: Arc<Log>) -> Arc<Serving> {
         Arc::new(Serving {
-            parts,
-            role,
+            log,
+            services: services.clone(),
+            role: watch::Sender::new(NodeRole::Unknown),
             following: OnceLock::new(),
+            closing: services.parts.stopped.child_token(),
+            closed: CancellationToken::new(),
         })
-    }
-
-    pub fn parts(&self) -> &Arc<NodeParts> {
-        &self.parts
     }
 
     /// Returns the [`Dispatch`] that runs reads while another node leads.
     pub fn following(&self) -> &Arc<Dispatch> {
         self.following
-            .get_or_init(|| Dispatch::following(&self.parts))
+            .get_or_init(|| Dispatch::following(&self.services, &self.log))
     }
 
     pub fn role(&self) -> NodeRole {
         self.role.borrow().clone()
-    }
-
-    /// Returns the role as soon as there is a leader. Fails with 57P03 if this node is cut off,
-    /// or if none is elected in time.
-    pub async fn known_role(&self) -> Result<NodeRole> {
-        let message = "no leader is known: most of the nodes must run and reach each other";
-        tokio::select! {
-            biased;
-            error = self.parts.log.cut_off() => Err(error),
-            role = self.leader() => Ok(role),
-            () = self.parts.runtime.sleep(LEADER_WAIT) => Err(Error::unavailable(message)),
-        }
-    }
-
-    /// Like [`Serving::known_role`], but returns the node that leads, which may be this one.
-    pub async fn known_leader(&self) -> Result<NodeId> {
-        Ok(match self.known_role().await? {
-            NodeRole::Follows(leader) => leader,
-            _ => self.parts.log.node(),
-        })
     }
 
     /// Waits until there is a leader that serves clients.
@@ -105,9 +85,9 @@ impl Serving {
 
     /// Completes when there is a later leader than `leader`, or this node is cut off. A
     /// connection to a node that is lost may stay open.
-    pub async fn replaced(&self, leader: NodeId) {
+    pub(super) async fn replaced(&self, leader: NodeId) {
         let mut role = self.role.subscribe();
-        let log = &self.parts.log;
+        let log = &self.log;
         let term = log.term();
         let replaced = role.wait_for(|role| match role {
             NodeRole::Leads(dispatch) => dispatch.node() != leader,
@@ -121,14 +101,14 @@ impl Serving {
     }
 
     /// Waits until the only node of a group serves clients or has failed to start.
-    pub async fn begun(&self) -> Result<NodeRole> {
+    pub(super) async fn begun(&self) -> Result<()> {
         let mut role = self.role.subscribe();
         let known = role
             .wait_for(|role| !matches!(role, NodeRole::Unknown))
             .await;
         match known.map(|role| role.clone()) {
             Ok(NodeRole::Failed(error)) => Err(error),
-            Ok(role) => Ok(role),
+            Ok(_) => Ok(()),
             Err(_) => Err(Error::unavailable("the node is shutting down")),
         }
     }
@@ -142,25 +122,27 @@ impl Serving {
     }
 
     fn set(&self, role: NodeRole) {
-        let leads = matches!(role, NodeRole::Leads(_));
-        let metric = &self.parts.metrics.leader;
-        metric.store(leads.into(), Ordering::Relaxed);
-        match &role {
-            NodeRole::Leads(dispatch) => self.parts.metrics.led_by(dispatch.node().0),
-            NodeRole::Follows(leader) => self.parts.metrics.led_by(leader.0),
-            _ => {}
+        if self.log.cluster_id().is_none() {
+            let metrics = &self.services.parts.metrics;
+            let leads = matches!(role, NodeRole::Leads(_));
+            metrics.leader.store(leads.into(), Ordering::Relaxed);
+            match &role {
+                NodeRole::Leads(dispatch) => metrics.led_by(dispatch.node().0),
+                NodeRole::Follows(leader) => metrics.led_by(leader.0),
+                _ => {}
+            }
         }
         self.role.send_replace(role);
     }
 
-    /// Follows the elections until the node stops. `prepare` runs at the beginning
+    /// Follows the elections until the member is closed. `prepare` runs at the beginning
     /// of each term of this node, before it serves clients.
-    pub async fn follow<F: Future<Output = Result<()>>>(
+    pub(super) async fn follow<F: Future<Output = Result<()>>>(
         &self,
         prepare: impl Fn(Arc<Dispatch>) -> F,
     ) {
-        let log = &self.parts.log;
-        let stopped = &self.parts.stopped;
+        let _closed = self.closed.clone().drop_guard();
+        let (log, stopped) = (&self.log, &self.closing);
         let mut leadership = log.watch_leadership();
         let mut isolation = log.isolation();
         while !stopped.is_cancelled() {
@@ -168,7 +150,7 @@ impl Serving {
             let cut = isolation.borrow_and_update().clone();
             let role = match cut.check() {
                 Err(error) => NodeRole::CutOff(error),
-                Ok(()) if now.leads && !self.parts.shutdown.is_cancelled() => self
+                Ok(()) if now.leads && !self.services.parts.shutdown.is_cancelled() => self
                     .begin(&prepare)
                     .await
                     .map_or_else(NodeRole::Failed, NodeRole::Leads),
@@ -186,14 +168,25 @@ impl Serving {
             if let NodeRole::Leads(dispatch) = role
                 && !stopped.is_cancelled()
             {
-                tracing::warn!(node = %dispatch.node(), "this node no longer leads");
+                let cluster = log.cluster_id().map(tracing::field::display);
+                tracing::warn!(node = %dispatch.node(), cluster, "this node no longer leads");
                 // New clients need not wait until everything of the term has ended.
                 self.set(following(log.leadership()));
                 dispatch.end().await;
             }
         }
+    }
+
+    /// Stops following the elections, and ends this node's term if it leads.
+    pub(super) async fn close(&self) {
+        self.closing.cancel();
+        self.closed.cancelled().await;
+        if let NodeRole::Leads(dispatch) = self.role.send_replace(NodeRole::Unknown) {
+            dispatch.end().await;
+        }
+        // Its sessions go on with the leader alone.
         if let Some(following) = self.following.get() {
-            following.end().await;
+            following.group.end_tasks().await;
         }
     }
 
@@ -208,8 +201,8 @@ impl Serving {
                 }
             }
             NodeRole::Failed(_) => {
-                self.parts.runtime.sleep(RETRY).await;
-                self.parts.log.hand_over().await;
+                self.services.parts.runtime.sleep(RETRY).await;
+                self.log.hand_over(None).await;
             }
             _ => std::future::pending().await,
         }
@@ -220,7 +213,7 @@ impl Serving {
         prepare: &impl Fn(Arc<Dispatch>) -> F,
     ) -> Result<Arc<Dispatch>> {
         let begun = async {
-            let dispatch = Dispatch::start(&self.parts).await?;
+            let dispatch = Dispatch::start(&self.services, &self.log, &self.closing).await?;
             let prepared = prepare(dispatch.clone()).await;
             if prepared.is_err() {
                 dispatch.end().await;
@@ -229,12 +222,14 @@ impl Serving {
         };
         let begun = begun.await;
         // A restarted node may believe for a moment that it still leads.
-        let leads = self.parts.log.is_leader() && self.parts.log.check_leading().is_ok();
+        let leads = self.log.is_leader() && self.log.check_leading().is_ok();
+        let leads = leads && !self.closing.is_cancelled();
+        let cluster = self.log.cluster_id().map(tracing::field::display);
         begun.inspect_err(|error| {
             if leads {
-                tracing::error!(%error, "the node cannot begin to lead")
+                tracing::error!(%error, cluster, "the node cannot begin to lead")
             } else {
-                tracing::info!(%error, "another node leads")
+                tracing::info!(%error, cluster, "another node leads")
             }
         })
     }
@@ -243,8 +238,14 @@ impl Serving {
 /// Waits briefly for the sessions that were asked to leave, and then transfers leadership.
 async fn resign(dispatch: &Dispatch) {
     let deadline = dispatch.group.runtime.now() + FINISH_MAX;
-    while !dispatch.registry.is_empty() && dispatch.group.runtime.now() < deadline {
+    let database = dispatch.cluster.opened().map(|it| it.id.oid());
+    let has_sessions = || database.is_some_and(|it| dispatch.registry().has_database(it));
+    while has_sessions() && dispatch.group.runtime.now() < deadline {
         dispatch.group.runtime.sleep(FINISH_LOOK).await;
     }
-    dispatch.group.log.hand_over().await;
+    dispatch
+        .group
+        .log
+        .hand_over(dispatch.group.successor())
+        .await;
 }

@@ -640,11 +640,8 @@ impl Endpoint for Embedded {
 
     async fn remove(&self) {
         self.end().await;
-        for ending in ["", "-wal", "-shm", ".kept"] {
-            let path = beside(&self.path, ending);
-            if let Err(error) = self.runtime.disk().remove(&path) {
-                tracing::warn!(path = %path.display(), %error, "a dropped replica's file stays");
-            }
+        if let Err(error) = found::remove(&self.runtime, &self.path) {
+            tracing::warn!(path = %self.path.display(), %error, "a dropped replica's file stays");
         }
     }
 }

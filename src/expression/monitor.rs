@@ -44,8 +44,8 @@ pub enum Interrupt {
     Terminate,
 }
 
-/// Whether the system relation or function with this name shows or resets the read statistics of
-/// followers.
+/// Whether the system relation or function with this name concerns sessions, statistics or data
+/// clusters on other nodes, which must be asked first.
 pub fn concerns_followers(name: &str) -> bool {
     matches!(
         name,
@@ -54,6 +54,15 @@ pub fn concerns_followers(name: &str) -> bool {
             | "pg_stat_reset"
             | "pg_stat_statements"
             | "pg_stat_statements_reset"
+            | "pg_cancel_backend"
+            | "pg_terminate_backend"
+            | "clusters"
+            | "differences"
+            | "jobs"
+            | "members"
+            | "nodes"
+            | "pg_blocking_pids"
             | "replicas"
+            | "transactions"
     )
 }

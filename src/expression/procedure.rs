@@ -24,6 +24,13 @@ pub enum Procedure {
     RevokeJoinToken,
     /// Sets a replica's share of the reads.
     SetReplicaWeight,
+    /// Sets the number of voters and read replicas, and the labels of their nodes.
+    SetPlacement,
+    /// Hands the lead of a data cluster to another of its voters.
+    MoveLeader,
+    /// Moves the member of a data cluster from one node to another.
+    MoveReplica,
+    PauseBalancer,
 }
 
 /// A parameter of a procedure.
@@ -38,7 +45,7 @@ pub struct Parameter {
 const FIRST_OID: u32 = 14_001;
 
 impl Procedure {
-    pub const ALL: [Procedure; 9] = [
+    pub const ALL: [Procedure; 13] = [
         Procedure::Join,
         Procedure::Remove,
         Procedure::SetEmbedded,
@@ -48,6 +55,10 @@ impl Procedure {
         Procedure::SetJoinNetworks,
         Procedure::RevokeJoinToken,
         Procedure::SetReplicaWeight,
+        Procedure::SetPlacement,
+        Procedure::MoveLeader,
+        Procedure::MoveReplica,
+        Procedure::PauseBalancer,
     ];
 
     pub fn name(self) -> &'static str {
@@ -61,6 +72,10 @@ impl Procedure {
             Procedure::SetJoinNetworks => "set_join_networks",
             Procedure::RevokeJoinToken => "revoke_join_token",
             Procedure::SetReplicaWeight => "set_replica_weight",
+            Procedure::SetPlacement => "set_placement",
+            Procedure::MoveLeader => "move_leader",
+            Procedure::MoveReplica => "move_replica",
+            Procedure::PauseBalancer => "pause_balancer",
         }
     }
 
@@ -76,6 +91,7 @@ impl Procedure {
     pub fn parameters(self) -> Vec<Parameter> {
         let parameter = |name, ty, default| Parameter { name, ty, default };
         let texts = Type::Array(Box::new(Type::Text));
+        let database = parameter("database", Type::Text, Some(Value::Null));
         match self {
             Procedure::SetJoinUsers => vec![parameter("users", texts, None)],
             Procedure::SetJoinNetworks => vec![parameter("networks", texts, None)],
@@ -98,6 +114,21 @@ impl Procedure {
                 parameter("id", Type::Int8, None),
                 parameter("weight", Type::Int4, None),
             ],
+            Procedure::SetPlacement => vec![
+                parameter("voters", Type::Int4, Some(Value::Null)),
+                parameter("read_replicas", Type::Int4, Some(Value::Null)),
+                parameter("labels", texts, Some(Value::Null)),
+                database,
+            ],
+            Procedure::MoveLeader => vec![parameter("node", Type::Int8, None), database],
+            Procedure::MoveReplica => vec![
+                parameter("from_node", Type::Int8, None),
+                parameter("to_node", Type::Int8, None),
+                database,
+            ],
+            Procedure::PauseBalancer => {
+                vec![parameter("paused", Type::Bool, Some(Value::Bool(true)))]
+            }
             Procedure::Remove => vec![parameter("endpoint", Type::Uuid, None)],
             Procedure::RemoveNode => vec![parameter("id", Type::Int8, None)],
             Procedure::SetEmbedded => vec![parameter("embedded", Type::Bool, None)],

@@ -1,9 +1,7 @@
 //! The routes that `pyql backup` and `pyql restore` use. Each can be repeated.
 
-use std::sync::Arc;
-
 use axum::Router;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
@@ -24,9 +22,9 @@ use super::unread::NoBody;
 type RouteResult = Result<Response, Failure>;
 
 /// The maximum length of a [`JobRequest`].
-const REQUEST_BYTES_MAX: usize = 4096;
+pub(super) const REQUEST_BYTES_MAX: usize = 4096;
 
-pub(super) fn routes() -> Router<Arc<Http>> {
+pub(super) fn routes() -> Router {
     Router::new()
         .route("/pyql/backups/{job}", get(progress).put(begin).delete(end))
         .route("/pyql/backups/{job}/parts/{number}", get(read_part))
@@ -34,71 +32,57 @@ pub(super) fn routes() -> Router<Arc<Http>> {
         .route("/pyql/backups/{job}/finish", post(finish))
 }
 
-async fn begin(
-    State(http): State<Arc<Http>>,
-    caller: RestCaller,
-    Path(id): Path<Uuid>,
-    body: Body,
-) -> RouteResult {
+async fn begin(http: Http, caller: RestCaller, Path(id): Path<Uuid>, body: Body) -> RouteResult {
     if body.0.len() > REQUEST_BYTES_MAX {
         let text = format!("the request is longer than {REQUEST_BYTES_MAX} bytes");
         return Err(Failure::error(StatusCode::BAD_REQUEST, text));
     }
     let request: JobRequest = serde_json::from_slice(&body.0)
         .map_err(|error| Failure::error(StatusCode::BAD_REQUEST, error.to_string()))?;
-    let job = http
-        .backups
-        .begin(&caller.user, caller.client.address, id, request);
+    let job = http.node.backups.begin(
+        &http.dispatch,
+        &caller.user,
+        caller.client.address,
+        id,
+        request,
+    );
     Ok(ok(&json!(job.map_err(failure)?.progress())))
 }
 
-async fn progress(
-    State(http): State<Arc<Http>>,
-    caller: RestCaller,
-    Path(id): Path<Uuid>,
-) -> RouteResult {
-    let job = http.backups.find(&caller.user, id).map_err(failure)?;
+async fn progress(http: Http, caller: RestCaller, Path(id): Path<Uuid>) -> RouteResult {
+    let job = http.node.backups.find(&caller.user, id).map_err(failure)?;
     Ok(ok(&json!(job.progress())))
 }
 
-async fn end(
-    State(http): State<Arc<Http>>,
-    caller: RestCaller,
-    Path(id): Path<Uuid>,
-) -> RouteResult {
-    let job = http.backups.find(&caller.user, id).map_err(failure)?;
+async fn end(http: Http, caller: RestCaller, Path(id): Path<Uuid>) -> RouteResult {
+    let job = http.node.backups.find(&caller.user, id).map_err(failure)?;
     job.cancel.cancel();
     Ok(ok(&json!({"message": "ended"})))
 }
 
 async fn read_part(
-    State(http): State<Arc<Http>>,
+    http: Http,
     caller: RestCaller,
     Path((id, number)): Path<(Uuid, u32)>,
 ) -> RouteResult {
-    let job = http.backups.find(&caller.user, id).map_err(failure)?;
+    let job = http.node.backups.find(&caller.user, id).map_err(failure)?;
     let part = job.call(JobCall::Read(number)).await.map_err(failure)?;
     Ok(([(CONTENT_TYPE, "application/octet-stream")], part).into_response())
 }
 
 async fn write_part(
-    State(http): State<Arc<Http>>,
+    http: Http,
     caller: RestCaller,
     Path(id): Path<Uuid>,
     body: Body,
 ) -> RouteResult {
-    let job = http.backups.find(&caller.user, id).map_err(failure)?;
+    let job = http.node.backups.find(&caller.user, id).map_err(failure)?;
     job.call(JobCall::Write(body.0)).await.map_err(failure)?;
     Ok(ok(&json!(job.progress())))
 }
 
-async fn finish(
-    State(http): State<Arc<Http>>,
-    caller: RestCaller,
-    Path(id): Path<Uuid>,
-    _: NoBody,
-) -> RouteResult {
-    let job = http.backups.find(&caller.user, id).map_err(failure)?;
+async fn finish(http: Http, caller: RestCaller, Path(id): Path<Uuid>, _: NoBody) -> RouteResult {
+    let job = http.node.backups.find(&caller.user, id).map_err(failure)?;
     if job.progress().is_waiting() {
         job.call(JobCall::Finish).await.map_err(failure)?;
     }

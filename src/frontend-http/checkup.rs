@@ -3,11 +3,9 @@
 //! The node that is asked asks the others over the connections between nodes. So the admin's
 //! password is not sent to further addresses, and one reachable node is enough.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use axum::routing::get;
@@ -91,13 +89,13 @@ pub struct Vitals {
     pub certificate_ends: Option<i64>,
 }
 
-pub(super) fn routes() -> Router<Arc<Http>> {
+pub(super) fn routes() -> Router {
     Router::new()
         .route(GROUP, get(group))
         .route(NODE, get(node))
 }
 
-async fn node(State(http): State<Arc<Http>>, _: AdminWithoutQuorum) -> Response {
+async fn node(http: Http, _: AdminWithoutQuorum) -> Response {
     ok(&json!(vitals(&http).await))
 }
 
@@ -107,9 +105,9 @@ async fn vitals(http: &Http) -> Vitals {
     Vitals {
         in_quorum: quorum.in_quorum,
         ready: quorum.ready,
-        disk: dispatch.group.log.disk_bytes(),
-        is_rolled_back: dispatch.group.log.is_rolled_back(),
-        refuses_writes: dispatch.group.log.check_disk_space().is_err(),
+        disk: dispatch.group.log.node.disk_bytes(),
+        is_rolled_back: dispatch.group.log.node.is_rolled_back(),
+        refuses_writes: dispatch.group.log.node.check_disk_space().is_err(),
         certificate_ends: *dispatch.metrics().certificate_ends.lock(),
         time: dispatch.runtime().unix_micros(),
     }
@@ -117,21 +115,18 @@ async fn vitals(http: &Http) -> Vitals {
 
 /// Returns the [`Checkup`] of the group. Fails on a node that was removed, which gets no more
 /// updates.
-async fn group(
-    State(http): State<Arc<Http>>,
-    _: AdminWithoutQuorum,
-    headers: HeaderMap,
-) -> Result<Response, Failure> {
+async fn group(http: Http, _: AdminWithoutQuorum, headers: HeaderMap) -> Result<Response, Failure> {
     let dispatch = &http.dispatch;
-    if dispatch.group.log.removed().is_cancelled() {
+    if dispatch.group.log.node.removed().is_cancelled() {
         let message = format!("node {} was removed from its group", dispatch.node());
         return Err(Failure::read(&Error::unavailable(message)));
     }
     let catalog = dispatch.catalog();
     let nodes = catalog.nodes.values();
     let nodes = join_all(nodes.map(|node| examine(&http, node, &headers)));
+    let states = dispatch.services.gather_states().await;
     let mut agents = Vec::new();
-    for cluster in catalog.clusters.values() {
+    for cluster in states.values() {
         for replica in cluster.replicas.values() {
             if let ReplicaLocation::Remote(agent) = &replica.location {
                 agents.push(examine_agent(&http, cluster.id, agent));
@@ -188,7 +183,7 @@ async fn examine(http: &Http, node: &Node, headers: &HeaderMap) -> ExaminedNode 
     ExaminedNode {
         id: node.id.0,
         address: node.address.clone(),
-        is_voter: http.dispatch.group.log.voters().contains_key(&node.id),
+        is_voter: http.dispatch.group.log.voters().contains(&node.id),
         version: node.version.clone(),
         answers,
         vitals,

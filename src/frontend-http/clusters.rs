@@ -1,9 +1,7 @@
 //! Routes that create data clusters and their tables and describe them.
 
-use std::sync::Arc;
-
 use axum::Router;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
@@ -11,7 +9,7 @@ use pyql_base::error::SqlState;
 use pyql_catalog::SYSTEM_CLUSTER;
 use pyql_catalog::schema::Namespace;
 use pyql_planner::pyql;
-use pyql_types::id::ClusterId;
+use pyql_types::id::{ClusterId, NodeId};
 use pyql_types::idempotency::Relayed;
 use serde_json::{Map, json};
 
@@ -25,21 +23,21 @@ use super::{Http, views, write};
 /// names.
 const MAX_CLUSTER_NAME_BYTES: usize = 63;
 
-pub(super) fn routes() -> Router<Arc<Http>> {
+pub(super) fn routes() -> Router {
     Router::new()
         .route("/cluster/{cluster}/create", post(create))
         .route("/cluster/{cluster}/tables", get(tables))
 }
 
 async fn create(
-    State(http): State<Arc<Http>>,
+    http: Http,
     caller: RestCaller,
     creation: Creation,
     Path(name): Path<String>,
     _: NoBody,
 ) -> Result<Response, Failure> {
     if let Creation::Due(request) = creation {
-        create_named(&http, &caller, &name, request).await?;
+        create_named(&http, &caller, &name, request, None).await?;
     }
     let message = json!({"message": format!("cluster {name} created successfully")});
     Ok(answer(StatusCode::CREATED, &message))
@@ -50,6 +48,7 @@ pub(super) async fn create_named(
     caller: &RestCaller,
     name: &str,
     request: Option<Relayed>,
+    leader: Option<NodeId>,
 ) -> Result<ClusterId, Failure> {
     let wrong = |text: String| Failure::error(StatusCode::BAD_REQUEST, text);
     let forbidden = |c: char| c == '/' || c.is_control();
@@ -63,17 +62,14 @@ pub(super) async fn create_named(
     }
     let allowed = caller.user.check_creates_databases();
     allowed.map_err(|error| Failure::request(&error))?;
-    let created = http
-        .manager()?
-        .admin
-        .create_cluster(name, caller.user.id, request)
-        .await;
+    let admin = http.admin(&caller.user)?.for_request(request);
+    let created = admin.create_cluster(name, caller.user.id, leader).await;
     created.map_err(|error| Failure::request(&error))
 }
 
 /// Returns the descriptions of all tables, by name.
 async fn tables(
-    State(http): State<Arc<Http>>,
+    http: Http,
     caller: RestCaller,
     Path(name): Path<String>,
 ) -> Result<Response, Failure> {
@@ -86,7 +82,7 @@ async fn tables(
             }
         }
         NamedCluster::Data(cluster) => {
-            let schema = &cluster.schema;
+            let schema = &cluster.state.schema;
             for table in schema.visible_tables() {
                 if table.namespace == Namespace::Public {
                     described.insert(table.name.clone(), pyql::describe(schema, table));
@@ -111,7 +107,7 @@ pub(super) async fn create_table(
     let (table, sql) = pyql::create_table(&body).map_err(|error| Failure::request(&error))?;
     // An earlier attempt of this request may have created it.
     let is_resent = caller.attempt.is_some_and(|it| it.lost.is_some());
-    if !is_resent && pyql::table(&cluster.schema, &table).is_ok() {
+    if !is_resent && pyql::table(&cluster.state.schema, &table).is_ok() {
         let text = format!("table {table} exists in cluster {name}");
         return Err(Failure::error(StatusCode::BAD_REQUEST, text));
     }

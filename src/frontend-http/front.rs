@@ -1,70 +1,67 @@
-//! Decides which node answers a request: the leader, except for questions about
-//! the state of this node and for reads that this node can answer.
+//! Decides which node answers a request: the leader of its data cluster, or else of the system
+//! group, except for questions about the state of this node and for reads that this node can answer.
 
 use std::sync::Arc;
 
 use axum::Router;
+use axum::body::Body;
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
+use http_body_util::BodyExt;
 use hyper::Request;
 use hyper::body::Incoming;
-use parking_lot::Mutex;
-use pyql_base::error::{Error, Result};
-use pyql_dispatch::Dispatch;
-use pyql_dispatch::serving::{NodeRole, Serving};
+use pyql_base::error::Result;
+use pyql_dispatch::leaders::{Leader, LeaderFinder, Leaders};
+use pyql_dispatch::{Dispatch, NodeParts};
 use pyql_frontend::logins::Logins;
 use pyql_host as host;
-use pyql_manager::Quorum;
 use pyql_manager::indirect_route::INDIRECT;
+use pyql_manager::{CATALOG, Quorum};
 use pyql_peer as peer;
 use pyql_peer::keys::Key;
+use pyql_types::id::NodeId;
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
 use super::error::Failure;
+use super::job_nodes::{self, FOUND, JOBS, job_of};
 use super::local_reads::{Declined, LocalReads};
 use super::quorum::quorum_json;
-use super::relay::{self, ATTEMPT, RelayAttempt};
+use super::relay::{self, ATTEMPT, Addressee, RelayAttempt, RelayedBody};
 use super::router::router;
 use super::server::{RequestHandler, route};
+use super::state::NodeState;
 use super::{Http, request_id, system, target};
 
-/// The REST API of a node, whether or not the node leads.
+/// The REST API of a node, whichever groups it leads.
 pub struct Front {
-    serving: Arc<Serving>,
-    /// Signs this process's own service token. No other process has this key.
-    local_key: [u8; 32],
-    logins: Arc<Logins>,
-    /// The routes of the leader, if that is this node, and its term.
-    leading: Mutex<Option<(Arc<Dispatch>, Router)>>,
-    /// The routes about the state of this node while it does not lead.
-    following: Router,
-    reads: LocalReads,
+    leaders: Arc<Leaders>,
+    node: Arc<NodeState>,
+    routes: Router,
     /// Limits the memory for request bodies that are kept for a retry while the leader answers.
     room: Semaphore,
 }
 
 impl Front {
-    pub fn new(serving: Arc<Serving>, logins: Arc<Logins>) -> Arc<Front> {
-        let local_key = rand::random();
-        let http = Http::new(serving.following().clone(), local_key, logins.clone());
-        let following = router(http.clone());
-        let routes = following.clone();
+    pub fn new(leaders: Arc<Leaders>, logins: Arc<Logins>) -> Arc<Front> {
         Arc::new(Front {
-            serving,
-            local_key,
-            logins,
-            leading: Mutex::default(),
-            following,
-            reads: LocalReads { http, routes },
+            leaders,
+            node: NodeState::new(logins),
+            routes: router(),
             room: Semaphore::new(relay::SHARED_BYTES),
         })
     }
 
+    fn parts(&self) -> &NodeParts {
+        self.leaders.groups.parts()
+    }
+
     pub(super) fn shutdown(&self) -> &CancellationToken {
-        &self.serving.parts().shutdown
+        &self.parts().shutdown
     }
 
     /// Whether a path is for calls between nodes.
@@ -72,50 +69,38 @@ impl Front {
         [
             peer::LOG,
             peer::ROSTER,
-            peer::LEAVE,
             peer::OUTCOME,
-            peer::READS,
+            peer::REPORT,
+            CATALOG,
+            JOBS,
             host::PATH,
             INDIRECT,
         ]
         .contains(&path)
     }
 
-    /// The services of this node if it leads.
-    pub fn dispatch(&self) -> Option<Arc<Dispatch>> {
-        self.serving.dispatch()
-    }
-
-    /// The [`Dispatch`] that this node has whether or not it leads.
-    pub fn following(&self) -> &Arc<Dispatch> {
-        self.serving.following()
+    /// Answers the question of another node at [`JOBS`].
+    pub fn has_job(&self, id: &[u8]) -> Option<Vec<u8>> {
+        let has_it = self.node.backups.has(Uuid::from_slice(id).ok()?);
+        Some(if has_it { FOUND.to_vec() } else { Vec::new() })
     }
 
     /// Answers a request that another node has passed on.
     pub fn answer_node(&self, mut request: Request<Incoming>) -> BoxFuture<'_, Response> {
         Box::pin(async move {
             relay::learn_client(&mut request);
-            let attempt = RelayAttempt::of(request.headers());
-            let dispatch = match (self.serving.dispatch(), attempt) {
-                (Some(dispatch), _)
-                    if attempt.is_none_or(|it| {
-                        Some(it.fencing_index) == dispatch.group.fencing_index()
-                    }) =>
-                {
-                    dispatch
-                }
-                (dispatch, Some(_)) => {
-                    return relay::refusal(dispatch.and_then(|it| it.group.fencing_index()));
-                }
-                _ if system::is_about_node(request.uri().path()) => {
-                    return route(self.following.clone(), request).await;
-                }
-                _ => {
-                    return Failure::read(&Error::unavailable("the leader has changed"))
-                        .into_response();
-                }
+            let request = request.map(Body::new);
+            let Addressee::LeaderOf(group) = Addressee::of(request.headers()) else {
+                return self.answer_as_node(request).await;
             };
-            let answer = route(self.routes(dispatch.clone()), request).await;
+            let attempt = RelayAttempt::of(request.headers());
+            let dispatch = self.leaders.of(group).leading();
+            let fencing_index = dispatch.as_ref().and_then(|it| it.group.fencing_index());
+            let is_meant = attempt.is_none_or(|it| Some(it.fencing_index) == fencing_index);
+            let Some(dispatch) = dispatch.filter(|_| is_meant) else {
+                return relay::refusal(fencing_index);
+            };
+            let answer = self.answer_with(dispatch.clone(), request).await;
             if attempt.is_some()
                 && !answer.status().is_success()
                 && dispatch.group.check_term().is_err()
@@ -127,54 +112,110 @@ impl Front {
         })
     }
 
-    fn routes(&self, dispatch: Arc<Dispatch>) -> Router {
-        let mut leading = self.leading.lock();
-        match &*leading {
-            Some((term, routes)) if Arc::ptr_eq(term, &dispatch) => routes.clone(),
-            _ => {
-                let routes = router(Http::new(
-                    dispatch.clone(),
-                    self.local_key,
-                    self.logins.clone(),
-                ));
-                *leading = Some((dispatch, routes.clone()));
-                routes
-            }
-        }
+    fn context(&self, dispatch: Arc<Dispatch>) -> Http {
+        let node = self.node.clone();
+        Http { dispatch, node }
+    }
+
+    async fn answer_with(&self, dispatch: Arc<Dispatch>, mut request: Request<Body>) -> Response {
+        request.extensions_mut().insert(self.context(dispatch));
+        route(self.routes.clone(), request).await
+    }
+
+    /// Answers a request that needs no leader.
+    async fn answer_as_node(&self, request: Request<Body>) -> Response {
+        let system = &self.leaders.groups.system;
+        self.answer_with(system.following().clone(), request).await
     }
 
     async fn answer_client(&self, request: Request<Incoming>) -> Result<Response> {
-        let role = match self.serving.role() {
-            role @ NodeRole::Leads(_) => role,
-            _ if system::is_about_node(request.uri().path()) => {
-                return Ok(route(self.following.clone(), request).await);
+        let (parts, body) = request.into_parts();
+        let node = &self.parts().logs.node;
+        if system::is_about_node(parts.uri.path()) {
+            return Ok(self
+                .answer_as_node(Request::from_parts(parts, Body::new(body)))
+                .await);
+        }
+        node.lease.confirm().await?;
+        if let Some(job) = job_of(parts.uri.path()) {
+            let host = match self.node.backups.has(job) {
+                true => Some(node.id()),
+                false => Box::pin(job_nodes::ask_others(self.parts(), job)).await,
+            };
+            if let Some(host) = host {
+                let body = peer::Body::new(body.map_err(Into::into));
+                return Box::pin(self.answer_at(host, parts, body)).await;
             }
-            _ => self.serving.known_role().await?,
-        };
-        match role {
-            NodeRole::Leads(dispatch) => Ok(route(self.routes(dispatch), request).await),
-            _ => Box::pin(self.answer_as_follower(request)).await,
+        }
+        if !target::needs_body(&parts) {
+            let cluster = node.with_catalog(|catalog| target::cluster(catalog, &parts, None));
+            if let Some(dispatch) = self
+                .leaders
+                .groups
+                .serving(cluster)
+                .and_then(|it| it.dispatch())
+            {
+                return Ok(self
+                    .answer_with(dispatch, Request::from_parts(parts, Body::new(body)))
+                    .await);
+            }
+        }
+        Box::pin(self.answer_received(parts, body)).await
+    }
+
+    /// Receives the body, and then finds the node for the request.
+    async fn answer_received(&self, parts: Parts, body: Incoming) -> Result<Response> {
+        let body = relay::receive(body, &self.room).await?;
+        let node = &self.parts().logs.node;
+        let (catalog, bytes) = (node.catalog(), body.buffered().map(|it| &it[..]));
+        let cluster = target::cluster(&catalog, &parts, bytes);
+        let mut keepers = target::keepers(&catalog, &parts, bytes).into_iter();
+        if let (None, Some(keeper)) = (cluster, keepers.find(|it| !node.neighbours.is_quiet(*it))) {
+            return self.answer_at(keeper, parts, body.into_body()).await;
+        }
+        let finder = self.leaders.of(cluster);
+        match finder.find().await? {
+            Leader::Here(dispatch) => {
+                let request = Request::from_parts(parts, Body::new(body.into_body()));
+                Ok(self.answer_with(dispatch, request).await)
+            }
+            Leader::There(_) => self.answer_as_follower(&finder, parts, body).await,
         }
     }
 
-    async fn answer_as_follower(&self, request: Request<Incoming>) -> Result<Response> {
-        let (parts, body) = request.into_parts();
-        let body = relay::receive(body, &self.room).await?;
-        let bytes = body.buffered().cloned();
-        let cluster = target::cluster(&self.following().catalog(), &parts, bytes.as_deref());
-        let mut login = None;
-        if let (Some(cluster), Some(bytes)) = (cluster, bytes)
+    async fn answer_at(&self, node: NodeId, parts: Parts, body: peer::Body) -> Result<Response> {
+        if node == self.parts().logs.node.id() {
+            return Ok(self
+                .answer_as_node(Request::from_parts(parts, Body::new(body)))
+                .await);
+        }
+        relay::pass_to(self.parts(), node, parts, body).await
+    }
+
+    async fn answer_as_follower(
+        &self,
+        finder: &LeaderFinder,
+        parts: Parts,
+        body: RelayedBody<'_>,
+    ) -> Result<Response> {
+        let mut unverified = None;
+        if let (Some(cluster), Some(bytes)) = (finder.group, body.buffered())
             && target::may_be_read(&parts.method, parts.uri.path())
+            && let Some(dispatch) = finder.following()
         {
-            match self.reads.answer(cluster, &parts, &bytes).await {
+            let reads = LocalReads {
+                http: self.context(dispatch),
+                routes: &self.routes,
+            };
+            match reads.answer(cluster, &parts, bytes).await {
                 Ok(answer) => return Ok(answer),
-                Err(Declined::Password(unverified)) => login = Some(unverified),
+                Err(Declined::Password(login)) => unverified = Some((reads, login)),
                 Err(Declined::Other) => {}
             }
         }
-        let answer = Box::pin(relay::pass_on(&self.serving, cluster, parts, body)).await?;
-        if let Some(login) = login.filter(|_| answer.status().is_success()) {
-            self.reads.learn(login).await;
+        let answer = Box::pin(relay::pass_on(self.parts(), finder, parts, body)).await?;
+        if let Some((reads, login)) = unverified.filter(|_| answer.status().is_success()) {
+            reads.learn(login).await;
         }
         Ok(answer)
     }
@@ -190,7 +231,7 @@ impl RequestHandler for Front {
         // The leader gets the same id.
         let id = request_id::ensure(request.headers_mut());
         let is_probe = system::is_probe(request.uri().path());
-        let metrics = &self.serving.parts().metrics;
+        let metrics = &self.parts().metrics;
         let mut failure = match self.answer_client(request).await {
             Ok(answer) if is_probe => return answer,
             Ok(answer) => {
@@ -201,7 +242,8 @@ impl RequestHandler for Front {
         };
         metrics.http_answer(failure.status.as_u16());
         if failure.status == StatusCode::SERVICE_UNAVAILABLE {
-            failure.body["quorum"] = quorum_json(&Quorum::check(&self.following().clusters).await);
+            let system = self.leaders.groups.system.following();
+            failure.body["quorum"] = quorum_json(&Quorum::check(&system.group).await);
         }
         ([(request_id::HEADER, id)], failure).into_response()
     }
@@ -215,8 +257,8 @@ impl RequestHandler for Front {
     }
 
     fn key_acceptor(&self) -> Option<TlsAcceptor> {
-        let state = self.serving.parts().log.state();
-        let key = Key::of_server(&state.catalog.token_key.as_ref()?.0);
+        let catalog = self.parts().logs.node.catalog();
+        let key = Key::of_server(&catalog.token_key.as_ref()?.0);
         key.ok()?.acceptor(None).ok()
     }
 }

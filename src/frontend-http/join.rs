@@ -1,9 +1,7 @@
 //! The route by which nodes join the group, and databases a data cluster.
 
-use std::sync::Arc;
-
 use axum::Router;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{delete, get, post};
@@ -11,13 +9,12 @@ use pyql_auth::account;
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::SYSTEM_CLUSTER;
 use pyql_catalog::group::Version;
-use pyql_leader::refused::dropped;
+use pyql_manager::admission::NodeRecord;
 use pyql_manager::joining::{Applicant, known_replica};
-use pyql_manager::members::NodeRecord;
 use pyql_planner::pyql::{Json, check_description};
 use pyql_session::joining;
 use pyql_session::joining::JoinOptions;
-use pyql_types::id::NodeId;
+use pyql_types::id::{ClusterId, NodeId};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
@@ -25,7 +22,7 @@ use super::Http;
 use super::body::Body;
 use super::clusters::create_named;
 use super::error::{Failure, ok};
-use super::request::{Admin, Joiner, NamedCluster, RestCaller};
+use super::request::{Admin, Joiner, NamedCluster, RestCaller, ServedCluster};
 
 /// The members of a request to join a data cluster. The original's endpoints send `consistency`,
 /// which every table has here.
@@ -40,7 +37,7 @@ const JOIN_MEMBERS: &[&str] = &[
     "embedded",
 ];
 
-pub(super) fn routes() -> Router<Arc<Http>> {
+pub(super) fn routes() -> Router {
     Router::new()
         .route("/cluster/{cluster}/join", get(sample).post(join))
         .route("/cluster/{cluster}/endpoint/{endpoint}", delete(remove))
@@ -54,8 +51,8 @@ pub(super) fn routes() -> Router<Arc<Http>> {
 
 /// Removes the node with an id or a name from the group.
 async fn remove_node(
-    State(http): State<Arc<Http>>,
-    _: Admin,
+    http: Http,
+    Admin(admin): Admin,
     Path((cluster, node)): Path<(String, String)>,
 ) -> Result<Response, Failure> {
     let missing = || {
@@ -75,8 +72,7 @@ async fn remove_node(
         .or(node.parse().ok().map(NodeId))
         .filter(|_| cluster == SYSTEM_CLUSTER);
     let removed = http
-        .manager()?
-        .nodes
+        .admin(&admin)?
         .remove_node(id.ok_or_else(missing)?)
         .await;
     let note = removed.map_err(|error| match error.state() {
@@ -89,7 +85,7 @@ async fn remove_node(
 
 /// Removes the replica of an agent from a data cluster. Its tables stay.
 async fn remove(
-    State(http): State<Arc<Http>>,
+    http: Http,
     caller: RestCaller,
     Path((name, endpoint)): Path<(String, String)>,
 ) -> Result<Response, Failure> {
@@ -98,7 +94,7 @@ async fn remove(
         return Err(missing());
     };
     let uuid = uuid::Uuid::parse_str(&endpoint).map_err(|_| missing())?;
-    let removed = joining::remove(&http.dispatch, &caller.user, &cluster, uuid).await;
+    let removed = joining::remove(&http.dispatch, &caller.user, &cluster.state, uuid).await;
     let note = removed.map_err(|error| match error.state() {
         SqlState::UNDEFINED_OBJECT => missing(),
         _ => Failure::request(&error),
@@ -109,7 +105,7 @@ async fn remove(
 
 /// Sets the share of the reads of the replica at an endpoint.
 async fn set_weight(
-    State(http): State<Arc<Http>>,
+    http: Http,
     caller: RestCaller,
     Path((name, endpoint)): Path<(String, String)>,
     body: Body,
@@ -119,7 +115,7 @@ async fn set_weight(
         return Err(missing());
     };
     let uuid = uuid::Uuid::parse_str(&endpoint).map_err(|_| missing())?;
-    let replica = known_replica(&cluster, uuid).ok_or_else(missing)?;
+    let replica = known_replica(&cluster.state, uuid).ok_or_else(missing)?;
     let weight = match body.json_of(&["weight"])?.get("weight") {
         Some(Json::Number(number)) => number.as_i64(),
         _ => None,
@@ -127,7 +123,7 @@ async fn set_weight(
     let wrong = || Failure::error(StatusCode::BAD_REQUEST, "weight must be an integer");
     let weight = weight.ok_or_else(wrong)?;
     let joins = &http.manager()?.joins;
-    let set = joins.set_weight(&cluster, replica.id, weight).await;
+    let set = joins.set_weight(&cluster.state, replica.id, weight).await;
     set.map_err(|error| Failure::request(&error))?;
     let message = format!("endpoint {endpoint} has the weight {weight}");
     Ok(ok(&json!({ "message": message })))
@@ -143,14 +139,14 @@ fn no_endpoint(endpoint: &str, cluster: &str) -> Failure {
 fn changed_cluster(http: &Http, caller: &RestCaller, name: &str) -> Result<NamedCluster, Failure> {
     let found = caller.home(http, name);
     match &found {
-        Ok(NamedCluster::Data(cluster)) if !cluster.is_administered_by(&caller.user) => {
+        Ok(NamedCluster::Data(cluster)) if !cluster.entry.is_administered_by(&caller.user) => {
             Err(Failure::unauthorized())
         }
         Err(_) if account::is_admin(&caller.user) => {
             // Admins need no access to the rows.
             let catalog = http.dispatch.catalog();
             match catalog.clusters_named(name, &caller.user).as_slice() {
-                [cluster] => Ok(NamedCluster::Data((*cluster).clone())),
+                [cluster] => ServedCluster::of(http, cluster).map(NamedCluster::Data),
                 _ => found,
             }
         }
@@ -160,7 +156,7 @@ fn changed_cluster(http: &Http, caller: &RestCaller, name: &str) -> Result<Named
 
 /// Sets whether nodes keep replicas of a data cluster, or only joined databases.
 async fn set_embedded(
-    State(http): State<Arc<Http>>,
+    http: Http,
     caller: RestCaller,
     Path(name): Path<String>,
     body: Body,
@@ -171,7 +167,11 @@ async fn set_embedded(
     let embedded = embedded(&body.json_of(&["embedded"])?)?;
     let missing = || Failure::error(StatusCode::BAD_REQUEST, "missing embedded");
     let embedded = embedded.ok_or_else(missing)?;
-    let set = http.manager()?.joins.set_embedded(&cluster, embedded).await;
+    let set = http
+        .manager()?
+        .joins
+        .set_embedded(&cluster.state, embedded)
+        .await;
     set.map_err(|error| Failure::request(&error))?;
     let message = if embedded {
         format!("the nodes keep replicas of cluster {name}")
@@ -212,7 +212,7 @@ async fn sample(_: Joiner, Path(name): Path<String>) -> Response {
 }
 
 async fn join(
-    State(http): State<Arc<Http>>,
+    http: Http,
     Joiner(caller): Joiner,
     Path(name): Path<String>,
     body: Body,
@@ -248,26 +248,40 @@ async fn join(
         embedded: embedded(&body)?,
         cancel: CancellationToken::new(),
     };
-    let (cluster, is_new) = match changed_cluster(&http, &caller, &name) {
-        Ok(NamedCluster::Data(cluster)) => (cluster, false),
+    match changed_cluster(&http, &caller, &name) {
+        Ok(NamedCluster::Data(cluster)) => {
+            let joined = joining::join(&http.dispatch, &caller.user, &cluster.state, joining).await;
+            joined.map_err(|error| Failure::request(&error))?;
+        }
         Err(failure) if failure.status != StatusCode::NOT_FOUND => return Err(failure),
         _ => {
-            let id = create_named(&http, &caller, &name, None).await?;
-            let created = http.dispatch.catalog().cluster(id).cloned();
-            (created.ok_or_else(|| Failure::request(&dropped()))?, true)
+            let id = create_named(&http, &caller, &name, None, Some(http.dispatch.node())).await?;
+            let joined = join_new(&http, &caller, id, joining).await;
+            joined.map_err(|error| Failure::request(&error))?;
         }
-    };
-    let joined = joining::join(&http.dispatch, &caller.user, &cluster, joining);
-    if let Err(error) = joined.await {
-        let current = http.dispatch.catalog().cluster(cluster.id).cloned();
-        // If the join can be resumed, the data cluster has hidden tables.
-        if is_new && current.is_some_and(|it| it.schema.tables.is_empty()) {
-            let _ = http.manager()?.admin.drop_cluster(cluster.id, None).await;
-        }
-        return Err(Failure::request(&error));
     }
     let message = format!("join cluster {name} for endpoint {endpoint} completed successfully");
     Ok(ok(&json!({ "message": message })))
+}
+
+/// Joins a data cluster that was created for this, and drops it again after a failure.
+async fn join_new(
+    http: &Http,
+    caller: &RestCaller,
+    id: ClusterId,
+    joining: JoinOptions,
+) -> Result<(), Error> {
+    let first = http.dispatch.services.first_term(id).await?;
+    let cluster = &first.manager()?.cluster;
+    let joined = joining::join(&first, &caller.user, &*cluster.definition()?, joining).await;
+    // If the join can be resumed, the data cluster has hidden tables.
+    let is_unused = cluster
+        .definition()
+        .is_ok_and(|it| it.schema.tables.is_empty());
+    if joined.is_err() && is_unused && first.group.prove_leadership().await.is_ok() {
+        let _ = http.dispatch.admin().drop_cluster(id).await;
+    }
+    joined.map(drop)
 }
 
 /// Checks the members of a request to join that are not read one by one.
@@ -351,7 +365,7 @@ async fn join_node(http: &Http, caller: &RestCaller, body: &Body) -> Result<Resp
     if record.version == Version::current() {
         check_all_read(&sent, &json!(record)).map_err(|error| Failure::request(&error))?;
     }
-    let admitted = http.manager()?.nodes.admit(&record).await;
+    let admitted = async { http.dispatch.system_manager()?.nodes.admit(&record).await }.await;
     let admission = admitted.map_err(|error| Failure::request(&error))?;
     Ok(ok(&json!(admission)))
 }

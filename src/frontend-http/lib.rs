@@ -28,11 +28,13 @@ pub mod credentials;
 pub mod encode;
 pub mod error;
 mod front;
+mod job_nodes;
 mod join;
 mod local_reads;
 mod metrics;
 mod occupied;
 mod place;
+mod placement;
 mod plans;
 mod quorum;
 mod relay;
@@ -60,6 +62,7 @@ use tokio::net::TcpListener;
 
 pub use clock::now;
 pub use front::Front;
+pub use job_nodes::JOBS;
 pub(crate) use state::Http;
 
 /// Serves clients until the node stops. Running requests may then finish.

@@ -28,9 +28,10 @@ use super::server::route;
 use super::{Http, audit};
 
 /// Answers the reads of this node's clients while another node leads.
-pub(super) struct LocalReads {
-    pub(super) http: Arc<Http>,
-    pub(super) routes: Router,
+pub(super) struct LocalReads<'a> {
+    /// The context with the dispatch of the follower.
+    pub(super) http: Http,
+    pub(super) routes: &'a Router,
 }
 
 /// Why the leader must get a read.
@@ -47,7 +48,7 @@ pub(super) struct Login {
     client: Option<SocketAddr>,
 }
 
-impl LocalReads {
+impl LocalReads<'_> {
     /// Answers a request that may be a read of this data cluster.
     pub(super) async fn answer(
         &self,
@@ -56,7 +57,7 @@ impl LocalReads {
         body: &Bytes,
     ) -> Result<Response, Declined> {
         let dispatch = &self.http.dispatch;
-        let followed = dispatch.clusters.followed(cluster);
+        let followed = dispatch.cluster.followed();
         if !followed.is_some_and(|it| it.replicas.has_current_catalog()) {
             return Err(Declined::Other);
         }
@@ -64,6 +65,7 @@ impl LocalReads {
         caller.place = Place::Follower(cluster);
         let mut request = Request::from_parts(parts.clone(), Body::from(body.clone()));
         request.extensions_mut().insert(caller);
+        request.extensions_mut().insert(self.http.clone());
         let response = route(self.routes.clone(), request).await;
         let status = response.status();
         // A statement that has used up its time is not run again.
@@ -90,9 +92,10 @@ impl LocalReads {
                 let user = catalog.user_named(&user).filter(|it| !it.options.no_login);
                 let user = user.ok_or(Declined::Other)?.clone();
                 let client = audit::client(&parts.extensions);
-                let is_known = self.http.passwords.is_verified(&user, &password);
+                let is_known = self.http.node.passwords.is_verified(&user, &password);
                 if self
                     .http
+                    .node
                     .logins
                     .may_skip_leader(client, &user.name, is_known)
                 {
@@ -116,8 +119,15 @@ impl LocalReads {
             client,
         } = login;
         let known = user.verifier.as_ref().map(|verifier| (user.id, verifier));
-        if self.http.passwords.check(known, password).await.is_ok() {
-            self.http.logins.note_accepted(client, &user.name);
+        if self
+            .http
+            .node
+            .passwords
+            .check(known, password)
+            .await
+            .is_ok()
+        {
+            self.http.node.logins.note_accepted(client, &user.name);
         }
     }
 }

@@ -3,21 +3,20 @@
 
 mod page;
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use axum::extract::State;
 use pyql_base::error::Kind;
 use pyql_base::metrics::Metrics;
-use pyql_dispatch::Dispatch;
-use pyql_manager::{Manager, Quorum};
+use pyql_dispatch::{Dispatch, NodeParts};
+use pyql_log::Log;
+use pyql_manager::Quorum;
 
 use super::Http;
 
 use page::{ConstHistogram, Labels, MetricsPage, label};
 
 /// Renders what the node has counted, and what it knows of the group.
-pub(super) async fn render(State(http): State<Arc<Http>>) -> String {
+pub(super) async fn render(http: Http) -> String {
     let quorum = http.recent_quorum().await;
     let dispatch = &http.dispatch;
     let mut page = MetricsPage::new();
@@ -26,10 +25,8 @@ pub(super) async fn render(State(http): State<Arc<Http>>) -> String {
     errors(&mut page, dispatch.metrics());
     node(&mut page, dispatch, &quorum);
     replicas(&mut page, dispatch);
-    if let Ok(manager) = dispatch.manager() {
-        lag(&mut page, dispatch, manager);
-        activity(&mut page, dispatch);
-    }
+    lag(&mut page, dispatch);
+    activity(&mut page, dispatch);
     page.encode()
 }
 
@@ -83,7 +80,7 @@ fn counts(page: &mut MetricsPage, metrics: &Metrics) {
         page.counter(name, help, counter.load(Ordering::Relaxed));
     }
     let leads = metrics.leader.load(Ordering::Relaxed);
-    page.gauge("leader", "Whether this node leads", leads);
+    page.gauge("leader", "Whether this node leads the system group", leads);
 }
 
 fn errors(page: &mut MetricsPage, metrics: &Metrics) {
@@ -102,7 +99,8 @@ fn errors(page: &mut MetricsPage, metrics: &Metrics) {
 
 fn node(page: &mut MetricsPage, dispatch: &Dispatch, quorum: &Quorum) {
     let view = dispatch.group.quorum_view();
-    let log = &dispatch.group.log;
+    let (log, logs) = (&dispatch.group.log, &dispatch.group.parts.logs);
+    let kept = |log: &Log| (log.position().applied.0 + 1).saturating_sub(log.first_index().0);
     page.gauge(
         "in_quorum",
         "Whether this node is part of a majority with a leader",
@@ -127,7 +125,7 @@ fn node(page: &mut MetricsPage, dispatch: &Dispatch, quorum: &Quorum) {
     page.gauge(
         "nodes_missing",
         "Nodes that do not answer this one",
-        log.missing().len(),
+        log.node.neighbours.missing().len(),
     );
     page.gauge(
         "log_applied_index",
@@ -136,13 +134,17 @@ fn node(page: &mut MetricsPage, dispatch: &Dispatch, quorum: &Quorum) {
     );
     page.gauge(
         "log_entries",
-        "Entries that its log keeps",
-        (view.applied + 1).saturating_sub(log.first_index().0),
+        "Entries that its logs keep",
+        logs.all()
+            .iter()
+            .chain([&logs.system])
+            .map(|it| kept(it))
+            .sum::<u64>(),
     );
     page.gauge(
         "disk_full",
         "Whether its disk is too full for writes",
-        u32::from(log.check_disk_space().is_err()),
+        u32::from(log.node.check_disk_space().is_err()),
     );
     let ends = *dispatch.metrics().certificate_ends.lock();
     page.gauges(
@@ -153,12 +155,17 @@ fn node(page: &mut MetricsPage, dispatch: &Dispatch, quorum: &Quorum) {
 }
 
 fn replicas(page: &mut MetricsPage, dispatch: &Dispatch) {
-    let catalog = dispatch.catalog();
+    let states = Vec::from_iter(
+        dispatch
+            .group
+            .parts
+            .logs
+            .all()
+            .iter()
+            .filter_map(|log| log.cluster()),
+    );
     let now = dispatch.runtime().unix_micros();
-    let replicas = catalog
-        .clusters
-        .values()
-        .flat_map(|it| it.replicas.values());
+    let replicas = states.iter().flat_map(|it| it.replicas.values());
     let states = replicas.clone().map(|replica| {
         let labels = [
             label("replica", replica.id),
@@ -194,15 +201,38 @@ fn replicas(page: &mut MetricsPage, dispatch: &Dispatch) {
     page.counters("replica_reads", help, reads);
 }
 
-fn lag(page: &mut MetricsPage, dispatch: &Dispatch, manager: &Manager) {
-    let nodes = dispatch.group.log.followers().into_iter();
-    let nodes = nodes.filter_map(|(id, follower)| Some((label("node_id", id), follower.behind?)));
-    page.gauges("node_lag_entries", "Log entries that a node lacks", nodes);
-    let clusters = dispatch.clusters.all();
-    let replicas: Vec<_> = clusters
-        .iter()
-        .flat_map(|it| manager.replicas_of(it))
-        .collect();
+fn lag(page: &mut MetricsPage, dispatch: &Dispatch) {
+    let NodeParts { logs, .. } = &*dispatch.group.parts;
+    let nodes = logs.system.followers().into_iter();
+    let nodes =
+        nodes.filter_map(|(id, follower)| Some((label("node_id", id.node), follower.behind?)));
+    page.gauges(
+        "node_lag_entries",
+        "Entries of the system log that a node lacks",
+        nodes,
+    );
+    let leading = dispatch.services.all_leading();
+    let managers = Vec::from_iter(leading.iter().filter_map(|it| it.manager().ok()));
+    page.gauge(
+        "clusters",
+        "Data clusters with a member on this node",
+        logs.all().len(),
+    );
+    page.gauge(
+        "clusters_led",
+        "Data clusters that this node leads",
+        managers.len(),
+    );
+    let cut_off = logs
+        .all()
+        .into_iter()
+        .filter(|it| it.isolation().borrow().check().is_err());
+    page.gauge(
+        "clusters_without_quorum",
+        "Data clusters in which this node is cut off",
+        cut_off.count(),
+    );
+    let replicas = Vec::from_iter(managers.iter().flat_map(|it| it.replicas()));
     let lags = replicas
         .iter()
         .filter_map(|replica| Some((label("replica", replica.id?), replica.behind)));
@@ -214,7 +244,9 @@ fn lag(page: &mut MetricsPage, dispatch: &Dispatch, manager: &Manager) {
         "Replicas that may answer strong reads",
         leases.count(),
     );
-    let stalled = clusters.iter().filter(|it| it.replicas.is_stalled());
+    let stalled = managers
+        .iter()
+        .filter(|it| it.cluster.replicas.is_stalled());
     page.gauge(
         "clusters_stalled",
         "Data clusters whose last replica in sync fails",
@@ -223,7 +255,7 @@ fn lag(page: &mut MetricsPage, dispatch: &Dispatch, manager: &Manager) {
 }
 
 fn activity(page: &mut MetricsPage, dispatch: &Dispatch) {
-    let sessions = dispatch.registry().views();
+    let sessions = dispatch.services.sessions.views();
     let states = ["active", "idle", "idle in transaction"].map(|state| {
         let count = sessions
             .iter()
@@ -231,9 +263,9 @@ fn activity(page: &mut MetricsPage, dispatch: &Dispatch) {
             .count();
         (label("state", state), count)
     });
-    let help = "Sessions of the PostgreSQL clients of all nodes";
+    let help = "Sessions in the data clusters that this node leads";
     page.gauges("sessions", help, states);
-    let open = pyql_dispatch::transactions::views(&dispatch.clusters.all(), &sessions);
+    let open = pyql_dispatch::transactions::views(&dispatch.group.parts.all_led(), &sessions);
     let ages = open.iter().filter_map(|it| it.seconds);
     page.gauge(
         "transactions_open",

@@ -14,11 +14,11 @@ use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::Request;
 use hyper::body::{Frame, Incoming};
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_dispatch::serving::Serving;
-use pyql_frontend::leaders::leader_of;
+use pyql_dispatch::leaders::LeaderFinder;
+use pyql_dispatch::{GroupId, NodeParts};
 use pyql_peer as peer;
 use pyql_session::ClientInfo;
-use pyql_types::id::{ClusterId, Index, NodeId};
+use pyql_types::id::{Index, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -26,6 +26,9 @@ use super::body::MAX_BODY_BYTES;
 
 /// The header with an [`RelayAttempt`], which only nodes may send.
 pub(super) const ATTEMPT: HeaderName = HeaderName::from_static("pyql-attempt");
+
+/// The header with the [`Addressee`] of a request that is passed on.
+pub(super) const ADDRESSEE: HeaderName = HeaderName::from_static("pyql-addressee");
 
 /// The header with the [`ClientInfo`] of a request that is passed on.
 const CLIENT: HeaderName = HeaderName::from_static("pyql-client");
@@ -56,12 +59,29 @@ const BODY_MAX: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(25);
 const RETRIES_MAX: Duration = Duration::from_secs(5);
 
+/// In which role a node is to answer a request of another.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) enum Addressee {
+    #[default]
+    Node,
+    LeaderOf(GroupId),
+}
+
+impl Addressee {
+    pub(super) fn of(headers: &HeaderMap) -> Addressee {
+        let told = headers
+            .get(ADDRESSEE)
+            .and_then(|it| serde_json::from_slice(it.as_bytes()).ok());
+        told.unwrap_or_default()
+    }
+}
+
 /// One attempt to relay a request to the leader.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct RelayAttempt {
     /// A random number that all attempts of a request share.
     pub(super) key: u64,
-    /// How far the sender had applied the log before the first attempt.
+    /// An index that the log had reached before the first attempt.
     pub(super) since: Index,
     /// The fencing index of the only term in which this attempt may run.
     pub(super) fencing_index: Index,
@@ -89,6 +109,15 @@ enum AttemptFailure {
     Lost,
 }
 
+impl AttemptFailure {
+    fn into_error(self) -> Error {
+        match self {
+            AttemptFailure::Lost => lost(),
+            AttemptFailure::Refused(_) => unreachable(),
+        }
+    }
+}
+
 /// The answer to an attempt that is not for the term of this node.
 pub(super) fn refusal(fencing_index: Option<Index>) -> Response {
     (
@@ -98,40 +127,77 @@ pub(super) fn refusal(fencing_index: Option<Index>) -> Response {
         .into_response()
 }
 
-/// Returns the answer of the node that leads the request's data cluster, or else the group. Fails
-/// with 08007 if the request may have changed something, and otherwise with 57P03.
+/// Prepares the headers of a client's request for another node.
+fn address(parts: &mut Parts, addressee: Addressee) {
+    remove_connection_headers(&mut parts.headers);
+    let client = serde_json::to_string(&parts.extensions.get::<ClientInfo>());
+    for (name, text) in [
+        (CLIENT, client),
+        (ADDRESSEE, serde_json::to_string(&addressee)),
+    ] {
+        // The client may have sent this header itself.
+        parts.headers.remove(&name);
+        if let Some(value) = text.ok().and_then(|it| it.parse().ok()) {
+            parts.headers.insert(name, value);
+        }
+    }
+}
+
+/// Returns the answer of a certain node. Fails like [`pass_on`].
+pub(super) async fn pass_to(
+    node: &NodeParts,
+    target: NodeId,
+    mut parts: Parts,
+    body: peer::Body,
+) -> Result<Response> {
+    address(&mut parts, Addressee::Node);
+    let neighbours = &node.logs.node.neighbours;
+    let lost = async {
+        drop(
+            neighbours
+                .changes()
+                .wait_for(|()| neighbours.is_missing(target))
+                .await,
+        )
+    };
+    send(node, target, Request::from_parts(parts, body), lost)
+        .await
+        .map_err(AttemptFailure::into_error)
+}
+
+/// Returns the answer of the node that leads a group. Fails with 08007 if the request may have
+/// changed something, and otherwise with 57P03.
 pub(super) async fn pass_on(
-    serving: &Serving,
-    cluster: Option<ClusterId>,
+    node: &NodeParts,
+    finder: &LeaderFinder,
     mut parts: Parts,
     body: RelayedBody<'_>,
 ) -> Result<Response> {
-    remove_connection_headers(&mut parts.headers);
-    // The client may have sent this header itself.
-    parts.headers.remove(CLIENT);
-    let client = serde_json::to_string(&parts.extensions.get::<ClientInfo>());
-    if let Some(client) = client.ok().and_then(|text| text.parse().ok()) {
-        parts.headers.insert(CLIENT, client);
-    }
+    address(&mut parts, Addressee::LeaderOf(finder.group));
+    let leader = finder.find_node().await?;
     let (body, _share) = match body {
         RelayedBody::Buffered(body, share) => (body, share),
         RelayedBody::TooLong(body) => {
-            let request = Request::from_parts(parts, body);
-            let sent = send(serving, leader_for(serving, cluster).await?, request).await;
-            return sent.map_err(|failed| match failed {
-                AttemptFailure::Lost => lost(),
-                AttemptFailure::Refused(_) => unreachable(),
-            });
+            let sent = send(
+                node,
+                leader,
+                Request::from_parts(parts, body),
+                finder.replaced(leader),
+            )
+            .await;
+            return sent
+                .inspect_err(|_| finder.refused(leader))
+                .map_err(AttemptFailure::into_error);
         }
     };
-    let since = serving.parts().log.state().applied;
+    let since = finder.position().applied;
     let mut attempt = RelayAttempt {
         key: rand::random(),
         since,
         fencing_index: Index(0),
         lost: None,
     };
-    let answer = send_until_answered(serving, cluster, &parts, &body, &mut attempt).await;
+    let answer = send_until_answered(node, finder, &parts, &body, &mut attempt).await;
     match answer {
         // Only an error of the statement itself shows that the earlier attempt has failed, too.
         Ok(answer)
@@ -143,14 +209,6 @@ pub(super) async fn pass_on(
         }
         Err(_) if attempt.lost.is_some() => Err(lost()),
         answer => answer,
-    }
-}
-
-/// Returns the node that leads the data cluster of a request, or the group if it names none.
-async fn leader_for(serving: &Serving, cluster: Option<ClusterId>) -> Result<NodeId> {
-    match cluster {
-        Some(cluster) => leader_of(serving, cluster).await,
-        None => serving.known_leader().await,
     }
 }
 
@@ -167,6 +225,13 @@ impl RelayedBody<'_> {
         match self {
             RelayedBody::Buffered(bytes, _) => Some(bytes),
             RelayedBody::TooLong(_) => None,
+        }
+    }
+
+    pub(super) fn into_body(self) -> peer::Body {
+        match self {
+            RelayedBody::Buffered(bytes, _) => peer::body(bytes.into()),
+            RelayedBody::TooLong(body) => body,
         }
     }
 }
@@ -203,14 +268,13 @@ async fn buffer(mut body: Incoming, room: &Semaphore) -> Option<RelayedBody<'_>>
 }
 
 async fn send_until_answered(
-    serving: &Serving,
-    cluster: Option<ClusterId>,
+    node: &NodeParts,
+    finder: &LeaderFinder,
     parts: &Parts,
     body: &[u8],
     attempt: &mut RelayAttempt,
 ) -> Result<Response> {
-    let log = &serving.parts().log;
-    let runtime = &serving.parts().runtime;
+    let runtime = &node.runtime;
     let path: Vec<&str> = parts.uri.path().split('/').collect();
     let only_reads = parts.method == Method::GET;
     let is_recorded = matches!(
@@ -222,8 +286,8 @@ async fn send_until_answered(
     );
     let mut deadline = None;
     while deadline.is_none_or(|it| runtime.now() < it) {
-        let leader = leader_for(serving, cluster).await?;
-        let fencing_entry = log.state().fencing_entry;
+        let leader = finder.find_node().await?;
+        let fencing_entry = finder.position().fencing_entry;
         attempt.fencing_index = attempt
             .fencing_index
             .max(fencing_entry.map_or(Index(0), |it| it.index));
@@ -239,7 +303,7 @@ async fn send_until_answered(
                 ATTEMPT,
                 text.ok_or_else(|| Error::internal("an attempt cannot be encoded"))?,
             );
-            match send(serving, leader, request).await {
+            match send(node, leader, request, finder.replaced(leader)).await {
                 Ok(answer) => return Ok(answer),
                 Err(AttemptFailure::Refused(told)) => {
                     attempt.fencing_index = attempt.fencing_index.max(told)
@@ -251,26 +315,28 @@ async fn send_until_answered(
                 Err(AttemptFailure::Lost) => return Err(lost()),
             }
         }
+        finder.refused(leader);
         deadline.get_or_insert(runtime.now() + RETRIES_MAX);
         runtime.sleep(RETRY).await;
     }
     Err(unreachable())
 }
 
+/// Sends a request once, and gives up when `lost` completes.
 async fn send(
-    serving: &Serving,
-    leader: NodeId,
+    node: &NodeParts,
+    target: NodeId,
     request: Request<peer::Body>,
+    lost: impl Future<Output = ()>,
 ) -> Result<Response, AttemptFailure> {
-    let peers = serving
-        .parts()
+    let peers = node
         .peers
         .as_ref()
         .ok_or(AttemptFailure::Refused(Index(0)))?;
     let answered = tokio::select! {
         biased;
-        answered = peers.forward(leader, request) => answered,
-        () = serving.replaced(leader) => return Err(AttemptFailure::Lost),
+        answered = peers.forward(target, request) => answered,
+        () = lost => return Err(AttemptFailure::Lost),
     };
     match answered {
         Ok(answer) if answer.status() == StatusCode::MISDIRECTED_REQUEST => {

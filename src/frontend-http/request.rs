@@ -10,8 +10,10 @@ use pyql_auth::header::Credentials;
 use pyql_auth::ticket::Ticket;
 use pyql_auth::token::{Purpose, TokenError};
 use pyql_auth::{account, token};
+use pyql_base::error::Error;
 use pyql_catalog::schema::Table;
-use pyql_catalog::{Catalog, Cluster, SYSTEM_CLUSTER, User};
+use pyql_catalog::{Catalog, Cluster, ClusterState, SYSTEM_CLUSTER, User};
+use pyql_manager::Quorum;
 use pyql_planner::pyql;
 use pyql_session::ClientInfo;
 use pyql_types::id::{ClusterId, UserId};
@@ -49,7 +51,7 @@ pub(super) struct RestCaller {
 }
 
 /// Authentication level `pyql`: administrators, on a node that is in quorum.
-pub(super) struct Admin;
+pub(super) struct Admin(pub(super) Arc<User>);
 
 /// Like level `cluster`, but also accepts join tokens.
 pub(super) struct Joiner(pub(super) RestCaller);
@@ -74,27 +76,48 @@ pub(super) enum Creation {
 pub(super) enum NamedCluster {
     /// The system cluster.
     System,
-    Data(Arc<Cluster>),
+    Data(ServedCluster),
 }
 
-impl FromRequestParts<Arc<Http>> for RestCaller {
+/// The data cluster of the group to which a request was routed.
+pub(super) struct ServedCluster {
+    pub(super) entry: Arc<Cluster>,
+    pub(super) state: Arc<ClusterState>,
+}
+
+impl ServedCluster {
+    /// Fails with 503 if the request was routed elsewhere, because a name has changed meanwhile.
+    pub(super) fn of(http: &Http, entry: &Arc<Cluster>) -> Result<ServedCluster, Failure> {
+        let state = http
+            .dispatch
+            .group
+            .log
+            .cluster()
+            .filter(|it| it.id == entry.id);
+        let changed = || Error::unavailable(format!("cluster {} has just changed", entry.name));
+        Ok(ServedCluster {
+            state: state.ok_or_else(|| Failure::read(&changed()))?,
+            entry: entry.clone(),
+        })
+    }
+}
+
+impl FromRequestParts<()> for RestCaller {
     type Rejection = Failure;
 
-    async fn from_request_parts(
-        parts: &mut Parts,
-        http: &Arc<Http>,
-    ) -> Result<RestCaller, Failure> {
+    async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<RestCaller, Failure> {
+        let http = &Http::of(parts)?;
         // A follower has authenticated the client of a read under its lease.
         if let Some(caller) = parts.extensions.remove::<RestCaller>() {
             return Ok(caller);
         }
-        let mut quorum = http.recent_quorum().await;
         // The users and all else in the catalog may be outdated on a deposed leader.
-        if quorum.in_quorum && http.dispatch.group.confirm_lead().await.is_err() {
-            quorum.in_quorum = false;
-            quorum.ready = false;
-        }
-        if !quorum.in_quorum {
+        if http.dispatch.group.confirm_lead().await.is_err() {
+            let quorum = Quorum {
+                in_quorum: false,
+                ready: false,
+                ..http.check_quorum().await
+            };
             let body = json!({
                 "message": format!("node {} is not in quorum", quorum.node),
                 "quorum": quorum_json(&quorum),
@@ -107,25 +130,23 @@ impl FromRequestParts<Arc<Http>> for RestCaller {
     }
 }
 
-impl FromRequestParts<Arc<Http>> for Admin {
+impl FromRequestParts<()> for Admin {
     type Rejection = Failure;
 
-    async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Admin, Failure> {
-        let caller = RestCaller::from_request_parts(parts, http).await?;
+    async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<Admin, Failure> {
+        let caller = RestCaller::from_request_parts(parts, &()).await?;
         if !account::is_admin(&caller.user) {
             return Err(Failure::unauthorized());
         }
-        Ok(Admin)
+        Ok(Admin(caller.user))
     }
 }
 
-impl FromRequestParts<Arc<Http>> for AdminWithoutQuorum {
+impl FromRequestParts<()> for AdminWithoutQuorum {
     type Rejection = Failure;
 
-    async fn from_request_parts(
-        parts: &mut Parts,
-        http: &Arc<Http>,
-    ) -> Result<AdminWithoutQuorum, Failure> {
+    async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<AdminWithoutQuorum, Failure> {
+        let http = &Http::of(parts)?;
         let (caller, purpose) = authenticate(http, parts).await?;
         refuse_join(purpose)?;
         if !account::is_admin(&caller.user) {
@@ -135,19 +156,21 @@ impl FromRequestParts<Arc<Http>> for AdminWithoutQuorum {
     }
 }
 
-impl FromRequestParts<Arc<Http>> for KnownUser {
+impl FromRequestParts<()> for KnownUser {
     type Rejection = Failure;
 
-    async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<KnownUser, Failure> {
+    async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<KnownUser, Failure> {
+        let http = &Http::of(parts)?;
         let (caller, purpose) = authenticate(http, parts).await?;
         refuse_join(purpose).map(|()| KnownUser(caller.user))
     }
 }
 
-impl FromRequestParts<Arc<Http>> for Joiner {
+impl FromRequestParts<()> for Joiner {
     type Rejection = Failure;
 
-    async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Joiner, Failure> {
+    async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<Joiner, Failure> {
+        let http = &Http::of(parts)?;
         let confirmed = http.dispatch.group.confirm_lead().await;
         confirmed.map_err(|error| Failure::read(&error))?;
         let (caller, purpose) = authenticate(http, parts).await?;
@@ -155,7 +178,7 @@ impl FromRequestParts<Arc<Http>> for Joiner {
             && let Ok(Credentials::Token(text)) = credentials(&parts.headers)
             && let Some(id) = token::listed_id(&text)
         {
-            let path = Path::<String>::from_request_parts(parts, http).await;
+            let path = Path::<String>::from_request_parts(parts, &()).await;
             let Path(cluster) = path.map_err(|_| Failure::unauthorized())?;
             check_listed(&http.dispatch.catalog(), id, &cluster)?;
         }
@@ -163,15 +186,13 @@ impl FromRequestParts<Arc<Http>> for Joiner {
     }
 }
 
-impl FromRequestParts<Arc<Http>> for LocalService {
+impl FromRequestParts<()> for LocalService {
     type Rejection = Failure;
 
-    async fn from_request_parts(
-        parts: &mut Parts,
-        http: &Arc<Http>,
-    ) -> Result<LocalService, Failure> {
+    async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<LocalService, Failure> {
+        let http = &Http::of(parts)?;
         if let Ok(Credentials::Token(text)) = credentials(&parts.headers)
-            && let Ok(checked) = token::check(&http.local_key, &text, now())
+            && let Ok(checked) = token::check(&http.node.local_key, &text, now())
             && checked.purpose == Purpose::Use
         {
             return Ok(LocalService);
@@ -181,25 +202,33 @@ impl FromRequestParts<Arc<Http>> for LocalService {
     }
 }
 
-impl FromRequestParts<Arc<Http>> for Creation {
+impl FromRequestParts<()> for Creation {
     type Rejection = Failure;
 
-    async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Creation, Failure> {
+    async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<Creation, Failure> {
+        let http = &Http::of(parts)?;
         let Some(attempt) = RelayAttempt::of(&parts.headers) else {
             return Ok(Creation::Due(None));
         };
-        if attempt.lost.is_some() {
-            let log = &http.dispatch.group.log;
-            let found = log.record_of_session(attempt.key, attempt.since);
-            if found.map_err(|error| Failure::read(&error))?.is_some() {
-                return Ok(Creation::Done);
-            }
-        }
-        Ok(Creation::Due(Some(Relayed {
+        let request = Relayed {
             session: attempt.key,
             request: 0,
             is_first: true,
-        })))
+        };
+        let is_done = async {
+            let log = &http.dispatch.group.log;
+            Ok(attempt.lost.is_some()
+                && log.record_of_session(attempt.key, attempt.since)?.is_some()
+                && http.dispatch.admin().was_logged(request).await?)
+        };
+        let is_done = is_done
+            .await
+            .map_err(|error: Error| Failure::read(&error))?;
+        Ok(if is_done {
+            Creation::Done
+        } else {
+            Creation::Due(Some(request))
+        })
     }
 }
 
@@ -232,7 +261,7 @@ async fn authenticate(http: &Http, parts: &Parts) -> Result<(RestCaller, Purpose
     // The console accepts only its sessions, and other routes do not accept them.
     let (user, id, purpose) = if parts.uri.path().starts_with("/console/") {
         let checked = check_ticket(&http.dispatch.catalog(), headers);
-        itself(audit::end_login(&http.logins, parts, None, checked).await?)
+        itself(audit::end_login(&http.node.logins, parts, None, checked).await?)
     } else {
         match credentials(headers)? {
             Credentials::Password { user, password } => {
@@ -240,7 +269,7 @@ async fn authenticate(http: &Http, parts: &Parts) -> Result<(RestCaller, Purpose
             }
             Credentials::Token(text) => {
                 let checked = check_token(&http.dispatch.catalog(), &text);
-                audit::end_login(&http.logins, parts, None, checked).await?
+                audit::end_login(&http.node.logins, parts, None, checked).await?
             }
         }
     };
@@ -263,11 +292,11 @@ pub(super) async fn check_password(
     let known = user
         .as_ref()
         .and_then(|user| Some((user.id, user.verifier.as_ref()?)));
-    let checked = http.passwords.check(known, text).await.and_then(|()| {
+    let checked = http.node.passwords.check(known, text).await.and_then(|()| {
         user.filter(|it| !it.options.no_login)
             .ok_or_else(wrong_password)
     });
-    audit::end_login(&http.logins, parts, Some(name), checked).await
+    audit::end_login(&http.node.logins, parts, Some(name), checked).await
 }
 
 pub(super) fn check_token(
@@ -344,7 +373,9 @@ impl RestCaller {
         }
         match catalog.clusters_named(name, &self.user).as_slice() {
             [found] if !self.place.allows(found.id) => Err(declined()),
-            [found] if found.admits(self.user.id) => Ok(NamedCluster::Data((*found).clone())),
+            [found] if found.admits(self.user.id) => {
+                ServedCluster::of(http, found).map(NamedCluster::Data)
+            }
             [first, _, ..] if first.admits(self.user.id) => Err(Failure::warning(
                 StatusCode::CONFLICT,
                 format!("several users share a cluster {name}; use owner%2F{name}"),
@@ -365,23 +396,21 @@ impl RestCaller {
 }
 
 /// Finds a data cluster by its id, for routes of level `pyql`.
-pub(super) fn cluster_of(catalog: &Catalog, text: &str) -> Result<NamedCluster, Failure> {
+pub(super) fn cluster_of(http: &Http, text: &str) -> Result<NamedCluster, Failure> {
+    let catalog = http.dispatch.catalog();
     let id = Uuid::parse_str(text)
         .map(ClusterId)
         .map_err(|_| Failure::error(StatusCode::BAD_REQUEST, "expected the uuid of a cluster"))?;
     if catalog.system_cluster == Some(id) {
         return Ok(NamedCluster::System);
     }
-    catalog
-        .cluster(id)
-        .cloned()
-        .map(NamedCluster::Data)
-        .ok_or_else(|| Failure::warning(StatusCode::NOT_FOUND, format!("no cluster with id {id}")))
+    let missing = || Failure::warning(StatusCode::NOT_FOUND, format!("no cluster with id {id}"));
+    ServedCluster::of(http, catalog.cluster(id).ok_or_else(missing)?).map(NamedCluster::Data)
 }
 
 /// Finds a table of the data cluster that the request calls `name`.
 pub(super) fn find_table<'a>(
-    cluster: &'a Cluster,
+    cluster: &'a ClusterState,
     name: &str,
     table: &str,
 ) -> Result<&'a Arc<Table>, Failure> {

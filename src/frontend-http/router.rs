@@ -1,28 +1,26 @@
 //! Joins the routes of all parts of the API.
 
-use std::sync::Arc;
-
 use axum::http::StatusCode;
 use axum::{Router, middleware};
 
 use super::server::around;
-use super::{Http, backups, checkup, clusters, console, join, rows, status, system, users};
+use super::{backups, checkup, clusters, console, join, placement, rows, status, system, users};
 
 /// Returns all routes with their common middleware.
-pub(super) fn router(http: Arc<Http>) -> Router {
+pub(super) fn router() -> Router {
     routes()
         .fallback(|| async { StatusCode::NOT_FOUND })
-        .with_state(http)
         .layer(middleware::from_fn(around))
 }
 
-fn routes() -> Router<Arc<Http>> {
+fn routes() -> Router {
     Router::new()
         .merge(rows::routes())
         .merge(users::routes())
         .merge(clusters::routes())
         .merge(checkup::routes())
         .merge(join::routes())
+        .merge(placement::routes())
         .merge(system::routes())
         .merge(status::routes())
         .merge(console::routes())

@@ -4,15 +4,13 @@
 //! depending on the method. One handler per method therefore distinguishes
 //! them.
 
-use std::sync::Arc;
-
 use axum::Router;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::get;
 use pyql_base::error::{Error, Result};
-use pyql_catalog::Cluster;
+use pyql_catalog::ClusterState;
 use pyql_planner::pyql;
 use pyql_planner::pyql::{Json, RowSelection, WriteKind};
 use pyql_session::Reply;
@@ -22,11 +20,11 @@ use super::body::{Body, with_io};
 use super::encode::RowEncoder;
 use super::error::{Failure, ok};
 use super::place::declined;
-use super::request::{NamedCluster, RestCaller, find_table};
+use super::request::{NamedCluster, RestCaller, ServedCluster, find_table};
 use super::write::{RunningStatement, TableWrite, start};
 use super::{Http, clusters, stream, system, views};
 
-pub(super) fn routes() -> Router<Arc<Http>> {
+pub(super) fn routes() -> Router {
     Router::new()
         .route(
             "/cluster/{cluster}/table/{table}",
@@ -42,7 +40,7 @@ type Names = Path<(String, String)>;
 type NamesAndWord = Path<(String, String, String)>;
 
 async fn get_table(
-    State(http): State<Arc<Http>>,
+    http: Http,
     caller: RestCaller,
     Path((cluster, table)): Names,
 ) -> Result<Response, Failure> {
@@ -50,7 +48,7 @@ async fn get_table(
 }
 
 async fn post_table(
-    State(http): State<Arc<Http>>,
+    http: Http,
     caller: RestCaller,
     Path((cluster, table)): Names,
     body: Body,
@@ -63,7 +61,7 @@ async fn post_table(
 }
 
 async fn put_table(
-    State(http): State<Arc<Http>>,
+    http: Http,
     caller: RestCaller,
     Path((cluster, table)): Names,
     body: Body,
@@ -73,7 +71,7 @@ async fn put_table(
 }
 
 async fn get_word(
-    State(http): State<Arc<Http>>,
+    http: Http,
     caller: RestCaller,
     Path((cluster, table, word)): NamesAndWord,
 ) -> Result<Response, Failure> {
@@ -87,7 +85,7 @@ async fn get_word(
 }
 
 async fn post_word(
-    State(http): State<Arc<Http>>,
+    http: Http,
     caller: RestCaller,
     Path((cluster, table, word)): NamesAndWord,
     body: Body,
@@ -114,7 +112,7 @@ async fn post_word(
 }
 
 async fn delete_word(
-    State(http): State<Arc<Http>>,
+    http: Http,
     caller: RestCaller,
     Path((cluster, table, word)): NamesAndWord,
 ) -> Result<Response, Failure> {
@@ -133,7 +131,7 @@ enum Route {
 }
 
 async fn read(
-    http: &Arc<Http>,
+    http: &Http,
     caller: &RestCaller,
     name: &str,
     table: &str,
@@ -141,7 +139,7 @@ async fn read(
 ) -> Result<Response, Failure> {
     let cluster = match caller.home(http, name)? {
         NamedCluster::System => return Box::pin(views::read(http, table, &wanted)).await,
-        NamedCluster::Data(cluster) => cluster,
+        NamedCluster::Data(cluster) => cluster.state,
     };
     let definition = find_table(&cluster, name, table)?;
     if wanted.is_without_selection() {
@@ -164,7 +162,7 @@ async fn read(
 }
 
 async fn write(
-    http: &Arc<Http>,
+    http: &Http,
     caller: &RestCaller,
     name: &str,
     table: &str,
@@ -172,8 +170,8 @@ async fn write(
     body: &Body,
 ) -> Result<Response, Failure> {
     let cluster = match caller.home(http, name)? {
-        NamedCluster::System => return views::write(http, table, &change, body).await,
-        NamedCluster::Data(cluster) => cluster,
+        NamedCluster::System => return views::write(http, caller, table, &change, body).await,
+        NamedCluster::Data(cluster) => cluster.state,
     };
     let definition = find_table(&cluster, name, table)?;
     let input = match change {
@@ -187,7 +185,6 @@ async fn write(
         http,
         caller,
         name,
-        cluster: &cluster,
         table,
         body,
     };
@@ -198,7 +195,7 @@ async fn write(
 fn config(http: &Http, caller: &RestCaller, name: &str, table: &str) -> Result<Response, Failure> {
     let description = match caller.home(http, name)? {
         NamedCluster::System => views::describe(&views::RestSystemTable::named(table)?.table()),
-        NamedCluster::Data(cluster) => {
+        NamedCluster::Data(ServedCluster { state: cluster, .. }) => {
             let definition = find_table(&cluster, name, table)?;
             pyql::describe(&cluster.schema, definition)
         }
@@ -210,7 +207,7 @@ fn config(http: &Http, caller: &RestCaller, name: &str, table: &str) -> Result<R
 fn bad_input(
     change: WriteKind<'_>,
     route: Route,
-    cluster: &Cluster,
+    cluster: &ClusterState,
     table: &str,
     why: &str,
 ) -> Failure {

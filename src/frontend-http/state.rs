@@ -3,23 +3,34 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
 use parking_lot::Mutex;
 use pyql_backup::Backups;
+use pyql_base::error::Error;
+use pyql_catalog::User;
 use pyql_dispatch::Dispatch;
 use pyql_frontend::logins::Logins;
-use pyql_manager::{Manager, Quorum};
+use pyql_manager::admin::CatalogAdmin;
+use pyql_manager::{ClusterManager, Quorum};
 
 use super::credentials::Passwords;
 use super::error::Failure;
 use super::plans::PlanCache;
 
-/// How long the result of a quorum check is reused. This is safe because reads
-/// and writes check the leadership again themselves.
+/// How long the result of a quorum check is reused for the metrics.
 const QUORUM_AGE: Duration = Duration::from_secs(1);
 
-/// The state that all requests of a term share.
+/// The context of a request, which it carries as an extension.
+#[derive(Clone)]
 pub(crate) struct Http {
+    /// The dispatch of the group to which the request was routed.
     pub(crate) dispatch: Arc<Dispatch>,
+    pub(crate) node: Arc<NodeState>,
+}
+
+/// The state that all requests on a node share.
+pub(crate) struct NodeState {
     pub(crate) backups: Backups,
     pub(crate) passwords: Passwords,
     pub(crate) logins: Arc<Logins>,
@@ -30,33 +41,52 @@ pub(crate) struct Http {
     quorum: Mutex<Option<(Instant, Quorum)>>,
 }
 
-impl Http {
-    pub(crate) fn new(
-        dispatch: Arc<Dispatch>,
-        local_key: [u8; 32],
-        logins: Arc<Logins>,
-    ) -> Arc<Http> {
-        Arc::new(Http {
-            backups: Backups::new(dispatch.clone()),
-            dispatch,
+impl NodeState {
+    pub(crate) fn new(logins: Arc<Logins>) -> Arc<NodeState> {
+        Arc::new(NodeState {
+            backups: Backups::default(),
             passwords: Passwords::new(rand::random()),
             logins,
-            local_key,
+            local_key: rand::random(),
             plans: PlanCache::new(),
             quorum: Mutex::new(None),
         })
     }
+}
 
-    /// Returns the parts that manage the group, which a follower does not have.
-    pub(crate) fn manager(&self) -> Result<&Arc<Manager>, Failure> {
+impl FromRequestParts<()> for Http {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<Http, Failure> {
+        Http::of(parts)
+    }
+}
+
+impl Http {
+    pub(crate) fn of(parts: &Parts) -> Result<Http, Failure> {
+        let http = parts.extensions.get::<Http>().cloned();
+        http.ok_or_else(|| Failure::request(&Error::internal("the request was not routed")))
+    }
+
+    /// Returns the parts that manage the data cluster, which a follower does not have.
+    pub(crate) fn manager(&self) -> Result<&Arc<ClusterManager>, Failure> {
         self.dispatch
             .manager()
             .map_err(|error| Failure::request(&error))
     }
 
+    /// Returns the means to change the catalog as long as a user keeps the rights with which it has
+    /// authenticated. Fails if it has lost them already.
+    pub(crate) fn admin(&self, user: &User) -> Result<CatalogAdmin, Failure> {
+        let admin = self.dispatch.admin().on_behalf_of(vec![user.id]);
+        let now = self.dispatch.catalog().users.get(&user.id).cloned();
+        let is_same = now.is_some_and(|it| (it.kind, &it.options) == (user.kind, &user.options));
+        is_same.then_some(admin).ok_or_else(Failure::unauthorized)
+    }
+
     /// Returns the state of the quorum, which is at most [`QUORUM_AGE`] old.
     pub(crate) async fn recent_quorum(&self) -> Quorum {
-        let cached = self.quorum.lock().clone();
+        let cached = self.node.quorum.lock().clone();
         match cached {
             Some((at, quorum)) if quorum.in_quorum && at.elapsed() < QUORUM_AGE => quorum,
             _ => self.check_quorum().await,
@@ -64,8 +94,8 @@ impl Http {
     }
 
     pub(crate) async fn check_quorum(&self) -> Quorum {
-        let quorum = Quorum::check(&self.dispatch.clusters).await;
-        *self.quorum.lock() = Some((Instant::now(), quorum.clone()));
+        let quorum = Quorum::check(&self.dispatch.group).await;
+        *self.node.quorum.lock() = Some((Instant::now(), quorum.clone()));
         quorum
     }
 }

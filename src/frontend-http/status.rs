@@ -1,10 +1,7 @@
 //! The route for the state of the nodes, data clusters and replicas, which `pyql
 //! status` shows.
 
-use std::sync::Arc;
-
 use axum::Router;
-use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -22,16 +19,17 @@ use super::request::{KnownUser, RestCaller};
 use super::write::{RunningStatement, start};
 
 /// The relations of schema `pyql` that are returned.
-const SHOWN: [(&str, &str); 6] = [
+const SHOWN: [(&str, &str); 7] = [
     ("quorum", "term"),
     ("nodes", "id"),
     ("clusters", "name, id"),
+    ("members", "cluster, node"),
     ("replicas", "cluster, id"),
     ("transactions", "cluster, session"),
     ("jobs", "cluster, kind, replica"),
 ];
 
-pub(super) fn routes() -> Router<Arc<Http>> {
+pub(super) fn routes() -> Router {
     Router::new()
         .route("/pyql/status", get(status))
         .route("/pyql/status/node", get(own_status))
@@ -39,11 +37,8 @@ pub(super) fn routes() -> Router<Arc<Http>> {
 
 /// Returns what this node knows without the leader, in the same form. It may be out of date.
 /// Fails on a node that was removed, which no longer hears of the group.
-pub(super) async fn own_status(
-    State(http): State<Arc<Http>>,
-    KnownUser(user): KnownUser,
-) -> Response {
-    if http.dispatch.group.log.removed().is_cancelled() {
+pub(super) async fn own_status(http: Http, KnownUser(user): KnownUser) -> Response {
+    if http.dispatch.group.log.node.removed().is_cancelled() {
         let message = format!("node {} was removed from its group", http.dispatch.node());
         return Failure::read(&Error::unavailable(message)).into_response();
     }
@@ -51,22 +46,23 @@ pub(super) async fn own_status(
     let in_quorum = http.check_quorum().await.in_quorum;
     let catalog = dispatch.catalog();
     let view = dispatch.group.quorum_view();
-    let missing = dispatch.group.log.missing();
+    let missing = dispatch.group.log.node.neighbours.missing();
     let mut nodes = Vec::new();
     let mut clusters = Vec::new();
     let mut replicas = Vec::new();
     let rolled_back = dispatch.group.log.rolled_back();
     for (id, node) in &catalog.nodes {
         let is_asked = *id == dispatch.node();
-        let state = if rolled_back.contains(id) || is_asked && dispatch.group.log.is_rolled_back() {
-            "rolled_back"
-        } else if missing.contains_key(id) {
-            "missing"
-        } else if is_asked {
-            "asked"
-        } else {
-            "reached"
-        };
+        let state =
+            if rolled_back.contains(id) || is_asked && dispatch.group.log.node.is_rolled_back() {
+                "rolled_back"
+            } else if missing.contains_key(id) {
+                "missing"
+            } else if is_asked {
+                "asked"
+            } else {
+                "reached"
+            };
         nodes.push(json!({"id": id.0, "name": node.name, "address": node.address, "state": state}));
     }
     for cluster in catalog
@@ -74,14 +70,20 @@ pub(super) async fn own_status(
         .values()
         .filter(|it| it.is_visible_to(&user))
     {
+        let state = dispatch
+            .group
+            .parts
+            .logs
+            .get(cluster.id)
+            .and_then(|log| log.cluster());
         clusters.push(json!({
             "id": cluster.id.to_string(),
             "name": cluster.name,
             "owner": catalog.users.get(&cluster.owner).map(|it| &it.name),
-            "replicas": cluster.replicas.len(),
-            "in_sync": cluster.in_sync().count(),
+            "replicas": state.as_ref().map(|it| it.replicas.len()),
+            "in_sync": state.as_ref().map(|it| it.in_sync().count()),
         }));
-        for replica in cluster.replicas.values() {
+        for replica in state.iter().flat_map(|it| it.replicas.values()) {
             replicas.push(json!({
                 "id": replica.id.0,
                 "cluster": cluster.name,
@@ -110,10 +112,7 @@ pub(super) async fn own_status(
 }
 
 /// Returns the rows of each relation as the user sees them in the database `pyql`.
-pub(super) async fn status(
-    State(http): State<Arc<Http>>,
-    caller: RestCaller,
-) -> Result<Response, Failure> {
+pub(super) async fn status(http: Http, caller: RestCaller) -> Result<Response, Failure> {
     let mut text = String::new();
     for (relation, order) in SHOWN {
         text.push_str(if text.is_empty() { "{" } else { "," });

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
 use futures::future::join_all;
 use http_body_util::BodyExt;
 use pyql_auth::account;
-use pyql_catalog::{Catalog, Cluster, ReplicaState, SYSTEM_CLUSTER};
+use pyql_catalog::{Catalog, ClusterState, ReplicaState, SYSTEM_CLUSTER};
 use pyql_manager::Quorum;
 use pyql_peer as peer;
 use pyql_planner::pyql;
@@ -22,7 +22,9 @@ use serde_json::{Map, Value as Json, json};
 use super::body::Body;
 use super::error::{Failure, ok};
 use super::quorum::quorum_json;
-use super::request::{Admin, LocalService, NamedCluster, RestCaller, cluster_of, find_table};
+use super::request::{
+    Admin, LocalService, NamedCluster, RestCaller, ServedCluster, cluster_of, find_table,
+};
 use super::unread::NoBody;
 use super::views::RestSystemTable;
 use super::write::acknowledged;
@@ -57,7 +59,7 @@ pub(super) fn is_about_node(path: &str) -> bool {
         .contains(&path)
 }
 
-pub(super) fn routes() -> Router<Arc<Http>> {
+pub(super) fn routes() -> Router {
     Router::new()
         .route(READY, get(ready))
         .route(METRICS, get(metrics::render))
@@ -79,7 +81,7 @@ pub(super) fn routes() -> Router<Arc<Http>> {
 
 /// Checks the quorum. Requires no authentication, so that monitoring probes can
 /// use it.
-async fn ready(State(http): State<Arc<Http>>) -> Result<Response, Failure> {
+async fn ready(http: Http) -> Result<Response, Failure> {
     readiness(&http.check_quorum().await)
 }
 
@@ -96,7 +98,7 @@ fn readiness(quorum: &Quorum) -> Result<Response, Failure> {
     Err(Failure::new(StatusCode::BAD_REQUEST, body))
 }
 
-async fn node(State(http): State<Arc<Http>>) -> Response {
+async fn node(http: Http) -> Response {
     ok(&json!({"uuid": node_name(&http)}))
 }
 
@@ -106,15 +108,11 @@ fn node_name(http: &Http) -> String {
     node.map_or_else(String::new, |node| node.name.clone())
 }
 
-async fn local_quorum(State(http): State<Arc<Http>>, _: LocalService, _: NoBody) -> Response {
+async fn local_quorum(http: Http, _: LocalService, _: NoBody) -> Response {
     ok(&quorum_json(&http.check_quorum().await))
 }
 
-async fn check_quorum(
-    State(http): State<Arc<Http>>,
-    _: Admin,
-    _: NoBody,
-) -> Result<Response, Failure> {
+async fn check_quorum(http: Http, _: Admin, _: NoBody) -> Result<Response, Failure> {
     let quorum = http.check_quorum().await;
     let node = quorum.node.clone();
     if !quorum.in_quorum {
@@ -229,14 +227,17 @@ fn both_sides(
 ) -> Result<Sides, Failure> {
     require_admin(caller)?;
     let catalog = http.dispatch.catalog();
-    let (entries, name) = match cluster_of(&catalog, cluster)? {
+    let (entries, name) = match cluster_of(http, cluster)? {
         NamedCluster::System => {
             RestSystemTable::named(table)?;
             (node_entries(&catalog), SYSTEM_CLUSTER.to_owned())
         }
         NamedCluster::Data(cluster) => {
-            find_table(&cluster, &cluster.name, table)?;
-            (replica_entries(&catalog, &cluster), cluster.name.clone())
+            find_table(&cluster.state, &cluster.entry.name, table)?;
+            (
+                replica_entries(&catalog, &cluster),
+                cluster.entry.name.clone(),
+            )
         }
     };
     let mut in_sync = Map::new();
@@ -263,14 +264,18 @@ fn node_entries(catalog: &Catalog) -> Vec<TableEndpoint> {
     nodes.collect()
 }
 
-fn replica_entries(catalog: &Catalog, cluster: &Cluster) -> Vec<TableEndpoint> {
-    let replicas = cluster.replicas.values().map(|replica| TableEndpoint {
-        endpoint: replica.endpoint.to_string(),
-        path: catalog.address_of(replica).to_owned(),
-        database: cluster.name.clone(),
-        state: state_name(replica.state),
-        in_sync: replica.state == ReplicaState::InSync,
-    });
+fn replica_entries(catalog: &Catalog, cluster: &ServedCluster) -> Vec<TableEndpoint> {
+    let replicas = cluster
+        .state
+        .replicas
+        .values()
+        .map(|replica| TableEndpoint {
+            endpoint: replica.endpoint.to_string(),
+            path: catalog.address_of(replica).to_owned(),
+            database: cluster.entry.name.clone(),
+            state: state_name(replica.state),
+            in_sync: replica.state == ReplicaState::InSync,
+        });
     replicas.collect()
 }
 
@@ -307,7 +312,7 @@ pub(super) fn automatic(caller: &RestCaller) -> Failure {
 /// the state `new` requests a new copy. A client cannot declare a replica to be
 /// in sync.
 async fn set_state(
-    State(http): State<Arc<Http>>,
+    http: Http,
     _: Admin,
     Path((cluster, table, endpoint)): Path<(String, String, String)>,
     body: Body,
@@ -327,8 +332,7 @@ async fn set_state(
     let copy = wanted == Some(Some("new"));
     let state = cluster.replicas.get(&replica).map(|it| it.state);
     if !(in_sync && state == Some(ReplicaState::InSync)) {
-        let served = http.dispatch.clusters.get(cluster.id);
-        let served = served.map_err(|error| Failure::request(&error))?;
+        let served = &http.manager()?.cluster;
         let repair = served.replicas.request_repair(replica, copy && !in_sync);
         repair.await.map_err(|error| Failure::request(&error))?;
     }
@@ -339,7 +343,7 @@ async fn set_state(
 /// which is 0 if it is in sync. The number is for the whole data cluster,
 /// because replicas are repaired as a whole.
 async fn table_logs(
-    State(http): State<Arc<Http>>,
+    http: Http,
     _: Admin,
     Path((cluster, table, endpoint, action)): Path<(String, String, String, String)>,
 ) -> Result<Response, Failure> {
@@ -348,14 +352,13 @@ async fn table_logs(
             "the log is replayed without being asked; only its count is told",
         ));
     }
-    let (cluster, replica) = replica_of(&http, &cluster, &table, &endpoint)?;
-    let served = http.dispatch.clusters.get(cluster.id);
-    let served = served.map_err(|error| Failure::request(&error))?;
+    let (_, replica) = replica_of(&http, &cluster, &table, &endpoint)?;
+    let served = &http.manager()?.cluster;
     let lacking = served.replicas.lacking(replica);
     Ok(ok(&json!({ "availableTxns": lacking })))
 }
 
-type ClusterAndReplica = (Arc<Cluster>, pyql_types::id::ReplicaId);
+type ClusterAndReplica = (Arc<ClusterState>, pyql_types::id::ReplicaId);
 
 fn replica_of(
     http: &Http,
@@ -369,10 +372,14 @@ fn replica_of(
             format!("endpoint {endpoint} was not found in cluster {cluster}"),
         )
     };
-    let NamedCluster::Data(found) = cluster_of(&http.dispatch.catalog(), cluster)? else {
+    let NamedCluster::Data(ServedCluster {
+        entry,
+        state: found,
+    }) = cluster_of(http, cluster)?
+    else {
         return Err(missing());
     };
-    find_table(&found, &found.name, table)?;
+    find_table(&found, &entry.name, table)?;
     let replica = found
         .replicas
         .values()

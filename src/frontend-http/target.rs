@@ -1,7 +1,7 @@
 //! Finds out which data cluster a request is for, and whether it may be a read, before it is routed.
 //!
 //! Nothing here verifies credentials, and the catalog may be outdated. The result only selects
-//! the node that gets the request first.
+//! the group and the node that get the request.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -11,13 +11,17 @@ use axum::http::request::Parts;
 use percent_encoding::percent_decode_str;
 use pyql_auth::header::Credentials;
 use pyql_auth::token;
+use pyql_backup::message::{JobRequest, Restore};
+use pyql_catalog::placement::Tombstone;
 use pyql_catalog::{Catalog, User};
-use pyql_types::id::ClusterId;
+use pyql_types::id::{ClusterId, NodeId};
 use serde::Deserialize;
 use uuid::Uuid;
 
+use super::backups;
 use super::console::{QUERY, REQUEST_BYTES_MAX};
 use super::credentials::credentials;
+use super::job_nodes::job_of;
 use super::request::ticket;
 
 /// The member of a query of the console that names its data cluster.
@@ -26,7 +30,7 @@ struct ConsoleQuery {
     database: String,
 }
 
-/// Returns the data cluster that a request names; `None` if it is for the group. `body` is `None`
+/// Returns the data cluster that a request names; `None` if it is for the system group. `body` is `None`
 /// if it has not been received.
 pub(super) fn cluster(catalog: &Catalog, parts: &Parts, body: Option<&[u8]>) -> Option<ClusterId> {
     let path = parts.uri.path();
@@ -36,14 +40,51 @@ pub(super) fn cluster(catalog: &Catalog, parts: &Parts, body: Option<&[u8]>) -> 
         let query: ConsoleQuery = serde_json::from_slice(body).ok()?;
         return named(catalog, &query.database, user);
     }
+    if let Some(request) = job_request(parts, body) {
+        let user = claimed_user(catalog, parts)?;
+        return match request {
+            JobRequest::Backup { cluster } => named(catalog, &cluster, user),
+            JobRequest::Restore(restore) => {
+                let replaced = named(catalog, &restore.cluster, user).filter(|_| restore.replace);
+                replaced.or(restore.source.filter(|it| catalog.cluster(*it).is_some()))
+            }
+        };
+    }
     let (name, rest) = path.strip_prefix("/cluster/")?.split_once('/')?;
-    if rest == "create" {
+    if rest == "create" || rest.starts_with("placement") {
         return None;
     }
     let name = decoded(name);
     let by_name = claimed_user(catalog, parts).and_then(|user| named(catalog, &name, user));
     // The routes for administrators take the id.
     by_name.or_else(|| Some(catalog.cluster(ClusterId(Uuid::parse_str(&name).ok()?))?.id))
+}
+
+/// Whether [`cluster`] needs the body of a request.
+pub(super) fn needs_body(parts: &Parts) -> bool {
+    parts.uri.path() == QUERY || job_of(parts.uri.path()).is_some() && parts.method == Method::PUT
+}
+
+/// For a restore from the log of a dropped data cluster, returns the nodes that still keep it.
+pub(super) fn keepers(catalog: &Catalog, parts: &Parts, body: Option<&[u8]>) -> Vec<NodeId> {
+    let Some(JobRequest::Restore(Restore {
+        source: Some(source),
+        ..
+    })) = job_request(parts, body)
+    else {
+        return Vec::new();
+    };
+    let keeps = |it: &Tombstone| it.cluster == source && it.dropped_at.is_some();
+    let nodes = catalog
+        .nodes
+        .values()
+        .filter(|it| it.tombstones.iter().any(keeps));
+    nodes.map(|it| it.id).collect()
+}
+
+fn job_request(parts: &Parts, body: Option<&[u8]>) -> Option<JobRequest> {
+    job_of(parts.uri.path()).filter(|_| parts.method == Method::PUT)?;
+    serde_json::from_slice(body.filter(|it| it.len() <= backups::REQUEST_BYTES_MAX)?).ok()
 }
 
 /// Whether a route may only read the rows or the schema of a data cluster.

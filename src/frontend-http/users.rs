@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
@@ -13,6 +13,7 @@ use pyql_auth::{account, token};
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::UserKind;
 use pyql_catalog::joins::{JoinChange, JoinToken};
+use pyql_log::command::CatalogCommand;
 use pyql_peer::keys::Key;
 use pyql_planner::pyql::Json;
 use pyql_types::id::UserId;
@@ -31,7 +32,7 @@ const JOIN_TOKEN_SECONDS_MAX: u32 = 366 * 86_400;
 /// The fields of a registration. All are required, and no others are allowed.
 const FIELDS: [&str; 3] = ["username", "email", "password"];
 
-pub(super) fn routes() -> Router<Arc<Http>> {
+pub(super) fn routes() -> Router {
     Router::new()
         .route("/auth/{kind}/register", post(register))
         .route("/auth/token/user", get(user_token))
@@ -41,8 +42,8 @@ pub(super) fn routes() -> Router<Arc<Http>> {
 
 /// Creates a user and its service account.
 async fn register(
-    State(http): State<Arc<Http>>,
-    _: Admin,
+    http: Http,
+    Admin(admin): Admin,
     creation: Creation,
     Path(kind): Path<String>,
     body: Body,
@@ -94,9 +95,9 @@ async fn register(
         return Err(wrong(format!("email {email} is taken")));
     }
     let verifier = random_verifier(password, http.dispatch.runtime());
-    http.manager()?
-        .admin
-        .create_user(name, Some(email), kind, Some(verifier), request)
+    http.admin(&admin)?
+        .for_request(request)
+        .create_user(name, Some(email), kind, Some(verifier))
         .await
         .map_err(|error| Failure::request(&error))?;
     Ok(answer(StatusCode::CREATED, &message))
@@ -135,10 +136,7 @@ fn check_length(password: &str) -> Result<(), String> {
     Ok(())
 }
 
-async fn user_token(
-    State(http): State<Arc<Http>>,
-    caller: RestCaller,
-) -> Result<Response, Failure> {
+async fn user_token(http: Http, caller: RestCaller) -> Result<Response, Failure> {
     let key = signing_key(&http, &caller)?;
     signed("token", token::user_token(&key, caller.id, now()))
 }
@@ -182,24 +180,18 @@ async fn list_token(
         created,
         expires: created + i64::from(seconds) * 1_000_000,
     };
-    let listed = http
-        .manager()?
-        .joins
-        .change_joins(JoinChange::AddToken(id, token))
-        .await;
+    let command = CatalogCommand::Joins(JoinChange::AddToken(id, token));
+    let listed = http.admin(&caller.user)?.change(command).await;
     listed.map_err(|error| Failure::request(&error))?;
     Ok(id)
 }
 
-async fn join_token(
-    State(http): State<Arc<Http>>,
-    caller: RestCaller,
-) -> Result<Response, Failure> {
+async fn join_token(http: Http, caller: RestCaller) -> Result<Response, Failure> {
     issue_join_token(http, caller, TokenScope::default()).await
 }
 
 async fn limited_join_token(
-    State(http): State<Arc<Http>>,
+    http: Http,
     caller: RestCaller,
     body: Body,
 ) -> Result<Response, Failure> {
@@ -211,7 +203,7 @@ async fn limited_join_token(
 
 /// Returns a join token with the id of the user's service account.
 async fn issue_join_token(
-    http: Arc<Http>,
+    http: Http,
     caller: RestCaller,
     scope: TokenScope,
 ) -> Result<Response, Failure> {
@@ -234,14 +226,11 @@ async fn issue_join_token(
 
 /// Returns the token of this process's own service account. It is valid until
 /// the process ends.
-async fn local_token(
-    State(http): State<Arc<Http>>,
-    _: AdminWithoutQuorum,
-) -> Result<Response, Failure> {
+async fn local_token(http: Http, _: AdminWithoutQuorum) -> Result<Response, Failure> {
     let id = UserId(uuid::Uuid::nil());
     signed(
         "PYQL_LOCAL_SERVICE_TOKEN",
-        token::service_token(&http.local_key, id),
+        token::service_token(&http.node.local_key, id),
     )
 }
 

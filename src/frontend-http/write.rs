@@ -4,12 +4,10 @@ use std::sync::Arc;
 
 use axum::response::Response;
 use pyql_base::error::{Error, Result};
-use pyql_catalog::Cluster;
 use pyql_planner::Plan;
 use pyql_planner::pyql::Translation;
 use pyql_planner::statement::Statement;
 use pyql_session::{Reply, Session};
-use pyql_types::id::ClusterId;
 use serde_json::{Map, Value as Json, json};
 
 use super::body::Body;
@@ -101,14 +99,14 @@ fn plan(http: &Http, session: &mut Session, statement: &Translation) -> Result<A
     ) else {
         return session.plan(&statement.sql, &statement.types);
     };
-    if let Some(plan) = http.plans.get(&key)
+    if let Some(plan) = http.node.plans.get(&key)
         && session.env().is_current(&plan)
     {
         return Ok(plan);
     }
     let plan = session.plan(&statement.sql, &statement.types)?;
     if !matches!(plan.statement, Statement::Schema(_)) {
-        http.plans.keep(key, plan.clone());
+        http.node.plans.keep(key, plan.clone());
     }
     Ok(plan)
 }
@@ -131,7 +129,6 @@ pub(super) struct TableWrite<'a> {
     pub(super) caller: &'a RestCaller,
     /// The data cluster's name in the path.
     pub(super) name: &'a str,
-    pub(super) cluster: &'a Cluster,
     pub(super) table: &'a str,
     pub(super) body: &'a Body,
 }
@@ -149,7 +146,7 @@ impl TableWrite<'_> {
             Ok(statement) => run(self.http, self.caller, self.name, statement).await,
             Err(error) => Err(error),
         };
-        let endpoints = endpoints(self.http, self.cluster.id);
+        let endpoints = endpoints(self.http);
         match result {
             Ok(()) => Ok(ok(&acknowledged(&endpoints, done))),
             Err(error) => {
@@ -175,13 +172,16 @@ pub(super) fn acknowledged(endpoints: &[String], done: &str) -> Json {
     json!({"consistency": true, "message": message})
 }
 
-/// Returns the endpoints of a data cluster that are currently in sync.
-fn endpoints(http: &Http, cluster: ClusterId) -> Vec<String> {
-    let catalog = http.dispatch.catalog();
-    catalog.cluster(cluster).map_or_else(Vec::new, |cluster| {
-        let replicas = cluster.in_sync();
-        replicas.map(|it| it.endpoint.to_string()).collect()
-    })
+/// Returns the endpoints of the request's data cluster that are currently in sync.
+fn endpoints(http: &Http) -> Vec<String> {
+    http.dispatch
+        .group
+        .log
+        .cluster()
+        .map_or_else(Vec::new, |cluster| {
+            let replicas = cluster.in_sync();
+            replicas.map(|it| it.endpoint.to_string()).collect()
+        })
 }
 
 #[cfg(test)]

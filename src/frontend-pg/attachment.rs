@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dashmap::DashMap;
-use pyql_log::Log;
+use pyql_log::Neighbours;
 use pyql_session::Canceller;
 use pyql_types::id::NodeId;
 use tokio_util::sync::CancellationToken;
@@ -43,10 +43,10 @@ impl AttachedConnection {
 impl Attachments {
     /// Ends the busy sessions of unresponsive nodes; idle sessions check for themselves. Never
     /// returns.
-    pub(super) async fn watch_nodes(&self, log: &Log) {
+    pub(super) async fn watch_nodes(&self, neighbours: &Neighbours) {
         loop {
             tokio::time::sleep(NODE_SILENCE_MAX / 2).await;
-            for (node, _) in log
+            for (node, _) in neighbours
                 .missing()
                 .into_iter()
                 .filter(|(_, silence)| *silence >= NODE_SILENCE_MAX)

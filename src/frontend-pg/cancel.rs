@@ -1,6 +1,6 @@
 //! Cancel requests, which arrive on a connection of their own and identify a
-//! session by a secret key. The sessions are on the node that leads; the others
-//! pass these requests on.
+//! session by a secret key. The key does not say on which node the session runs, so
+//! these requests are passed on to all.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -154,23 +154,25 @@ impl Cancels {
     }
 
     /// Cancels the statement of the session that the request identifies. A
-    /// wrong secret is ignored without an error. If the session is idle, returns the
-    /// node that may be answering a read of it.
+    /// wrong secret is ignored without an error. Returns whether the session is known to run
+    /// nothing on other nodes.
     ///
     /// The statement may have been sent before the request but not read yet, so
     /// this waits a little if the session is idle. The client waits until this
     /// connection is closed, so statements that it sends later are not
     /// cancelled.
-    pub(super) async fn request(&self, body: &[u8]) -> Option<NodeId> {
-        let (canceller, reader) = self.named(body)?;
+    pub(super) async fn request(&self, body: &[u8]) -> bool {
+        let Some((canceller, reader)) = self.named(body) else {
+            return false;
+        };
         for _ in 0..IDLE_CHECKS {
             if !canceller.is_idle() {
                 canceller.cancel();
-                return None;
+                return true;
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
-        reader
+        reader.is_none()
     }
 
     fn named(&self, body: &[u8]) -> Option<(Canceller, Option<NodeId>)> {

@@ -13,7 +13,7 @@ use pyql_parser::command::TransactionModes;
 use pyql_peer::{Peers, SessionStream};
 use pyql_session::{CarriedBlock, ClientInfo, SessionState};
 use pyql_types::Type;
-use pyql_types::id::{Index, NodeId};
+use pyql_types::id::{ClusterId, Index, NodeId};
 use pyql_types::signal::Turn;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -182,8 +182,7 @@ pub(super) struct Resumption {
     /// The byte range of the session's requests that were sent but not answered. They follow this
     /// message.
     pub(super) unanswered: std::ops::Range<u64>,
-    /// The index up to which the client's node had applied the log before it sent the unanswered
-    /// requests.
+    /// An index that the log had reached before the client's node sent the unanswered requests.
     pub(super) since: Index,
     pub(super) notified_upto: Option<Turn>,
     /// Whether the unanswered requests must not run again. The first one is then answered if it
@@ -200,9 +199,10 @@ pub(super) struct Introduction {
     pub(super) certificate: Option<ByteBuf>,
     /// The client's node, if it answers reads itself.
     pub(super) reader: Option<NodeId>,
-    /// Whether the connection is for a cancel request that concerns a read of the node
-    /// that receives it.
-    pub(super) cancels_read: bool,
+    /// The data cluster whose leader is wanted; `None` for the system group.
+    pub(super) group: Option<ClusterId>,
+    /// Whether the connection is for a cancel request, which needs no leader.
+    pub(super) cancels: bool,
     /// A random number that identifies the session at every leader.
     pub(super) session: Option<u64>,
     pub(super) resumes: bool,
@@ -215,11 +215,11 @@ impl Introduction {
     }
 }
 
-/// Passes a cancel request on to another node: the leader, or the one that answers the
-/// client's reads. Like any cancel request, it may fail without a message.
-pub(super) async fn cancel(peers: &Peers, node: NodeId, cancels_read: bool, request: &[u8]) {
+/// Passes a cancel request on to another node. Like any cancel request, it may fail without a
+/// message.
+pub(super) async fn cancel(peers: &Peers, node: NodeId, request: &[u8]) {
     let introduction = Introduction {
-        cancels_read,
+        cancels: true,
         ..Introduction::default()
     };
     let sent = async {

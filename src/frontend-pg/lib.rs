@@ -90,7 +90,7 @@ pub fn serve(listener: TcpListener, server: Arc<Server>) -> BoxFuture<'static, (
         };
         let cut_short = async {
             shutdown.cancelled().await;
-            let is_alone = server.serving.parts().peers.is_none();
+            let is_alone = server.parts().peers.is_none();
             tokio::time::sleep(if is_alone {
                 STATEMENT_GRACE
             } else {
@@ -107,7 +107,7 @@ pub fn serve(listener: TcpListener, server: Arc<Server>) -> BoxFuture<'static, (
                 server.clone().connection(stream, peer, slot)
             }) => {}
             () = cut_short => {}
-            () = server.attachments.watch_nodes(&server.serving.parts().log) => {}
+            () = server.attachments.watch_nodes(&server.parts().logs.node.neighbours) => {}
         }
     })
 }
@@ -136,11 +136,9 @@ impl Server {
             let introduced = async {
                 let packet = wire.startup_packet().await?;
                 let introduction = Introduction::decode(&packet)?;
-                let dispatch = self
-                    .serving
-                    .dispatch()
-                    .filter(|it| it.group.check_term().is_ok());
-                let leads = dispatch.is_some() || introduction.cancels_read;
+                let dispatch = self.leaders.of(introduction.group).leading();
+                let dispatch = dispatch.filter(|it| it.group.check_term().is_ok());
+                let leads = dispatch.is_some() || introduction.cancels;
                 // A resumption is answered when it has succeeded.
                 if !(introduction.resumes && dispatch.is_some()) {
                     wire.out.push(if leads { LEADS } else { DOES_NOT_LEAD });
@@ -198,7 +196,7 @@ impl Server {
             Ok(StartupResult::Ended) => {}
             Err(Stop::Gone(error)) => tracing::debug!(%peer, %error, "client left at startup"),
             Err(Stop::Fatal(error) | Stop::Statement(error)) => {
-                self.serving.parts().metrics.sql_error(error.kind().label());
+                self.parts().metrics.sql_error(error.kind().label());
                 tracing::info!(%peer, %error, "a client was refused");
             }
         }

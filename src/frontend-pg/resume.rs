@@ -121,7 +121,7 @@ async fn tell_outcome(connection: &mut Connection, dispatch: &Dispatch, since: I
 
 /// Tells the client's node whether the transaction of its provisional answer was committed.
 async fn tell_about_ahead(dispatch: &Dispatch, mut wire: Wire, number: u64, asked: &Resumption) {
-    let outcome = has_committed_after(dispatch, (number, &asked.state), asked.since).await;
+    let outcome = has_committed_after(dispatch, number, asked.since).await;
     wire.out.push(match outcome {
         Ok(true) => AHEAD_IS_TRUE,
         Ok(false) => AHEAD_IS_FALSE,

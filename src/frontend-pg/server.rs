@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::tls::ListenerTls;
-use pyql_dispatch::serving::Serving;
+use pyql_dispatch::NodeParts;
+use pyql_dispatch::leaders::Leaders;
 use pyql_frontend::logins::Logins;
 use pyql_frontend::waiting::ConnectionLimiter;
 use rand::RngCore;
@@ -33,7 +34,7 @@ pub struct PgLimits {
 
 /// The state that all connections of this front end share.
 pub struct Server {
-    pub(super) serving: Arc<Serving>,
+    pub(super) leaders: Arc<Leaders>,
     pub(super) tls: Arc<ListenerTls>,
     pub(super) logins: Arc<Logins>,
     pub(super) cancels: Arc<Cancels>,
@@ -56,7 +57,7 @@ pub struct Server {
 
 impl Server {
     pub fn new(
-        serving: Arc<Serving>,
+        leaders: Arc<Leaders>,
         tls: Arc<ListenerTls>,
         logins: Arc<Logins>,
         limits: PgLimits,
@@ -64,8 +65,8 @@ impl Server {
         let mut mock_secret = [0; 32];
         rand::rng().fill_bytes(&mut mock_secret);
         Arc::new(Server {
-            shutdown: serving.parts().shutdown.clone(),
-            serving,
+            shutdown: leaders.groups.parts().shutdown.clone(),
+            leaders,
             tls,
             logins,
             cancels: Arc::default(),
@@ -78,5 +79,9 @@ impl Server {
             limits,
             mock_secret,
         })
+    }
+
+    pub(super) fn parts(&self) -> &NodeParts {
+        self.leaders.groups.parts()
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use pgwire::messages::response::SslResponse;
 use pgwire::messages::startup::{
     Authentication, BackendKeyData, GssEncRequest, NegotiateProtocolVersion, SecretKey, SslRequest,
@@ -15,12 +16,12 @@ use pyql_auth::audit::{AuditEntry, AuditOutcome};
 use pyql_base::error::{Error, SqlState};
 use pyql_base::tls::ServerTls;
 use pyql_catalog::User;
-use pyql_dispatch::Dispatch;
-use pyql_dispatch::serving::NodeRole;
+use pyql_dispatch::leaders::Leader;
+use pyql_dispatch::{Dispatch, NodeParts, resolve_name};
 use pyql_frontend::waiting::ConnectionSlot;
 use pyql_peer::SessionStream;
 use pyql_session::{ClientInfo, Session};
-use pyql_types::id::NodeId;
+use pyql_types::id::{ClusterId, NodeId};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::authenticate::authenticate;
@@ -95,7 +96,7 @@ pub(super) async fn start(
             // message if the client exceeds the time limit.
             started.unwrap_or(Ok(StartupResult::Ended))
         }
-        () = server.serving.parts().stopped.cancelled() => Ok(StartupResult::Ended),
+        () = server.parts().stopped.cancelled() => Ok(StartupResult::Ended),
         () = slot.dropped() => Ok(StartupResult::Ended),
     }
 }
@@ -137,18 +138,18 @@ async fn start_in_time(
         }
     };
     slot.heard();
-    let introduction = protection.introduction(server, &client);
+    let mut introduction = protection.introduction(server, &client);
     if matches!(protection, Protection::Plain) && server.tls.is_required() {
         let refused = Stop::Fatal(needs_tls());
         audit_login(&packet, &introduction, &refused);
         return send_startup_error(wire, refused).await;
     }
-    let dispatch = match find_leader(server, &protection, &introduction, &packet).await {
+    let dispatch = match find_leader(server, &protection, &mut introduction, &packet).await {
         Ok(SessionLocation::Here(dispatch)) => dispatch,
         Ok(SessionLocation::There(session)) => {
             let standing = ClientSlot::LoggingIn(slot.clone());
-            let relay =
-                Relay::new(server, wire, client, standing).with_leader(&introduction, *session);
+            let relay = Relay::new(server, introduction.group, wire, client, standing)
+                .with_leader(&introduction, *session);
             return Ok(StartupResult::Relayed(Box::new(relay)));
         }
         Err(error) => return send_startup_error(wire, Stop::Fatal(error)).await,
@@ -197,26 +198,22 @@ fn audit_login(packet: &[u8], introduction: &Introduction, stop: &Stop) {
     entry.end(AuditOutcome::Refused, Some(error.state().as_str()));
 }
 
-/// Cancels a statement. It runs here, at the leader, or as a read at the client's node.
+/// Cancels a statement. It runs at the leader of its data cluster, or as a read at the client's node.
 async fn cancel(server: &Server, protection: &Protection, packet: &[u8]) {
-    server.recent_cancels.note(&packet[4..]);
-    let here = server.read_cancels.request(&packet[4..]);
-    if matches!(protection, Protection::Told(told) if told.cancels_read) {
-        here.await;
-        return;
-    }
-    let role = server.serving.role();
-    let peers = &server.serving.parts().peers;
-    match (role, peers) {
-        (NodeRole::Follows(leader), Some(peers)) => {
-            tokio::join!(here, introduction::cancel(peers, leader, false, packet));
-        }
-        (_, peers) => {
-            if let (Some(reader), Some(peers)) = (server.cancels.request(&packet[4..]).await, peers)
-            {
-                introduction::cancel(peers, reader, true, packet).await;
-            }
-        }
+    let key = &packet[4..];
+    server.recent_cancels.note(key);
+    let (_, is_done) = tokio::join!(
+        server.read_cancels.request(key),
+        server.cancels.request(key)
+    );
+    let NodeParts { peers, logs, .. } = server.parts();
+    if let (false, false, Some(peers)) = (is_done, matches!(protection, Protection::Told(_)), peers)
+    {
+        let catalog = logs.node.catalog();
+        let is_asked =
+            |it: &&NodeId| **it != logs.node.id() && !logs.node.neighbours.is_quiet(**it);
+        let others = catalog.nodes.keys().filter(is_asked);
+        join_all(others.map(|node| introduction::cancel(peers, *node, packet))).await;
     }
 }
 
@@ -226,54 +223,72 @@ enum SessionLocation {
     There(Box<(NodeId, SessionStream)>),
 }
 
-/// Finds the leader, and opens the session there if it is another node. During
-/// an election this waits a little.
+/// Returns the data cluster that a startup message names. If there is none that its user may
+/// connect to, the leader of the system group says so, once the client has authenticated.
+async fn named_cluster(server: &Server, packet: &[u8]) -> Result<Option<ClusterId>, Error> {
+    let node = &server.parts().logs.node;
+    node.lease.confirm().await?;
+    let (catalog, parameters) = (node.catalog(), StartupParameters::decode(packet).ok());
+    Ok(parameters
+        .and_then(|it| resolve_name(&catalog, &it.database, catalog.user_named(&it.user)?).ok()))
+}
+
+/// Finds the leader of the client's data cluster, and opens the session there if it is another
+/// node. During an election this waits a little.
 async fn find_leader(
     server: &Server,
     protection: &Protection,
-    introduction: &Introduction,
+    introduction: &mut Introduction,
     packet: &[u8],
 ) -> Result<SessionLocation, Error> {
+    let is_relayed = matches!(protection, Protection::Told(_));
     let mut tries = 0;
     loop {
-        let leader = match server.serving.known_role().await? {
+        let cluster = if is_relayed {
+            introduction.group
+        } else {
+            named_cluster(server, packet).await?
+        };
+        let finder = server.leaders.of(cluster);
+        introduction.group = finder.group;
+        let error = match finder.find().await {
+            Err(error) if error.state() == SqlState::DATABASE_DROPPED && !is_relayed => error,
+            Err(error) => return Err(error),
             // A deposed leader would check the password against outdated users.
-            NodeRole::Leads(dispatch) => match dispatch.group.confirm_lead().await {
+            Ok(Leader::Here(dispatch)) => match dispatch.group.confirm_lead().await {
                 Ok(()) => return Ok(SessionLocation::Here(dispatch)),
-                Err(error) if tries == LEADER_TRIES || dispatch.group.check_term().is_ok() => {
-                    return Err(error);
-                }
-                Err(_) => {
-                    tries += 1;
-                    tokio::time::sleep(LEADER_RETRY).await;
-                    continue;
-                }
+                Err(error) if dispatch.group.check_term().is_ok() => return Err(error),
+                Err(error) => error,
             },
-            NodeRole::Follows(leader) => leader,
-            NodeRole::Unknown | NodeRole::Failed(_) | NodeRole::CutOff(_) => continue,
-        };
-        if matches!(protection, Protection::Told(_)) {
-            return Err(Error::unavailable("this node no longer leads"));
-        }
-        let Some(peers) = &server.serving.parts().peers else {
-            return Err(Error::unavailable("this node works alone"));
-        };
-        if server.sessions.available_permits() == 0 {
-            return Err(too_many_clients());
-        }
-        let opened = tokio::select! {
-            opened = introduction::open(peers, leader, introduction, packet) => opened,
-            () = server.serving.replaced(leader) => Err(std::io::Error::other("it was replaced")),
-        };
-        match opened {
-            Ok(session) => return Ok(SessionLocation::There(Box::new((leader, session)))),
-            Err(error) if tries == LEADER_TRIES => {
-                let message = format!("the leader, node {leader}, cannot be reached: {error}");
-                return Err(Error::unavailable(message));
+            Ok(Leader::There(_)) if is_relayed => {
+                return Err(Error::unavailable("this node no longer leads"));
             }
-            Err(_) => tokio::time::sleep(LEADER_RETRY).await,
+            Ok(Leader::There(_)) if server.sessions.available_permits() == 0 => {
+                return Err(too_many_clients());
+            }
+            Ok(Leader::There(leader)) => {
+                let peers = server.parts().peers.as_ref();
+                let peers = peers.ok_or_else(|| Error::unavailable("this node works alone"))?;
+                let opened = tokio::select! {
+                    opened = introduction::open(peers, leader, introduction, packet) => opened,
+                    () = finder.replaced(leader) => Err(std::io::Error::other("it was replaced")),
+                };
+                match opened {
+                    Ok(session) => return Ok(SessionLocation::There(Box::new((leader, session)))),
+                    Err(error) => {
+                        finder.refused(leader);
+                        Error::unavailable(format!(
+                            "the leader, node {leader}, cannot be reached: {error}"
+                        ))
+                    }
+                }
+            }
+        };
+        if tries == LEADER_TRIES {
+            return Err(error);
         }
         tries += 1;
+        tokio::time::sleep(LEADER_RETRY).await;
     }
 }
 
@@ -287,7 +302,7 @@ impl Protection {
         };
         Introduction {
             certificate,
-            reader: Some(server.serving.parts().log.node()),
+            reader: Some(server.parts().logs.node.id()),
             session: Some(rand::random()),
             client: ClientInfo {
                 address: client.addresses().map(|it| it.0),

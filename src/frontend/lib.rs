@@ -1,12 +1,10 @@
-//! The code that the front ends share: the throttling of failed [`logins`], the search for the
-//! [`leaders`] of data clusters, and the accept loop.
+//! The code that the front ends share: the throttling of failed [`logins`], and the accept loop.
 //!
 //! The accept loop is in this file. It limits the number of connections (`waiting`), pauses after
 //! an accept error, stops when its token is cancelled, and then gives clients time to finish.
 //!
 //! This crate knows no protocol.
 
-pub mod leaders;
 pub mod logins;
 pub mod waiting;
 

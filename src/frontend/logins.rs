@@ -8,7 +8,7 @@
 //! Other addresses are not affected, a queue has a maximum length, and it makes no difference
 //! whether a user exists.
 //!
-//! The queues of a group are at its leader. A follower that accepted every correct password by
+//! The queues for a data cluster are at the node that leads it. A follower that accepted every correct password by
 //! itself would tell guesses apart without them, so it needs [`Logins::may_skip_leader`].
 
 use std::hash::{BuildHasher, RandomState};

@@ -9,18 +9,19 @@
 
 pub mod delivery;
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dashmap::DashMap;
 use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
 use pyql_base::error::{Error, SqlState};
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::{Instant, Runtime, TaskSet};
-use pyql_catalog::{Cluster, Replica, ReplicaLocation, ReplicaState};
+use pyql_catalog::{ClusterState, Replica, ReplicaLocation, ReplicaState};
 use pyql_endpoint::answer::CallHandler;
 use pyql_endpoint::embedded::{Embedded, EmbeddedConfig, found};
 pub use pyql_endpoint::message::PATH;
@@ -29,7 +30,7 @@ use pyql_endpoint::message::{
 };
 use pyql_endpoint::running::RunningCopies;
 use pyql_endpoint::{Apply, Delivery, Endpoint, Fault, message};
-use pyql_log::Log;
+use pyql_log::{Log, Logs};
 use pyql_types::id::{ClusterId, Index, ReplicaId};
 
 use delivery::{DELIVERY_BYTES_MAX, delivery};
@@ -37,8 +38,8 @@ use delivery::{DELIVERY_BYTES_MAX, delivery};
 /// The time limit for this node to reach the leader's position in the log.
 const REACH_MAX: Duration = Duration::from_secs(1);
 
-/// The interval at which the files of dropped data clusters are removed.
-const SWEEP_EVERY: Duration = Duration::from_millis(200);
+/// The interval at which the files of removed replicas are deleted.
+const SWEEP_EVERY: Duration = Duration::from_millis(500);
 
 /// The maximum time for closing all replicas.
 const CLOSE_MAX: Duration = Duration::from_secs(5);
@@ -56,14 +57,14 @@ const REPLICA_BYTES: usize = 2 << 20;
 /// The replicas in the process of this node.
 pub struct Host {
     runtime: Runtime,
-    log: Arc<Log>,
+    logs: Arc<Logs>,
     directory: PathBuf,
     running: RunningCopies,
     started: Instant,
     has_caught_up: AtomicBool,
     replicas: DashMap<ReplicaId, Arc<Embedded>>,
-    /// The number of replicas that have been opened.
-    opened: AtomicU64,
+    /// The replicas that have a file, open or not.
+    files: Mutex<BTreeMap<ReplicaId, ClusterId>>,
     /// The memory limits. Until they are set, any number of replicas may be opened.
     limits: OnceLock<Arc<NodeLimits>>,
     has_warned_of_memory: AtomicBool,
@@ -75,38 +76,30 @@ impl Host {
     /// Starts the host. `directory` contains the files of the replicas.
     pub fn start(
         runtime: &Runtime,
-        log: Arc<Log>,
+        logs: Arc<Logs>,
         directory: PathBuf,
         tasks: &TaskSet,
     ) -> Arc<Host> {
+        let files = found::replicas(&directory).into_iter();
         let host = Arc::new(Host {
+            files: Mutex::new(files.map(|(cluster, id)| (id, cluster)).collect()),
             runtime: runtime.clone(),
-            log,
+            logs,
             directory,
             running: RunningCopies::default(),
             started: runtime.now(),
             has_caught_up: AtomicBool::new(false),
             replicas: DashMap::new(),
-            opened: AtomicU64::new(0),
             limits: OnceLock::new(),
             has_warned_of_memory: AtomicBool::new(false),
             opening: tokio::sync::Mutex::new(()),
         });
         let stop = tasks.token().clone();
         let sweeping = host.clone();
-        tasks.spawn("remove dropped replicas", async move {
-            let mut left = found::replicas(&sweeping.directory);
-            let mut swept = None;
+        tasks.spawn("delete removed replicas", async move {
             let pause = || stop.run_until_cancelled(sweeping.runtime.sleep(SWEEP_EVERY));
             while pause().await.is_some() {
-                // A replica may be opened after the entry that has dropped it.
-                let state = (
-                    *sweeping.log.applied().borrow(),
-                    sweeping.opened.load(Ordering::Acquire),
-                );
-                if swept.replace(state) != Some(state) {
-                    sweeping.remove_dropped(&mut left).await;
-                }
+                sweeping.sweep().await;
             }
         });
         host
@@ -142,37 +135,36 @@ impl Host {
     /// Opens a replica, or returns it if it is open.
     pub fn open<'a>(
         &'a self,
-        cluster: &'a Cluster,
+        cluster: &'a ClusterState,
         replica: &'a Replica,
     ) -> BoxFuture<'a, Result<Arc<Embedded>, Fault>> {
         Box::pin(async move {
             let fits = self.check_memory(replica.id);
             fits.map_err(|error| Fault::Failed(error.message().to_owned()))?;
-            self.open_file(cluster.id, replica.id, cluster.created_at)
-                .await
+            let _alone = self.opening.lock().await;
+            if let Some(known) = self.replicas.get(&replica.id) {
+                return Ok(known.clone());
+            }
+            // A file that outlived its log would look like lost entries at the next start.
+            if self.logs.get(cluster.id).is_none() {
+                return Err(not_open());
+            }
+            self.files.lock().insert(replica.id, cluster.id);
+            let config = EmbeddedConfig {
+                path: found::path(&self.directory, cluster.id, replica.id),
+                cluster: cluster.id,
+                born: cluster.created_at,
+                user_copies: None,
+            };
+            let opened = Arc::new(Embedded::open(config, &self.runtime).await?);
+            self.replicas.insert(replica.id, opened.clone());
+            Ok(opened)
         })
     }
 
-    async fn open_file(
-        &self,
-        cluster: ClusterId,
-        id: ReplicaId,
-        born: Index,
-    ) -> Result<Arc<Embedded>, Fault> {
-        let _alone = self.opening.lock().await;
-        if let Some(known) = self.replicas.get(&id) {
-            return Ok(known.clone());
-        }
-        let config = EmbeddedConfig {
-            path: found::path(&self.directory, cluster, id),
-            cluster,
-            born,
-            user_copies: None,
-        };
-        let opened = Arc::new(Embedded::open(config, &self.runtime).await?);
-        self.replicas.insert(id, opened.clone());
-        self.opened.fetch_add(1, Ordering::Release);
-        Ok(opened)
+    /// The directory with the files of the replicas.
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// Returns a replica if it is open.
@@ -186,8 +178,8 @@ impl Host {
         if self.has_caught_up.load(Ordering::Relaxed) {
             return true;
         }
-        let catalog = self.log.state().catalog.clone();
-        let Some(own) = catalog.nodes.get(&self.log.node()) else {
+        let catalog = self.logs.node.catalog();
+        let Some(own) = catalog.nodes.get(&self.logs.node.id()) else {
             return false;
         };
         let is_done = |replica: &Replica| match replica.state {
@@ -196,43 +188,66 @@ impl Host {
                 .is_some_and(|it| it.incarnation() == replica.incarnation),
             state => state == ReplicaState::Quarantined,
         };
-        let mut wanted = catalog
-            .clusters
-            .values()
-            .filter(|it| !it.no_embedded && own.replicas > 0);
-        let has_all = wanted.all(|cluster| {
-            cluster
-                .replicas
-                .values()
-                .any(|it| it.location == ReplicaLocation::Embedded(own.id) && is_done(it))
-        });
+        let here = ReplicaLocation::Embedded(own.id);
+        let has_one = |state: &Arc<ClusterState>| {
+            state.no_embedded
+                || state
+                    .replicas
+                    .values()
+                    .any(|it| it.location == here && is_done(it))
+        };
+        // A data cluster without a majority cannot be waited for.
+        let has_own = |log: Arc<Log>| {
+            log.with_cluster(has_one) == Some(true) || log.isolation().borrow().check().is_err()
+        };
+        let clusters = catalog.clusters.values();
+        let mut wanted =
+            clusters.filter(|it| own.replicas > 0 && it.group.assignment.on(own.id).is_some());
+        let has_all = self.logs.node.lease.is_valid()
+            && wanted.all(|cluster| self.logs.get(cluster.id).is_some_and(has_own));
         let has_caught_up = has_all || self.runtime.now().since(self.started) >= CATCH_UP_MAX;
         self.has_caught_up
             .fetch_or(has_caught_up, Ordering::Relaxed);
         has_caught_up
     }
 
-    /// Deletes the files of replicas that are no longer in the catalog. `left` lists the replicas
-    /// whose files were there at the start and have not been opened: they may have been dropped
-    /// meanwhile.
-    async fn remove_dropped(&self, left: &mut Vec<(ClusterId, ReplicaId)>) {
-        let catalog = self.log.state().catalog.clone();
-        let existing = catalog.clusters.values().flat_map(|it| it.replicas.keys());
-        let existing = BTreeSet::from_iter(existing);
-        let exists = |id: &ReplicaId| existing.contains(id);
-        left.retain(|(_, id)| !self.replicas.contains_key(id));
+    /// Deletes the files of the replicas whose removal is in the log of their data cluster.
+    async fn sweep(&self) {
+        let states = self.logs.all().into_iter().filter_map(|log| log.cluster());
+        let states: BTreeMap<_, _> = states.map(|it| (it.id, it)).collect();
         // The entry that creates a later one may not have been applied here yet.
-        let is_dropped = |(_, id): &mut (_, ReplicaId)| id.0 < catalog.next_replica && !exists(id);
-        for (cluster, id) in Vec::from_iter(left.extract_if(.., is_dropped)) {
-            if let Err(fault) = self.open_file(cluster, id, Index(0)).await {
-                tracing::warn!(%fault, replica = %id, "the files of a dropped replica stay");
-            }
-        }
-        let dropped = self.replicas.iter().map(|entry| *entry.key());
-        let dropped: Vec<ReplicaId> = dropped.filter(|id| !exists(id)).collect();
-        for id in dropped {
+        let is_removed = |id: ReplicaId, state: &Arc<ClusterState>| {
+            id.0 < state.next_replica && !state.replicas.contains_key(&id)
+        };
+        self.delete(|id, cluster| states.get(&cluster).is_some_and(|it| is_removed(id, it)))
+            .await;
+    }
+
+    /// Deletes the replicas of a data cluster that has left this node. Returns whether all are gone.
+    pub async fn delete_all(&self, cluster: ClusterId) -> bool {
+        let _alone = self.opening.lock().await;
+        self.delete(|_, of| of == cluster).await;
+        self.files.lock().values().all(|it| *it != cluster)
+    }
+
+    async fn delete(&self, is_gone: impl Fn(ReplicaId, ClusterId) -> bool) {
+        let files = Vec::from_iter(
+            self.files
+                .lock()
+                .iter()
+                .map(|(id, cluster)| (*id, *cluster)),
+        );
+        for (id, cluster) in files
+            .into_iter()
+            .filter(|(id, cluster)| is_gone(*id, *cluster))
+        {
             if let Some((_, replica)) = self.replicas.remove(&id) {
                 replica.remove().await;
+            }
+            let path = found::path(&self.directory, cluster, id);
+            match found::remove(&self.runtime, &path) {
+                Ok(()) => drop(self.files.lock().remove(&id)),
+                Err(error) => tracing::debug!(%error, replica = %id, "a removed replica stays"),
             }
         }
     }
@@ -261,18 +276,25 @@ impl Host {
             return Ok(self.running.progress(call));
         }
         let copy_progress = self.running.begin(call.id);
-        let replica = self.called(call.cluster, call.replica).await?;
+        let log = self.log_of(call.cluster).await?;
+        let replica = self.called(&log, call.replica).await?;
         if let Some(term) = call.term {
             // The log remembers later terms across restarts.
-            let known = self.log.term();
+            let known = log.term();
             if term < known {
                 return Err(Fault::StaleTerm(known));
             }
             replica.admit(term)?;
         }
+        if let EndpointRequest::CopyIn(head) = &call.request {
+            // A replica that is ahead of the log would look like lost entries at the next start.
+            self.reach(&log, head.index)
+                .await
+                .map_err(Fault::Unreachable)?;
+        }
         match call.request {
             EndpointRequest::Apply(order) => {
-                let apply = self.delivered(call.cluster, order).await?;
+                let apply = self.delivered(&log, call.cluster, order).await?;
                 let mut applied = replica.apply(apply).await?;
                 applied.retained_bytes = replica.retained_bytes();
                 Ok(EndpointAnswer::Applied(applied))
@@ -294,32 +316,54 @@ impl Host {
         }
     }
 
+    /// The log of the data cluster that the leader names, which this node may be about to open.
+    async fn log_of(&self, cluster: ClusterId) -> Result<Arc<Log>, Fault> {
+        if let Some(log) = self.logs.get(cluster) {
+            return Ok(log);
+        }
+        let opened = self
+            .runtime
+            .timeout(REACH_MAX, self.logs.opened(cluster))
+            .await;
+        opened.map_err(|_| not_open())
+    }
+
     /// The replica that the leader names. The entry that created it may not have
     /// been applied here yet.
-    async fn called(&self, cluster: ClusterId, id: ReplicaId) -> Result<Arc<Embedded>, Fault> {
+    async fn called(&self, log: &Log, id: ReplicaId) -> Result<Arc<Embedded>, Fault> {
         if let Some(known) = self.replicas.get(&id) {
             return Ok(known.clone());
         }
-        let known = || self.log.state().catalog.cluster(cluster).cloned();
-        let mut applied = self.log.applied();
+        let known = || log.cluster();
+        let mut applied = log.applied();
         let created = applied.wait_for(|_| known().is_some_and(|it| it.replicas.contains_key(&id)));
         let _ = self.runtime.timeout(REACH_MAX, created).await;
         let definition = known();
         let replica = definition.as_ref().and_then(|it| it.replicas.get(&id));
-        let here = ReplicaLocation::Embedded(self.log.node());
+        let here = ReplicaLocation::Embedded(log.node());
         match (&definition, replica.filter(|it| it.location == here)) {
             (Some(definition), Some(replica)) => self.open(definition, replica).await,
             _ => Err(Fault::Failed(format!("replica {id} is not on this node"))),
         }
     }
 
+    /// Waits until this node has applied an entry.
+    async fn reach(&self, log: &Log, index: Index) -> Result<(), String> {
+        let mut applied = log.applied();
+        let reached = async { applied.wait_for(|it| *it >= index).await.is_ok() };
+        match self.runtime.timeout(REACH_MAX, reached).await {
+            Ok(true) => Ok(()),
+            _ => Err(format!("its node has not reached entry {index} of the log")),
+        }
+    }
+
     /// Builds a delivery by reading the entries that the leader names from this node's log.
     async fn delivered(
         &self,
+        log: &Log,
         cluster: ClusterId,
         mut order: DeliveryHeader,
     ) -> Result<Apply, Fault> {
-        let mut applied = self.log.applied();
         let needed = order.upto;
         #[cfg(any(test, feature = "testing"))]
         let needed = order
@@ -327,16 +371,12 @@ impl Host {
             .last()
             .filter(|_| pyql_base::runtime::Rule::Skips.is_off())
             .map_or(needed, |it| it.index);
-        let reached = applied.wait_for(|applied| *applied >= needed);
-        if self.runtime.timeout(REACH_MAX, reached).await.is_err() {
-            let message = format!("its node has not reached entry {} of the log", order.upto);
-            return Err(Fault::Failed(message));
-        }
+        self.reach(log, needed).await.map_err(Fault::Failed)?;
         let mut entries: Vec<Delivery> = Vec::with_capacity(order.entries.len());
         let mut from = order.entries.first().map(|entry| entry.index);
         let mut wanted = std::mem::take(&mut order.entries).into_iter().peekable();
         while let Some(next) = from.filter(|_| wanted.peek().is_some()) {
-            let read = self.log.entries(next, DELIVERY_BYTES_MAX).await;
+            let read = log.entries(next, DELIVERY_BYTES_MAX).await;
             let read = read.map_err(|error| Fault::Failed(error.to_string()))?;
             from = read.last().map(|last| Index(last.index.0 + 1));
             for mut entry in read {
@@ -345,12 +385,12 @@ impl Host {
                 };
                 #[cfg(any(test, feature = "testing"))]
                 if pyql_base::runtime::Rule::Skips.is_off() {
-                    entries.extend(delivery(&self.log, cluster, entry));
+                    entries.extend(delivery(log, cluster, entry));
                     continue;
                 }
                 entry.skip = ordered.skip;
                 entry.reverted = ordered.reverted;
-                entries.extend(delivery(&self.log, cluster, entry));
+                entries.extend(delivery(log, cluster, entry));
             }
         }
         if wanted.peek().is_some() {
@@ -360,4 +400,8 @@ impl Host {
         }
         Ok(order.with_content(cluster, entries))
     }
+}
+
+fn not_open() -> Fault {
+    Fault::Unreachable("its node has not opened the data cluster".to_owned())
 }

@@ -1,7 +1,7 @@
 //! The replica that a session has chosen for its reads.
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::{Cluster, Replica, ReplicaState, User};
+use pyql_catalog::{Cluster, ClusterState, Replica, ReplicaState, User};
 use pyql_types::id::ReplicaId;
 use uuid::Uuid;
 
@@ -26,7 +26,7 @@ impl ChosenReplica {
 
     /// Returns the replica. Fails with 42704 if the data cluster has none with this name,
     /// and with 55000 if it is not in sync.
-    pub fn of(self, definition: &Cluster) -> Result<&Replica> {
+    pub fn of(self, definition: &ClusterState) -> Result<&Replica> {
         let is_it = |replica: &&Replica| match self {
             ChosenReplica::Id(id) => replica.id == id,
             ChosenReplica::Endpoint(endpoint) => replica.endpoint == endpoint,
@@ -43,10 +43,12 @@ impl ChosenReplica {
     }
 
     /// Fails with 42501 if the replica has the weight 0 and the user could not change that.
-    pub fn check_right(self, definition: &Cluster, user: &User) -> Result<()> {
-        if self.of(definition).is_ok_and(|it| it.weight == 0)
-            && !definition.is_administered_by(user)
-        {
+    pub fn check_right(
+        self,
+        (entry, definition): (&Cluster, &ClusterState),
+        user: &User,
+    ) -> Result<()> {
+        if self.of(definition).is_ok_and(|it| it.weight == 0) && !entry.is_administered_by(user) {
             let message = format!("permission denied for replica \"{self}\"");
             let error = Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message);
             return Err(error.detail("Only the owner and admins may read a replica of weight 0."));

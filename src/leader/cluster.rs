@@ -11,7 +11,7 @@ use pyql_base::error::Result;
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::{Runtime, TaskSet};
 use pyql_catalog::schema::{Schema, Table};
-use pyql_catalog::{Cluster, EngineKind, ReplicaLocation, SYSTEM_CLUSTER};
+use pyql_catalog::{Cluster, ClusterState, EngineKind, ReplicaLocation};
 use pyql_expression::context::Context;
 use pyql_expression::monitor::Stored;
 use pyql_log::Log;
@@ -70,7 +70,7 @@ pub struct DataCluster {
     pub tasks: TaskSet,
     /// The definition of the system cluster, which has no replicas and is not
     /// in the log. `None` for all other data clusters.
-    system: Option<Arc<Cluster>>,
+    system: Option<Arc<ClusterState>>,
     rules: Mutex<HashMap<TableId, (SchemaVersion, Arc<Rules>)>>,
     drafts: AtomicU64,
     /// The most recent schemas that statements used, oldest first, and the
@@ -122,7 +122,7 @@ impl TransactionIds {
 impl DataCluster {
     pub fn new(
         replicas: Arc<Replicas>,
-        definition: &Arc<Cluster>,
+        definition: &Arc<ClusterState>,
         ids: Arc<TransactionIds>,
         space: Arc<ScratchSpace>,
         peers: Option<Arc<Peers>>,
@@ -132,6 +132,7 @@ impl DataCluster {
         let log = replicas.log.clone();
         let allocator = Arc::new(SequenceAllocator::new(&definition.sequence_values));
         let id = definition.id;
+        let is_system = log.cluster_id().is_none();
         let sequencer =
             Sequencer::start(log.clone(), replicas.clone(), allocator.clone(), id, &tasks);
         let locks = Arc::<LockManager>::default();
@@ -158,14 +159,14 @@ impl DataCluster {
             schemas: Mutex::default(),
             newest_schema: AtomicU64::new(0),
             has_entry_limit: Arc::default(),
-            system: (definition.name == SYSTEM_CLUSTER).then(|| definition.clone()),
+            system: is_system.then(|| definition.clone()),
         };
         cluster.note_engines(definition);
         Arc::new(cluster)
     }
 
     /// Records which engines the data cluster's replicas use.
-    pub fn note_engines(&self, definition: &Cluster) {
+    pub fn note_engines(&self, definition: &ClusterState) {
         let mut replicas = definition.replicas.values();
         let has_limit = replicas.any(|replica| replica.engine != EngineKind::Sqlite);
         self.has_entry_limit.store(has_limit, Ordering::Relaxed);
@@ -173,11 +174,14 @@ impl DataCluster {
 
     /// Measures the replica's file if the data cluster has changed. If that fails, the estimates
     /// remain in use.
-    pub async fn measure_storage(self: &Arc<Self>, definition: &Cluster) {
+    pub async fn measure_storage(self: &Arc<Self>) {
+        let Some(definition) = self.replicas.definition() else {
+            return;
+        };
         let storage = &self.sequencer.storage;
         let mut measured = storage.measured();
         // This is read first, so that a commit in between counts twice rather than not at all.
-        let prepared_bytes = self.log.with_signals(self.id, |it| it.prepared.growth());
+        let prepared_bytes = self.log.with_signals(|it| it.prepared.growth());
         storage.await_measurement();
         if definition.last_write > definition.created_at
             && measured.is_outdated(definition.last_write, definition.replicas.values())
@@ -226,9 +230,18 @@ impl DataCluster {
         plan.system || self.is_system()
     }
 
-    /// Returns the data cluster's definition in the catalog. Fails with 57P04
+    /// Returns the data cluster's entry in the directory. Fails with 57P04 if it was dropped.
+    pub fn entry(&self) -> Result<Arc<Cluster>> {
+        let entry = self.log.node.with_catalog(|catalog| match &self.system {
+            Some(_) => catalog.system_definition().map(Arc::new),
+            None => catalog.cluster(self.id).cloned(),
+        });
+        entry.ok_or_else(dropped)
+    }
+
+    /// Returns the data cluster's state in its own log. Fails with 57P04
     /// if it was dropped.
-    pub fn definition(&self) -> Result<Arc<Cluster>> {
+    pub fn definition(&self) -> Result<Arc<ClusterState>> {
         let system = self.system.clone();
         let found = system.or_else(|| self.replicas.definition());
         let definition = found.ok_or_else(dropped)?;
@@ -269,13 +282,10 @@ impl DataCluster {
     /// Returns the version of the data cluster's schema. Fails with 57P04 if the
     /// data cluster was dropped.
     pub fn schema_version(&self) -> Result<SchemaVersion> {
-        let version = |cluster: &Arc<Cluster>| cluster.schema.version;
+        let version = |cluster: &Arc<ClusterState>| cluster.schema.version;
         let own = self.system.as_ref().map(version);
-        own.or_else(|| {
-            self.log
-                .with_state(|state| state.catalog.cluster(self.id).map(version))
-        })
-        .ok_or_else(dropped)
+        own.or_else(|| self.log.with_cluster(version))
+            .ok_or_else(dropped)
     }
 
     /// Returns a new value for `txid_current()`. A later leader begins at a later index of

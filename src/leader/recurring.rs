@@ -40,9 +40,9 @@ impl RecurringJob {
     pub fn view(&self, kind: &'static str, unit: &'static str, now: Instant) -> JobView {
         let state = self.0.lock();
         JobView {
-            kind,
-            state: state.job.done.map_or("queued", |_| "running"),
-            unit: Some(unit),
+            kind: kind.into(),
+            state: state.job.done.map_or("queued", |_| "running").into(),
+            unit: Some(unit.into()),
             seconds_left: state.seconds_left(now),
             ..state.job.clone()
         }

@@ -293,9 +293,14 @@ impl SequencerTask {
         submission: Submission,
         before: &[Admitted],
     ) -> Option<(CommitRequest, oneshot::Sender<Refused>)> {
+        // Otherwise the user may have lost access without this node knowing.
+        let lease = self.log.node.lease.confirm().await;
         let given_up = submission.taken.swap(true, Ordering::AcqRel);
         let Submission { order, refused, .. } = submission;
-        let Err(refusal) = self.admit(&order, before, given_up) else {
+        let admitted = lease
+            .map_err(Refused::from)
+            .and_then(|()| self.admit(&order, before, given_up));
+        let Err(refusal) = admitted else {
             return Some((order, refused));
         };
         let _ = refused.send(refusal);
@@ -318,16 +323,21 @@ impl SequencerTask {
         }
         if self.replicas.is_stalled() {
             // If a full disk is the cause, this returns a more specific error.
-            self.log.check_disk_space()?;
+            self.log.node.check_disk_space()?;
             let refused = "no replica of the data cluster can take writes";
             return Err(self.replicas.unavailable(refused).into());
         }
         let Some(definition) = self.replicas.definition() else {
             return Err(dropped().into());
         };
-        if order.user.is_some_and(|user| !definition.admits(user)) {
-            // The user lost access after the transaction began.
-            return Err(no_access(&definition.name).into());
+        if let Some(user) = order.user {
+            self.log
+                .node
+                .with_catalog(|catalog| match catalog.cluster(self.cluster) {
+                    // The user lost access after the transaction began.
+                    Some(entry) if !entry.admits(user) => Err(no_access(&entry.name)),
+                    _ => Ok(()),
+                })?;
         }
         if definition.schema.version != order.schema.version {
             let is_same = |table: &TableId| {

@@ -101,6 +101,11 @@ impl Storage {
         self.state.lock().measured
     }
 
+    /// Whether the size of the file is known. A new leader has not measured it yet.
+    pub fn is_measured(&self) -> bool {
+        self.measured().at > Index(0)
+    }
+
     /// The bytes of the file once the admitted transactions are applied.
     pub fn used(&self) -> u64 {
         let state = self.state.lock();

@@ -75,7 +75,7 @@ pub(super) async fn ask(
         biased;
         answer = runtime.timeout(ANSWER_MAX, asked) => answer.ok().flatten(),
         _ = is_alone => None,
-        _ = log.failed() => None,
+        _ = log.node.failed() => None,
     }
 }
 

@@ -98,13 +98,12 @@ fn lasting_locks(cluster: &DataCluster, owner: Owner) -> Result<Vec<(LockKey, Mo
 /// Fails if the prepared transactions together would exceed the size limit of definitions. Every
 /// node keeps them in memory.
 fn check_budget(cluster: &DataCluster, bytes: usize) -> Result<()> {
-    let catalog = cluster.log.state().catalog.clone();
-    let owner = cluster.definition()?.owner;
+    let catalog = cluster.log.node.catalog();
+    let owner = cluster.entry()?.owner;
     for limit in [Limit::DefinitionBytesPerUser, Limit::DefinitionBytes] {
         let counted = catalog.counted(limit, owner);
-        let prepared =
-            counted.flat_map(|other| cluster.log.with_signals(other.id, |it| it.prepared.all()));
-        let used = bytes + prepared.map(|transaction| transaction.bytes).sum::<usize>();
+        let prepared = counted.map(|other| cluster.log.node.prepared_bytes(other.id));
+        let used = bytes + prepared.sum::<usize>();
         if let Some(value) = catalog.limit(limit, owner, None)
             && used as u64 > value
         {
@@ -147,7 +146,7 @@ pub async fn finish(participant: Participant, name: &str, commits: bool) -> Resu
 
 /// Takes the locks of the prepared transactions, before a new leader serves any session.
 pub fn restore(cluster: &DataCluster) {
-    for prepared in cluster.log.with_signals(cluster.id, |it| it.prepared.all()) {
+    for prepared in cluster.log.with_signals(|it| it.prepared.all()) {
         if cluster
             .prepared
             .enter(&prepared.name, || lock(cluster, &prepared))
@@ -238,13 +237,11 @@ fn lock(cluster: &DataCluster, prepared: &PreparedTransaction) -> Owner {
 }
 
 fn logged(cluster: &DataCluster, name: &str) -> Option<Arc<PreparedTransaction>> {
-    cluster
-        .log
-        .with_signals(cluster.id, |it| it.prepared.get(name))
+    cluster.log.with_signals(|it| it.prepared.get(name))
 }
 
 fn check_right(Participant { cluster, user, .. }: &Participant, preparer: UserId) -> Result<()> {
-    if user.id == preparer || cluster.definition()?.is_administered_by(user) {
+    if user.id == preparer || cluster.entry()?.is_administered_by(user) {
         Ok(())
     } else {
         Err(Error::new(

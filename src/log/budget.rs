@@ -9,12 +9,12 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::budget::Limit;
 use pyql_catalog::defaults::DefaultChange;
-use pyql_catalog::{Catalog, Cluster};
+use pyql_catalog::{Catalog, ClusterState};
 use pyql_types::id::{ClusterId, SchemaVersion};
 use serde::Serialize;
 
 use super::apply::preview;
-use super::command::{Command, SchemaEntry};
+use super::command::{CatalogCommand, Command, SchemaEntry};
 
 /// The maximum encoded size of a command that describes a user, a data cluster or a replica.
 const RECORD_BYTES_MAX: usize = 16 << 10;
@@ -29,7 +29,7 @@ const JOINED_MAX: usize = 32;
 /// size.
 const STEP_BYTES: u64 = 64;
 
-/// The leader's cache of the encoded size of each schema.
+/// The node's cache of the encoded size of each schema.
 #[derive(Default)]
 pub(super) struct SchemaSizes(HashMap<ClusterId, SchemaSize>);
 
@@ -42,64 +42,45 @@ struct SchemaSize {
     is_exact: bool,
 }
 
-impl SchemaSizes {
-    /// Whether a command can make the catalog larger.
-    pub(super) fn concerns(command: &Command) -> bool {
-        matches!(
-            command,
-            Command::Schema(_)
-                | Command::CreateUser { .. }
-                | Command::AlterUser { .. }
-                | Command::RenameUser { .. }
-                | Command::Defaults(_, DefaultChange::Set(..))
-                | Command::CreateCluster { .. }
-                | Command::RenameCluster { .. }
-                | Command::AddReplica { .. }
-        )
+/// Whether a command can make the replicated state larger.
+pub(super) fn concerns(command: &Command) -> bool {
+    use CatalogCommand as C;
+    match command {
+        Command::Schema(_) | Command::AddReplica { .. } => true,
+        Command::Catalog(change) => matches!(
+            change.command,
+            C::CreateUser { .. }
+                | C::AlterUser { .. }
+                | C::RenameUser { .. }
+                | C::Defaults(_, DefaultChange::Set(..))
+                | C::CreateCluster { .. }
+                | C::RenameCluster { .. }
+        ),
+        _ => false,
     }
+}
 
-    /// Fails with 53400 or 54000 if a command of `bytes` bytes would make the catalog exceed a
-    /// limit.
+impl SchemaSizes {
+    /// Fails with 53400 or 54000 if a command of `bytes` bytes would exceed a limit. `state`
+    /// returns the state of a data cluster that has a member on this node.
     pub(super) fn check(
         &mut self,
         catalog: &Arc<Catalog>,
+        state: impl Fn(ClusterId) -> Option<Arc<ClusterState>>,
         command: &Command,
         bytes: usize,
     ) -> Result<()> {
-        let too_large =
-            |message: String| Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         match command {
-            Command::Schema(entry) => return self.check_schema(catalog, entry),
-            Command::CreateCluster { owner, .. } => {
-                for limit in [Limit::DatabasesPerUser, Limit::Databases] {
-                    let count = catalog.counted(limit, *owner).count() as u64;
-                    if let Some(value) = catalog.limit(limit, *owner, None)
-                        && count >= value
-                    {
-                        return Err(limit.exceeded(value));
-                    }
-                }
-            }
-            Command::Defaults(of, _) => {
-                let after = preview(catalog.clone(), [command])?;
-                let settings = after.defaults_of(*of).iter();
-                let sizes = settings.map(|(name, value)| name.len() + value.len());
-                if sizes.sum::<usize>() > DEFAULTS_BYTES_MAX {
-                    return too_large(format!(
-                        "the settings of a role or database have at most {DEFAULTS_BYTES_MAX} bytes"
-                    ));
-                }
-            }
+            Command::Schema(entry) => return self.check_schema(catalog, state, entry),
+            Command::Catalog(change) => check_catalog(catalog, &change.command)?,
             Command::AddReplica {
                 cluster,
                 endpoint,
                 location,
                 ..
             } if location.is_remote() => {
-                let replicas = catalog
-                    .cluster(*cluster)
-                    .into_iter()
-                    .flat_map(|it| it.replicas.values());
+                let cluster = state(*cluster);
+                let replicas = cluster.iter().flat_map(|it| it.replicas.values());
                 let others =
                     replicas.filter(|it| it.location.is_remote() && it.endpoint != *endpoint);
                 if others.count() >= JOINED_MAX {
@@ -118,47 +99,71 @@ impl SchemaSizes {
         Ok(())
     }
 
-    fn check_schema(&mut self, catalog: &Catalog, entry: &SchemaEntry) -> Result<()> {
+    /// Forgets the size that was reserved for a change of the schema, unless the schema now has
+    /// that `version`.
+    pub(super) fn settle(&mut self, cluster: ClusterId, version: Option<SchemaVersion>) {
+        if self
+            .0
+            .get(&cluster)
+            .is_some_and(|it| Some(it.version) > version)
+        {
+            self.0.remove(&cluster);
+        }
+    }
+
+    fn check_schema(
+        &mut self,
+        catalog: &Catalog,
+        state: impl Fn(ClusterId) -> Option<Arc<ClusterState>>,
+        entry: &SchemaEntry,
+    ) -> Result<()> {
         self.0.retain(|id, _| catalog.clusters.contains_key(id));
-        let cluster = catalog.cluster(entry.cluster);
         // The state machine refuses an entry for another version.
-        let Some(cluster) = cluster.filter(|it| it.schema.version == entry.before) else {
+        let cluster = state(entry.cluster).filter(|it| it.schema.version == entry.before);
+        let Some((cluster, listed)) = cluster.zip(catalog.cluster(entry.cluster)) else {
             return Ok(());
         };
+        self.settle(cluster.id, Some(entry.before));
         let changes = entry.all_changes();
         let growth = encoded_size(&changes) + STEP_BYTES * changes.len() as u64;
         let mut after = SchemaSize {
             version: SchemaVersion(entry.before.0 + 1),
-            bytes: self.size(cluster, false) + growth,
+            bytes: self.size(&cluster, false) + growth,
             is_exact: false,
         };
         for limit in [Limit::DefinitionBytesPerUser, Limit::DefinitionBytes] {
-            let Some(value) = catalog.limit(limit, cluster.owner, None) else {
+            let Some(value) = catalog.limit(limit, listed.owner, None) else {
                 continue;
             };
             let mut others = |exactly| -> u64 {
-                let counted = catalog.counted(limit, cluster.owner);
+                let counted = catalog.counted(limit, listed.owner);
                 let others = counted.filter(|other| other.id != cluster.id);
-                others.map(|other| self.size(other, exactly)).sum()
+                let sizes = others.map(|other| match state(other.id) {
+                    Some(known) => self.size(&known, exactly),
+                    None => other.group.report.definition_bytes,
+                });
+                sizes.sum()
             };
             if others(false) + after.bytes <= value {
                 continue;
             }
             after.bytes = encoded_size(&cluster.schema.apply(&changes)?);
             after.is_exact = true;
-            if others(true) + after.bytes > value && after.bytes > self.size(cluster, true) {
+            if others(true) + after.bytes > value && after.bytes > self.size(&cluster, true) {
                 return Err(limit.exceeded(value));
             }
         }
-        // If the entry fails, the version does not match, and the schema is measured again.
+        // The changes of other data clusters count this one while it is on its way.
         self.0.insert(cluster.id, after);
         Ok(())
     }
 
     /// The encoded size of a schema. Unless `exactly` is set, it may be an upper bound.
-    fn size(&mut self, cluster: &Cluster, exactly: bool) -> u64 {
+    pub(super) fn size(&mut self, cluster: &ClusterState, exactly: bool) -> u64 {
         let version = cluster.schema.version;
-        let is_usable = |size: &&SchemaSize| size.version == version && (size.is_exact || !exactly);
+        let is_usable = |size: &&SchemaSize| {
+            size.version > version || size.version == version && (size.is_exact || !exactly)
+        };
         if let Some(known) = self.0.get(&cluster.id).filter(is_usable) {
             return known.bytes;
         }
@@ -173,6 +178,38 @@ impl SchemaSizes {
         );
         bytes
     }
+}
+
+fn check_catalog(catalog: &Arc<Catalog>, command: &CatalogCommand) -> Result<()> {
+    match command {
+        // A repeated command gets its first answer.
+        CatalogCommand::CreateCluster { id, owner, .. } if catalog.cluster(*id).is_none() => {
+            for limit in [Limit::DatabasesPerUser, Limit::Databases] {
+                let count = catalog.counted(limit, *owner).count() as u64;
+                if let Some(value) = catalog.limit(limit, *owner, None)
+                    && count >= value
+                {
+                    return Err(limit.exceeded(value));
+                }
+            }
+        }
+        CatalogCommand::Defaults(of, _) => {
+            let after = preview(catalog.clone(), [command])?;
+            let settings = after.defaults_of(*of).iter();
+            let sizes = settings.map(|(name, value)| name.len() + value.len());
+            if sizes.sum::<usize>() > DEFAULTS_BYTES_MAX {
+                return too_large(format!(
+                    "the settings of a role or database have at most {DEFAULTS_BYTES_MAX} bytes"
+                ));
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+fn too_large(message: String) -> Result<()> {
+    Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message))
 }
 
 /// The size in bytes with which definitions count towards the limits.

@@ -4,38 +4,26 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::budget::Limit;
 use pyql_catalog::change::{SchemaChange, SchemaStep};
-use pyql_catalog::defaults::{DefaultChange, DefaultScope};
-use pyql_catalog::group::{Format, Version};
-use pyql_catalog::joins::JoinChange;
-use pyql_catalog::role::{Attributes, RoleChange, RoleOptions};
-use pyql_catalog::{
-    PeerAddress, ReplicaLocation, ReplicaState, ScramVerifier, SequenceValue, Settled, TokenKey,
-    UserKind,
-};
+use pyql_catalog::group::Format;
+use pyql_catalog::placement::Assignment;
+use pyql_catalog::{ReplicaLocation, ReplicaState, SequenceValue, Settled};
 use pyql_types::chunk::ChunkRef;
 use pyql_types::id::{
     Boot, ClusterId, Incarnation, Index, NodeId, ObjectId, ReplicaId, SchemaVersion, TransactionId,
-    UserId,
 };
 use pyql_types::idempotency::{IdempotencyRecord, Relayed};
 use pyql_types::write::{Transaction, Write};
 use serde::{Deserialize, Serialize};
 
-/// In debug builds, creating a data cluster with this name simulates a feature of
-/// [`Format::SIMULATED`].
-const SIMULATED_FEATURE: &str = "next_format";
+pub use super::catalog_command::{CatalogChange, CatalogCommand};
 
 /// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
     /// The fencing entry with which a leader starts. The leader accepts no writes before it has
     /// applied this entry.
-    Fence {
-        node: NodeId,
-        boot: Boot,
-    },
+    Fence { node: NodeId, boot: Boot },
     /// A command that has no effect unless the entry at `fencing_index` is still the latest
     /// fencing entry.
     Fenced {
@@ -47,6 +35,24 @@ pub enum Command {
         /// When the command was proposed, in microseconds since 1970.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         time: Option<i64>,
+    },
+    /// Changes the catalog. Only the system group has these entries, and only the groups of data
+    /// clusters have those that follow, except for [`Command::TruncateLog`].
+    Catalog(Arc<CatalogChange>),
+    /// The first command of a data cluster's group. The replicas are in sync, since all are empty.
+    Found {
+        cluster: ClusterId,
+        /// The id, the endpoint's uuid and the node of each replica.
+        replicas: Vec<(ReplicaId, uuid::Uuid, NodeId)>,
+        assignment: Assignment,
+    },
+    /// Adopts an assignment of the directory, unless a newer one is logged.
+    Assign(Assignment),
+    /// Begins an epoch in which the members of all nodes but one are removed.
+    Recover {
+        assignment: Assignment,
+        /// The replica on the survivor that becomes the only one in sync. It is added if it is new.
+        source: Option<(ReplicaId, uuid::Uuid, NodeId)>,
     },
     /// Writes of one data cluster, in order.
     Batch(Arc<Batch>),
@@ -75,71 +81,12 @@ pub enum Command {
         diverged_at: Option<i64>,
         reason: Option<String>,
     },
-    /// Registers a node, or what has changed about it.
-    AddNode {
-        id: NodeId,
-        name: String,
-        address: String,
-        peer: Option<PeerAddress>,
-        replicas: u32,
-        memory: u64,
-        version: Version,
-    },
-    /// Begins the removal of a node: its replicas no longer become in sync.
-    DismissNode(NodeId),
-    /// Removes a node that no longer votes, with its replicas, which have no leases.
-    RemoveNode(NodeId),
-    /// Begins an epoch in which all nodes but one are removed.
-    Recover {
-        survivor: NodeId,
-        /// The endpoints on the survivor that become the only replicas in sync of their data
-        /// clusters.
-        sources: Vec<(ClusterId, uuid::Uuid)>,
-    },
-    SetTokenKey(TokenKey),
-    SetSystemCluster(ClusterId),
-    CreateUser {
-        id: UserId,
-        /// The id of the service account that is created with the user.
-        service: UserId,
-        name: String,
-        email: Option<String>,
-        kind: UserKind,
-        verifier: Option<ScramVerifier>,
-        #[serde(default, skip_serializing_if = "RoleOptions::is_default")]
-        options: RoleOptions,
-    },
-    AlterUser {
-        id: UserId,
-        verifier: Option<ScramVerifier>,
-        /// Removes the password, so that nobody can log in as this user.
-        without_password: bool,
-        kind: Option<UserKind>,
-        #[serde(default, skip_serializing_if = "Attributes::is_empty")]
-        attributes: Attributes,
-    },
-    Roles(RoleChange),
-    Joins(JoinChange),
-    Defaults(DefaultScope, DefaultChange),
-    DropUser {
-        id: UserId,
-    },
-    CreateCluster {
-        id: ClusterId,
-        name: String,
-        owner: UserId,
-        created: String,
-        created_by: String,
-        /// The endpoint's uuid and the location of each replica.
-        replicas: Vec<(uuid::Uuid, ReplicaLocation)>,
-    },
-    DropCluster {
-        id: ClusterId,
-    },
     /// Adds an empty replica to a data cluster. If the endpoint already has one, updates its
     /// location.
     AddReplica {
         cluster: ClusterId,
+        /// The id from [`CatalogCommand::AllocateReplica`]. It is refused if a later one was added.
+        id: ReplicaId,
         endpoint: uuid::Uuid,
         location: ReplicaLocation,
         /// Whether the database has brought its own tables, so that a new replica gets the weight 0.
@@ -158,38 +105,7 @@ pub enum Command {
         replica: ReplicaId,
     },
     /// Whether nodes keep replicas of a data cluster, or only joined databases.
-    SetEmbedded {
-        cluster: ClusterId,
-        embedded: bool,
-    },
-    SetAccess {
-        cluster: ClusterId,
-        access: Vec<UserId>,
-    },
-    RenameUser {
-        id: UserId,
-        name: String,
-    },
-    RenameCluster {
-        id: ClusterId,
-        name: String,
-    },
-    /// Makes the unqualified name of a data cluster resolve to it for these users.
-    BindName {
-        cluster: ClusterId,
-        users: Vec<UserId>,
-    },
-    /// Sets a limit, for one user or as the default. `None` resets it.
-    SetLimit {
-        limit: Limit,
-        user: Option<UserId>,
-        value: Option<u64>,
-    },
-    /// Gives data clusters to another user. Their previous owners lose access.
-    SetOwner {
-        clusters: Vec<ClusterId>,
-        owner: UserId,
-    },
+    SetEmbedded { cluster: ClusterId, embedded: bool },
     /// Raises the truncation index. No replica needs this entry or earlier ones, so every node may
     /// delete them.
     TruncateLog(Index),
@@ -200,27 +116,29 @@ impl Command {
     /// node has an older one.
     pub fn format(&self) -> Format {
         match self {
-            Command::CreateCluster { name, .. }
-                if cfg!(debug_assertions) && name == SIMULATED_FEATURE =>
-            {
-                Format::SIMULATED
-            }
+            Command::Catalog(change) => change.command.format(),
             _ => Format::OLDEST,
         }
     }
 
     /// Whether the command stores client data, as opposed to keeping the group running.
     pub fn adds_data(&self) -> bool {
-        matches!(
-            self,
-            Command::Batch(_)
-                | Command::Chunk(_)
-                | Command::Schema(_)
-                | Command::CreateUser { .. }
-                | Command::AlterUser { .. }
-                | Command::Defaults(..)
-                | Command::CreateCluster { .. }
-        )
+        match self {
+            Command::Batch(_) | Command::Chunk(_) | Command::Schema(_) => true,
+            Command::Catalog(change) => change.command.adds_data(),
+            _ => false,
+        }
+    }
+}
+
+impl From<CatalogCommand> for Command {
+    /// A change that is proposed once, by the leader of the system group itself.
+    fn from(command: CatalogCommand) -> Command {
+        Command::Catalog(Arc::new(CatalogChange {
+            id: None,
+            checked_at: None,
+            command,
+        }))
     }
 }
 
@@ -311,6 +229,8 @@ pub struct Answer {
     /// The SQLSTATE and message if the command was refused. It then has no
     /// effect, but transactions listed above may have taken effect earlier.
     pub refused: Option<([u8; 5], String)>,
+    /// The result of [`CatalogCommand::AllocateReplica`].
+    pub allocated: Option<ReplicaId>,
 }
 
 impl Answer {

@@ -1,255 +1,245 @@
-//! Decides when this node starts an election.
+//! The promises of one member that keep two nodes from acting as leaders at the same time.
 //!
-//! openraft itself would start one when its main task has not processed a message
-//! of the leader for a while. That task waits for each write of the log, on the
-//! leader and here, so a slow disk would replace a leader that works. Instead, a
-//! node that hears nothing asks the others. It starts an election only if the
-//! leader does not answer, and if enough nodes hear no leader either (the
-//! pre-vote of Raft, section 9.6 of Ongaro's dissertation). So a node that has
-//! lost its connections does not disturb the others when it returns.
+//! A leader proves that it leads by asking a majority (ReadIndex; section 6.4 of Ongaro's
+//! dissertation). A voter that confirms a proof *supports* that leader: for [`SUPPORT`] it neither
+//! votes nor campaigns. So nobody else is elected while a proof is younger than [`PROOF_AGE_MAX`].
+//! A leader that hands over waits until its proofs are that old, and then releases the voters
+//! from their support of these proofs.
+//!
+//! When a member campaigns is decided in [`super::watch`].
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all};
-use openraft::Raft;
 use parking_lot::Mutex;
-use pyql_base::error::{Error, Result};
-use pyql_base::runtime::{Instant, Runtime, TaskSet};
-use pyql_types::id::NodeId;
-use tokio::sync::watch;
+use pyql_base::runtime::{Instant, Runtime};
+use pyql_types::id::Boot;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
-use super::leadership::{ELECTION, Leadership};
-use super::raft::Group;
+use super::raft::Vote;
+use super::store::Store;
 
-/// The time after a leader's last message for which a node assumes that it is alive. openraft
-/// refuses votes for the same time.
-const HEARD_MAX: Duration = ELECTION.1;
+/// The time for which a proof of leadership is valid.
+pub const PROOF_AGE_MAX: Duration = Duration::from_millis(150);
 
-/// The maximum random delay added to the election timeout, which makes split votes rare. It is
-/// also the minimum pause between two elections.
-const SPREAD: Duration = Duration::from_millis(150);
+/// The time after confirming a proof for which a voter takes part in no election.
+pub(super) const SUPPORT: Duration = Duration::from_millis(450);
 
-/// The time for which a candidate starts no election after a node with a longer log has refused
-/// its vote. It allows that node two attempts. Otherwise the candidate would keep the highest
+/// The time for which a candidate starts no election after a member with a longer log has refused
+/// its vote. It allows that member two attempts. Otherwise the candidate would keep the highest
 /// term, vote for itself, and let nobody win.
 const YIELD_FOR: Duration = Duration::from_millis(800);
 
-/// The time limit for the other voters to answer a pre-vote.
-const ANSWER_MAX: Duration = Duration::from_millis(200);
-
-/// A leader that answers but sends no message for this time is replaced. Its log
-/// may have to wait for its disk.
-const STUCK_MAX: Duration = Duration::from_secs(5);
-
-/// The time without a call from the leader after which the leader ends the sessions of this node's
-/// clients.
-const UNREACHED_MAX: Duration = Duration::from_secs(2);
-
-/// A node's answer to the question whether there is a live leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(super) enum Pulse {
-    Leads,
-    HearsLeader,
-    HearsNone,
+/// Identifies a proof of leadership. The numbers of one boot increase.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ProofId {
+    boot: Boot,
+    number: u64,
 }
 
-/// The recent messages from leaders and candidates, which determine when this node starts an
-/// election.
+/// A member's part in the elections of its group.
 pub(super) struct ElectionState {
     runtime: Runtime,
-    leadership: watch::Receiver<Leadership>,
-    last: Mutex<Instant>,
-    /// Whether this node leads but wants another one to be elected.
-    resigned: AtomicBool,
-    is_cut_off: AtomicBool,
-    /// Whether this node is about to stop, and so starts no election.
-    is_retired: AtomicBool,
-    has_full_disk: AtomicBool,
-    /// The last time at which a leader may have had the support of this node, or of one that
-    /// has voted for it since.
-    supported: Mutex<Instant>,
-    /// When the leader last called this node. It polls for the [`Pulse`] even while a disk is
-    /// slow.
-    asked: Mutex<Option<Instant>>,
-    /// When a node with a longer log last refused its vote.
-    outrun: Mutex<Option<Instant>>,
+    store: Store,
+    /// A random number for this opening of the member.
+    boot: Boot,
+    promises: Mutex<Promises>,
+    /// The number of the last proof that this member has begun.
+    last_proof: AtomicU64,
+    /// Whether this member leads, but hands over.
+    pub(super) is_resigned: AtomicBool,
+    /// Whether this member knows a leader that has said that it leads.
+    pub(super) follows: AtomicBool,
+    /// What the task that watches the group is to do next.
+    pub(super) requests: WatchRequests,
+}
+
+#[derive(Default)]
+struct Promises {
+    /// When this member last confirmed a proof, or may have before it was opened.
+    supported: Option<Instant>,
+    /// The latest proof of the leader that it last supported.
+    proof: Option<ProofId>,
+    /// When it last supported any other leader.
+    earlier_support: Option<Instant>,
+    /// The last time at which a member that has voted for this one confirmed a proof.
+    inherited: Option<Instant>,
+    /// The number of votes and campaigns that may be about to change the stored vote.
+    voting: u32,
+    /// When it last granted a vote.
+    voted: Option<Instant>,
+    /// When a member with a longer log last refused its vote.
+    outrun: Option<Instant>,
+    /// The proofs that the previous leader has released for this member's campaign.
+    released: Option<ProofId>,
+    /// A later vote of another member, which openraft has not heard of yet.
+    later_vote: Option<Vote>,
+}
+
+#[derive(Default)]
+pub(super) struct WatchRequests {
+    pub(super) wake: Notify,
+    /// Somebody has not reached the leader.
+    pub(super) suspects: AtomicBool,
+    /// A follower may not know what is committed.
+    pub(super) heartbeat: AtomicBool,
+    /// The leader has handed over to this member.
+    pub(super) take_over: AtomicBool,
+}
+
+/// Keeps a member from confirming proofs until it is dropped.
+pub(super) struct Voting<'a>(&'a ElectionState);
+
+impl WatchRequests {
+    pub(super) fn ask(&self, request: &AtomicBool) {
+        request.store(true, Ordering::Release);
+        self.wake.notify_one();
+    }
 }
 
 impl ElectionState {
+    /// `supported` is the last time at which the member may have confirmed a proof.
     pub(super) fn new(
         runtime: &Runtime,
-        leadership: watch::Receiver<Leadership>,
-    ) -> Arc<ElectionState> {
-        Arc::new(ElectionState {
+        store: &Store,
+        supported: Option<Instant>,
+    ) -> ElectionState {
+        ElectionState {
             runtime: runtime.clone(),
-            leadership,
-            last: Mutex::new(runtime.now()),
-            resigned: AtomicBool::new(false),
-            is_cut_off: AtomicBool::new(false),
-            is_retired: AtomicBool::new(false),
-            has_full_disk: AtomicBool::new(false),
-            supported: Mutex::new(runtime.now()),
-            asked: Mutex::default(),
-            outrun: Mutex::default(),
-        })
-    }
-
-    /// Records a message from a current leader, or a vote that this node has granted.
-    pub(super) fn heard(&self, term: u64) {
-        if term >= self.leadership.borrow().term.0 {
-            *self.last.lock() = self.runtime.now();
+            store: store.clone(),
+            boot: Boot(runtime.random_u64()),
+            promises: Mutex::new(Promises {
+                supported,
+                ..Promises::default()
+            }),
+            last_proof: AtomicU64::new(0),
+            is_resigned: AtomicBool::new(false),
+            follows: AtomicBool::new(false),
+            requests: WatchRequests::default(),
         }
     }
 
-    /// Notes a call of another node.
-    pub(super) fn called_by(&self, node: NodeId) {
-        if self.leadership.borrow().leader == Some(node) {
-            *self.asked.lock() = Some(self.runtime.now());
+    pub(super) fn new_proof(&self) -> ProofId {
+        let number = self.last_proof.fetch_add(1, Ordering::AcqRel) + 1;
+        let boot = self.boot;
+        ProofId { boot, number }
+    }
+
+    /// Supports the leader with this vote. Fails, with the own vote, if this member has voted for
+    /// a later one or may be about to.
+    pub(super) fn confirm(&self, leader: Vote, proof: ProofId) -> Result<(), Option<Vote>> {
+        let mut promises = self.promises.lock();
+        let own = self.store.vote();
+        if promises.voting > 0 || own.is_some_and(|it| it.leader_id > leader.leader_id) {
+            return Err(own);
         }
+        promises.proof = match promises.proof {
+            Some(known) if known.boot == proof.boot && known.number > proof.number => Some(known),
+            Some(known) if known.boot == proof.boot => Some(proof),
+            // A delayed proof must not hide the support of another leader.
+            _ => {
+                promises.earlier_support = promises.supported;
+                Some(proof)
+            }
+        };
+        promises.supported = Some(self.runtime.now());
+        Ok(())
     }
 
-    /// Whether the leader reaches this node, as opposed to only answering it.
-    pub(super) fn is_reached(&self) -> bool {
-        let asked = *self.asked.lock();
-        asked.is_some_and(|at| self.runtime.now().since(at) < UNREACHED_MAX)
+    /// Begins to vote or to campaign; `None` while this member supports a leader. That support does
+    /// not count if it is for proofs up to `released`.
+    pub(super) fn begin_voting(&self, released: Option<ProofId>) -> Option<Voting<'_>> {
+        let mut promises = self.promises.lock();
+        let covers =
+            |(own, last): (ProofId, ProofId)| own.boot == last.boot && own.number <= last.number;
+        let binding = if promises.proof.zip(released).is_some_and(covers) {
+            promises.earlier_support
+        } else {
+            promises.supported
+        };
+        let is_free = self.since(binding) >= SUPPORT;
+        #[cfg(any(test, feature = "testing"))]
+        let is_free = is_free || pyql_base::runtime::Rule::Support.is_off();
+        promises.voting += u32::from(is_free);
+        is_free.then(|| Voting(self))
     }
 
-    /// Notes that a node has refused its vote because its log is longer.
+    /// The time since this member last confirmed a proof.
+    pub(super) fn since_support(&self) -> Duration {
+        self.since(self.promises.lock().supported)
+    }
+
+    /// The time since this member, or one that has voted for it, last confirmed a proof.
+    pub(super) fn since_any_support(&self) -> Duration {
+        let promises = self.promises.lock();
+        self.since(promises.supported.max(promises.inherited))
+    }
+
+    /// The time since this member last confirmed a proof or granted a vote.
+    pub(super) fn silence(&self) -> Duration {
+        let promises = self.promises.lock();
+        self.since(promises.supported.max(promises.voted))
+    }
+
+    /// Records that a member that has voted for this one confirmed a proof as recently as `ago`.
+    pub(super) fn inherit_support(&self, ago: Duration) {
+        let inherited = &mut self.promises.lock().inherited;
+        *inherited = (*inherited).max(Some(self.runtime.now() - ago.mul_f64(0.9)));
+    }
+
+    /// Ends the support that this member was assumed to give, because there is no other member.
+    pub(super) fn forget_support(&self) {
+        self.promises.lock().supported = None;
+    }
+
+    pub(super) fn note_vote(&self) {
+        self.promises.lock().voted = Some(self.runtime.now());
+    }
+
+    /// Notes that a member has refused its vote because its log is longer.
     pub(super) fn note_longer_log(&self) {
-        *self.outrun.lock() = Some(self.runtime.now());
+        self.promises.lock().outrun = Some(self.runtime.now());
     }
 
-    fn yields(&self) -> bool {
-        let outrun = *self.outrun.lock();
+    pub(super) fn yields(&self) -> bool {
+        let outrun = self.promises.lock().outrun;
         #[cfg(any(test, feature = "testing"))]
         let outrun = outrun.filter(|_| !pyql_base::runtime::Rule::Yield.is_off());
-        outrun.is_some_and(|at| self.runtime.now().since(at) < YIELD_FOR)
+        self.since(outrun) < YIELD_FOR
     }
 
-    fn silence(&self) -> Duration {
-        self.runtime.now().since(*self.last.lock())
+    /// Lets this member campaign at once, since the leader has ended its proofs up to `released`.
+    pub(super) fn take_over(&self, released: ProofId) {
+        self.promises.lock().released = Some(released);
+        self.requests.ask(&self.requests.take_over);
     }
 
-    pub(super) fn resign(&self, resigned: bool) {
-        self.resigned.store(resigned, Ordering::Relaxed);
+    pub(super) fn released(&self) -> Option<ProofId> {
+        self.promises.lock().released
     }
 
-    pub(super) fn retire(&self) {
-        self.is_retired.store(true, Ordering::Relaxed);
-    }
-
-    pub(super) fn set_cut_off(&self, is_cut_off: bool) {
-        self.is_cut_off.store(is_cut_off, Ordering::Relaxed);
-    }
-
-    pub(super) fn set_full_disk(&self, is_full: bool) {
-        self.has_full_disk.store(is_full, Ordering::Relaxed);
-    }
-
-    pub(super) fn has_full_disk(&self) -> bool {
-        self.has_full_disk.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn wants_to_lead(&self) -> bool {
-        !self.resigned.load(Ordering::Relaxed) && !self.is_cut_off.load(Ordering::Relaxed)
-    }
-
-    /// Records that a leader may have had a node's support as recently as `ago`.
-    pub(super) fn note_support(&self, ago: Duration) {
-        let mut supported = self.supported.lock();
-        *supported = (*supported).max(self.runtime.now() - ago.mul_f64(0.9));
-    }
-
-    pub(super) fn since_support(&self) -> Duration {
-        let supported = *self.supported.lock();
-        self.runtime.now().since(supported)
-    }
-
-    /// Fails with 57P03 while this node wants another one to lead.
-    pub(super) fn check_resigned(&self) -> Result<()> {
-        if self.resigned.load(Ordering::Relaxed) {
-            Err(Error::unavailable("another node is about to lead"))
-        } else {
-            Ok(())
+    /// Has the leader step down if another member has a later vote. openraft learns that from the
+    /// answer to its next heartbeat.
+    pub(super) fn note_other_vote(&self, vote: Vote) {
+        if self.store.vote().is_none_or(|own| vote > own) {
+            self.promises.lock().later_vote = Some(vote);
+            self.requests.ask(&self.requests.heartbeat);
         }
     }
 
-    /// Returns this node's view of the leader, without waiting for the log.
-    pub(super) fn pulse(&self) -> Pulse {
-        match self.leadership.borrow().leads {
-            true if !self.wants_to_lead() => Pulse::HearsNone,
-            true => Pulse::Leads,
-            false if self.silence() < HEARD_MAX => Pulse::HearsLeader,
-            false => Pulse::HearsNone,
-        }
+    pub(super) fn vote_after(&self, own: Vote) -> Option<Vote> {
+        self.promises.lock().later_vote.filter(|it| *it > own)
+    }
+
+    fn since(&self, moment: Option<Instant>) -> Duration {
+        const NEVER: Duration = Duration::from_secs(3600);
+        moment.map_or(NEVER, |it| self.runtime.now().since(it))
     }
 }
 
-/// The pre-vote answers of the other voters; `None` for a voter that does not answer.
-pub(super) type Answers = Vec<BoxFuture<'static, Option<Pulse>>>;
-
-/// Starts the task that starts elections. `ask` asks the other voters. It returns
-/// `None` if this node is no voter.
-pub(super) fn watch(
-    raft: Raft<Group>,
-    hearing: Arc<ElectionState>,
-    ask: impl Fn() -> Option<Answers> + Send + Sync + 'static,
-    tasks: &TaskSet,
-) {
-    let stop = tasks.token().clone();
-    tasks.spawn("log-elections", async move {
-        let runtime = hearing.runtime.clone();
-        loop {
-            let random = runtime.random_u64() % SPREAD.as_millis() as u64;
-            let random = Duration::from_millis(random);
-            // A node that would refuse writes lets the others go first.
-            let patience = HEARD_MAX * (1 + u32::from(hearing.has_full_disk())) + random;
-            let wait = patience.saturating_sub(hearing.silence());
-            let wait = if wait.is_zero() {
-                SPREAD / 3 + random
-            } else {
-                wait
-            };
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                () = runtime.sleep(wait) => {}
-            }
-            if hearing.leadership.borrow().leads || hearing.silence() < patience || hearing.yields()
-            {
-                continue;
-            }
-            let Some(answers) = ask().filter(|_| !hearing.is_retired.load(Ordering::Relaxed))
-            else {
-                continue;
-            };
-            if should_elect(&hearing, answers).await {
-                if raft.trigger().elect().await.is_err() {
-                    return;
-                }
-                runtime.sleep(SPREAD).await;
-            }
-        }
-    });
-}
-
-async fn should_elect(hearing: &ElectionState, answers: Answers) -> bool {
-    let asked = answers.into_iter().map(|answer| async {
-        let answer = hearing.runtime.timeout(ANSWER_MAX, answer).await;
-        answer.ok().flatten()
-    });
-    let answers = join_all(asked).await;
-    // While this node waited for a silent one, another one may have been elected.
-    if hearing.pulse() != Pulse::HearsNone {
-        return false;
+impl Drop for Voting<'_> {
+    fn drop(&mut self) {
+        self.0.promises.lock().voting -= 1;
     }
-    let is_stuck = hearing.silence() >= STUCK_MAX;
-    if answers.contains(&Some(Pulse::Leads)) && !is_stuck {
-        return false;
-    }
-    let in_favour = answers.iter().filter(|it| **it == Some(Pulse::HearsNone));
-    let voters = answers.len() + 1;
-    1 + in_favour.count() > voters / 2
 }

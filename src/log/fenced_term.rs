@@ -1,45 +1,57 @@
 //! The beginning and end of this node's leadership, and proofs that it still leads.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::StreamExt;
 use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Instant;
-use pyql_types::id::{Index, Term};
+use pyql_catalog::placement::MemberId;
+use pyql_types::id::{Index, NodeId, Term};
 
 use super::Log;
+use super::command::Command;
 use super::leadership::FencedTerm;
+use super::message::{Question, ShortAnswer};
+use super::raft::raft_id;
 
 /// The time limit for a proof of leadership.
 const PROOF_LIMIT: Duration = Duration::from_secs(1);
 
-/// The time limit for another node to be elected when this one hands over.
-const HAND_OVER_MAX: Duration = Duration::from_secs(5);
+/// The pause between two attempts to have an election confirmed.
+const CONFIRM_RETRY: Duration = Duration::from_millis(10);
 
 impl Log {
-    /// Returns a handle whose proposals are fenced by the entry at `fencing_index`. They have no
-    /// effect after a later fencing entry, so a leader that was deposed and re-elected cannot
-    /// complete its old transactions.
-    pub fn under(&self, fencing_index: Index) -> Log {
+    /// Logs the fencing entry of a node that was elected, and returns a handle whose proposals are
+    /// fenced by it. They have no effect after a later fencing entry, so a leader that was deposed
+    /// and re-elected cannot complete its old transactions.
+    pub async fn begin_term(&self) -> Result<Log> {
+        // The proofs that follow are this term's own.
+        let supported = self.runtime.now() - self.election.since_any_support();
+        self.confirm_election().await?;
+        let (node, boot) = (self.node(), self.node.boot());
+        let opened = self.propose(Command::Fence { node, boot }).await?;
+        let log = self.under(opened.index, supported);
+        if log.own_term() > opened.term {
+            return Err(Error::unavailable("this node no longer leads"));
+        }
+        Ok(log)
+    }
+
+    pub(super) fn under(&self, fencing_index: Index, supported: Instant) -> Log {
         // Raft elects only nodes that have all committed entries.
-        let is_alone = self
-            .raft
-            .metrics()
-            .borrow()
-            .membership_config
-            .nodes()
-            .count()
-            <= 1;
+        let is_alone = self.is_alone();
         let end_before = Index(fencing_index.0.saturating_sub(1));
-        let since_support = self.hearing.since_support();
         let fenced_term = FencedTerm {
             fencing_index,
             term: self.term(),
-            isolations: self.isolation().borrow().count,
+            isolations: self.isolation.borrow().count,
             has_failed: AtomicBool::new(false),
-            earlier_proofs_end: (!is_alone).then(|| self.runtime.now() - since_support),
+            earlier_proofs_end: (!is_alone).then_some(supported),
         };
         Log {
             fenced_term: Some(Arc::new(fenced_term)),
@@ -48,12 +60,12 @@ impl Log {
         }
     }
 
-    /// The index that was passed to [`Log::under`].
+    /// The index of the fencing entry that [`Log::begin_term`] has logged.
     pub fn fencing_index(&self) -> Option<Index> {
         self.fenced_term.as_ref().map(|it| it.fencing_index)
     }
 
-    /// The term in which [`Log::under`] was called. Unlike [`Log::term`], it does not change when
+    /// The term in which [`Log::begin_term`] was called. Unlike [`Log::term`], it does not change when
     /// another node is elected, so it is the term for calls to replicas.
     pub fn own_term(&self) -> Term {
         self.fenced_term
@@ -77,13 +89,12 @@ impl Log {
     /// Fails with 57P03 if this node is known to have lost the leadership under which this handle
     /// proposes.
     pub fn check_leading(&self) -> Result<()> {
-        self.hearing.check_resigned()?;
-        let isolation = self.isolation().borrow().clone();
+        self.check_willing()?;
+        let isolations = self.isolation.borrow().count;
         let now = self.leadership();
-        isolation.check()?;
         let lasts = |it: &Arc<FencedTerm>| {
             now.leads
-                && (it.term, it.isolations) == (now.term, isolation.count)
+                && (it.term, it.isolations) == (now.term, isolations)
                 && !it.has_failed.load(Ordering::Acquire)
         };
         if self.fenced_term.as_ref().is_none_or(lasts) {
@@ -91,6 +102,15 @@ impl Log {
         } else {
             Err(Error::unavailable("this node no longer leads"))
         }
+    }
+
+    /// Fails with 57P03 while this member wants another one to lead, or is cut off.
+    pub(super) fn check_willing(&self) -> Result<()> {
+        let is_stuck = self.node.condition.is_stuck.load(Ordering::Relaxed);
+        if self.election.is_resigned.load(Ordering::SeqCst) || is_stuck && self.is_dispensable() {
+            return Err(Error::unavailable("another node is about to lead"));
+        }
+        self.isolation.borrow().check()
     }
 
     /// Ends the fenced term after a failed proposal, which may precede the news of another leader.
@@ -102,64 +122,104 @@ impl Log {
 
     /// Confirms with a majority that this node is the leader. Returns a time at which it was; it
     /// has applied all entries that were committed by then.
-    pub async fn prove_leadership(&self) -> Result<Instant> {
-        self.check_leading()?;
-        let asked = self.runtime.now();
-        self.hearing.note_support(Duration::ZERO);
-        self.ask_majority().await.map(|()| asked)
-    }
-
-    /// Fails unless a majority accepts this node as the leader. No lease may depend on the result,
-    /// since [`Log::earlier_proofs_end`] does not cover it.
-    pub(super) fn ask_majority(&self) -> BoxFuture<'_, Result<()>> {
+    pub fn prove_leadership(&self) -> BoxFuture<'_, Result<Instant>> {
         Box::pin(async move {
-            let answer = tokio::select! {
-                biased;
-                answer = self.runtime.timeout(PROOF_LIMIT, self.raft.ensure_linearizable()) => answer,
-                error = self.cut_off() => return Err(error),
+            let asked = self.runtime.now();
+            let store = self.machine.store();
+            // Without a fencing entry, any entry of the log may have been committed.
+            let committed = match &self.fenced_term {
+                Some(_) => store.committed().map_or(0, |it| it.index),
+                None => store.end().saturating_sub(1),
             };
-            match answer {
-                Ok(Ok(_)) => Ok(()),
-                Ok(Err(error)) => {
-                    tracing::debug!(%error, "leadership was not confirmed");
-                    Err(Error::unavailable(
-                        "no majority of the nodes confirms that this one leads",
-                    ))
-                }
-                Err(_) => Err(Error::unavailable("no majority of the nodes responds")),
+            let proof = async {
+                self.ask_majority().await?;
+                drop(self.applied().wait_for(|it| it.0 >= committed).await);
+                Ok(asked)
+            };
+            let late = |_| Err(Error::unavailable("no majority of the nodes responds"));
+            tokio::select! {
+                biased;
+                proven = self.runtime.timeout(PROOF_LIMIT, proof) => proven.unwrap_or_else(late),
+                error = self.cut_off() => Err(error),
             }
         })
     }
 
-    /// Keeps this node from being elected, because it is about to stop.
-    pub fn retire(&self) {
-        self.hearing.retire();
+    /// Waits until a majority accepts this node as the leader. One that restarts continues its term
+    /// without an election; if it was rolled back, it would give new entries the ids of old ones.
+    pub(super) async fn confirm_election(&self) -> Result<()> {
+        while !matches!(
+            self.runtime.timeout(PROOF_LIMIT, self.ask_majority()).await,
+            Ok(Ok(()))
+        ) {
+            self.check_leading()?;
+            if !self.is_leader() {
+                return Err(Error::unavailable("this node no longer leads"));
+            }
+            self.runtime.sleep(CONFIRM_RETRY).await;
+        }
+        Ok(())
     }
 
-    /// Whether the other voters that answer are a majority.
-    pub fn is_dispensable(&self) -> bool {
-        let voters = self.voters();
-        let others = voters
-            .keys()
-            .filter(|it| **it != self.node() && !self.is_quiet(**it));
-        others.count() > voters.len() / 2
+    /// Fails unless a majority of the voters supports this member as the leader.
+    async fn ask_majority(&self) -> Result<()> {
+        let unconfirmed =
+            || Error::unavailable("no majority of the nodes confirms that this one leads");
+        // A proof that begins after a resignation must fail, or else be among those released.
+        let proof = self.election.new_proof();
+        let vote = self.machine.store().vote();
+        self.check_leading()?;
+        let now = self.leadership();
+        let own = (now.term.0, raft_id(self.member));
+        let vote = vote.filter(|it| now.leads && (it.leader_id.term, it.leader_id.node_id) == own);
+        let vote = vote.ok_or_else(unconfirmed)?;
+        self.election
+            .confirm(vote, proof)
+            .map_err(|_| unconfirmed())?;
+        let sets = self.quorum_sets();
+        let question = Question::Confirm(vote, proof);
+        let ask = async |voter: MemberId| (voter, self.network.ask(voter, question).await);
+        let others = self
+            .voting_members()
+            .into_iter()
+            .filter(|it| *it != self.member);
+        let mut answers: FuturesUnordered<_> = others.map(ask).collect();
+        let mut supporters = BTreeSet::from([self.member]);
+        while !sets
+            .iter()
+            .all(|set| set.intersection(&supporters).count() > set.len() / 2)
+        {
+            match answers.next().await.ok_or_else(unconfirmed)? {
+                (voter, Some(ShortAnswer::Done)) => drop(supporters.insert(voter)),
+                (_, Some(ShortAnswer::Refused(Some(other)))) => {
+                    self.election.note_other_vote(other)
+                }
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// Whether the disk of this node is full, and the others could accept writes without it.
     pub fn is_unable_to_write(&self) -> bool {
-        self.hearing.has_full_disk() && self.has_majority_with_space(&self.contacts.full_disks())
+        self.node.has_full_disk(self.node()) && self.has_majority(|it| !self.node.has_full_disk(it))
     }
 
     /// Fails with 53100 if every majority includes a node with a full disk. Writes would exhaust
     /// the reserves of these nodes, which would then stop, and reads would fail too.
     pub(super) fn check_other_disks(&self) -> Result<()> {
-        let full = self.contacts.full_disks();
-        if full.is_empty()
-            || self.has_majority_with_space(&full)
-            || !self.has_majority_with_space(&[])
+        let neighbours = &self.node.neighbours;
+        if !neighbours.is_any_disk_full()
+            || self.has_majority(|it| !self.node.has_full_disk(it))
+            || !self.has_majority(|it| it != self.node() || !self.node.has_full_disk(it))
         {
             return Ok(());
         }
+        let full = self
+            .voters()
+            .into_iter()
+            .filter(|it| neighbours.has_full_disk(*it));
+        let full = Vec::from_iter(full.map(|it| it.0));
         Err(Error::new(
             SqlState::DISK_FULL,
             format!("the disks of the nodes {full:?} are full"),
@@ -167,45 +227,12 @@ impl Log {
         .hint("Nothing was written. Writes are accepted again when there is free space."))
     }
 
-    fn has_majority_with_space(&self, full: &[u64]) -> bool {
+    /// Whether a majority of the voters is not missing and has a property.
+    fn has_majority(&self, has: impl Fn(NodeId) -> bool) -> bool {
         let voters = self.voters();
-        let missing = self.missing();
-        let able = voters.keys().filter(|it| {
-            if **it == self.node() {
-                !self.hearing.has_full_disk()
-            } else {
-                !full.contains(&it.0) && !missing.contains_key(it)
-            }
-        });
+        let able = voters
+            .iter()
+            .filter(|it| !self.node.neighbours.is_missing(**it) && has(**it));
         able.count() > voters.len() / 2
-    }
-
-    /// Lets another node be elected, if there are others. Until then, or until
-    /// [`HAND_OVER_MAX`] has passed, this node accepts no commands.
-    pub async fn hand_over(&self) {
-        if !self.is_leader() || self.voters().len() < 2 {
-            return;
-        }
-        let mut leadership = self.watch_leadership();
-        let term = self.term();
-        self.hearing.resign(true);
-        let _resigned = Resigned(self);
-        self.raft.runtime_config().heartbeat(false);
-        let replaced = leadership.wait_for(|now| !now.leads || now.term != term);
-        tokio::select! {
-            biased;
-            _ = replaced => {}
-            _ = self.cut_off() => {}
-            () = self.runtime.sleep(HAND_OVER_MAX) => tracing::warn!("no other node was elected"),
-        }
-    }
-}
-
-/// Withdraws the node's resignation when dropped, so that it may lead again.
-struct Resigned<'a>(&'a Log);
-
-impl Drop for Resigned<'_> {
-    fn drop(&mut self) {
-        self.0.hearing.resign(false);
     }
 }

@@ -1,21 +1,13 @@
 //! Tracks which node leads, as far as this node knows.
 
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
 
 use openraft::metrics::RaftServerMetrics;
-use openraft::{BasicNode, Raft, ServerState};
-use pyql_base::runtime::{Instant, TaskSet};
+use openraft::{EmptyNode, ServerState};
+use pyql_base::runtime::Instant;
 use pyql_types::id::{Index, NodeId, Term};
-use tokio::sync::watch;
 
-use super::raft::Group;
-
-/// openraft's range of election time-outs. Its nodes refuse to vote for another
-/// leader until the maximum has passed since the last message of the leader. See
-/// [`super::election`] for when elections start.
-pub(super) const ELECTION: (Duration, Duration) =
-    (Duration::from_millis(300), Duration::from_millis(450));
+use super::raft::member_of;
 
 /// The leader as this node knows it, which may be outdated. See
 /// [`super::Log::prove_leadership`].
@@ -27,34 +19,12 @@ pub struct Leadership {
     pub leads: bool,
 }
 
-pub(super) fn watch_leadership(
-    raft: &Raft<Group>,
-    sender: watch::Sender<Leadership>,
-    tasks: &TaskSet,
-) {
-    let mut metrics = raft.server_metrics();
-    let read = |metrics: &RaftServerMetrics<u64, BasicNode>| Leadership {
+pub(super) fn read_leadership(metrics: &RaftServerMetrics<u64, EmptyNode>) -> Leadership {
+    Leadership {
         term: Term(metrics.vote.leader_id.term),
-        leader: metrics.current_leader.map(NodeId),
+        leader: metrics.current_leader.map(|id| member_of(id).node),
         leads: metrics.state == ServerState::Leader,
-    };
-    sender.send_replace(read(&metrics.borrow_and_update()));
-    let token = tasks.token().clone();
-    tasks.spawn("log-leadership", async move {
-        loop {
-            let changed = tokio::select! {
-                biased;
-                () = token.cancelled() => false,
-                changed = metrics.changed() => changed.is_ok(),
-            };
-            if !changed {
-                break;
-            }
-            let now = read(&metrics.borrow_and_update());
-            sender.send_if_modified(|known| std::mem::replace(known, now) != now);
-        }
-        sender.send_modify(|known| *known = Leadership::default());
-    });
+    }
 }
 
 /// The part of a Raft term during which this node leads under one fencing entry.

@@ -1,4 +1,8 @@
-//! The replicated log, based on openraft, which only this crate uses.
+//! The replicated logs, based on openraft, which only this crate uses.
+//!
+//! A node is a member of the *system group*, whose state is the catalog, and of the group of each
+//! data cluster that is assigned to it. [`Logs`] has a [`Log`] for each of them. They share one file
+//! and one view of the other nodes ([`LocalNode`]).
 //!
 //! [`Log::propose`] adds a [`Command`] to the log and returns when this node
 //! has applied it. [`Log::state`] is the replicated state on this node.
@@ -15,23 +19,31 @@
 pub mod command;
 #[cfg(feature = "testing")]
 pub mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 
 mod apply;
 mod budget;
+mod catalog_command;
+mod catalog_lease;
 mod chunks;
 mod codec;
-mod contact;
 mod disk_space;
 mod election;
 mod fenced_term;
 mod isolation;
 mod leadership;
 mod liveness;
+mod local;
+mod logs;
 mod membership;
+mod message;
+mod neighbours;
 mod network;
 mod open;
 mod openraft_machine;
 mod raft;
+mod receive;
 mod recovery;
 mod rollback;
 mod sender;
@@ -39,86 +51,82 @@ mod snapshot;
 mod start;
 mod state_machine;
 mod store;
+mod transfer;
+mod watch;
 mod witness;
 
-use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::error::{ClientWriteError, RaftError};
-use openraft::{BasicNode, Raft};
+use openraft::{EmptyNode, Raft};
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::runtime::{Instant, Runtime, TaskSet};
-use pyql_catalog::budget::Limit;
+use pyql_base::runtime::{Runtime, TaskSet};
+use pyql_catalog::ClusterState;
 use pyql_catalog::group::Format;
+use pyql_catalog::placement::MemberId;
 use pyql_types::chunk::ChunkReader;
-use pyql_types::id::{Boot, ClusterId, Index, NodeId, Term, TransactionId, UserId};
+use pyql_types::id::{ClusterId, Index, NodeId, Term, TransactionId};
 use pyql_types::idempotency::Relayed;
-use tokio::sync::watch;
+use tokio::sync::watch::{Receiver, Sender};
 
-use self::budget::SchemaSizes;
 use self::chunks::LogChunks;
 use self::command::{Answer, ChunkList, Command};
-use self::contact::Contacts;
-use self::disk_space::CHECK_INTERVAL;
 use self::election::ElectionState;
-use self::isolation::Liveness;
 use self::leadership::FencedTerm;
 use self::network::Network;
-use self::raft::{Group, Proposal};
+use self::raft::{Group, Proposal, member_of};
 use self::state_machine::StateMachine;
-use self::store::Identity;
-use self::witness::Witness;
 
 pub use apply::{FencingEntry, LoggedRecord, ReplicatedState, Signals, preview};
 pub use budget::encoded_size;
+pub use catalog_lease::CatalogLease;
+pub use election::PROOF_AGE_MAX;
 pub use isolation::Isolation;
 pub use leadership::Leadership;
+pub use local::LocalNode;
+pub use logs::Logs;
+pub use membership::Follower;
+pub use message::LogPosition;
+pub use neighbours::Neighbours;
 pub use network::{Call, PendingAnswer, Transport, no_transport};
-pub use recovery::StoppedLog;
+pub use recovery::{StoppedLog, StoppedLogs};
 pub use start::LogConfig;
 
 /// The maximum size of a command: far more than a sequencer puts into one
 /// entry, but small enough for the memory of all nodes.
 const MAX_COMMAND_BYTES: usize = 8 << 20;
 
-/// The time limit for a single voter to become leader after its start.
-const FIRST_LEAD_LIMIT: Duration = Duration::from_secs(10);
-
 /// The time limit for the log's tasks to end at shutdown.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(5);
 
-/// The replicated log on this node. Clones share everything except the fencing entry under which
+/// The time without a call from the leader after which the leader ends the sessions of this node's
+/// clients.
+const UNREACHED_MAX: Duration = Duration::from_secs(2);
+
+/// The log of one group on this node. Clones share everything except the fencing entry under which
 /// they propose.
 #[derive(Clone)]
 pub struct Log {
+    pub node: Arc<LocalNode>,
     runtime: Runtime,
-    identity: Identity,
-    boot: Boot,
+    network: Arc<Network>,
+    /// `None` in the system group.
+    cluster_id: Option<ClusterId>,
+    member: MemberId,
     raft: Raft<Group>,
     machine: StateMachine,
     found_end: Index,
-    leadership: watch::Receiver<Leadership>,
-    hearing: Arc<ElectionState>,
-    contacts: Arc<Contacts>,
-    witness: Arc<Witness>,
-    liveness: Arc<Liveness>,
+    leadership: Receiver<Leadership>,
+    election: Arc<ElectionState>,
+    isolation: Sender<Isolation>,
     /// Held from the check of a command until it is applied, so that the next check counts it.
-    budget: Arc<tokio::sync::Mutex<SchemaSizes>>,
+    budget: Arc<tokio::sync::Mutex<()>>,
     /// The fenced term under which this handle proposes.
     fenced_term: Option<Arc<FencedTerm>>,
     tasks: TaskSet,
-}
-
-/// Another node, as the leader sees it.
-#[derive(Clone, Copy, Debug)]
-pub struct Follower {
-    /// The number of log entries that the follower lacks, if it has reported its position.
-    pub behind: Option<u64>,
-    pub answered: Option<Instant>,
 }
 
 /// The result of a proposal that is committed and applied on this node.
@@ -147,22 +155,17 @@ pub struct LogEntry {
 }
 
 impl Log {
-    /// Whether a directory has a log.
-    pub fn exists(runtime: &Runtime, directory: &Path) -> bool {
-        store::exists(&runtime.disk(), directory)
-    }
-
     pub fn node(&self) -> NodeId {
-        NodeId(self.identity.node)
+        self.member.node
     }
 
-    /// The random number that identifies this start of the node.
-    pub fn boot(&self) -> Boot {
-        self.boot
+    pub fn member(&self) -> MemberId {
+        self.member
     }
 
-    pub fn group(&self) -> uuid::Uuid {
-        self.identity.group
+    /// The data cluster whose log this is; `None` for the system group.
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.cluster_id
     }
 
     /// Adds a command to the log and waits until this node has applied it.
@@ -186,7 +189,7 @@ impl Log {
         Box::pin(async move {
             self.check_leading()?;
             if command.format() > Format::OLDEST {
-                self.state().catalog.require_format(command.format())?;
+                self.node.catalog().require_format(command.format())?;
             }
             let time = Some(self.runtime.unix_micros());
             let proposal = Proposal::new(command, self.fencing_index(), request, time);
@@ -197,15 +200,15 @@ impl Log {
                     format!("one log entry holds at most {MAX_COMMAND_BYTES} bytes"),
                 ));
             }
-            let mut budget = None;
-            if SchemaSizes::concerns(&proposal.command) {
-                let budget = budget.insert(self.budget.lock().await);
+            let mut alone = None;
+            if budget::concerns(&proposal.command) {
+                alone = Some(self.budget.lock().await);
                 self.check_leading()?;
-                budget.check(&self.state().catalog, &proposal.command, proposal.size())?;
+                self.check_budget(&proposal)?;
             }
             if proposal.command.adds_data() {
                 self.check_other_disks()?;
-                self.machine.store().room().take(proposal.size())?;
+                self.node.file.room().take(proposal.size())?;
             }
             let appended = proposal.appended.clone();
             let written = tokio::select! {
@@ -213,6 +216,10 @@ impl Log {
                 written = self.raft.client_write(proposal) => written,
                 reason = self.cut_off() => return Err(outcome_unknown(reason.message())),
             };
+            if let Some(cluster) = self.cluster_id.filter(|_| alone.is_some()) {
+                let version = self.with_state(|it| it.cluster.as_ref().map(|it| it.schema.version));
+                self.node.schema_sizes.lock().settle(cluster, version);
+            }
             match written.inspect_err(|_| self.end_fenced_term()) {
                 Ok(done) => Ok(Proposed {
                     index: Index(done.log_id.index),
@@ -227,7 +234,35 @@ impl Log {
         })
     }
 
-    /// The replicated state of this node.
+    fn check_budget(&self, proposal: &Proposal) -> Result<()> {
+        let catalog = self.node.catalog();
+        let states = self.node.clusters.read();
+        let state = |id| states.get(&id)?.with_state(|it| it.cluster.clone());
+        let mut sizes = self.node.schema_sizes.lock();
+        sizes.check(&catalog, state, &proposal.command, proposal.size())
+    }
+
+    /// The state of the data cluster; `None` in the system group, before the data cluster is
+    /// founded, and after it was dropped.
+    pub fn cluster(&self) -> Option<Arc<ClusterState>> {
+        self.with_cluster(Arc::clone)
+    }
+
+    /// Passes [`Log::cluster`] to `read`, and changes no counter that all threads share.
+    pub fn with_cluster<T>(&self, read: impl FnOnce(&Arc<ClusterState>) -> T) -> Option<T> {
+        let id = self.cluster_id?;
+        let exists = self.node.with_catalog(|it| it.clusters.contains_key(&id));
+        self.with_state(|state| state.cluster.as_ref().filter(|_| exists).map(read))
+    }
+
+    pub fn position(&self) -> LogPosition {
+        self.with_state(|state| LogPosition {
+            applied: state.applied,
+            fencing_entry: state.fencing_entry,
+        })
+    }
+
+    /// The replicated state of this group.
     pub fn state(&self) -> Arc<ReplicatedState> {
         self.machine.state()
     }
@@ -239,19 +274,18 @@ impl Log {
     }
 
     /// The idempotency record of the transaction with a client's request id, if it is remembered.
-    pub fn record_of_client(&self, cluster: ClusterId, request: u128) -> Option<LoggedRecord> {
+    pub fn record_of_client(&self, request: u128) -> Option<LoggedRecord> {
         #[cfg(any(test, feature = "testing"))]
         if pyql_base::runtime::Rule::Idempotency.is_off() {
             return None;
         }
         self.machine
-            .with_idempotency_table(|it| it.of_client(cluster, request))
+            .with_idempotency_table(|it| it.of_client(request))
     }
 
-    /// Passes the advisory locks and recent notifications of a data cluster to `read`.
-    pub fn with_signals<T>(&self, cluster: ClusterId, read: impl FnOnce(&Signals) -> T) -> T {
-        self.machine
-            .with_idempotency_table(|it| it.with_signals(cluster, read))
+    /// Passes the advisory locks and recent notifications to `read`.
+    pub fn with_signals<T>(&self, read: impl FnOnce(&Signals) -> T) -> T {
+        self.machine.with_idempotency_table(|it| read(&it.signals))
     }
 
     /// The last idempotency record of a relayed session. Fails with 08007 if there may have been
@@ -264,7 +298,7 @@ impl Log {
 
     /// The index of the last entry applied here, as it changes. The state is
     /// published before the index.
-    pub fn applied(&self) -> watch::Receiver<Index> {
+    pub fn applied(&self) -> Receiver<Index> {
         self.machine.applied()
     }
 
@@ -326,7 +360,7 @@ impl Log {
 
     /// The index of the last entry that this node has appended, committed or
     /// not.
-    pub fn appended(&self) -> watch::Receiver<u64> {
+    pub fn appended(&self) -> Receiver<u64> {
         self.machine.store().appended()
     }
 
@@ -359,7 +393,7 @@ impl Log {
     }
 
     /// The leader and term, as they change.
-    pub fn watch_leadership(&self) -> watch::Receiver<Leadership> {
+    pub fn watch_leadership(&self) -> Receiver<Leadership> {
         self.leadership.clone()
     }
 
@@ -375,34 +409,41 @@ impl Log {
         self.leadership().term
     }
 
-    /// The voters and their addresses.
-    pub fn voters(&self) -> BTreeMap<NodeId, String> {
-        voters(&self.raft)
+    /// Whether this member is cut off, as it changes.
+    pub fn isolation(&self) -> Receiver<Isolation> {
+        self.isolation.subscribe()
     }
 
-    /// The nodes to which this one sends the log; none unless it leads.
-    pub fn followers(&self) -> BTreeMap<NodeId, Follower> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
-        let end = metrics.last_log_index.unwrap_or_default();
-        let follower = |(id, reached): (&u64, &Option<openraft::LogId<u64>>)| {
-            let follower = Follower {
-                behind: reached.map(|reached| end.saturating_sub(reached.index)),
-                answered: self.contacts.last_answer(*id),
-            };
-            (NodeId(*id), follower)
-        };
-        let replication = metrics.replication.iter().flatten().map(follower);
-        let own = self.node();
-        replication.filter(|(id, _)| *id != own).collect()
+    /// Waits until this member is cut off, and returns the error for its clients.
+    pub async fn cut_off(&self) -> Error {
+        let mut isolation = self.isolation();
+        loop {
+            if let Err(error) = isolation.borrow_and_update().check() {
+                return error;
+            }
+            // This object has the sender.
+            let _ = isolation.changed().await;
+        }
     }
 
-    /// Handles a call from another node, received through its [`Transport`].
-    pub fn receive<'a>(&'a self, body: &'a [u8]) -> BoxFuture<'a, Option<Vec<u8>>> {
-        Box::pin(async move {
-            let own = (self.identity, self.boot);
-            network::receive(&self.raft, own, &self.hearing, &self.witness, body).await
-        })
+    /// Whether another node leads, reaches this one, and has said that it has a majority.
+    pub fn follows_leader(&self) -> bool {
+        let called = self
+            .leader()
+            .and_then(|it| self.node.neighbours.last_call(it));
+        called.is_some_and(|at| self.runtime.now().since(at) < UNREACHED_MAX)
+            && self.election.follows.load(Ordering::Acquire)
+    }
+
+    /// Checks in the background whether the leader still leads, because a client waits for it.
+    pub fn suspect_leader(&self) {
+        let requests = &self.election.requests;
+        requests.ask(&requests.suspects);
+    }
+
+    /// Frees the memory of recent entries, because the group is idle.
+    pub fn release_memory(&self) {
+        self.machine.store().release_memory();
     }
 
     /// Lets all nodes delete the entries up to `truncation_index`, or fewer if open
@@ -418,143 +459,9 @@ impl Log {
         self.forget(self.state().truncation_index).await
     }
 
-    /// Waits until the log cannot continue and returns the reason. The node
-    /// must then stop. Never returns while the log works.
-    pub async fn failed(&self) -> Error {
-        // These close when openraft ends. Its other metrics change with every entry.
-        let mut rare = self.raft.server_metrics();
-        while rare.changed().await.is_ok() {}
-        let reason = self.raft.metrics().borrow().running_state.clone().err();
-        match reason {
-            Some(reason) => fatal(format!("the log has failed: {reason}")),
-            None => fatal("the log has ended"),
-        }
-    }
-
-    /// Stops the log on this node. The outcome of unanswered proposals is
-    /// unknown.
-    pub async fn shutdown(&self) {
-        self.tasks.shutdown(SHUTDOWN_LIMIT).await;
-        if let Err(error) = self.raft.shutdown().await {
-            tracing::error!(%error, "the log did not shut down properly");
-        }
-        self.machine.store().close().await;
-    }
-
-    /// Forms a new group of this node alone if there is none. Ensures that the
-    /// only voter leads.
-    async fn lead_alone(&self, config: &LogConfig) -> Result<()> {
-        let initialized = self.raft.is_initialized().await.map_err(fatal)?;
-        if !initialized {
-            let alone = BTreeMap::from([(config.node, config.address.clone())]);
-            self.form(&alone).await?;
-        }
-        if self.voters().keys().any(|it| *it != config.node) {
-            return Ok(());
-        }
-        // No other node can lead, so there is no reason to wait for the
-        // election time-out.
-        self.raft.trigger().elect().await.map_err(fatal)?;
-        let mut leadership = self.watch_leadership();
-        let leads = leadership.wait_for(|leadership| leadership.leads);
-        match self.runtime.timeout(FIRST_LEAD_LIMIT, leads).await {
-            Ok(Ok(_)) => {}
-            _ => {
-                return Err(Error::unavailable(
-                    "the only node did not become the leader",
-                ));
-            }
-        }
-        self.prove_leadership().await.map(|_| ())
-    }
-
-    fn watch_elections(&self, network: Network) {
-        let log = self.clone();
-        let others = move || {
-            let mut voters = log.voters();
-            voters
-                .remove(&log.node())
-                .filter(|_| !log.is_rolled_back())?;
-            let others = voters.into_iter().map(|(id, address)| {
-                let other = (!log.is_quiet(id)).then(|| network.connection(id.0, address));
-                async move { other?.pulse().await }.boxed()
-            });
-            Some(others.collect())
-        };
-        election::watch(self.raft.clone(), self.hearing.clone(), others, &self.tasks);
-    }
-
-    /// Deletes entries on this node when the replicated truncation index has passed them.
-    fn watch_truncation_index(self: &Arc<Log>) {
-        let log = Arc::downgrade(self);
-        let token = self.tasks.token().clone();
-        let mut deletable = self.machine.deletable();
-        self.tasks.spawn("log-truncation", async move {
-            loop {
-                let changed = async { deletable.changed().await.is_ok() };
-                let goes_on = tokio::select! {
-                    biased;
-                    () = token.cancelled() => false,
-                    changed = changed => changed,
-                };
-                let Some(log) = log.upgrade().filter(|_| goes_on) else {
-                    return;
-                };
-                let truncation_index = log.state().truncation_index;
-                if log.first_index() > truncation_index {
-                    continue;
-                }
-                tokio::select! {
-                    biased;
-                    () = token.cancelled() => return,
-                    forgotten = log.forget(truncation_index) => {
-                        if let Err(error) = forgotten {
-                            tracing::warn!(%error, "the log could not be compacted");
-                        }
-                    }
-                }
-            }
-        });
-    }
-
-    /// Fails with 53100 while writes are refused because the disk is full.
-    pub fn check_disk_space(&self) -> Result<()> {
-        self.machine.store().room().check()
-    }
-
-    /// The free and the total bytes of the log's disk, if they are known.
-    pub fn disk_bytes(&self) -> Option<[u64; 2]> {
-        self.machine.store().room().bytes()
-    }
-
-    /// The value of a limit for the data clusters of an owner. The default for storage depends
-    /// on this node's disk.
-    pub fn limit(&self, limit: Limit, owner: UserId) -> Option<u64> {
-        let disk = self.disk_bytes().map(|[_, total]| total);
-        self.with_state(|state| state.catalog.limit(limit, owner, disk))
-    }
-
-    /// Checks the free disk space at intervals.
-    fn watch_disk_space(&self) {
-        let runtime = self.runtime.clone();
-        let room = self.machine.store().room().clone();
-        let token = self.tasks.token().clone();
-        let hearing = self.hearing.clone();
-        self.tasks.spawn("log-room", async move {
-            loop {
-                hearing.set_full_disk(room.check().is_err());
-                tokio::select! {
-                    biased;
-                    () = token.cancelled() => return,
-                    () = runtime.sleep(CHECK_INTERVAL) => room.check_disk(),
-                }
-            }
-        });
-    }
-
     async fn forget(&self, truncation_index: Index) -> Result<()> {
         let mut metrics = self.raft.metrics();
-        let covered = |metrics: &openraft::RaftMetrics<u64, BasicNode>| {
+        let covered = |metrics: &openraft::RaftMetrics<u64, EmptyNode>| {
             metrics
                 .snapshot
                 .is_some_and(|id| id.index >= truncation_index.0)
@@ -575,25 +482,15 @@ impl Log {
     }
 }
 
-fn voters(raft: &Raft<Group>) -> BTreeMap<NodeId, String> {
-    let metrics = raft.metrics();
-    let membership = metrics.borrow().membership_config.clone();
-    let address = |id: u64| {
-        let node = membership.membership().get_node(&id);
-        node.map(|it| it.addr.clone())
-    };
-    let voters = membership.voter_ids();
-    voters
-        .map(|id| (NodeId(id), address(id).unwrap_or_default()))
-        .collect()
-}
-
 /// The message for the client whose proposal failed.
-fn client_message(error: &RaftError<u64, ClientWriteError<u64, BasicNode>>) -> String {
+fn client_message(error: &RaftError<u64, ClientWriteError<u64, EmptyNode>>) -> String {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
             match forward.leader_id {
-                Some(leader) => format!("this node is not the leader, node {leader} is"),
+                Some(leader) => format!(
+                    "this node is not the leader, node {} is",
+                    member_of(leader).node
+                ),
                 None => "no leader is known".to_owned(),
             }
         }

@@ -1,90 +1,148 @@
-//! Forms the group of nodes, and changes which nodes receive the log and which vote.
+//! The members of a group: who receives the log, and who votes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use openraft::{BasicNode, ChangeMembers};
+use openraft::{ChangeMembers, EmptyNode};
 use pyql_base::error::{Error, Result};
+use pyql_base::runtime::Instant;
+use pyql_catalog::placement::{MemberId, MemberRole};
 use pyql_types::id::NodeId;
 
 use super::Log;
+use super::raft::{Membership, member_of, raft_id};
 
 /// A learner is promoted once it needs less than this time to receive the entries that were added
 /// since the previous check.
 const CAUGHT_UP_MAX: Duration = Duration::from_secs(1);
 
+/// Another member, as the leader sees it.
+#[derive(Clone, Copy, Debug)]
+pub struct Follower {
+    /// The number of log entries that the follower lacks, if it has reported its position.
+    pub behind: Option<u64>,
+    /// When its node last answered.
+    pub answered: Option<Instant>,
+}
+
 impl Log {
-    /// Forms a new Raft group of these nodes. Each must have been opened with
+    fn membership(&self) -> Arc<Membership> {
+        self.raft
+            .server_metrics()
+            .borrow()
+            .membership_config
+            .clone()
+    }
+
+    /// The voters and the learners, according to the last entry of the log.
+    pub fn members(&self) -> BTreeMap<MemberId, MemberRole> {
+        let stored = self.membership();
+        let learners = stored.membership().learner_ids();
+        let learners = learners.map(|id| (member_of(id), MemberRole::ReadReplica));
+        let voters = stored
+            .voter_ids()
+            .map(|id| (member_of(id), MemberRole::Voter));
+        learners.chain(voters).collect()
+    }
+
+    /// Whether the last change of the members is complete and committed.
+    pub fn has_settled_members(&self) -> bool {
+        let stored = self.membership();
+        let changed_at = stored.log_id().map_or(0, |it| it.index);
+        stored.membership().get_joint_config().len() == 1
+            && changed_at <= self.with_state(|state| state.applied.0)
+    }
+
+    /// The nodes of the voters.
+    pub fn voters(&self) -> BTreeSet<NodeId> {
+        self.voting_members().iter().map(|it| it.node).collect()
+    }
+
+    pub(super) fn voting_members(&self) -> Vec<MemberId> {
+        self.membership().voter_ids().map(member_of).collect()
+    }
+
+    pub(super) fn is_voter(&self) -> bool {
+        self.voting_members().contains(&self.member)
+    }
+
+    /// The sets of voters of which a decision needs a majority: two while the voters change.
+    pub fn quorum_sets(&self) -> Vec<BTreeSet<MemberId>> {
+        let stored = self.membership();
+        let sets = stored.membership().get_joint_config().iter();
+        sets.map(|set| set.iter().copied().map(member_of).collect())
+            .collect()
+    }
+
+    pub(super) fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
+        let sets = self.quorum_sets().into_iter();
+        sets.map(|set| set.iter().map(|it| it.node).collect())
+            .collect()
+    }
+
+    /// The members to which this one sends the log; none unless it leads.
+    pub fn followers(&self) -> BTreeMap<MemberId, Follower> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow();
+        let end = metrics.last_log_index.unwrap_or_default();
+        let follower = |(id, reached): (&u64, &Option<openraft::LogId<u64>>)| {
+            let member = member_of(*id);
+            let follower = Follower {
+                behind: reached.map(|reached| end.saturating_sub(reached.index)),
+                answered: self.node.neighbours.last_answer(member.node),
+            };
+            (member, follower)
+        };
+        let replication = metrics.replication.iter().flatten().map(follower);
+        replication.filter(|(id, _)| *id != self.member).collect()
+    }
+
+    /// Forms a new system group of these nodes. Each must have been opened with
     /// the same group id. Called once, on one of them.
-    pub async fn form(&self, members: &BTreeMap<NodeId, String>) -> Result<()> {
-        let members: BTreeMap<u64, BasicNode> = members
-            .iter()
-            .map(|(id, address)| (id.0, BasicNode::new(address)))
-            .collect();
+    pub async fn form(&self, nodes: impl IntoIterator<Item = NodeId>) -> Result<()> {
+        let ids = nodes.into_iter().map(MemberId::of_system).map(raft_id);
+        let members: BTreeSet<u64> = ids.collect();
         let formed = self.raft.initialize(members).await;
         formed
             .map_err(|error| Error::unavailable(format!("the group could not be formed: {error}")))
     }
 
-    /// Sends the log to a node that was opened with this group's id. Its node id must never have
-    /// been used before.
-    pub async fn add_learner(&self, node: NodeId, address: &str) -> Result<()> {
-        self.change(ChangeMembers::AddNodes(
-            [(node.0, BasicNode::new(address))].into(),
-        ))
-        .await
-    }
-
-    /// Adds a learner, and promotes it when it has caught up.
-    #[cfg(test)]
-    pub(crate) async fn add_voter(&self, node: NodeId, address: &str) -> Result<()> {
-        self.add_learner(node, address).await?;
-        self.caught_up(node).await?;
-        self.promote(node).await
+    /// Sends the log to a new member. It must have no state of an earlier membership.
+    pub async fn add_learner(&self, member: MemberId) -> Result<()> {
+        let new = [(raft_id(member), EmptyNode::new())];
+        self.change(ChangeMembers::AddNodes(new.into())).await
     }
 
     /// Makes a learner a voter.
-    pub async fn promote(&self, node: NodeId) -> Result<()> {
-        self.change(ChangeMembers::AddVoterIds([node.0].into()))
+    pub async fn promote(&self, member: MemberId) -> Result<()> {
+        self.change(ChangeMembers::AddVoterIds([raft_id(member)].into()))
             .await
     }
 
-    /// Makes a voter a learner.
-    pub async fn demote(&self, node: NodeId) -> Result<()> {
-        self.change(ChangeMembers::RemoveVoters([node.0].into()))
+    /// Makes a voter a learner. The leader must hand over before it is demoted.
+    pub async fn demote(&self, member: MemberId) -> Result<()> {
+        debug_assert_ne!(member, self.member, "a leader is a voter");
+        self.change(ChangeMembers::RemoveVoters([raft_id(member)].into()))
             .await
     }
 
-    pub async fn remove_learner(&self, node: NodeId) -> Result<()> {
-        self.change(ChangeMembers::RemoveNodes([node.0].into()))
+    pub async fn remove_learner(&self, member: MemberId) -> Result<()> {
+        self.change(ChangeMembers::RemoveNodes([raft_id(member)].into()))
             .await
     }
 
     /// Completes a change of the voters. It has two steps, and its leader may have been lost
     /// between them.
     pub async fn complete_change(&self) -> Result<()> {
-        let sets = self
-            .raft
-            .metrics()
-            .borrow()
-            .membership_config
-            .membership()
-            .get_joint_config()
-            .len();
-        match sets {
+        match self.quorum_sets().len() {
             0 | 1 => Ok(()),
             _ => self.change(ChangeMembers::AddVoterIds([].into())).await,
         }
     }
 
-    /// The voters and the learners.
-    pub fn members(&self) -> Vec<NodeId> {
-        let stored = self.raft.metrics().borrow().membership_config.clone();
-        stored.nodes().map(|(id, _)| NodeId(*id)).collect()
-    }
-
-    fn change(&self, change: ChangeMembers<u64, BasicNode>) -> BoxFuture<'_, Result<()>> {
+    fn change(&self, change: ChangeMembers<u64, EmptyNode>) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             self.check_leading()?;
             let changed = self.raft.change_membership(change, true).await;
@@ -94,16 +152,17 @@ impl Log {
         })
     }
 
-    /// Waits until a node has nearly all entries. Otherwise it could delay writes for
+    /// Waits until a member has nearly all entries. Otherwise it could delay writes for
     /// long once it is a voter. openraft does not wait, since it never considers a
-    /// node to lag (see [`super::start::raft_config`]).
-    pub async fn caught_up(&self, node: NodeId) -> Result<()> {
+    /// member to lag (see [`super::start::raft_config`]).
+    pub async fn caught_up(&self, member: MemberId) -> Result<()> {
         let mut metrics = self.raft.metrics();
+        let id = raft_id(member);
         loop {
             let began = self.runtime.now();
             let end = metrics.borrow().last_log_index;
             let has_reached = metrics.wait_for(|metrics| {
-                let reached = metrics.replication.as_ref().and_then(|it| it.get(&node.0));
+                let reached = metrics.replication.as_ref().and_then(|it| it.get(&id));
                 let reached = reached.copied().flatten().map(|reached| reached.index);
                 // Only a leader knows how far others are.
                 metrics.replication.is_none() || reached >= end

@@ -1,48 +1,31 @@
-//! Communication between nodes: openraft's calls, encoded for any transport of
-//! bytes.
+//! Sends [calls](super::message) to other nodes, over any transport of bytes.
 //!
-//! Every call names the group, the id of the target, and the boot of the target
-//! if the sender knows it. A node refuses calls that are not for it: its
-//! address may have belonged to another group or node, or the call may have
-//! been sent before the node restarted. The refusal contains the current boot,
-//! with which the sender continues.
+//! The short questions of all groups to one node travel together.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::error::{
-    InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable,
-};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
-};
-use openraft::{AnyError, BasicNode, Raft};
 use parking_lot::Mutex;
-use pyql_base::runtime::{Runtime, TaskSet};
-use pyql_types::id::{Boot, NodeId};
-use serde::{Deserialize, Serialize};
+use pyql_base::runtime::TaskSet;
+use pyql_catalog::placement::MemberId;
+use pyql_types::id::NodeId;
 use tokio::sync::oneshot;
 
 use super::codec;
-use super::contact::Contacts;
-use super::election::{ElectionState, Pulse};
-use super::raft::{Group, SnapshotMeta, Vote};
-use super::store::Identity;
-use super::witness::{ProgressReport, Witness};
+use super::local::LocalNode;
+use super::message::{Envelope, Question, Reply, Request, Response, ShortAnswer};
 
-/// The time limit for a short call to be answered. It is longer than the time for
-/// which openraft waits.
+/// The time limit for a short call to be answered.
 const CALL_MAX: Duration = Duration::from_secs(3);
 
 /// The transfer rate (1 Mbit/s) from which the additional time limit for large calls is computed.
 const BYTES_PER_MILLISECOND_MIN: u64 = 125;
 
 /// Sends the bytes of a call to a node and returns those of its answer. The
-/// receiving node passes them to `Log::receive`.
+/// receiving node passes them to `Logs::receive`.
 pub type Transport = Arc<dyn Fn(Call) -> PendingAnswer + Send + Sync>;
 
 /// The pending answer to a call.
@@ -52,7 +35,6 @@ pub type PendingAnswer = Pin<Box<dyn Future<Output = std::io::Result<Vec<u8>>> +
 #[derive(Clone, Debug)]
 pub struct Call {
     pub target: NodeId,
-    pub address: String,
     pub body: Vec<u8>,
 }
 
@@ -64,290 +46,109 @@ pub fn no_transport() -> Transport {
     })
 }
 
-#[derive(Serialize, Deserialize)]
-struct Envelope {
-    group: uuid::Uuid,
-    sender: u64,
-    target: u64,
-    /// The target's boot; `None` until the sender knows it.
-    boot: Option<Boot>,
-    request: Request,
-    report: Option<ProgressReport>,
-}
-
-#[derive(Serialize, Deserialize)]
-pub(super) enum Request {
-    Append(AppendEntriesRequest<Group>),
-    Vote(VoteRequest<u64>),
-    Snapshot(SnapshotChunk),
-    /// Asks whether there is a leader.
-    Pulse,
-}
-
-/// A part of a snapshot. openraft's own type would encode every byte as a
-/// number.
-#[derive(Serialize, Deserialize)]
-pub(super) struct SnapshotChunk {
-    pub(super) vote: Vote,
-    pub(super) meta: SnapshotMeta,
-    pub(super) offset: u64,
-    #[serde(with = "serde_bytes")]
-    pub(super) data: Vec<u8>,
-    pub(super) done: bool,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Reply {
-    /// The boot of the answering node.
-    boot: Boot,
-    response: Response,
-    /// Sent with a vote: the time since the node last supported a leader.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    since_support: Option<Duration>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    has_full_disk: bool,
-    report: Option<ProgressReport>,
-}
-
-#[derive(Serialize, Deserialize)]
-pub(super) enum Response {
-    Append(Result<AppendEntriesResponse<u64>, RaftError<u64>>),
-    Vote(Result<VoteResponse<u64>, RaftError<u64>>),
-    Snapshot(Result<InstallSnapshotResponse<u64>, RaftError<u64, InstallSnapshotError>>),
-    Pulse(Pulse),
-    /// The call was for another node or for another boot of this one, or one of the two nodes is
-    /// rolled back.
-    Misdirected,
-}
-
-/// Handles a call from another node; `None` if the bytes are not a valid call.
-pub(super) async fn receive(
-    raft: &Raft<Group>,
-    (identity, boot): (Identity, Boot),
-    hearing: &ElectionState,
-    witness: &Witness,
-    body: &[u8],
-) -> Option<Vec<u8>> {
-    let envelope: Envelope = match codec::decode(body) {
-        Ok(envelope) => envelope,
-        Err(error) => {
-            tracing::warn!(%error, "a call from another node cannot be read");
-            return None;
-        }
-    };
-    let is_member = envelope.group == identity.group && envelope.target == identity.node;
-    let is_for_this_node = is_member
-        && witness.hear(envelope.sender, envelope.report)
-        && envelope.boot.is_none_or(|known| known == boot);
-    let response = if is_for_this_node {
-        let response = answer(raft, hearing, envelope.request).await;
-        hearing.called_by(NodeId(envelope.sender));
-        response
-    } else {
-        Response::Misdirected
-    };
-    let since_support = matches!(response, Response::Vote(_)).then(|| hearing.since_support());
-    #[cfg(any(test, feature = "testing"))]
-    let since_support = if pyql_base::runtime::Rule::SupportInVotes.is_off() {
-        Some(Duration::from_secs(3600))
-    } else {
-        since_support
-    };
-    codec::encode(&Reply {
-        boot,
-        response,
-        since_support,
-        has_full_disk: hearing.has_full_disk(),
-        report: is_member.then(|| witness.report_for(envelope.sender)),
-    })
-    .ok()
-}
-
-async fn answer(raft: &Raft<Group>, hearing: &ElectionState, request: Request) -> Response {
-    match request {
-        Request::Append(request) => {
-            hearing.heard(request.vote.leader_id.term);
-            hearing.note_support(Duration::ZERO);
-            Response::Append(raft.append_entries(request).await)
-        }
-        Request::Vote(request) => {
-            let term = request.vote.leader_id.term;
-            let answer = raft.vote(request).await;
-            if answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
-                hearing.heard(term);
-            }
-            Response::Vote(answer)
-        }
-        Request::Pulse => Response::Pulse(hearing.pulse()),
-        Request::Snapshot(chunk) => {
-            let request = InstallSnapshotRequest {
-                vote: chunk.vote,
-                meta: chunk.meta,
-                offset: chunk.offset,
-                data: chunk.data,
-                done: chunk.done,
-            };
-            Response::Snapshot(raft.install_snapshot(request).await)
-        }
-    }
-}
-
-/// The state that all connections to other nodes share.
-#[derive(Clone)]
+/// The connections of this node to all others.
 pub(super) struct Network {
-    pub(super) identity: Identity,
-    pub(super) transport: Transport,
-    /// The last known boots of other nodes.
-    pub(super) boots: Arc<Mutex<HashMap<u64, Boot>>>,
-    pub(super) contacts: Arc<Contacts>,
-    pub(super) hearing: Arc<ElectionState>,
-    pub(super) witness: Arc<Witness>,
+    pub(super) node: Arc<LocalNode>,
+    transport: Transport,
+    /// The questions that the next call to each node takes along. A group has one at a time of each
+    /// kind.
+    questions: Mutex<BTreeMap<NodeId, Vec<QueuedQuestion>>>,
     pub(super) tasks: TaskSet,
 }
 
+type QueuedQuestion = ((u64, Question), oneshot::Sender<ShortAnswer>);
+
+/// The pending answer to a request. It fails if there is none. Dropping it does not cancel the call.
+pub(super) type PendingResponse = oneshot::Receiver<Response>;
+
 impl Network {
-    pub(super) fn connection(&self, target: u64, address: String) -> Connection {
-        Connection {
-            network: self.clone(),
-            target,
-            address,
-        }
-    }
-}
-
-/// A connection to one node.
-#[derive(Clone)]
-pub(super) struct Connection {
-    network: Network,
-    target: u64,
-    address: String,
-}
-
-/// The reason why a call has no answer.
-pub(super) enum NoAnswer {
-    Unreachable(Unreachable),
-    Network(NetworkError),
-}
-
-pub(super) type Failure<E> = RPCError<u64, BasicNode, RaftError<u64, E>>;
-
-impl<E: std::error::Error> From<NoAnswer> for Failure<E> {
-    fn from(reason: NoAnswer) -> Failure<E> {
-        match reason {
-            NoAnswer::Unreachable(error) => RPCError::Unreachable(error),
-            NoAnswer::Network(error) => RPCError::Network(error),
-        }
-    }
-}
-
-/// The pending answer to a request. Dropping it does not cancel the call.
-pub(super) type PendingResponse = oneshot::Receiver<Result<Response, NoAnswer>>;
-
-impl Connection {
-    /// Asks the node whether there is a leader. `None` if it does not answer.
-    pub(super) async fn pulse(&self) -> Option<Pulse> {
-        match self.call(Request::Pulse).await {
-            Ok(Response::Pulse(pulse)) => Some(pulse),
-            _ => None,
-        }
+    pub(super) fn new(node: &Arc<LocalNode>, transport: Transport) -> Arc<Network> {
+        Arc::new(Network {
+            tasks: TaskSet::new(&node.runtime),
+            node: node.clone(),
+            transport,
+            questions: Mutex::default(),
+        })
     }
 
-    pub(super) async fn call(&self, request: Request) -> Result<Response, NoAnswer> {
-        self.received(self.send(request)?.await)
+    /// Asks a member a short question. `None` if it does not answer.
+    pub(super) async fn ask(
+        self: &Arc<Self>,
+        of: MemberId,
+        question: Question,
+    ) -> Option<ShortAnswer> {
+        if self.node.neighbours.is_missing(of.node) {
+            return None;
+        }
+        let (sender, answer) = oneshot::channel();
+        let is_first = {
+            let mut questions = self.questions.lock();
+            let queue = questions.entry(of.node).or_default();
+            queue.push(((of.number, question), sender));
+            queue.len() == 1
+        };
+        if is_first {
+            let network = self.clone();
+            self.spawn(async move { network.send_questions(of.node).await });
+        }
+        answer.await.ok()
+    }
+
+    async fn send_questions(&self, target: NodeId) {
+        let queued = self.questions.lock().remove(&target).unwrap_or_default();
+        let (questions, senders): (Vec<_>, Vec<_>) = queued.into_iter().unzip();
+        let answered = self.call(target, Request::Questions(questions)).await;
+        if let Some(Response::Answers(answers)) = answered {
+            for (sender, answer) in senders.into_iter().zip(answers) {
+                // Whoever has asked may have stopped waiting.
+                let _ = answer.map(|answer| sender.send(answer));
+            }
+        }
     }
 
     /// Sends a request. If its sender stops waiting, it is still sent, and a
     /// connection that is being opened can be used by the next request. Otherwise a
     /// node that needs longer than the sender's time limit would never be reached.
-    pub(super) fn send(&self, request: Request) -> Result<PendingResponse, NoAnswer> {
-        let network = &self.network;
-        let envelope = Envelope {
-            group: network.identity.group,
-            sender: network.identity.node,
-            target: self.target,
-            boot: network.boots.lock().get(&self.target).copied(),
-            request,
-            report: Some(network.witness.report_for(self.target)),
-        };
-        let body = codec::encode(&envelope);
-        let body = body.map_err(|error| NoAnswer::Network(NetworkError::new(&error)))?;
-        let limit = CALL_MAX + Duration::from_millis(body.len() as u64 / BYTES_PER_MILLISECOND_MIN);
+    pub(super) fn send(self: &Arc<Self>, target: NodeId, request: Request) -> PendingResponse {
         let (sender, receiver) = oneshot::channel();
-        let connection = self.clone();
-        network.tasks.spawn("log-call", async move {
-            let stop = connection.network.tasks.token().clone();
-            let asked = Runtime::current().timeout(limit, connection.ask(body));
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => {}
-                answer = asked => {
-                    let late = |_| Err(connection.unexpected("the answer took too long"));
-                    // The sender may have stopped waiting.
-                    let _ = sender.send(answer.unwrap_or_else(late));
-                }
+        let network = self.clone();
+        self.spawn(async move {
+            if let Some(response) = network.call(target, request).await {
+                let _ = sender.send(response);
             }
         });
-        Ok(receiver)
+        receiver
     }
 
-    pub(super) fn hearing(&self) -> &ElectionState {
-        &self.network.hearing
-    }
-
-    /// The answer to a request that was sent.
-    pub(super) fn received(
-        &self,
-        answer: Result<Result<Response, NoAnswer>, oneshot::error::RecvError>,
-    ) -> Result<Response, NoAnswer> {
-        // After any other error, openraft would try again without a pause.
-        let shut_down = || Unreachable::new(&AnyError::error("the log is shut down"));
-        answer.unwrap_or_else(|_| Err(NoAnswer::Unreachable(shut_down())))
-    }
-
-    async fn ask(&self, body: Vec<u8>) -> Result<Response, NoAnswer> {
-        let network = &self.network;
-        let answer = (network.transport)(Call {
-            target: NodeId(self.target),
-            address: self.address.clone(),
-            body,
+    /// Runs calls in the background until they end or the node stops.
+    pub(super) fn spawn(&self, calls: impl Future<Output = ()> + Send + 'static) {
+        let stop = self.tasks.token().clone();
+        self.tasks.spawn("log-call", async move {
+            stop.run_until_cancelled(calls).await;
         });
-        let answer = match answer.await {
-            Ok(answer) => answer,
-            Err(error) => {
-                if network.contacts.failed(self.target) {
-                    tracing::warn!(node = self.target, %error, "a node cannot be reached");
-                }
-                return Err(NoAnswer::Unreachable(Unreachable::new(&error)));
-            }
-        };
-        if network.contacts.answered(self.target) {
-            tracing::warn!(node = self.target, "the node can be reached again");
-        }
-        let reply = codec::decode(&answer);
-        let reply: Reply = reply.map_err(|error| NoAnswer::Network(NetworkError::new(&error)))?;
-        network.boots.lock().insert(self.target, reply.boot);
-        if !network.witness.hear(self.target, reply.report) {
-            let reason = AnyError::error("one of the two nodes is rolled back");
-            return Err(NoAnswer::Unreachable(Unreachable::new(&reason)));
-        }
-        network.contacts.note_disk(self.target, reply.has_full_disk);
-        if matches!(&reply.response, Response::Vote(Ok(vote)) if vote.vote_granted) {
-            network
-                .hearing
-                .note_support(reply.since_support.unwrap_or_default());
-        }
-        match reply.response {
-            Response::Misdirected => Err(self.unexpected("the call was for another node")),
-            response => Ok(response),
-        }
     }
 
-    pub(super) fn unexpected(&self, what: &str) -> NoAnswer {
-        let message = format!("node {} at {}: {what}", self.target, self.address);
-        NoAnswer::Network(NetworkError::from(AnyError::error(message)))
-    }
-
-    pub(super) fn remote<E: std::error::Error>(&self, error: RaftError<u64, E>) -> Failure<E> {
-        RPCError::RemoteError(RemoteError::new(self.target, error))
+    /// Returns the response of a node; `None` if there is none in time, or the call is refused.
+    pub(super) async fn call(&self, target: NodeId, request: Request) -> Option<Response> {
+        let node = &self.node;
+        let body = codec::encode(&Envelope {
+            group: node.group(),
+            sender: node.id(),
+            target,
+            boot: node.neighbours.boot(target),
+            request,
+            report: Some(node.witness.report_for(target.0)),
+        });
+        let body = body.ok()?;
+        let limit = CALL_MAX + Duration::from_millis(body.len() as u64 / BYTES_PER_MILLISECOND_MIN);
+        let answer = (self.transport)(Call { target, body });
+        let answer = node.runtime.timeout(limit, answer).await.ok()?;
+        let answer = answer.inspect_err(|error| node.neighbours.note_failure(target, error));
+        let reply: Reply = codec::decode(&answer.ok()?).ok()?;
+        let is_accepted = node.witness.hear(target.0, reply.report)
+            && !matches!(reply.response, Response::Misdirected);
+        node.neighbours
+            .note_answer(target, reply.mark, reply.has_full_disk, is_accepted);
+        is_accepted.then_some(reply.response)
     }
 }

@@ -1,133 +1,164 @@
-//! Opens the log of a node and starts its tasks.
+//! Starts a member of a group and its tasks, and stops it.
 
-use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use futures::future::BoxFuture;
 use openraft::Raft;
-use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::runtime::{Runtime, TaskSet};
-use pyql_types::id::{Boot, Index};
+use pyql_base::error::{Error, Result};
+use pyql_base::runtime::TaskSet;
+use pyql_catalog::placement::MemberId;
+use pyql_types::id::{ClusterId, Index};
 use tokio::sync::watch;
 
 use super::election::ElectionState;
-use super::leadership::{Leadership, watch_leadership};
+use super::leadership::{Leadership, read_leadership};
 use super::network::Network;
-use super::start::{LogConfig, identify, raft_config};
+use super::raft::raft_id;
+use super::sender::Senders;
+use super::start::raft_config;
 use super::state_machine::StateMachine;
-use super::store::{self, Identity, Store};
-use super::witness::Witness;
-use super::{Log, fatal};
+use super::{Log, SHUTDOWN_LIMIT, fatal};
+
+/// The time limit for a single voter to become leader after its start.
+const FIRST_LEAD_LIMIT: Duration = Duration::from_secs(10);
 
 impl Log {
-    /// Opens a node's log and joins the Raft group. With `single_voter_init`
-    /// this node is the leader when the function returns, unless there are other
-    /// voters. Fails with XX001 if the log lacks entries that replicas have applied.
-    pub fn open(config: LogConfig, runtime: Runtime) -> BoxFuture<'static, Result<Arc<Log>>> {
-        Box::pin(async move {
-            let (store, identity) = open_store(&config, &runtime).await?;
-            let found_end = Index(store.end().saturating_sub(1));
-            let machine = StateMachine::load(&runtime, &store)
-                .await
-                .map_err(|error| unreadable(&config.directory, &error))?;
-            let boot = Boot(runtime.random_u64());
-            let witness = Witness::load(&store, boot).await.map_err(fatal)?;
-            let (leaders, leadership) = watch::channel(Leadership::default());
-            let network = Network {
-                identity,
-                hearing: ElectionState::new(&runtime, leadership.clone()),
-                transport: config.transport.clone(),
-                boots: Arc::default(),
-                witness: witness.clone(),
-                contacts: Arc::default(),
-                tasks: TaskSet::new(&runtime),
+    /// Starts a member. Unless it `is_new`, it may have supported a leader until the node started.
+    pub(super) async fn start(
+        network: &Arc<Network>,
+        (cluster_id, member): (Option<ClusterId>, MemberId),
+        machine: StateMachine,
+        is_new: bool,
+    ) -> Result<Arc<Log>> {
+        let node = network.node.clone();
+        let store = machine.store().clone();
+        let found_end = Index(store.end().saturating_sub(1));
+        let supported = (!is_new).then_some(node.started);
+        let election = Arc::new(ElectionState::new(&node.runtime, &store, supported));
+        let senders = Senders {
+            network: network.clone(),
+            election: election.clone(),
+        };
+        let settings = Arc::new(raft_config());
+        let raft = Raft::new(raft_id(member), settings, senders, store, machine.clone());
+        let raft = raft.await.map_err(fatal)?;
+        machine.set_running();
+        // openraft publishes its members and its leader before it takes its first request.
+        raft.is_initialized().await.map_err(fatal)?;
+        let (leaders, leadership) =
+            watch::channel(read_leadership(&raft.server_metrics().borrow()));
+        let log = Arc::new(Log {
+            runtime: node.runtime.clone(),
+            tasks: TaskSet::new(&node.runtime),
+            node,
+            network: network.clone(),
+            cluster_id,
+            member,
+            raft,
+            machine,
+            found_end,
+            leadership,
+            election,
+            isolation: Default::default(),
+            budget: Arc::default(),
+            fenced_term: None,
+        });
+        if log.is_alone() {
+            log.election.forget_support();
+        }
+        log.follow_raft(leaders);
+        log.watch_truncation_index();
+        log.watch_group();
+        Ok(log)
+    }
+
+    /// Whether this is the only member of its group.
+    pub fn is_alone(&self) -> bool {
+        self.members().into_keys().eq([self.member])
+    }
+
+    /// Ensures that this member leads if it is the only voter.
+    pub(super) async fn lead_alone(&self) -> Result<()> {
+        if self.voters().iter().any(|it| *it != self.node()) {
+            return Ok(());
+        }
+        if !self.is_leader() {
+            self.campaign(None).await;
+        }
+        let mut leadership = self.watch_leadership();
+        let leads = leadership.wait_for(|leadership| leadership.leads);
+        if !matches!(
+            self.runtime.timeout(FIRST_LEAD_LIMIT, leads).await,
+            Ok(Ok(_))
+        ) {
+            return Err(Error::unavailable(
+                "the only node did not become the leader",
+            ));
+        }
+        self.prove_leadership().await.map(|_| ())
+    }
+
+    /// Starts the task that publishes who leads, and the failure of openraft.
+    fn follow_raft(&self, leaders: watch::Sender<Leadership>) {
+        let log = self.clone();
+        self.tasks.spawn("log-leadership", async move {
+            let mut metrics = log.raft.server_metrics();
+            let following = async {
+                loop {
+                    let now = read_leadership(&metrics.borrow_and_update());
+                    let before = *leaders.borrow();
+                    leaders.send_if_modified(|known| std::mem::replace(known, now) != now);
+                    if before.leads && !now.leads && log.check_willing().is_ok() {
+                        log.node.note_resignation();
+                    }
+                    log.election.requests.wake.notify_one();
+                    // These close when openraft ends.
+                    if metrics.changed().await.is_err() {
+                        break;
+                    }
+                }
             };
-            let contacts = network.contacts.clone();
-            let tasks = network.tasks.clone();
-            let settings = Arc::new(raft_config(identity)?);
-            let raft = Raft::new(
-                identity.node,
-                settings,
-                network.clone(),
-                store,
-                machine.clone(),
-            )
-            .await
-            .map_err(fatal)?;
-            machine.set_running();
-            watch_leadership(&raft, leaders, &tasks);
-            let log = Arc::new(Log {
-                boot,
-                witness,
-                hearing: network.hearing.clone(),
-                runtime,
-                identity,
-                raft,
-                machine,
-                found_end,
-                leadership,
-                contacts,
-                liveness: Arc::default(),
-                budget: Arc::default(),
-                fenced_term: None,
-                tasks,
-            });
-            log.watch_truncation_index();
-            log.watch_disk_space();
-            log.keep_witness();
-            log.watch_liveness(network.clone());
-            log.watch_elections(network);
-            if config.single_voter_init {
-                log.lead_alone(&config).await?;
+            if log
+                .tasks
+                .token()
+                .run_until_cancelled(following)
+                .await
+                .is_some()
+            {
+                let reason = log.raft.metrics().borrow().running_state.clone().err();
+                let reason = reason.map_or("it has ended".to_owned(), |it| it.to_string());
+                let error = fatal(format!("the log has failed: {reason}"));
+                log.node.fail(error);
             }
-            Ok(log)
-        })
+            leaders.send_replace(Leadership::default());
+        });
     }
-}
 
-/// Opens the stored entries. Fails with XX001 if they end before what replicas have applied.
-async fn open_store(config: &LogConfig, runtime: &Runtime) -> Result<(Store, Identity)> {
-    let at_least = config.at_least;
-    if at_least > Index(0) && !store::exists(&runtime.disk(), &config.directory) {
-        return Err(lost_entries(&config.directory, at_least, None));
+    /// Deletes entries on this node when the replicated truncation index has passed them.
+    fn watch_truncation_index(&self) {
+        let log = self.clone();
+        self.tasks.spawn("log-truncation", async move {
+            let mut deletable = log.machine.deletable();
+            let deleting = async {
+                while deletable.changed().await.is_ok() {
+                    let truncation_index = log.state().truncation_index;
+                    if log.first_index() <= truncation_index
+                        && let Err(error) = log.forget(truncation_index).await
+                    {
+                        tracing::warn!(%error, "the log could not be compacted");
+                    }
+                }
+            };
+            log.tasks.token().run_until_cancelled(deleting).await;
+        });
     }
-    let fresh = runtime.random_uuid();
-    let node = config.node.0;
-    let group = config.group;
-    let init = config.single_voter_init;
-    let identity = move |stored| identify(stored, node, group, init.then_some(fresh));
-    let (store, identity) = Store::open(runtime, &config.directory, identity)
-        .await
-        .map_err(|error| unreadable(&config.directory, &error))?;
-    if at_least > Index(0) && store.end() <= at_least.0 {
-        return Err(lost_entries(&config.directory, at_least, Some(store.end())));
+
+    pub(super) async fn shutdown(&self) {
+        self.tasks.shutdown(SHUTDOWN_LIMIT).await;
+        if let Err(error) = self.raft.shutdown().await {
+            tracing::error!(%error, "the log did not shut down properly");
+        }
+        self.machine.store().close().await;
+        self.machine.store().release_memory();
     }
-    Ok((store, identity))
-}
-
-/// The error if the log has fewer entries than the replicas have applied. The
-/// operator must decide before anything is written. `end` is the index after
-/// the last entry; `None` means that there is no log.
-fn lost_entries(directory: &Path, at_least: Index, end: Option<u64>) -> Error {
-    let location = directory.display();
-    let what = match end {
-        None => format!("there is no log in {location}"),
-        Some(end) => format!("the log in {location} ends before entry {end}"),
-    };
-    let message = format!(
-        "{what}, but replicas beside it have applied entry {at_least}: entries that were \
-         acknowledged are lost. Put the log back, or move the replicas' files away to go on without \
-         them. Nothing was changed"
-    );
-    Error::new(SqlState::DATA_CORRUPTED, message)
-}
-
-/// The error if the log cannot be opened, with what an operator can do if it is
-/// damaged.
-fn unreadable(directory: &Path, error: &str) -> Error {
-    let location = directory.display();
-    fatal(format!(
-        "{error}. If a file in {location} is damaged, restore the directory from a backup; without one, \
-         move it and the files of the replicas away to start with an empty database"
-    ))
 }

@@ -9,9 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use openraft::{AsyncRuntime, BasicNode, EntryPayload, OptionalSend};
-use pyql_base::runtime::{Elapsed, Instant, Runtime, Sleep, Timeout};
-use pyql_types::id::Index;
+use futures::FutureExt;
+use futures::future::Map;
+use openraft::{AsyncRuntime, EmptyNode, EntryPayload, OptionalSend};
+use pyql_base::runtime::{Elapsed, Instant, Runtime, Sleep};
+use pyql_catalog::placement::MemberId;
+use pyql_types::id::{Index, NodeId};
 use pyql_types::idempotency::Relayed;
 use serde::{Deserialize, Serialize};
 
@@ -19,12 +22,12 @@ use super::codec::{self, CodecError};
 use super::command::{Answer, Command};
 
 openraft::declare_raft_types!(
-    /// The Raft group of all nodes.
+    /// The types of all Raft groups.
     pub(super) Group:
         D = Proposal,
         R = Answer,
         NodeId = u64,
-        Node = BasicNode,
+        Node = EmptyNode,
         Entry = openraft::Entry<Group>,
         SnapshotData = Cursor<Vec<u8>>,
         AsyncRuntime = RaftRuntime,
@@ -33,9 +36,23 @@ openraft::declare_raft_types!(
 pub(super) type Entry = openraft::Entry<Group>;
 pub(super) type LogId = openraft::LogId<u64>;
 pub(super) type Vote = openraft::Vote<u64>;
-pub(super) type Membership = openraft::StoredMembership<u64, BasicNode>;
-pub(super) type SnapshotMeta = openraft::SnapshotMeta<u64, BasicNode>;
+pub(super) type Membership = openraft::StoredMembership<u64, EmptyNode>;
+pub(super) type SnapshotMeta = openraft::SnapshotMeta<u64, EmptyNode>;
 pub(super) type StorageError = openraft::StorageError<u64>;
+
+/// The number of bits for the node in the Raft id of a member. The other bits are its number.
+const NODE_BITS: u32 = 24;
+
+pub(super) fn raft_id(member: MemberId) -> u64 {
+    member.number << NODE_BITS | member.node.0
+}
+
+pub(super) fn member_of(raft_id: u64) -> MemberId {
+    MemberId {
+        node: NodeId(raft_id & ((1 << NODE_BITS) - 1)),
+        number: raft_id >> NODE_BITS,
+    }
+}
 
 /// A command to be added to the log. It is encoded once, by the proposer; the
 /// disk and other nodes receive the same bytes.
@@ -136,8 +153,13 @@ impl Appended {
 
 /// The runtime for openraft, which forwards all calls to the [`Runtime`] of the
 /// thread.
+///
+/// It ignores openraft's time limits, which are those of its own elections and heartbeats. Each
+/// call to another node has a limit that grows with its size; see [`super::network`].
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct RaftRuntime;
+
+type Unlimited<R, F> = Map<F, fn(R) -> Result<R, Elapsed>>;
 
 impl AsyncRuntime for RaftRuntime {
     type JoinError = tokio::task::JoinError;
@@ -145,7 +167,7 @@ impl AsyncRuntime for RaftRuntime {
     type Sleep = Sleep;
     type Instant = RaftInstant;
     type TimeoutError = Elapsed;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> = Unlimited<R, T>;
     type ThreadLocalRng = RaftRng;
     type OneshotSender<T: OptionalSend> = OneshotSender<T>;
     type OneshotReceiverError = tokio::sync::oneshot::error::RecvError;
@@ -170,18 +192,15 @@ impl AsyncRuntime for RaftRuntime {
         Runtime::current().sleep_until(deadline.0)
     }
 
-    fn timeout<R, F: Future<Output = R> + OptionalSend>(
-        duration: Duration,
-        future: F,
-    ) -> Timeout<F> {
-        Runtime::current().timeout(duration, future)
+    fn timeout<R, F: Future<Output = R> + OptionalSend>(_: Duration, future: F) -> Unlimited<R, F> {
+        future.map(Ok)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
-        deadline: RaftInstant,
+        _: RaftInstant,
         future: F,
-    ) -> Timeout<F> {
-        Runtime::current().timeout_at(deadline.0, future)
+    ) -> Unlimited<R, F> {
+        future.map(Ok)
     }
 
     fn is_panic(join_error: &Self::JoinError) -> bool {

@@ -1,4 +1,4 @@
-//! Makes a stopped node the only voter of its group, without the consent of the others.
+//! Makes a stopped member the only one of its group, without the consent of the others.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -6,18 +6,20 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use openraft::storage::RaftStateMachine;
-use openraft::{BasicNode, CommittedLeaderId, EntryPayload, Membership};
+use openraft::{CommittedLeaderId, EmptyNode, EntryPayload, Membership};
 use pyql_base::error::Result;
 use pyql_base::runtime::Runtime;
-use pyql_types::id::{ClusterId, Index, NodeId};
+use pyql_catalog::Catalog;
+use pyql_catalog::placement::MemberId;
+use pyql_types::id::{Index, NodeId, Term};
 
 use super::apply::ReplicatedState;
 use super::command::Command;
-use super::fatal;
-use super::raft::{Entry, LogId, Proposal, Vote};
+use super::raft::{Entry, LogId, Proposal, Vote, member_of, raft_id};
 use super::state_machine::StateMachine;
-use super::store::{Identity, Store};
+use super::store::{Identity, LogFile, Store};
 use super::witness::WitnessRecord;
+use super::{Log, Logs, fatal};
 
 /// The number of terms that a recovery skips. Joined databases refuse terms below the highest that
 /// they have seen, which fences the lost nodes if they return.
@@ -26,43 +28,108 @@ const SKIPPED_TERMS: u64 = 1 << 20;
 /// The size of the entries that are read at once.
 const READ_BYTES: usize = 8 << 20;
 
-/// The log of a stopped node.
+/// The logs of a stopped node.
+pub struct StoppedLogs {
+    runtime: Runtime,
+    node: NodeId,
+    file: LogFile,
+}
+
+/// The log of one group on a stopped node.
 pub struct StoppedLog {
-    node: u64,
+    member: MemberId,
     machine: StateMachine,
 }
 
-impl StoppedLog {
-    /// Opens the log and applies all entries in memory, including those not known to be committed,
-    /// since they may have been acknowledged.
-    pub fn open<'a>(
-        runtime: &'a Runtime,
-        directory: &'a Path,
-    ) -> BoxFuture<'a, Result<StoppedLog>> {
-        Box::pin(async move {
-            let stored = |it: Option<Identity>| it.ok_or_else(|| "the log is empty".to_owned());
-            let (store, identity) = Store::open(runtime, directory, stored)
-                .await
-                .map_err(fatal)?;
-            let mut machine = StateMachine::load(runtime, &store).await.map_err(fatal)?;
-            let mut next = machine.contents().applied.map_or(0, |it| it.index + 1);
-            while next < store.end() {
-                let entries = store
-                    .entries(next, store.end() - 1, READ_BYTES)
-                    .await
-                    .map_err(fatal)?;
-                next += entries.len() as u64;
-                machine.apply(entries).await.map_err(fatal)?;
-            }
-            Ok(StoppedLog {
-                node: identity.node,
-                machine,
-            })
+impl Logs {
+    /// Gives access to the logs of members that are closed.
+    pub fn stopped(&self) -> StoppedLogs {
+        StoppedLogs {
+            runtime: self.node.runtime.clone(),
+            node: self.node.id(),
+            file: self.node.file.clone(),
+        }
+    }
+}
+
+impl Log {
+    /// The term and the index of the last entry, committed or not.
+    pub fn end(&self) -> (Term, Index) {
+        let last = self.machine.store().last().unwrap_or_default();
+        (Term(last.leader_id.term), Index(last.index))
+    }
+}
+
+impl StoppedLogs {
+    pub async fn open(runtime: &Runtime, directory: &Path) -> Result<StoppedLogs> {
+        let stored = |it: Option<Identity>| it.ok_or_else(|| "the log is empty".to_owned());
+        let (file, identity) = LogFile::open(runtime, directory, stored)
+            .await
+            .map_err(fatal)?;
+        Ok(StoppedLogs {
+            runtime: runtime.clone(),
+            node: NodeId(identity.node),
+            file,
         })
     }
 
+    /// Whether the member with this number has a log here.
+    pub fn has(&self, number: u64) -> bool {
+        self.file.members().iter().any(|it| it.number == number)
+    }
+
+    /// Applies all entries of a member in memory, including those not known to be committed, since
+    /// they may have been acknowledged. The member of the system group has the number 0.
+    pub fn load(&self, number: u64) -> BoxFuture<'_, Result<StoppedLog>> {
+        Box::pin(async move {
+            let store = Store::open(&self.file, number).await.map_err(fatal)?;
+            let mut machine = StateMachine::load(&self.runtime, &store)
+                .await
+                .map_err(fatal)?;
+            let mut next = machine.contents().applied.map_or(0, |it| it.index + 1);
+            while next < store.end() {
+                let entries = store.entries(next, store.end() - 1, READ_BYTES).await;
+                let entries = entries.map_err(fatal)?;
+                next += entries.len() as u64;
+                machine.apply(entries).await.map_err(fatal)?;
+            }
+            let node = self.node;
+            let member = MemberId { node, number };
+            Ok(StoppedLog { member, machine })
+        })
+    }
+
+    /// Forgets what this node knows of the others, which are about to be removed.
+    pub async fn forget_others(&self) -> Result<()> {
+        let known: Option<WitnessRecord> = self.file.witness().await.map_err(fatal)?;
+        let record = known.unwrap_or_default().after_recovery();
+        self.file.save_witness(&record).await.map_err(fatal)
+    }
+
+    pub async fn close(self) {
+        self.file.close().await;
+    }
+}
+
+impl StoppedLog {
     pub fn state(&self) -> Arc<ReplicatedState> {
         self.machine.state()
+    }
+
+    /// The catalog, if this is the log of the system group.
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.state().catalog.clone()
+    }
+
+    pub fn member(&self) -> MemberId {
+        self.member
+    }
+
+    pub fn is_alone(&self) -> bool {
+        let membership = self.machine.contents().membership;
+        membership
+            .nodes()
+            .all(|(id, _)| *id == raft_id(self.member))
     }
 
     pub fn first_index(&self) -> Index {
@@ -70,55 +137,35 @@ impl StoppedLog {
     }
 
     pub fn voters(&self) -> Vec<NodeId> {
-        self.machine
-            .contents()
-            .membership
+        let membership = self.machine.contents().membership;
+        membership
             .voter_ids()
-            .map(NodeId)
+            .map(|id| member_of(id).node)
             .collect()
     }
 
-    /// Appends [`Command::Recover`] and the new membership. The log must then be closed.
-    pub fn recover(&self, sources: Vec<(ClusterId, uuid::Uuid)>) -> BoxFuture<'_, Result<()>> {
+    /// Appends a command, and a membership of this member alone. The log cannot be used after that.
+    pub fn recover(&self, command: Command) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let state = self.state();
-            let node = self.node;
+            let id = raft_id(self.member);
             let term = state.term.0 + SKIPPED_TERMS;
             let entry = |offset: u64, payload| Entry {
-                log_id: LogId::new(CommittedLeaderId::new(term, node), state.applied.0 + offset),
+                log_id: LogId::new(CommittedLeaderId::new(term, id), state.applied.0 + offset),
                 payload,
             };
-            let command = Command::Recover {
-                survivor: NodeId(node),
-                sources,
-            };
-            let alone = Membership::new(
-                vec![[node].into()],
-                BTreeMap::from([(node, BasicNode::default())]),
-            );
+            let proposal = Proposal::new(command, None, None, None).map_err(fatal)?;
+            let alone =
+                Membership::new(vec![[id].into()], BTreeMap::from([(id, EmptyNode::new())]));
             let entries = [
-                entry(
-                    1,
-                    EntryPayload::Normal(Proposal::new(command, None, None, None).map_err(fatal)?),
-                ),
+                entry(1, EntryPayload::Normal(proposal)),
                 entry(2, EntryPayload::Membership(alone)),
             ];
-            // A node that was rolled back has nobody left who could readmit it.
-            let forgotten = self
-                .machine
-                .store()
-                .save_witness(&WitnessRecord::default())
-                .await;
-            forgotten.map_err(fatal)?;
-            self.machine
-                .store()
-                .force(Vote::new_committed(term, node), &entries)
+            let store = self.machine.store();
+            store
+                .force(Vote::new_committed(term, id), &entries)
                 .await
                 .map_err(fatal)
         })
-    }
-
-    pub async fn close(self) {
-        self.machine.store().close().await;
     }
 }

@@ -1,79 +1,109 @@
-//! Sends openraft's messages to one node.
+//! Sends openraft's messages to one member.
 //!
-//! openraft gives each message with entries the time of one heartbeat. Entries may
-//! take longer on a slow network, or if a node is busy, and would be sent again and
-//! again. So they are sent once, and their answer is awaited over several
-//! attempts. Meanwhile the node receives heartbeats, and openraft is told that it
-//! has accepted none of the entries yet.
+//! openraft waits for its calls when the leader or the members change, so no call may take long.
+//! But entries may, on a slow network or if a node is busy. So they are sent once, and their answer
+//! is awaited over several attempts. A message without entries only tells what is committed: nobody
+//! waits for its answer, so that it does not delay the next entries.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::BasicNode;
-use openraft::error::{Infallible, InstallSnapshotError};
+use openraft::error::{
+    Infallible, InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable,
+};
 use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
-use pyql_base::runtime::Runtime;
+use openraft::{AnyError, EmptyNode};
+use pyql_catalog::placement::MemberId;
 
-use super::network::{
-    Connection, Failure, Network, PendingResponse, Request, Response, SnapshotChunk,
-};
-use super::raft::{Group, LogId};
+use super::election::ElectionState;
+use super::message::{Request, Response, SnapshotChunk};
+use super::network::{Network, PendingResponse};
+use super::raft::{Group, LogId, member_of, raft_id};
 
-/// The pause before the next call to a node that could not be reached. It is
-/// short, so that the node hears from its leader again before it starts an
-/// election.
+/// The pause before the next call to a member that could not be reached.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
+/// The time for which one attempt waits for the answer to entries.
+const ATTEMPT_MAX: Duration = Duration::from_millis(50);
+
+/// Creates the senders of one group.
+#[derive(Clone)]
+pub(super) struct Senders {
+    pub(super) network: Arc<Network>,
+    pub(super) election: Arc<ElectionState>,
+}
+
 pub(super) struct Sender {
-    connection: Connection,
+    group: Senders,
+    target: MemberId,
     /// Entries whose answer has not arrived.
     sent: Option<InFlightEntries>,
 }
 
 struct InFlightEntries {
     before: Option<LogId>,
-    last: Option<LogId>,
+    last: LogId,
+    committed: Option<LogId>,
     answer: PendingResponse,
 }
 
-impl RaftNetworkFactory<Group> for Network {
-    type Network = Sender;
-
-    async fn new_client(&mut self, target: u64, node: &BasicNode) -> Sender {
-        Sender::new(self.connection(target, node.addr.clone()))
-    }
-}
-
+type Failure<E> = RPCError<u64, EmptyNode, RaftError<u64, E>>;
 type Appended = Result<AppendEntriesResponse<u64>, Failure<Infallible>>;
 
-impl Sender {
-    pub(super) fn new(connection: Connection) -> Sender {
+impl RaftNetworkFactory<Group> for Senders {
+    type Network = Sender;
+
+    async fn new_client(&mut self, target: u64, _: &EmptyNode) -> Sender {
         Sender {
-            connection,
+            group: self.clone(),
+            target: member_of(target),
             sent: None,
         }
     }
+}
 
-    async fn append(&self, request: AppendEntriesRequest<Group>) -> Appended {
-        let answer = self.connection.call(Request::Append(request)).await?;
-        self.appended(answer)
+impl Sender {
+    /// Tells the member what is committed. If that fails, a later heartbeat repeats it.
+    fn announce(&self, request: AppendEntriesRequest<Group>) {
+        let Senders { network, election } = self.group.clone();
+        let MemberId { node, number } = self.target;
+        self.group.network.spawn(async move {
+            match network.call(node, Request::Append(number, request)).await {
+                Some(Response::Append(Ok(AppendEntriesResponse::HigherVote(vote)))) => {
+                    election.note_other_vote(vote);
+                }
+                // A member that is opened later asks the leader by itself.
+                Some(_) => {}
+                None => {
+                    network.node.runtime.sleep(RETRY_PAUSE).await;
+                    election.requests.ask(&election.requests.heartbeat);
+                }
+            }
+        });
     }
 
-    #[allow(clippy::result_large_err)] // openraft's error
-    fn appended(&self, answer: Response) -> Appended {
-        match answer {
-            Response::Append(result) => result.map_err(|error| self.connection.remote(error)),
-            _ => Err(self.mismatch()),
-        }
+    async fn call(&self, request: Request) -> Option<Response> {
+        self.group
+            .network
+            .send(self.target.node, request)
+            .await
+            .ok()
     }
 
-    fn mismatch<E: std::error::Error>(&self) -> Failure<E> {
-        let text = "the answer does not match the request";
-        self.connection.unexpected(text).into()
+    fn remote<E: std::error::Error>(&self, error: RaftError<u64, E>) -> Failure<E> {
+        RPCError::RemoteError(RemoteError::new(raft_id(self.target), error))
     }
+}
+
+/// The error after which openraft pauses. After any other it would try again at once.
+fn unreachable<E: std::error::Error>() -> Failure<E> {
+    RPCError::Unreachable(Unreachable::new(&AnyError::error(
+        "the member does not answer",
+    )))
 }
 
 impl RaftNetwork<Group> for Sender {
@@ -84,78 +114,78 @@ impl RaftNetwork<Group> for Sender {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Group>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Appended {
+        let Senders { network, election } = &self.group;
+        if let Some(later) = election.vote_after(request.vote) {
+            return Ok(AppendEntriesResponse::HigherVote(later));
+        }
+        if network.node.neighbours.is_missing(self.target.node) {
+            self.sent = None;
+            return Err(unreachable());
+        }
         let Some(end) = request.entries.last().map(|entry| entry.log_id) else {
-            return self.append(request).await;
+            // It follows an entry that the member has acknowledged, so nothing is claimed here.
+            self.announce(request);
+            return Ok(AppendEntriesResponse::Success);
         };
-        let before = request.prev_log_id;
-        let mut heartbeat = AppendEntriesRequest {
-            vote: request.vote,
-            prev_log_id: before,
-            leader_commit: request.leader_commit,
-            entries: Vec::new(),
-        };
-        // openraft may drop this future, so what was sent stays in `self`.
+        let (before, committed) = (request.prev_log_id, request.leader_commit);
         let earlier = self.sent.take().filter(|sent| sent.before == before);
-        let is_new = earlier.is_none();
-        let sent = self.sent.insert(match earlier {
-            Some(sent) => sent,
-            None => InFlightEntries {
-                before,
-                last: Some(end),
-                answer: self.connection.send(Request::Append(request))?,
-            },
+        let mut sent = earlier.unwrap_or_else(|| InFlightEntries {
+            before,
+            last: end,
+            committed,
+            answer: network.send(
+                self.target.node,
+                Request::Append(self.target.number, request),
+            ),
         });
-        let last = sent.last.min(Some(end));
-        let waiting = Runtime::current().timeout(option.hard_ttl() / 2, &mut sent.answer);
-        let accepted = match waiting.await {
-            Ok(answer) => {
-                self.sent = None;
-                let answer = self.appended(self.connection.received(answer)?)?;
-                if is_new || answer != AppendEntriesResponse::Success {
-                    return Ok(answer);
-                }
-                last
-            }
-            Err(_) => before,
+        let Ok(answer) = network
+            .node
+            .runtime
+            .timeout(ATTEMPT_MAX, &mut sent.answer)
+            .await
+        else {
+            self.sent = Some(sent);
+            let late = AnyError::error("the entries are on their way");
+            return Err(RPCError::Network(NetworkError::from(late)));
         };
-        // openraft concludes from an answer that the node has heard from its leader
-        // since this attempt began.
-        heartbeat.prev_log_id = accepted;
-        match (self.append(heartbeat).await?, accepted) {
-            // openraft does not expect this answer, and tries again after an error.
-            (AppendEntriesResponse::Success, None) => {
-                let text = "it has not received the first entries yet";
-                Err(self.connection.unexpected(text).into())
+        if sent.committed < committed {
+            election.requests.ask(&election.requests.heartbeat);
+        }
+        match answer {
+            Ok(Response::Append(Ok(AppendEntriesResponse::Success))) if sent.last < end => {
+                Ok(AppendEntriesResponse::PartialSuccess(Some(sent.last)))
             }
-            (AppendEntriesResponse::Success, accepted) => {
-                Ok(AppendEntriesResponse::PartialSuccess(accepted))
-            }
-            (other, _) => Ok(other),
+            Ok(Response::Append(Ok(answer))) => Ok(answer),
+            _ => Err(unreachable()),
         }
     }
 
     async fn vote(
         &mut self,
         request: VoteRequest<u64>,
-        _option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<u64>, Failure<Infallible>> {
+        let election = &self.group.election;
         let own_log = request.last_log_id;
-        let response = self.connection.call(Request::Vote(request)).await?;
-        if matches!(&response, Response::Vote(Ok(vote)) if vote.last_log_id > own_log) {
-            self.connection.hearing().note_longer_log();
+        let request = Request::Vote(self.target.number, request, election.released());
+        let Some(Response::Vote(result, since_support)) = self.call(request).await else {
+            return Err(unreachable());
+        };
+        let vote = result.map_err(|error| self.remote(error))?;
+        if vote.vote_granted {
+            election.inherit_support(since_support);
+        } else if vote.last_log_id > own_log {
+            election.note_longer_log();
         }
-        match response {
-            Response::Vote(result) => result.map_err(|error| self.connection.remote(error)),
-            _ => Err(self.mismatch()),
-        }
+        Ok(vote)
     }
 
     async fn install_snapshot(
         &mut self,
         request: InstallSnapshotRequest<Group>,
-        _option: RPCOption,
+        _: RPCOption,
     ) -> Result<InstallSnapshotResponse<u64>, Failure<InstallSnapshotError>> {
         let chunk = SnapshotChunk {
             vote: request.vote,
@@ -164,9 +194,12 @@ impl RaftNetwork<Group> for Sender {
             data: request.data,
             done: request.done,
         };
-        match self.connection.call(Request::Snapshot(chunk)).await? {
-            Response::Snapshot(result) => result.map_err(|error| self.connection.remote(error)),
-            _ => Err(self.mismatch()),
+        match self
+            .call(Request::Snapshot(self.target.number, chunk))
+            .await
+        {
+            Some(Response::Snapshot(result)) => result.map_err(|error| self.remote(error)),
+            _ => Err(unreachable()),
         }
     }
 }

@@ -1,22 +1,17 @@
 //! The start of a node's log: its identity and the settings of openraft.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
-use pyql_base::error::{Error, Result};
-use pyql_types::id::{Index, NodeId};
+use pyql_types::id::{ClusterId, Index, NodeId};
 
-use super::leadership::ELECTION;
 use super::network::Transport;
 use super::store::Identity;
 
-/// The interval of the leader's heartbeats, and the time after which openraft
-/// gives up a message. See [`super::sender`] for entries that take longer.
-const HEARTBEAT: Duration = Duration::from_millis(100);
-
-/// The time limit for sending one part of a snapshot.
-const SNAPSHOT_CHUNK_LIMIT: Duration = Duration::from_secs(5);
+/// The interval of openraft's timer in milliseconds. Its heartbeats are off, so the timer would
+/// only wake idle groups.
+const TICK_MILLIS: u64 = 3_600_000;
 
 /// The size of one part of a snapshot in bytes.
 const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
@@ -27,11 +22,9 @@ pub struct LogConfig {
     /// The directory of the log, which contains nothing else.
     pub directory: PathBuf,
     pub node: NodeId,
-    /// The host and port at which other nodes reach this one.
-    pub address: String,
-    /// The last index that a replica has applied. If the log ends before it,
-    /// entries were lost and the log is not opened.
-    pub at_least: Index,
+    /// For each data cluster, the last index that its replicas have applied. If its log ends before
+    /// that, entries were lost and the file is not opened.
+    pub at_least: BTreeMap<ClusterId, Index>,
     /// Forms a new group with this node as its only voter, unless there is one.
     pub single_voter_init: bool,
     /// The id of the group to join; `None` if it is stored in the directory or
@@ -47,8 +40,7 @@ impl LogConfig {
         LogConfig {
             directory: directory.to_owned(),
             node: NodeId(1),
-            address: "127.0.0.1:1".to_owned(),
-            at_least: Index(0),
+            at_least: BTreeMap::new(),
             single_voter_init: true,
             group: None,
             transport: super::no_transport(),
@@ -78,15 +70,17 @@ pub(super) fn identify(
     }
 }
 
-pub(super) fn raft_config(identity: Identity) -> Result<Config> {
-    let millis = |duration: Duration| duration.as_millis() as u64;
-    let config = Config {
-        cluster_name: identity.group.to_string(),
-        heartbeat_interval: millis(HEARTBEAT),
-        election_timeout_min: millis(ELECTION.0),
-        election_timeout_max: millis(ELECTION.1),
+/// The settings of openraft, without its own elections and heartbeats; see [`super::watch`].
+pub(super) fn raft_config() -> Config {
+    Config {
+        heartbeat_interval: TICK_MILLIS,
+        // The maximum is also the time after a leader's message for which openraft refuses votes.
+        // Here that is decided by `election`, so that a leader can hand over at once.
+        election_timeout_min: 0,
+        election_timeout_max: 1,
+        enable_tick: false,
+        enable_heartbeat: false,
         enable_elect: false,
-        install_snapshot_timeout: millis(SNAPSHOT_CHUNK_LIMIT),
         snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
         // Snapshots and purges depend on our own truncation index instead.
         snapshot_policy: SnapshotPolicy::Never,
@@ -95,8 +89,5 @@ pub(super) fn raft_config(identity: Identity) -> Result<Config> {
         // contains them.
         replication_lag_threshold: u64::MAX,
         ..Config::default()
-    };
-    config
-        .validate()
-        .map_err(|error| Error::internal(error.to_string()))
+    }
 }

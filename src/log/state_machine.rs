@@ -102,6 +102,12 @@ impl StateMachine {
         read(&self.0.contents.lock().machine.idempotency_records)
     }
 
+    /// Evicts idempotency records until they take at most this much memory.
+    pub(super) fn shrink_records(&self, bytes: usize) {
+        let mut contents = self.0.contents.lock();
+        contents.machine.idempotency_records.shrink_to(bytes);
+    }
+
     /// Returns a copy of the current contents.
     pub(super) fn contents(&self) -> MachineContents {
         self.0.contents.lock().clone()

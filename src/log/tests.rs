@@ -6,35 +6,21 @@ mod single;
 
 use std::path::Path;
 
+use pyql_types::id::{Boot, ReplicaId};
 use pyql_types::write::{Transaction, Write};
 
 use super::*;
 
 const CLUSTER: pyql_types::id::ClusterId = pyql_types::id::ClusterId(uuid::Uuid::from_u128(100));
 
-/// Creates a data cluster for batches to write to, and its owner.
+/// Founds a data cluster for batches to write to.
 async fn make_cluster(log: &Log) -> Result<()> {
-    let owner = pyql_types::id::UserId(uuid::Uuid::from_u128(1));
-    let user = Command::CreateUser {
-        id: owner,
-        service: pyql_types::id::UserId(uuid::Uuid::from_u128(2)),
-        name: "owner".to_owned(),
-        email: None,
-        kind: pyql_catalog::UserKind::User,
-        verifier: None,
-        options: Default::default(),
+    let found = Command::Found {
+        cluster: CLUSTER,
+        replicas: vec![(ReplicaId(0), uuid::Uuid::from_u128(3), NodeId(1))],
+        assignment: Default::default(),
     };
-    log.propose(user).await?.answer.check()?;
-    let location = pyql_catalog::ReplicaLocation::Embedded(NodeId(1));
-    let cluster = Command::CreateCluster {
-        id: CLUSTER,
-        name: "company".to_owned(),
-        owner,
-        created: "2026-01-01".to_owned(),
-        created_by: "one".to_owned(),
-        replicas: vec![(uuid::Uuid::from_u128(3), location)],
-    };
-    log.propose(cluster).await?.answer.check()
+    log.propose(found).await?.answer.check()
 }
 
 /// A batch with one transaction that has this number.

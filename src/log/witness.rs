@@ -4,7 +4,8 @@
 //! not hold for it. With every call and answer, nodes tell each other how far their logs are on
 //! disk, and each stores the last that it has heard. A node that has started with less than
 //! another one remembers is *rolled back*. It takes no part in Raft until a leader has removed it
-//! from the voters with a majority of the others, and readmits it as a learner.
+//! from the voters of the system group with a majority of the others, and readmits it as a
+//! learner. The members that it had in other groups stay barred, and are replaced by new ones.
 //!
 //! Not handled: a majority that consists of rolled-back nodes and of nodes that never heard of
 //! their later states.
@@ -16,7 +17,7 @@ use parking_lot::Mutex;
 use pyql_types::id::Boot;
 use serde::{Deserialize, Serialize};
 
-use super::store::{LogProgress, Store};
+use super::store::{LogFile, LogProgress};
 
 /// The progress that a node has reported during one of its starts.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -42,8 +43,15 @@ pub(super) struct ProgressReport {
     is_readmitted: bool,
     /// The receiver's progress as the sender last saw it.
     receiver: Option<SeenProgress>,
-    /// The boot of the receiver that the sender has removed from the voters and now readmits.
-    readmits: Option<Boot>,
+    /// Set if the sender has removed the receiver from the voters, and now readmits it.
+    readmits: Option<Readmission>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Readmission {
+    boot: Boot,
+    /// See [`pyql_catalog::Node::barred_below`].
+    barred_below: u64,
 }
 
 /// The part of the state that is stored with the log.
@@ -51,6 +59,8 @@ pub(super) struct ProgressReport {
 pub(super) struct WitnessRecord {
     others: BTreeMap<u64, SeenProgress>,
     is_rolled_back: bool,
+    /// The members of data clusters with lower numbers take no part in their groups.
+    barred_below: u64,
 }
 
 #[derive(Default)]
@@ -60,12 +70,12 @@ struct WitnessState {
     is_readmitted: bool,
     /// The other nodes that say that they are rolled back.
     rolled_back: BTreeMap<u64, Boot>,
-    readmitted: BTreeMap<u64, Boot>,
+    readmitted: BTreeMap<u64, Readmission>,
 }
 
 /// What this node remembers of the others, and whether it is rolled back itself.
 pub(super) struct Witness {
-    store: Store,
+    file: LogFile,
     boot: Boot,
     started: LogProgress,
     state: Mutex<WitnessState>,
@@ -74,11 +84,11 @@ pub(super) struct Witness {
 impl Witness {
     /// Loads the stored progress of other nodes. Must be called before anything is written to the
     /// log.
-    pub(super) async fn load(store: &Store, boot: Boot) -> Result<Arc<Witness>, String> {
-        let record = store.witness().await?.unwrap_or_default();
+    pub(super) async fn load(file: &LogFile, boot: Boot) -> Result<Arc<Witness>, String> {
+        let record = file.witness().await?.unwrap_or_default();
         Ok(Arc::new(Witness {
-            started: store.progress(),
-            store: store.clone(),
+            started: file.progress(),
+            file: file.clone(),
             boot,
             state: Mutex::new(WitnessState {
                 record,
@@ -88,7 +98,7 @@ impl Witness {
     }
 
     pub(super) fn report_for(&self, node: u64) -> ProgressReport {
-        let progress = self.store.progress();
+        let progress = self.file.progress();
         let state = self.state.lock();
         ProgressReport {
             boot: self.boot,
@@ -116,9 +126,10 @@ impl Witness {
         if state.is_readmitted {
             return;
         }
-        if report.readmits == Some(self.boot) {
+        if let Some(readmission) = report.readmits.filter(|it| it.boot == self.boot) {
             tracing::warn!("this node receives the log again, and votes when it has caught up");
             state.is_readmitted = true;
+            state.record.barred_below = readmission.barred_below;
             state.record.is_rolled_back = false;
         } else if !state.record.is_rolled_back
             && let Some(seen) = report.receiver
@@ -136,16 +147,24 @@ impl Witness {
         self.state.lock().record.is_rolled_back
     }
 
+    /// Whether the member with this number may have forgotten what it has acknowledged.
+    pub(super) fn is_barred(&self, number: u64) -> bool {
+        let record = &self.state.lock().record;
+        record.is_rolled_back || (1..record.barred_below).contains(&number)
+    }
+
     /// The other nodes that wait to be readmitted.
     pub(super) fn rolled_back(&self) -> BTreeMap<u64, Boot> {
         self.state.lock().rolled_back.clone()
     }
 
     /// Lets a node take part again. Its removal from the voters must be committed.
-    pub(super) fn readmit(&self, node: u64, boot: Boot) {
+    pub(super) fn readmit(&self, node: u64, boot: Boot, barred_below: u64) {
         let mut state = self.state.lock();
         state.rolled_back.remove(&node);
-        state.readmitted.insert(node, boot);
+        state
+            .readmitted
+            .insert(node, Readmission { boot, barred_below });
     }
 
     pub(super) fn record(&self) -> WitnessRecord {
@@ -153,11 +172,24 @@ impl Witness {
     }
 }
 
+impl WitnessRecord {
+    /// The record of a node that is now the only one, so that nobody could readmit it.
+    pub(super) fn after_recovery(&self) -> WitnessRecord {
+        WitnessRecord {
+            barred_below: self.barred_below,
+            ..WitnessRecord::default()
+        }
+    }
+}
+
 impl WitnessState {
     /// Returns whether the sender of a report can be trusted, and then remembers its progress.
     fn judge_other(&mut self, node: u64, report: &ProgressReport) -> bool {
         if report.is_rolled_back {
-            let is_due = self.readmitted.get(&node) != Some(&report.boot);
+            let is_due = self
+                .readmitted
+                .get(&node)
+                .is_none_or(|it| it.boot != report.boot);
             if is_due && self.rolled_back.insert(node, report.boot).is_none() {
                 tracing::error!(
                     node,

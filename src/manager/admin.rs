@@ -1,41 +1,263 @@
-//! Changes users, data clusters and privileges in the catalog.
+//! Changes users, data clusters and privileges in the catalog, from any node.
 //!
-//! If a change is for a client of another node, the log keeps an idempotency record of its
-//! `request`.
+//! A session in a data cluster runs at that cluster's leader, which forwards its changes to the
+//! leader of the system group. Such a change applies only if no right was taken away since the
+//! session checked its own. If it is for a client of another node, the data cluster's log first
+//! records the intent, and the system log keeps an idempotency record with the change. A later
+//! leader that finds the intent [bars](CatalogAdmin::was_logged) the change, and then knows its outcome.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::actor::memberships;
 use pyql_catalog::role::RoleOptions;
-use pyql_catalog::{ReplicaLocation, ScramVerifier, UserKind};
-
-use pyql_log::command::Command;
+use pyql_catalog::{Catalog, ScramVerifier, UserKind};
+use pyql_log::command::{Answer, CatalogChange, CatalogCommand, Command};
 use pyql_types::datetime::format::write_date;
 use pyql_types::datetime::{MICROSECONDS_PER_DAY, UNIX_EPOCH_DAYS};
-use pyql_types::id::{ClusterId, UserId};
+use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId, UserId};
 use pyql_types::idempotency::Relayed;
 use pyql_types::settings::Settings;
 
-use super::clusters::OpenClusters;
+use super::balancer;
+use super::call::CatalogCall;
 use super::group::GroupHandle;
 
 /// The maximum time until a new data cluster is usable.
 const CLUSTER_READY_MAX: Duration = Duration::from_secs(10);
 
-/// Changes users, data clusters and privileges.
+/// The time for which a client waits for the removal of a node to finish.
+const REMOVAL_MAX: Duration = Duration::from_secs(10);
+
+/// How often a change is sent again because the rights of others have changed meanwhile.
+const RECHECKS_MAX: u32 = 32;
+
+/// Changes the catalog on behalf of one statement or request. Each change returns when all nodes
+/// know it, or can no longer serve clients.
 pub struct CatalogAdmin {
-    group: Arc<GroupHandle>,
-    clusters: Arc<OpenClusters>,
+    pub(super) group: Arc<GroupHandle>,
+    request: Option<Relayed>,
+    has_logged_intent: AtomicBool,
+    /// `None` if no user's rights matter.
+    checked: Option<Mutex<CheckedRights>>,
+}
+
+/// The state in which some users had the right to a change.
+struct CheckedRights {
+    at: Index,
+    catalog: Arc<Catalog>,
+    users: Vec<UserId>,
+    /// Whether their rights have stayed the same since the first check.
+    are_same: bool,
 }
 
 impl CatalogAdmin {
-    pub(super) fn new(clusters: &Arc<OpenClusters>) -> CatalogAdmin {
+    pub fn new(group: &Arc<GroupHandle>) -> CatalogAdmin {
         CatalogAdmin {
-            group: clusters.group.clone(),
-            clusters: clusters.clone(),
+            group: group.clone(),
+            request: None,
+            has_logged_intent: AtomicBool::new(false),
+            checked: None,
         }
+    }
+
+    /// Makes the changes depend on the rights that these users have now, which the caller is about
+    /// to check.
+    pub fn on_behalf_of(self, users: Vec<UserId>) -> CatalogAdmin {
+        let at = self.group.parts.logs.system.position().applied;
+        let catalog = self.group.catalog();
+        let checked = CheckedRights {
+            at,
+            catalog,
+            users,
+            are_same: true,
+        };
+        CatalogAdmin {
+            checked: Some(Mutex::new(checked)),
+            ..self
+        }
+    }
+
+    /// Lets the log keep an idempotency record of a request from another node.
+    pub fn for_request(self, request: Option<Relayed>) -> CatalogAdmin {
+        CatalogAdmin { request, ..self }
+    }
+
+    /// Logs a change. If the log refuses it, returns the reason as an error.
+    pub async fn change(&self, command: CatalogCommand) -> Result<()> {
+        self.send(command, self.request).await.map(drop)
+    }
+
+    /// Like [`CatalogAdmin::change`], but the request does not count as done with it.
+    pub async fn prepare(&self, command: CatalogCommand) -> Result<()> {
+        self.send(command, None).await.map(drop)
+    }
+
+    /// Logs an idempotency record for a request that is about to change things in several steps.
+    pub async fn note_request(&self) -> Result<()> {
+        match self.request {
+            Some(_) => self.change(CatalogCommand::Nothing).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the system log has the change for which an earlier leader of this group has logged
+    /// a request. If not, it never will.
+    pub async fn was_logged(&self, request: Relayed) -> Result<bool> {
+        let link = &self.group.parts.link;
+        if self.group.log.cluster_id().is_some() {
+            let barred = async {
+                let (index, _) = self.send(CatalogCommand::BarChanges, None).await?;
+                link.apply(index).await
+            };
+            let barred = barred.await;
+            barred.map_err(|error| Error::new(SqlState::OUTCOME_UNKNOWN, error.message()))?;
+            let found = self
+                .group
+                .parts
+                .logs
+                .system
+                .record_of_session(request.session, Index(0))?;
+            let relayed = found.and_then(|it| it.record.relayed);
+            if relayed.is_none_or(|it| it.request < request.request) {
+                return Ok(false);
+            }
+        }
+        // The earlier leader may have been lost before all nodes knew the change.
+        let spread = link.call_leader(&CatalogCall::Spread).await;
+        spread.map_err(|error| Error::new(SqlState::OUTCOME_UNKNOWN, error.message()))?;
+        Ok(true)
+    }
+
+    fn send(
+        &self,
+        command: CatalogCommand,
+        request: Option<Relayed>,
+    ) -> BoxFuture<'_, Result<(Index, Answer)>> {
+        Box::pin(async move {
+            for _ in 0..RECHECKS_MAX {
+                let checked_at = self.checked.as_ref().map(|it| it.lock().at);
+                let change = CatalogChange {
+                    id: Some(self.group.runtime.random_u64()),
+                    checked_at,
+                    command: command.clone(),
+                };
+                let (index, answer) = self.log(change, request).await?;
+                // A node that does not receive the entry loses its lease.
+                let _ = self.group.parts.link.apply(index).await;
+                let result = answer.check();
+                let is_outdated = |it: &Error| it.state() == SqlState::SERIALIZATION_FAILURE;
+                let is_outdated = result.as_ref().is_err_and(is_outdated)
+                    && checked_at.is_some_and(|at| at < self.group.catalog().revoked_at);
+                let has_same_rights = self.recheck(index);
+                if !(is_outdated && has_same_rights) {
+                    return result.map(|()| (index, answer));
+                }
+                // The change may have been barred by a later leader of this group.
+                self.group.prove_leadership().await?;
+            }
+            let message = "could not serialize access due to concurrent changes of roles";
+            Err(Error::new(SqlState::SERIALIZATION_FAILURE, message))
+        })
+    }
+
+    async fn log(
+        &self,
+        change: CatalogChange,
+        request: Option<Relayed>,
+    ) -> Result<(Index, Answer)> {
+        let GroupHandle { log, parts, .. } = &*self.group;
+        if log.cluster_id().is_none() && self.group.leads() {
+            // It must be fenced by this term, since the next leader answers the request again.
+            let concerns_clients = change.command.concerns_clients();
+            let logged = log
+                .propose_for(Command::Catalog(Arc::new(change)), request)
+                .await?;
+            if concerns_clients && logged.answer.refused.is_none() {
+                let spread = parts.link.call_leader(&CatalogCall::Spread).await;
+                spread.map_err(|error| Error::new(SqlState::OUTCOME_UNKNOWN, error.message()))?;
+            }
+            return Ok((logged.index, logged.answer));
+        }
+        if request.is_some() && !self.has_logged_intent.swap(true, Ordering::Relaxed) {
+            // The truncation index is never lowered, so this changes nothing.
+            log.propose_for(Command::TruncateLog(Index(0)), request)
+                .await?
+                .answer
+                .check()?;
+        }
+        parts
+            .link
+            .call_leader(&CatalogCall::Change(change, request))
+            .await
+    }
+
+    /// Moves the check of the rights forward to an entry. Returns whether they are as before.
+    fn recheck(&self, index: Index) -> bool {
+        let Some(checked) = &self.checked else {
+            return false;
+        };
+        let mut checked = checked.lock();
+        let now = self.group.catalog();
+        let before = std::mem::replace(&mut checked.catalog, now.clone());
+        checked.at = index.min(self.group.parts.logs.system.position().applied);
+        checked.are_same &= checked
+            .users
+            .iter()
+            .all(|user| keeps_rights(*user, &before, &now));
+        checked.are_same
+    }
+
+    pub(super) async fn allocate_replica(
+        &self,
+        cluster: ClusterId,
+        joined: Option<uuid::Uuid>,
+    ) -> Result<ReplicaId> {
+        let (_, answer) = self
+            .send(CatalogCommand::AllocateReplica { cluster, joined }, None)
+            .await?;
+        answer
+            .allocated
+            .ok_or_else(|| Error::internal("no replica id was allocated"))
+    }
+
+    /// Waits until the catalog satisfies a condition. Returns `false` if that takes too long.
+    pub async fn wait_for(&self, limit: Duration, holds: impl Fn(&Catalog) -> bool) -> bool {
+        let node = &self.group.log.node;
+        let mut applied = node.catalog_applied();
+        let reached = async {
+            applied
+                .wait_for(|_| node.with_catalog(|it| holds(it)))
+                .await
+                .is_ok()
+        };
+        let reached = self.group.leaving(false).run_until_cancelled(reached);
+        self.group.runtime.timeout(limit, reached).await == Ok(Some(true))
+    }
+
+    /// Begins the removal of a node, unless it has begun. Fails with 42704 if there never was such
+    /// a node, and with 55000 if it is needed.
+    pub async fn dismiss_node(&self, id: NodeId) -> Result<()> {
+        let call = CatalogCall::Dismiss(id);
+        self.group.parts.link.call_leader(&call).await.map(drop)
+    }
+
+    /// Removes a node for good. Returns a note for the client if that continues in the background.
+    pub async fn remove_node(&self, id: NodeId) -> Result<Option<String>> {
+        self.dismiss_node(id).await?;
+        if id == self.group.node {
+            return Ok(Some(format!(
+                "node {id} hands the lead over, and is then removed"
+            )));
+        }
+        let is_removed = self
+            .wait_for(REMOVAL_MAX, |catalog| catalog.was_removed(id))
+            .await;
+        Ok((!is_removed).then(|| format!("the removal of node {id} has begun, and continues")))
     }
 
     /// Creates a user and its service account. Fails with 42710 if the name or
@@ -46,12 +268,11 @@ impl CatalogAdmin {
         email: Option<&str>,
         kind: UserKind,
         verifier: Option<ScramVerifier>,
-        request: Option<Relayed>,
     ) -> Result<UserId> {
         let id = UserId(self.group.runtime.random_uuid());
         let command =
             self.role_creation(id, (name, email), kind, verifier, RoleOptions::default())?;
-        self.clusters.agree_everywhere(command, request).await?;
+        self.change(command).await?;
         Ok(id)
     }
 
@@ -63,9 +284,9 @@ impl CatalogAdmin {
         kind: UserKind,
         verifier: Option<ScramVerifier>,
         options: RoleOptions,
-    ) -> Result<Command> {
+    ) -> Result<CatalogCommand> {
         check_user_name(name)?;
-        Ok(Command::CreateUser {
+        Ok(CatalogCommand::CreateUser {
             id,
             service: UserId(self.group.runtime.random_uuid()),
             name: name.to_owned(),
@@ -82,7 +303,7 @@ impl CatalogAdmin {
         if exists() {
             return Ok(());
         }
-        let command = Command::CreateUser {
+        let command = CatalogCommand::CreateUser {
             id,
             service: UserId(self.group.runtime.random_uuid()),
             name: name.to_owned(),
@@ -94,118 +315,80 @@ impl CatalogAdmin {
                 ..RoleOptions::default()
             },
         };
-        let created = self.group.agree(command).await;
+        let created = self.prepare(command).await;
         if exists() { Ok(()) } else { created }
     }
 
-    /// Creates a data cluster with embedded replicas on this node. Fails with
-    /// 42P04 if the owner already has a data cluster with this name. The data
-    /// cluster is usable when this function returns.
+    /// Creates a data cluster, which `leader` leads first if that is given. Fails with 42P04 if the
+    /// owner already has a data cluster with this name. The data cluster is usable when this
+    /// function returns.
     pub fn create_cluster<'a>(
         &'a self,
         name: &'a str,
         owner: UserId,
-        request: Option<Relayed>,
+        leader: Option<NodeId>,
     ) -> BoxFuture<'a, Result<ClusterId>> {
         Box::pin(async move {
             check_cluster_name(name)?;
-            let id = ClusterId(self.group.runtime.random_uuid());
-            let catalog = self.group.catalog();
-            let node = catalog.nodes.get(&self.group.node);
-            // Replicas on other nodes are added later, so that a node that does not
-            // answer delays nothing.
-            let location = ReplicaLocation::Embedded(self.group.node);
-            let count = node.map_or(1, |node| node.replicas.max(1));
-            let replicas = (0..count).map(|_| (self.group.runtime.random_uuid(), location.clone()));
-            let days = self
-                .group
-                .runtime
-                .unix_micros()
-                .div_euclid(MICROSECONDS_PER_DAY);
-            let created_by = node.map(|node| node.name.clone());
-            let command = Command::CreateCluster {
+            let group = &self.group;
+            let id = ClusterId(group.runtime.random_uuid());
+            let catalog = group.catalog();
+            let days = group.runtime.unix_micros().div_euclid(MICROSECONDS_PER_DAY);
+            let created_by = catalog.nodes.get(&group.node).map(|node| node.name.clone());
+            let health = balancer::health(group);
+            let command = CatalogCommand::CreateCluster {
                 id,
                 name: name.to_owned(),
                 owner,
                 created: iso_date(days),
                 created_by: created_by.unwrap_or_default(),
-                replicas: replicas.collect(),
+                founders: balancer::founders(&catalog, &health, leader, Some(group.node)),
             };
-            self.group.agree_for(command, request).await?;
-            if let Err(error) = self.clusters.refresh().await
-                && self.clusters.get(id).is_err()
+            self.change(command).await?;
+            let is_led = |it: &Catalog| {
+                it.cluster(id)
+                    .is_none_or(|it| it.group.report.leader.is_some())
+            };
+            // A session that is asked to leave need not wait: its client will, for the new leader.
+            if self.wait_for(CLUSTER_READY_MAX, is_led).await || group.leaving(false).is_cancelled()
             {
-                return Err(error);
+                Ok(id)
+            } else {
+                Err(Error::unavailable(
+                    "the data cluster exists but does not serve yet",
+                ))
             }
-            let deadline = self.group.runtime.now() + CLUSTER_READY_MAX;
-            while !self.clusters.is_served(id) {
-                if self.group.runtime.now() >= deadline {
-                    return Err(Error::unavailable(
-                        "the data cluster exists but does not serve yet",
-                    ));
-                }
-                self.group.runtime.sleep(Duration::from_millis(2)).await;
-            }
-            self.clusters.spread_catalog().await;
-            Ok(id)
         })
     }
 
-    pub fn drop_cluster(
-        &self,
-        id: ClusterId,
-        request: Option<Relayed>,
-    ) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async move {
-            let replicas = self.clusters.get(id).ok().map(|it| it.replicas.clone());
-            self.group
-                .agree_for(Command::DropCluster { id }, request)
-                .await?;
-            // An error concerns another data cluster and was already logged.
-            let _ = self.clusters.refresh().await;
-            self.clusters
-                .spread_catalog_after(replicas.as_deref())
-                .await;
-            Ok(())
-        })
+    pub async fn drop_cluster(&self, id: ClusterId) -> Result<()> {
+        let at = self.group.runtime.unix_micros();
+        self.change(CatalogCommand::DropCluster { id, at }).await
     }
 
     /// Renames a data cluster. Fails with 42P04 if its owner has another one
     /// with this name.
-    pub async fn rename_cluster(
-        &self,
-        id: ClusterId,
-        name: &str,
-        request: Option<Relayed>,
-    ) -> Result<()> {
+    pub async fn rename_cluster(&self, id: ClusterId, name: &str) -> Result<()> {
         check_cluster_name(name)?;
         let name = name.to_owned();
-        self.clusters
-            .agree_everywhere(Command::RenameCluster { id, name }, request)
+        self.change(CatalogCommand::RenameCluster { id, name })
             .await
     }
+}
 
-    /// Gives data clusters to another user, all or none of them.
-    pub async fn set_owner(
-        &self,
-        clusters: Vec<ClusterId>,
-        owner: UserId,
-        request: Option<Relayed>,
-    ) -> Result<()> {
-        let command = Command::SetOwner { clusters, owner };
-        self.clusters.agree_everywhere(command, request).await
-    }
-
-    /// Sets the users that have access to a data cluster.
-    pub async fn set_access(
-        &self,
-        cluster: ClusterId,
-        access: Vec<UserId>,
-        request: Option<Relayed>,
-    ) -> Result<()> {
-        let command = Command::SetAccess { cluster, access };
-        self.clusters.agree_everywhere(command, request).await
-    }
+/// Whether a user has the same roles with the same attributes in a later catalog, and still owns
+/// the same data clusters.
+fn keeps_rights(user: UserId, before: &Catalog, now: &Catalog) -> bool {
+    let rights = |catalog: &Catalog, id| {
+        catalog
+            .users
+            .get(&id)
+            .map(|it| (it.kind, it.options.clone()))
+    };
+    let mut roles = memberships(&before.users, user, false).into_iter();
+    let mut owned = before.clusters.values().filter(|it| it.owner == user);
+    roles.all(|id| rights(before, id) == rights(now, id))
+        && owned.all(|it| now.cluster(it.id).is_none_or(|it| it.owner == user))
 }
 
 /// Role names that have a special meaning in GRANT and similar statements.

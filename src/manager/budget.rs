@@ -1,101 +1,99 @@
-//! Sets and shows the [limits](pyql_catalog::budget), and measures the storage that they bound.
+//! Applies the [limits](pyql_catalog::budget) on storage to the data clusters that this node leads.
+//!
+//! The data clusters of an owner share one limit. Those that other nodes lead count with the sizes
+//! that their leaders have last reported, so an owner can exceed it by what these write in a second.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pyql_base::error::Result;
+use pyql_catalog::Cluster;
 use pyql_catalog::budget::Limit;
+use pyql_leader::cluster::DataCluster;
 use pyql_leader::storage::StorageAllowance;
-use pyql_log::command::Command;
-use pyql_log::encoded_size;
 use pyql_types::id::UserId;
 
-use super::clusters::OpenClusters;
-use super::group::GroupHandle;
+use super::group::NodeParts;
 
 /// The interval at which the data clusters with new writes are measured.
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
 
-/// Applies the limits of each user to the data clusters that the user owns.
-pub struct Budgets {
-    group: Arc<GroupHandle>,
-    clusters: Arc<OpenClusters>,
-    /// Held during a measurement, so that an older one cannot replace the allowances of a newer.
-    measuring: tokio::sync::Mutex<()>,
+const STORAGE: Limit = Limit::StorageBytesPerUser;
+
+/// Measures the storage at intervals, and when a limit has changed. Never returns.
+pub async fn keep_measuring(parts: &NodeParts) {
+    let node = &parts.logs.node;
+    let mut applied = node.catalog_applied();
+    loop {
+        let limits = node.catalog().limits.clone();
+        measure_storage(parts).await;
+        let changed = applied.wait_for(|_| node.with_catalog(|it| it.limits != limits));
+        drop(parts.runtime.timeout(MEASURE_EVERY, changed).await);
+    }
 }
 
-impl Budgets {
-    pub(super) fn new(clusters: &Arc<OpenClusters>) -> Budgets {
-        Budgets {
-            group: clusters.group.clone(),
-            clusters: clusters.clone(),
-            measuring: tokio::sync::Mutex::default(),
+/// The value of a limit for the data clusters of an owner, and how much of it they use.
+pub fn usage(parts: &NodeParts, limit: Limit, owner: UserId) -> (Option<u64>, u64) {
+    let node = &parts.logs.node;
+    let catalog = node.catalog();
+    let used = catalog.counted(limit, owner).map(|cluster| match limit {
+        Limit::Databases | Limit::DatabasesPerUser => 1,
+        Limit::DefinitionBytes | Limit::DefinitionBytesPerUser => node.definition_bytes(cluster),
+        Limit::StorageBytesPerUser => match parts.led(cluster.id) {
+            Some(led) => led.sequencer.storage.measured().file_bytes,
+            None => cluster.group.report.storage_bytes,
+        },
+    });
+    (node.limit(limit, owner), used.sum())
+}
+
+/// Tells each sequencer on this node how much the data clusters of its owner have left.
+pub async fn measure_storage(parts: &NodeParts) {
+    // An older measurement must not replace the allowances of a newer one.
+    let _alone = parts.measuring.lock().await;
+    let catalog = parts.logs.node.catalog();
+    let mut by_owner = BTreeMap::<UserId, Vec<_>>::new();
+    for cluster in parts.all_led() {
+        if let Some(entry) = catalog.cluster(cluster.id) {
+            cluster.measure_storage().await;
+            by_owner.entry(entry.owner).or_default().push(cluster);
         }
     }
-
-    /// Measures the storage at intervals. Never returns.
-    pub(super) async fn run(self: Arc<Self>) {
-        loop {
-            self.measure_storage().await;
-            self.group.runtime.sleep(MEASURE_EVERY).await;
+    let mut used = BTreeMap::<UserId, u64>::new();
+    for entry in catalog.clusters.values() {
+        *used.entry(entry.owner).or_default() += used_by(parts, entry);
+    }
+    for (owner, clusters) in by_owner {
+        let limit = parts.logs.node.limit(STORAGE, owner);
+        let allowance = limit.map(|limit| StorageAllowance::new(limit, used[&owner]));
+        for cluster in clusters {
+            cluster.sequencer.storage.allow(allowance.clone());
         }
     }
+}
 
-    /// Sets a limit for one user, or as the default. `None` resets it.
-    pub async fn set_limit(
-        &self,
-        limit: Limit,
-        user: Option<UserId>,
-        value: Option<u64>,
-    ) -> Result<()> {
-        self.group
-            .agree(Command::SetLimit { limit, user, value })
-            .await?;
-        self.measure_storage().await;
-        Ok(())
+/// Gives a data cluster whose term begins here what the owner's data clusters leave.
+pub(super) fn admit(parts: &NodeParts, cluster: &Arc<DataCluster>) {
+    let catalog = parts.logs.node.catalog();
+    if let Some(owner) = catalog.cluster(cluster.id).map(|it| it.owner)
+        && let Some(limit) = parts.logs.node.limit(STORAGE, owner)
+    {
+        let owned = || catalog.counted(STORAGE, owner);
+        let shared = owned().find_map(|it| parts.led(it.id)?.sequencer.storage.allowance());
+        let new = || StorageAllowance::new(limit, owned().map(|it| used_by(parts, it)).sum());
+        cluster
+            .sequencer
+            .storage
+            .allow(Some(shared.unwrap_or_else(new)));
     }
+    parts.note_led(cluster);
+}
 
-    /// The value of a limit for the data clusters of an owner, and how much of it they use.
-    pub fn usage(&self, limit: Limit, owner: UserId) -> (Option<u64>, u64) {
-        let catalog = self.group.catalog();
-        let used = catalog.counted(limit, owner).map(|cluster| match limit {
-            Limit::Databases | Limit::DatabasesPerUser => 1,
-            Limit::DefinitionBytes | Limit::DefinitionBytesPerUser => {
-                encoded_size(&*cluster.schema)
-            }
-            Limit::StorageBytesPerUser => {
-                let served = self.clusters.get(cluster.id);
-                served.map_or(0, |it| it.sequencer.storage.measured().file_bytes)
-            }
-        });
-        (self.group.log.limit(limit, owner), used.sum())
-    }
-
-    /// Tells each sequencer how much the data clusters of its owner have left.
-    pub async fn measure_storage(&self) {
-        let _alone = self.measuring.lock().await;
-        let catalog = self.group.catalog();
-        let mut by_owner = BTreeMap::<UserId, Vec<_>>::new();
-        for definition in catalog.clusters.values() {
-            if let Ok(cluster) = self.clusters.get(definition.id) {
-                by_owner
-                    .entry(definition.owner)
-                    .or_default()
-                    .push((definition, cluster));
-            }
-        }
-        for (owner, clusters) in by_owner {
-            let limit = self.group.log.limit(Limit::StorageBytesPerUser, owner);
-            for (definition, cluster) in clusters.iter().filter(|_| limit.is_some()) {
-                cluster.measure_storage(definition).await;
-            }
-            let storages = clusters.iter().map(|(_, it)| &it.sequencer.storage);
-            let used = storages.clone().map(|storage| storage.used()).sum();
-            let allowance = limit.map(|limit| StorageAllowance::new(limit, used));
-            for storage in storages {
-                storage.allow(allowance.clone());
-            }
-        }
+fn used_by(parts: &NodeParts, entry: &Cluster) -> u64 {
+    let reported = entry.group.report.storage_bytes;
+    match parts.led(entry.id) {
+        Some(led) if led.sequencer.storage.is_measured() => led.sequencer.storage.used(),
+        Some(led) => reported + led.sequencer.storage.used(),
+        None => reported,
     }
 }

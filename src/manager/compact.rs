@@ -4,24 +4,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::Result;
-use pyql_catalog::ReplicaState;
+use pyql_catalog::{Replica, ReplicaState};
 use pyql_leader::recurring::RecurringJob;
+use pyql_leader::replica::Replicas;
 use pyql_leader::replica::truncation::{AWAY_BYTES_MAX, AWAY_ENTRIES_MAX, LogExtent};
-use pyql_log::ReplicatedState;
+use pyql_log::{Log, ReplicatedState};
 use pyql_types::id::Index;
 
-use super::clusters::OpenClusters;
 use super::group::GroupHandle;
+use super::pace::Pace;
 use super::retention::{LogHold, Retention};
 
 /// The interval between checks of the log's length.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// The log is compacted once this many entries or bytes can be removed.
+/// The log is compacted once this many entries or bytes can be removed. The groups of a node share
+/// the bytes, and also those that are kept for replicas that are away.
 const WORTHWHILE: CompactionThreshold = CompactionThreshold {
     entries: 4096,
     bytes: 64 << 20,
 };
+
+/// The number of entries that the system log keeps, so that a node that lags a little needs no
+/// snapshot.
+const SYSTEM_ENTRIES_KEPT: u64 = 256;
+
+/// The least share of these bytes that a group gets.
+const SHARE_BYTES_MIN: u64 = 1 << 20;
 
 /// The number of removable entries or bytes at which the log is compacted.
 #[derive(Clone, Copy, Debug)]
@@ -42,17 +51,19 @@ struct LogScan {
 /// Decides how much of the log is kept, and removes the rest.
 pub struct Compactor {
     group: Arc<GroupHandle>,
-    clusters: Arc<OpenClusters>,
+    /// `None` in the system group.
+    replicas: Option<Arc<Replicas>>,
     retention: Retention,
     pub(super) progress: RecurringJob,
 }
 
 impl Compactor {
-    pub(super) fn new(clusters: &Arc<OpenClusters>) -> Compactor {
+    pub(super) fn new(group: &Arc<GroupHandle>, replicas: Option<Arc<Replicas>>) -> Compactor {
+        let wanted = replicas.as_ref().map(|_| group.parts.log_retention);
         Compactor {
-            group: clusters.group.clone(),
-            clusters: clusters.clone(),
-            retention: Retention::new(clusters.group.parts.log_retention),
+            group: group.clone(),
+            replicas,
+            retention: Retention::new(wanted.unwrap_or_default()),
             progress: RecurringJob::default(),
         }
     }
@@ -65,11 +76,13 @@ impl Compactor {
     /// Compacts the log at intervals. Never returns.
     pub(super) async fn run(self: Arc<Self>) {
         let mut last_scan = None;
+        let mut last_error = None;
+        let mut pace = Pace::new(&self.group, self.replicas.clone(), LOOK_EVERY);
         loop {
-            self.group.runtime.sleep(LOOK_EVERY).await;
-            if let Err(error) = self.compact(&mut last_scan).await {
-                tracing::warn!(%error, "the log is not compacted");
-            }
+            pace.next().await;
+            let result = self.compact(&mut last_scan).await;
+            self.group
+                .warn_once("compact the log", &mut last_error, result);
         }
     }
 
@@ -82,7 +95,8 @@ impl Compactor {
         let truncation_index = self.retention.lower(truncation_index, log, runtime).await?;
         let entries = (truncation_index.0 + 1).saturating_sub(log.first_index().0);
         let long = entries >= WORTHWHILE.entries;
-        if long || entries > 0 && log.size_up_to(truncation_index).await? >= WORTHWHILE.bytes {
+        if long || entries > 0 && log.size_up_to(truncation_index).await? >= self.worthwhile_bytes()
+        {
             self.progress.advance(0, entries, runtime.now());
             let compacted = log.compact(truncation_index).await;
             let ended = compacted.as_ref().map(|_| runtime.unix_micros());
@@ -92,6 +106,10 @@ impl Compactor {
             tracing::debug!(%truncation_index, "the log is compacted");
         }
         Ok(())
+    }
+
+    fn worthwhile_bytes(&self) -> u64 {
+        share(WORTHWHILE.bytes, self.group.parts.logs.all().len())
     }
 
     /// Reads the lengths of the last entries, unless none was applied since the last scan.
@@ -105,46 +123,46 @@ impl Compactor {
             return Ok(last);
         }
         let log = &self.group.log;
-        let mut clusters = state.catalog.clusters.values();
-        let is_bounded = clusters.any(|cluster| {
-            let mut replicas = cluster.replicas.values();
-            replicas.any(|it| it.state != ReplicaState::InSync || it.location.is_remote())
-        });
-        let bytes_after = if is_bounded {
-            log.bytes_after(AWAY_BYTES_MAX, AWAY_ENTRIES_MAX).await?
+        let bytes_after = if is_bounded(log) {
+            let logs = self.group.parts.logs.all();
+            let bytes = share(
+                AWAY_BYTES_MAX,
+                logs.iter().filter(|it| is_bounded(it)).count(),
+            );
+            log.bytes_after(bytes, AWAY_ENTRIES_MAX).await?
         } else {
             Index(0)
         };
         let scan = LogScan {
             reach: LogExtent { end, bytes_after },
             old: log
-                .bytes_after(WORTHWHILE.bytes, WORTHWHILE.entries)
+                .bytes_after(self.worthwhile_bytes(), WORTHWHILE.entries)
                 .await?,
         };
         *last_scan = Some(scan);
         Ok(scan)
     }
 
-    /// Returns the last index that no data cluster needs any more, or `None`
-    /// while this is unknown for one of them.
+    /// Returns the last index that no replica needs any more, or `None` while this is unknown.
     async fn truncation_index(&self, last_scan: &mut Option<LogScan>) -> Result<Option<Index>> {
         let state = self.group.log.state();
+        let Some(replicas) = &self.replicas else {
+            return Ok(Some(Index(
+                state.applied.0.saturating_sub(SYSTEM_ENTRIES_KEPT),
+            )));
+        };
         let LogScan { reach, old } = self.scan(&state, last_scan).await?;
-        let mut truncation_index = reach.end;
-        for id in state.catalog.clusters.keys() {
-            if Some(*id) == state.catalog.system_cluster {
-                continue;
-            }
-            let needs = self.clusters.by_id.get(id);
-            let needs = needs.and_then(|cluster| {
-                cluster.replicas.advance_past(old);
-                cluster.replicas.truncation_index(reach)
-            });
-            let Some(needs) = needs else {
-                return Ok(None);
-            };
-            truncation_index = truncation_index.min(needs);
-        }
-        Ok(Some(truncation_index))
+        replicas.advance_past(old);
+        Ok(replicas.truncation_index(reach))
     }
+}
+
+/// Whether a log is kept for a replica that may never need it.
+fn is_bounded(log: &Log) -> bool {
+    let is_away = |it: &Replica| it.state != ReplicaState::InSync || it.location.is_remote();
+    log.with_cluster(|it| it.replicas.values().any(is_away)) == Some(true)
+}
+
+fn share(bytes: u64, groups: usize) -> u64 {
+    (bytes / groups.max(1) as u64).max(SHARE_BYTES_MIN)
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::budget::Limit;
-use pyql_catalog::{Agent, Cluster, EngineKind, Replica, ReplicaLocation};
+use pyql_catalog::{Agent, ClusterState, EngineKind, Replica, ReplicaLocation};
 use pyql_endpoint::fenced::Fenced;
 use pyql_endpoint::message::DatabaseDescription;
 use pyql_endpoint::remote::{Expectation, ExpectedCopy, Remote};
@@ -25,7 +25,7 @@ const COPY_BYTES_MIN: u64 = 16 << 20;
 /// Opens the endpoint through which the leader reaches a replica.
 pub(super) async fn open_endpoint(
     group: &GroupHandle,
-    cluster: &Cluster,
+    cluster: &ClusterState,
     replica: &Replica,
 ) -> Result<Arc<dyn Endpoint>> {
     match (&replica.location, &group.parts.peers) {
@@ -116,16 +116,12 @@ pub(super) fn to_agent(
         // Until a join is complete, the catalog may have an earlier token.
         let has_it =
             |it: &Replica| matches!(&it.location, ReplicaLocation::Remote(known) if known == agent);
-        log.with_state(|state| {
-            let cluster = state.catalog.cluster(id.0);
-            cluster.is_some_and(|it| it.replicas.values().any(has_it))
-        })
+        log.with_cluster(|it| it.replicas.values().any(has_it)) == Some(true)
     });
     let secret = group.catalog().token_key.clone();
     let log = group.log.clone();
-    let admits = Arc::new(move |address| {
-        log.with_state(|state| state.catalog.joins.admits_address(address))
-    });
+    let admits =
+        Arc::new(move |address| log.node.with_catalog(|it| it.joins.admits_address(address)));
     let transport = AgentTransport::new(
         agent,
         database,
@@ -156,14 +152,12 @@ fn remote(
 fn expectation(group: &GroupHandle, cluster: ClusterId) -> Expectation {
     let log = group.log.clone();
     Box::new(move || {
-        log.with_state(|state| {
-            let cluster = state.catalog.cluster(cluster)?;
-            let limit = log.limit(Limit::StorageBytesPerUser, cluster.owner);
-            let bytes_max = limit.map(|limit| limit.saturating_mul(COPY_FACTOR));
-            Some(ExpectedCopy {
-                schema: cluster.schema.clone(),
-                bytes_max: bytes_max.unwrap_or(u64::MAX).max(COPY_BYTES_MIN),
-            })
+        let owner = log.node.catalog().cluster(cluster)?.owner;
+        let limit = log.node.limit(Limit::StorageBytesPerUser, owner);
+        let bytes_max = limit.map(|limit| limit.saturating_mul(COPY_FACTOR));
+        Some(ExpectedCopy {
+            schema: log.cluster()?.schema.clone(),
+            bytes_max: bytes_max.unwrap_or(u64::MAX).max(COPY_BYTES_MIN),
         })
     })
 }

@@ -1,24 +1,29 @@
-//! The Raft group as this node takes part in it: as its leader for one term, or as a follower.
+//! A Raft group as this node takes part in it: as its leader for one term, or as a follower.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pyql_base::error::{Error, Result};
+use dashmap::DashMap;
+use parking_lot::Mutex;
+use pyql_base::error::Result;
 use pyql_base::metrics::Metrics;
 use pyql_base::runtime::{Runtime, TaskSet};
 use pyql_catalog::Catalog;
 use pyql_host::Host;
-use pyql_leader::cluster::{ScratchSpace, TransactionIds};
+use pyql_leader::cluster::{DataCluster, ScratchSpace, TransactionIds};
+use pyql_leader::replica::Replicas;
 use pyql_leader::replica::lease::LeadershipProof;
-use pyql_log::Log;
 use pyql_log::command::Command;
+use pyql_log::{Log, Logs};
 use pyql_peer::Peers;
 use pyql_system::work::QuorumView;
-use pyql_types::id::{Index, NodeId};
-use pyql_types::idempotency::Relayed;
+use pyql_types::id::{ClusterId, Index, NodeId, UserId};
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::retention::LogRetention;
+use super::system_link::SystemLink;
 
 /// The maximum time for ending tasks at the end of a term.
 const END_MAX: Duration = Duration::from_secs(5);
@@ -29,13 +34,16 @@ const DEPOSED_END_MAX: Duration = Duration::from_millis(100);
 /// The components of a node that outlive terms.
 pub struct NodeParts {
     pub runtime: Runtime,
-    pub log: Arc<Log>,
+    pub logs: Arc<Logs>,
+    pub link: SystemLink,
     /// The replicas in this process.
     pub host: Arc<Host>,
     /// The other nodes; `None` if this one works alone.
     pub peers: Option<Arc<Peers>>,
     pub space: Arc<ScratchSpace>,
     pub log_retention: LogRetention,
+    /// The silence after which the members of a node are replaced.
+    pub replace_after: Duration,
     pub metrics: Arc<Metrics>,
     /// The source of transaction ids. The log detects duplicates by id, so ids are not reused in
     /// another term.
@@ -44,9 +52,32 @@ pub struct NodeParts {
     pub shutdown: CancellationToken,
     /// Cancelled when the node also stops its work for other nodes.
     pub stopped: CancellationToken,
+    /// The data clusters that this node leads.
+    pub led: Mutex<BTreeMap<ClusterId, Arc<DataCluster>>>,
+    /// The semaphores that limit the concurrent joins of each user.
+    pub join_turns: DashMap<UserId, Arc<Semaphore>>,
+    /// Held while the storage of the data clusters is measured.
+    pub measuring: tokio::sync::Mutex<()>,
 }
 
-/// The log of the group, and the lifetime of the work that this node does in one role. A node that
+impl NodeParts {
+    pub fn led(&self, id: ClusterId) -> Option<Arc<DataCluster>> {
+        self.led.lock().get(&id).cloned()
+    }
+
+    pub fn all_led(&self) -> Vec<Arc<DataCluster>> {
+        self.led.lock().values().cloned().collect()
+    }
+
+    pub(super) fn note_led(&self, cluster: &Arc<DataCluster>) {
+        self.led.lock().insert(cluster.id, cluster.clone());
+    }
+}
+
+/// Keeps the balancer from moving the lead of a group until it is dropped.
+pub struct KeptLead(#[expect(dead_code, reason = "the group counts its clones")] Arc<()>);
+
+/// The log of a group, and the lifetime of the work that this node does in one role. A node that
 /// is elected again gets a new one.
 pub struct GroupHandle {
     pub node: NodeId,
@@ -60,34 +91,28 @@ pub struct GroupHandle {
     /// Cancelled when the term or the node ends. Sessions then end as well.
     ended: CancellationToken,
     /// Asks all sessions to leave after their transaction. A child of `ended`.
-    pub(super) leaving: CancellationToken,
+    leaving: CancellationToken,
     /// Asks the sessions of this node's own clients to leave. A child of `leaving`.
     draining: CancellationToken,
+    /// The node that is to lead next.
+    successor: Mutex<Option<NodeId>>,
+    /// Shared with each [`KeptLead`].
+    keepers: Arc<()>,
+    directory: watch::Sender<()>,
 }
 
 impl GroupHandle {
-    /// Logs the fencing entry of a node that was elected, and starts to prove its leadership.
-    pub async fn lead(parts: &Arc<NodeParts>) -> Result<Arc<GroupHandle>> {
-        let node = parts.log.node();
-        let boot = parts.log.boot();
-        parts.log.confirm_election().await?;
-        let opened = parts.log.propose(Command::Fence { node, boot }).await?;
-        let log = Arc::new(parts.log.under(opened.index));
-        if log.own_term() > opened.term {
-            return Err(Error::unavailable("this node no longer leads"));
-        }
-        let leadership = LeadershipProof::new(parts.runtime.clone(), opened.index);
-        let group = GroupHandle::new(parts, log.clone(), Some(leadership.clone()));
-        group.spawn(
-            "prove leadership",
-            async move { leadership.prove(log).await },
-        );
-        Ok(group)
+    /// Logs the fencing entry of a node that was elected.
+    pub async fn lead(parts: &Arc<NodeParts>, log: &Log) -> Result<Arc<GroupHandle>> {
+        let log = Arc::new(log.begin_term().await?);
+        let fencing_index = log.fencing_index().unwrap_or_default();
+        let leadership = LeadershipProof::new(parts.runtime.clone(), fencing_index);
+        Ok(GroupHandle::new(parts, log, Some(leadership)))
     }
 
     /// Returns the handle of a node that does not lead.
-    pub fn follow(parts: &Arc<NodeParts>) -> Arc<GroupHandle> {
-        GroupHandle::new(parts, parts.log.clone(), None)
+    pub fn follow(parts: &Arc<NodeParts>, log: &Arc<Log>) -> Arc<GroupHandle> {
+        GroupHandle::new(parts, log.clone(), None)
     }
 
     fn new(
@@ -107,36 +132,36 @@ impl GroupHandle {
             draining: leaving.child_token(),
             leaving,
             ended,
+            successor: Mutex::default(),
+            keepers: Arc::default(),
+            directory: watch::Sender::default(),
         })
     }
 
     /// Returns the catalog as this node has applied it.
     pub fn catalog(&self) -> Arc<Catalog> {
-        self.log.state().catalog.clone()
+        self.log.node.catalog()
     }
 
-    /// Proposes a change of the catalog. If the log refuses it, returns the
-    /// reason as an error.
-    pub async fn agree(&self, command: Command) -> Result<()> {
-        self.agree_for(command, None).await
+    /// Whether this is the handle of a leader.
+    pub fn leads(&self) -> bool {
+        self.leadership.is_some()
     }
 
-    /// Like [`GroupHandle::agree`]. The log keeps an idempotency record of a `request` from
-    /// another node.
-    pub async fn agree_for(&self, command: Command, request: Option<Relayed>) -> Result<()> {
-        self.log.propose_for(command, request).await?.answer.check()
+    /// Proposes a command to this group. If the log refuses it, returns the reason as an error.
+    pub async fn agree(&self, command: impl Into<Command>) -> Result<()> {
+        self.log.propose(command.into()).await?.answer.check()
     }
 
-    /// Logs an idempotency record for a request that is about to change the catalog in several
-    /// steps.
-    pub async fn note_request(&self, request: Option<Relayed>) -> Result<()> {
-        match request {
-            // The truncation index is never lowered, so this changes nothing.
-            Some(_) => {
-                self.agree_for(Command::TruncateLog(Index(0)), request)
-                    .await
-            }
-            None => Ok(()),
+    /// Starts to prove the leadership at intervals, as long as `replicas` are not idle.
+    pub(super) fn keep_proving(&self, replicas: Option<Arc<Replicas>>) {
+        if let Some(leadership) = self.leadership.clone() {
+            let log = self.log.clone();
+            self.spawn("prove leadership", async move {
+                leadership
+                    .prove(&log, replicas.as_ref().map(|it| &it.idle))
+                    .await;
+            });
         }
     }
 
@@ -145,10 +170,20 @@ impl GroupHandle {
         self.log.prove_leadership().await.map(|_| ())
     }
 
-    /// Like [`GroupHandle::prove_leadership`], but a recent proof is enough. Every answer from the
-    /// catalog needs it, since a leader that wakes from a pause does not know its successor yet.
-    /// Does nothing on a follower.
+    /// Fails with 57P03 unless this node knows every acknowledged change of the catalog and, if it
+    /// leads, of its group. Every answer needs that, since a node that wakes from a pause does not
+    /// know what it has missed.
     pub async fn confirm_lead(&self) -> Result<()> {
+        self.confirm_term().await?;
+        if self.leads() && self.log.cluster_id().is_none() {
+            return Ok(());
+        }
+        self.log.node.lease.confirm().await
+    }
+
+    /// Like [`GroupHandle::prove_leadership`], but a recent proof is enough. Does nothing on a
+    /// follower.
+    pub(super) async fn confirm_term(&self) -> Result<()> {
         match &self.leadership {
             Some(leadership) => leadership.confirm(&self.log).await,
             None => Ok(()),
@@ -167,20 +202,32 @@ impl GroupHandle {
 
     /// For how long another node has not answered, if it is missing.
     pub fn silence_of(&self, node: NodeId) -> Option<Duration> {
-        self.log.missing().remove(&node)
+        self.log.node.neighbours.missing().remove(&node)
     }
 
-    /// The group as this node sees it, without asking anybody.
+    /// The system group as this node sees it, without asking anybody.
     pub fn quorum_view(&self) -> QuorumView {
-        let voters = self.log.voters();
-        let missing = self.log.missing();
+        let log = &self.parts.logs.system;
+        let voters = log.voters();
+        let reached = voters
+            .iter()
+            .filter(|it| !log.node.neighbours.is_missing(**it));
         QuorumView {
-            leader: self.log.leader(),
-            term: self.log.term().0,
+            leader: log.leader(),
+            term: log.term().0,
             voters: voters.len() as u64,
-            reached: voters.keys().filter(|it| !missing.contains_key(it)).count() as u64,
-            applied: self.log.with_state(|state| state.applied.0),
+            reached: reached.count() as u64,
+            applied: log.position().applied.0,
         }
+    }
+
+    /// Tells the background tasks that the directory's entry of the data cluster has changed.
+    pub fn note_directory_change(&self) {
+        self.directory.send_replace(());
+    }
+
+    pub(super) fn directory_changes(&self) -> watch::Receiver<()> {
+        self.directory.subscribe()
     }
 
     /// Starts a task that is dropped when the term ends.
@@ -191,20 +238,19 @@ impl GroupHandle {
         });
     }
 
-    /// Repeats some work at an interval, and never returns. An error that lasts is logged once.
-    pub(super) async fn keep_trying<F>(&self, what: &str, interval: Duration, work: impl Fn() -> F)
-    where
-        F: Future<Output = Result<()>>,
-    {
-        let mut last_error = None;
-        loop {
-            self.runtime.sleep(interval).await;
-            let error = work().await.err().map(|error| error.to_string());
-            if error.is_some() && error != last_error {
-                tracing::warn!(error, "cannot {what}");
-            }
-            last_error = error;
+    /// Logs the failure of repeated work, unless it is the `last` one again.
+    pub(super) fn warn_once(&self, what: &str, last: &mut Option<String>, result: Result<()>) {
+        let error = result.err().map(|error| error.to_string());
+        let cluster = self.log.cluster_id();
+        let is_dropped = cluster.is_some() && self.log.cluster().is_none();
+        if error.is_some() && error != *last && !is_dropped && self.check_term().is_ok() {
+            tracing::warn!(
+                cluster = cluster.map(tracing::field::display),
+                error,
+                "cannot {what}"
+            );
         }
+        *last = error;
     }
 
     /// The token that is cancelled when this term or the node ends.
@@ -228,9 +274,40 @@ impl GroupHandle {
         self.ended.cancelled().await;
     }
 
+    /// Begins to hand over, if possible to this node.
+    pub fn leave_to(&self, successor: Option<NodeId>) {
+        *self.successor.lock() = successor;
+        self.leaving.cancel();
+    }
+
+    /// Like [`GroupHandle::leave_to`], but does nothing while somebody keeps the lead here. No
+    /// user can hold up the removal of the node that way.
+    pub(super) fn ask_to_hand_over(&self, successor: Option<NodeId>) {
+        if Arc::strong_count(&self.keepers) == 1 || self.catalog().is_leaving(self.node) {
+            self.leave_to(successor);
+        }
+    }
+
+    pub fn successor(&self) -> Option<NodeId> {
+        *self.successor.lock()
+    }
+
+    /// Keeps the lead here for work that another leader would have to begin again.
+    pub fn keep_lead(&self) -> KeptLead {
+        KeptLead(self.keepers.clone())
+    }
+
     /// Ends the sessions and the tasks.
     pub async fn end(&self) {
         self.ended.cancel();
+        if let Some(id) = self.log.cluster_id().filter(|_| self.leads()) {
+            self.parts.led.lock().remove(&id);
+        }
+        self.end_tasks().await;
+    }
+
+    /// Ends the tasks, but leaves the sessions to notice by themselves that they cannot go on.
+    pub async fn end_tasks(&self) {
         let limit = self.check_term().map_or(DEPOSED_END_MAX, |()| END_MAX);
         self.tasks.shutdown(limit).await;
     }

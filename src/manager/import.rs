@@ -14,7 +14,6 @@ use pyql_endpoint::message::{EndpointAnswer, ImportId, ImportPage, ImportRequest
 use pyql_endpoint::remote::Remote;
 use pyql_system::ReplicaView;
 use pyql_types::digest::Digest;
-use pyql_types::id::ClusterId;
 
 /// The interval at which the agent is told to keep the tables locked.
 const HOLD_EVERY: Duration = Duration::from_secs(5);
@@ -22,7 +21,6 @@ const HOLD_EVERY: Duration = Duration::from_secs(5);
 /// One attempt to import a database's tables; see [`ImportRequest`] for the steps. They fail
 /// with 57P03 if another attempt may succeed, and otherwise with 08006.
 pub struct Import {
-    pub(super) cluster: ClusterId,
     pub database: uuid::Uuid,
     pub agent: Agent,
     id: ImportId,
@@ -39,11 +37,10 @@ impl Import {
     pub(super) fn new(
         remote: Remote,
         agent: Agent,
-        (cluster, database): (ClusterId, uuid::Uuid),
+        database: uuid::Uuid,
         runtime: &Runtime,
     ) -> Import {
         Import {
-            cluster,
             database,
             agent,
             id: ImportId(runtime.random_u64()),
@@ -132,8 +129,8 @@ impl Import {
         let total = Some(self.expected.load(Ordering::Relaxed)).filter(|it| *it > rows);
         let left = total.filter(|_| rows > 0).map(|it| (it - rows) as f64);
         ReplicaView {
-            engine: self.agent.engine.name(),
-            phase: Some("importing tables"),
+            engine: self.agent.engine.name().into(),
+            phase: Some("importing tables".into()),
             rows_done: Some(rows),
             rows_total: total,
             seconds_left: left.map(|it| it * seconds / rows as f64),
@@ -149,8 +146,8 @@ pub(super) fn interrupted(cluster: &str, endpoint: uuid::Uuid) -> ReplicaView {
     ReplicaView {
         cluster: cluster.to_owned(),
         endpoint,
-        state: "new",
-        phase: Some("join interrupted"),
+        state: "new".into(),
+        phase: Some("join interrupted".into()),
         ..ReplicaView::default()
     }
 }

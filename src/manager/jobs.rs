@@ -1,32 +1,48 @@
 //! Collects the state of the work in the background.
 
-use std::sync::Arc;
-
-use pyql_leader::cluster::DataCluster;
 use pyql_system::ReplicaView;
 use pyql_system::work::JobView;
 
-use super::Manager;
+use super::cluster::ClusterManager;
 
-impl Manager {
-    /// The jobs of the group and of these data clusters.
-    pub fn jobs(&self, clusters: &[Arc<DataCluster>]) -> Vec<JobView> {
-        let catalog = self.group.catalog();
+impl ClusterManager {
+    /// The jobs of the data cluster.
+    pub fn jobs(&self) -> Vec<JobView> {
+        let Ok(entry) = self.cluster.entry() else {
+            return Vec::new();
+        };
         let now = self.group.runtime.now();
-        let mut jobs = vec![self.compactor.progress.view("compact_log", "entries", now)];
-        self.nodes.note_additions();
-        jobs.extend(self.nodes.additions.iter().map(|it| JobView {
-            subject: catalog.nodes.get(it.key()).map(|it| it.name.clone()),
-            state: "running",
-            note: Some(format!("node {} receives the log", it.key())),
-            ..it.view("add_node", "entries", now)
-        }));
-        for cluster in clusters {
-            jobs.extend(self.replicas_of(cluster).into_iter().filter_map(job_of));
-            jobs.extend(catalog.cluster(cluster.id).map(|definition| JobView {
-                cluster: Some(definition.name.clone()),
-                subject: Some(cluster.id.to_string()),
-                ..cluster.replicas.comparison.view("compare", "tables", now)
+        let of_cluster = |job| JobView {
+            cluster: Some(entry.name.clone()),
+            subject: Some(entry.id.to_string()),
+            ..job
+        };
+        let mut jobs: Vec<_> = self.replicas().into_iter().filter_map(job_of).collect();
+        let compaction = self.compactor.progress.view("compact_log", "entries", now);
+        let comparison = self
+            .cluster
+            .replicas
+            .comparison
+            .view("compare", "tables", now);
+        jobs.extend([compaction, comparison].map(of_cluster));
+        if entry.group.is_moving() {
+            let (members, assigned) = (self.group.log.members(), &entry.group.assignment.members);
+            let added = assigned
+                .iter()
+                .filter(|(id, role)| members.get(id) == Some(role));
+            let removed = entry
+                .group
+                .retiring
+                .iter()
+                .filter(|it| !members.contains_key(it));
+            jobs.push(of_cluster(JobView {
+                kind: "move".into(),
+                state: "running".into(),
+                done: Some((added.count() + removed.count()) as u64),
+                total: Some(entry.group.members().count() as u64),
+                unit: Some("members".into()),
+                note: Some(entry.group.reason.clone()),
+                ..JobView::default()
             }));
         }
         jobs
@@ -35,7 +51,7 @@ impl Manager {
 
 /// The job that brings a replica in sync, if it needs one.
 fn job_of(replica: ReplicaView) -> Option<JobView> {
-    let (kind, state) = match (replica.id, replica.state) {
+    let (kind, state) = match (replica.id, &*replica.state) {
         (None, _) if replica.rows_done.is_some() => ("join", "running"),
         (None, _) => ("join", "waiting"),
         (_, "in_sync") => return None,
@@ -44,16 +60,16 @@ fn job_of(replica: ReplicaView) -> Option<JobView> {
         _ => ("repair", "queued"),
     };
     Some(JobView {
-        kind,
+        kind: kind.into(),
         cluster: Some(replica.cluster),
         replica: replica.id,
         subject: Some(replica.endpoint.to_string()),
-        state,
+        state: state.into(),
         done: replica.rows_done,
         total: replica.rows_total,
-        unit: Some("rows"),
+        unit: Some("rows".into()),
         seconds_left: replica.seconds_left,
         finished: None,
-        note: replica.phase.map(str::to_owned).or(replica.reason),
+        note: replica.phase.map(String::from).or(replica.reason),
     })
 }

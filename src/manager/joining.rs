@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use dashmap::{DashMap, Entry};
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::joins::JoinChange;
-use pyql_catalog::{Agent, Cluster, EngineKind, Replica, ReplicaLocation, SequenceValues};
+use pyql_catalog::{Agent, ClusterState, EngineKind, Replica, ReplicaLocation, SequenceValues};
 use pyql_endpoint::message::DatabaseDescription;
 use pyql_endpoint::transport::{CONNECT_MAX, is_address};
 use pyql_endpoint::{Endpoint, Fault};
@@ -14,10 +13,10 @@ use pyql_log::command::Command;
 use pyql_types::id::{ClusterId, ReplicaId, UserId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::clusters::OpenClusters;
 use super::endpoints::{NO_REPLICA, ask_agent, to_agent};
 use super::group::GroupHandle;
 use super::import::{Import, cannot_join};
+use super::open_cluster::OpenCluster;
 
 /// An agent that asks to serve a replica, or for which a user asks.
 pub struct Applicant {
@@ -48,7 +47,7 @@ impl Applicant {
 /// The time limit for the previous agent of a database to answer. It has usually stopped.
 const SECOND_MAX: Duration = Duration::from_secs(2);
 
-/// The maximum number of joins of one user that run at the same time. Each holds answers in memory.
+/// The maximum number of joins of one user that run on a node at the same time. Each holds answers in memory.
 const JOINS_PER_USER_MAX: usize = 16;
 
 /// The delay before a user who is not an admin learns that nothing answers at an address, so that
@@ -58,30 +57,27 @@ const UNREACHABLE_AFTER: Duration = CONNECT_MAX.saturating_add(Duration::from_mi
 /// Examines the databases that ask to join, and adds them as replicas.
 pub struct JoinManager {
     group: Arc<GroupHandle>,
-    clusters: Arc<OpenClusters>,
+    open: Arc<OpenCluster>,
     /// The running imports, by the uuid of their source database.
     pub(super) imports: DashMap<uuid::Uuid, Weak<Import>>,
-    /// The semaphore that limits each user's concurrent joins.
-    join_turns: DashMap<UserId, Arc<Semaphore>>,
 }
 
 impl JoinManager {
-    pub(super) fn new(clusters: &Arc<OpenClusters>) -> JoinManager {
+    pub(super) fn new(open: &Arc<OpenCluster>) -> JoinManager {
         JoinManager {
-            group: clusters.group.clone(),
-            clusters: clusters.clone(),
+            group: open.group.clone(),
+            open: open.clone(),
             imports: DashMap::new(),
-            join_turns: DashMap::new(),
         }
     }
 
     /// Counts a join until the result is dropped. Fails with 57P03, after which agents ask
     /// again, if the user has too many.
     pub fn begin_join(&self, user: UserId) -> Result<OwnedSemaphorePermit> {
-        self.join_turns
-            .retain(|_, turns| Arc::strong_count(turns) > 1);
+        let join_turns = &self.group.parts.join_turns;
+        join_turns.retain(|_, turns| Arc::strong_count(turns) > 1);
         let all = || Arc::new(Semaphore::new(JOINS_PER_USER_MAX));
-        let turns = self.join_turns.entry(user).or_insert_with(all).clone();
+        let turns = join_turns.entry(user).or_insert_with(all).clone();
         turns.try_acquire_owned().map_err(|_| {
             Error::unavailable(format!(
                 "a user can run {JOINS_PER_USER_MAX} joins at a time"
@@ -96,7 +92,7 @@ impl JoinManager {
     /// replaced.
     pub async fn add_agent(
         &self,
-        cluster: &Cluster,
+        cluster: &ClusterState,
         applicant: &Applicant,
         found: &DatabaseDescription,
     ) -> Result<()> {
@@ -106,27 +102,26 @@ impl JoinManager {
             refuse_clash(cluster, found)?;
         }
         self.tell_where_to_write(cluster, &agent).await?;
-        self.group
-            .agree(Command::AddReplica {
-                cluster: cluster.id,
-                endpoint: found.database,
-                location: ReplicaLocation::Remote(agent),
-                is_imported: cluster.schema.imports.contains_key(&found.database),
-            })
-            .await?;
-        self.clusters.refresh().await
+        let is_imported = cluster.schema.imports.contains_key(&found.database);
+        let location = ReplicaLocation::Remote(agent);
+        self.open
+            .add_replica(location, Some(found.database), is_imported)
+            .await
     }
 
     /// Sends an agent the error message with which its database refuses the writes of other
     /// programs.
-    async fn tell_where_to_write(&self, cluster: &Cluster, agent: &Agent) -> Result<()> {
+    async fn tell_where_to_write(&self, cluster: &ClusterState, agent: &Agent) -> Result<()> {
         let catalog = self.group.catalog();
         let address = catalog
             .nodes
             .get(&self.group.node)
             .map_or("", |node| &node.address);
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let location = format!("database {} of pyql at {host}", cluster.name);
+        let location = format!(
+            "database {} of pyql at {host}",
+            self.open.get()?.entry()?.name
+        );
         let remote = to_agent(&self.group, agent.clone(), None, (cluster.id, NO_REPLICA))?;
         // The text only improves an error message, so the join does not depend on it.
         if let Err(fault) = remote.set_write_to(location).await {
@@ -135,16 +130,11 @@ impl JoinManager {
         Ok(())
     }
 
-    /// Changes the rules or the tokens for joins.
-    pub async fn change_joins(&self, change: JoinChange) -> Result<()> {
-        self.group.agree(Command::Joins(change)).await
-    }
-
     /// Asks an agent to describe its database. Fails if the database cannot join the data cluster
     /// for a reason other than its tables.
     pub async fn examine(
         &self,
-        cluster: &Cluster,
+        cluster: &ClusterState,
         applicant: &Applicant,
     ) -> Result<DatabaseDescription> {
         let agent = applicant.agent();
@@ -179,7 +169,7 @@ impl JoinManager {
         }
         let catalog = self.group.catalog();
         let mut others = catalog.clusters.values().filter(|it| it.id != cluster.id);
-        if let Some(other) = others.find(|it| known_replica(it, found.database).is_some()) {
+        if let Some(other) = others.find(|it| it.joined.contains(&found.database)) {
             let message = format!(
                 "the database is a replica of data cluster \"{}\": remove it there first",
                 other.name
@@ -247,7 +237,7 @@ impl JoinManager {
     /// for the same database is in use.
     pub fn import(
         &self,
-        cluster: &Cluster,
+        cluster: &ClusterState,
         applicant: &Applicant,
         found: &DatabaseDescription,
     ) -> Result<Arc<Import>> {
@@ -264,7 +254,7 @@ impl JoinManager {
         let import = Arc::new(Import::new(
             remote,
             agent,
-            (cluster.id, found.database),
+            found.database,
             &self.group.runtime,
         ));
         self.imports.retain(|_, import| import.strong_count() > 0);
@@ -288,7 +278,7 @@ impl JoinManager {
 
     /// Sets whether nodes keep replicas of a data cluster. Existing ones are removed
     /// once a joined database has one in sync.
-    pub async fn set_embedded(&self, cluster: &Cluster, embedded: bool) -> Result<()> {
+    pub async fn set_embedded(&self, cluster: &ClusterState, embedded: bool) -> Result<()> {
         if cluster.no_embedded != embedded {
             return Ok(());
         }
@@ -299,9 +289,18 @@ impl JoinManager {
     }
 
     /// Removes the replica in the database of an agent from its data cluster.
-    pub async fn remove_endpoint(&self, cluster: &Cluster, endpoint: uuid::Uuid) -> Result<()> {
+    pub async fn remove_endpoint(
+        &self,
+        cluster: &ClusterState,
+        endpoint: uuid::Uuid,
+    ) -> Result<()> {
         let replica = known_replica(cluster, endpoint).ok_or_else(|| {
-            let name = &cluster.name;
+            let name = self
+                .open
+                .get()
+                .and_then(|it| it.entry())
+                .map(|it| it.name.clone());
+            let name = name.unwrap_or_default();
             let message = format!("endpoint {endpoint} was not found in cluster {name}");
             Error::new(SqlState::UNDEFINED_OBJECT, message)
         })?;
@@ -309,14 +308,14 @@ impl JoinManager {
             let message = format!("node {node} keeps this replica itself");
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
-        self.clusters.remove_replica(cluster.id, replica.id).await
+        self.open.remove_replica(replica.id).await
     }
 
     /// Sets a replica's share of the reads. Fails with 22023 if the weight is out of range, and
     /// with 42704 if the data cluster has no such replica.
     pub async fn set_weight(
         &self,
-        cluster: &Cluster,
+        cluster: &ClusterState,
         replica: ReplicaId,
         weight: i64,
     ) -> Result<()> {
@@ -332,20 +331,18 @@ impl JoinManager {
             replica,
             weight,
         };
-        self.clusters.agree_everywhere(command, None).await
+        self.group.agree(command).await?;
+        self.open.get()?.replicas.spread_definition().await;
+        Ok(())
     }
 
     /// Removes a replica without telling its agent, which may start again at any time. Its tables
     /// are then still known as a copy, and do not keep it from joining again.
-    pub async fn remove_keeping_tables(
-        &self,
-        cluster: ClusterId,
-        replica: ReplicaId,
-    ) -> Result<()> {
-        let member = self.clusters.get(cluster)?.replicas.member(replica);
+    pub async fn remove_keeping_tables(&self, replica: ReplicaId) -> Result<()> {
+        let member = self.open.get()?.replicas.member(replica);
         let member = member.ok_or_else(|| Error::unavailable("the replica is not served"))?;
         member.update(|status| status.keeps_tables = true);
-        let removed = self.clusters.remove_replica(cluster, replica).await;
+        let removed = self.open.remove_replica(replica).await;
         member.update(|status| status.keeps_tables = removed.is_ok());
         removed
     }
@@ -374,14 +371,14 @@ fn undescribed(agent: &Agent, fault: &Fault, by_admin: bool) -> Error {
 }
 
 /// The replica that a data cluster has in a database.
-pub fn known_replica(cluster: &Cluster, database: uuid::Uuid) -> Option<&Replica> {
+pub fn known_replica(cluster: &ClusterState, database: uuid::Uuid) -> Option<&Replica> {
     let mut replicas = cluster.replicas.values();
     replicas.find(|replica| replica.endpoint == database)
 }
 
 /// Whether a data cluster has a table whose name is that of a table in a database of
 /// this engine.
-pub fn has_table(cluster: &Cluster, name: &str, engine: EngineKind) -> bool {
+pub fn has_table(cluster: &ClusterState, name: &str, engine: EngineKind) -> bool {
     cluster.schema.tables.values().any(|table| match engine {
         EngineKind::Sqlite => table.flat_name().eq_ignore_ascii_case(name),
         _ => table.flat_name() == name,
@@ -389,7 +386,7 @@ pub fn has_table(cluster: &Cluster, name: &str, engine: EngineKind) -> bool {
 }
 
 /// Refuses a database with tables that would have to be moved out of the way.
-pub fn refuse_clash(cluster: &Cluster, found: &DatabaseDescription) -> Result<()> {
+pub fn refuse_clash(cluster: &ClusterState, found: &DatabaseDescription) -> Result<()> {
     let names = found.tables.iter().map(String::as_str);
     let clashes: Vec<&str> = names
         .filter(|name| has_table(cluster, name, found.engine))

@@ -1,19 +1,19 @@
-//! The state of the nodes, as the leader sees it.
+//! The state of the nodes, as the leader of the system group sees it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dashmap::DashMap;
+use pyql_catalog::placement::MemberId;
 use pyql_leader::recurring::RecurringJob;
 use pyql_log::Follower;
 use pyql_system::NodeView;
 use pyql_types::id::NodeId;
 
-use super::clusters::OpenClusters;
 use super::group::GroupHandle;
 
-/// The maximum number of voters. Further nodes are learners, since more voters would only slow
+/// The maximum number of voters of the system group. Further nodes are learners, since more voters would only slow
 /// down commits.
 pub(super) const VOTERS_MAX: usize = 5;
 
@@ -24,7 +24,6 @@ const SILENT_MAX: Duration = Duration::from_secs(2);
 /// Admits nodes, decides which of them vote, and removes them.
 pub struct NodeManager {
     pub(super) group: Arc<GroupHandle>,
-    pub(super) clusters: Arc<OpenClusters>,
     /// Held while a node is admitted or dismissed, so that each decision knows the one before.
     pub(super) admitting: tokio::sync::Mutex<()>,
     /// The progress of the joining nodes in receiving the log.
@@ -32,10 +31,9 @@ pub struct NodeManager {
 }
 
 impl NodeManager {
-    pub(super) fn new(clusters: &Arc<OpenClusters>) -> NodeManager {
+    pub(super) fn new(group: &Arc<GroupHandle>) -> NodeManager {
         NodeManager {
-            group: clusters.group.clone(),
-            clusters: clusters.clone(),
+            group: group.clone(),
             admitting: tokio::sync::Mutex::new(()),
             additions: DashMap::new(),
         }
@@ -50,44 +48,38 @@ impl NodeManager {
             if id == self.group.node {
                 let behind = Some(0);
                 return NodeView {
-                    state: "leader",
+                    state: "leader".into(),
                     behind,
                 };
             }
-            let follower = followers.get(&id);
+            let follower = followers.get(&MemberId::of_system(id));
             let state = match follower {
                 _ if rolled_back.contains(&id) => "rolled_back",
                 Some(_)
-                    if !voters.contains_key(&id) && self.group.log.missing().contains_key(&id) =>
+                    if !voters.contains(&id) && self.group.log.node.neighbours.is_missing(id) =>
                 {
                     "missing"
                 }
                 Some(it)
-                    if !voters.contains_key(&id)
+                    if !voters.contains(&id)
                         && voters.len() >= VOTERS_MAX
                         && it.behind.is_some() =>
                 {
                     "learner"
                 }
-                _ if !voters.contains_key(&id) => "joining",
+                _ if !voters.contains(&id) => "joining",
                 Some(follower) if self.is_silent(follower) => "missing",
                 // At the beginning of a term, followers are not known yet.
                 _ => "follower",
             };
             let behind = follower.and_then(|it| it.behind);
-            NodeView { state, behind }
+            NodeView {
+                state: state.into(),
+                behind,
+            }
         };
         let catalog = self.group.catalog();
         catalog.nodes.keys().map(|id| (*id, view(*id))).collect()
-    }
-
-    /// The nodes that do not answer, each with the time since its last answer.
-    pub(super) fn missing_nodes(&self) -> Vec<(NodeId, Duration)> {
-        let followers = self.group.log.followers().into_iter();
-        let missing = followers.filter(|(_, follower)| self.is_silent(follower));
-        missing
-            .map(|(id, follower)| (id, self.silence(&follower).unwrap_or_default()))
-            .collect()
     }
 
     fn is_silent(&self, follower: &Follower) -> bool {

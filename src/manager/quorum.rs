@@ -1,12 +1,12 @@
-//! Checks whether this node is part of a majority, and ready for clients.
+//! Checks whether this node is part of a majority of the system group, and ready for clients.
 
 use std::time::Duration;
 
-use pyql_catalog::ReplicaLocation;
+use pyql_base::runtime::Runtime;
+use pyql_log::Log;
 use pyql_types::id::NodeId;
 
-use super::clusters::OpenClusters;
-use super::group::GroupHandle;
+use super::group::{GroupHandle, NodeParts};
 
 /// The time limit for a check of the quorum, and the pause between its attempts.
 const QUORUM_MAX: Duration = Duration::from_secs(1);
@@ -29,23 +29,23 @@ pub struct Quorum {
 impl Quorum {
     /// Checks with a majority of voters whether this node is part of the
     /// quorum. Takes at most a second.
-    pub async fn check(clusters: &OpenClusters) -> Quorum {
-        let group = &clusters.group;
-        let in_quorum = match group.log.fencing_index() {
-            Some(_) => has_majority(group).await,
-            None => group.log.follows_leader(),
+    pub async fn check(group: &GroupHandle) -> Quorum {
+        let log = &group.parts.logs.system;
+        let in_quorum = if log.is_leader() {
+            has_majority(log, &group.runtime).await
+        } else {
+            log.follows_leader()
         };
         let catalog = group.catalog();
         let name = |id: &NodeId| catalog.nodes.get(id).map(|node| node.name.clone());
-        let voters: Vec<String> = group.log.voters().keys().filter_map(name).collect();
+        let voters: Vec<String> = log.voters().iter().filter_map(name).collect();
         let checked = group.runtime.unix_micros() as f64 / 1e6;
         let node = name(&group.node).unwrap_or_default();
-        let missing = group.log.missing().into_iter();
+        let missing = log.node.neighbours.missing().into_iter();
         let missing = missing
             .filter_map(|(id, silence)| Some((name(&id)?, checked - silence.as_secs_f64())))
             .collect();
-        let is_started =
-            voters.len() == 1 && group.log.is_leader() || group.parts.host.has_caught_up();
+        let is_started = voters.len() == 1 && log.is_leader() || group.parts.host.has_caught_up();
         Quorum {
             node,
             voters,
@@ -54,30 +54,33 @@ impl Quorum {
             // Before the first administrator exists, nobody can log in.
             ready: in_quorum
                 && is_started
-                && !catalog.is_leaving(&ReplicaLocation::Embedded(group.node))
+                && !catalog.is_leaving(group.node)
                 && !group.parts.shutdown.is_cancelled()
-                && clusters.serves_data()
+                && serves_data(&group.parts)
                 && !catalog.users.is_empty(),
             checked,
         }
     }
 }
 
+/// Whether a node that works alone has a data cluster with a replica that can serve it, or has none.
+/// In a group, no data cluster makes a node unready.
+fn serves_data(parts: &NodeParts) -> bool {
+    let led = parts.all_led();
+    parts.peers.is_some() || led.is_empty() || led.iter().any(|it| !it.replicas.is_stalled())
+}
+
 /// Whether a majority confirms this leader. Slow disks can fail a proof, so it is retried until
 /// the node is known to be cut off.
-async fn has_majority(group: &GroupHandle) -> bool {
+async fn has_majority(log: &Log, runtime: &Runtime) -> bool {
     let proving = async {
-        while group.log.check_leading().is_ok() {
-            if group.log.prove_leadership().await.is_ok() {
+        while log.is_leader() && log.check_leading().is_ok() {
+            if log.prove_leadership().await.is_ok() {
                 return true;
             }
-            group.runtime.sleep(PROOF_RETRY).await;
+            runtime.sleep(PROOF_RETRY).await;
         }
         false
     };
-    group
-        .runtime
-        .timeout(QUORUM_MAX, proving)
-        .await
-        .unwrap_or(false)
+    runtime.timeout(QUORUM_MAX, proving).await.unwrap_or(false)
 }

@@ -3,26 +3,24 @@
 use std::sync::atomic::Ordering;
 
 use pyql_catalog::schema::ImportState;
-use pyql_catalog::{Cluster, Replica, ReplicaState};
-use pyql_leader::cluster::DataCluster;
+use pyql_catalog::{ClusterState, Replica, ReplicaState};
 use pyql_leader::replica::lease::LEASE;
 use pyql_system::ReplicaView;
 
-use super::Manager;
+use super::cluster::ClusterManager;
 
 /// The state shown for the last replica in sync if it lacks log entries that no
 /// longer exist, so that an operator has to act.
 const LOST: &str = "lost";
 
-impl Manager {
-    /// Returns the replicas of a data cluster, or none if it was dropped.
-    pub fn replicas_of(&self, cluster: &DataCluster) -> Vec<ReplicaView> {
-        let Ok(definition) = cluster.definition() else {
+impl ClusterManager {
+    /// Returns the replicas of the data cluster, or none if it was dropped.
+    pub fn replicas(&self) -> Vec<ReplicaView> {
+        let (Ok(entry), Ok(definition)) = (self.cluster.entry(), self.cluster.definition()) else {
             return Vec::new();
         };
         let imports = self.joins.imports.iter().filter_map(|it| it.upgrade());
-        let imports = imports.filter(|it| it.cluster == cluster.id);
-        let mut importing: Vec<ReplicaView> = imports.map(|it| it.view(&definition.name)).collect();
+        let mut importing: Vec<ReplicaView> = imports.map(|it| it.view(&entry.name)).collect();
         for (endpoint, import) in &definition.schema.imports {
             let is_done = matches!(import, ImportState::Named(_))
                 && definition
@@ -30,22 +28,23 @@ impl Manager {
                     .values()
                     .any(|it| it.endpoint == *endpoint);
             if !is_done && importing.iter().all(|it| it.endpoint != *endpoint) {
-                importing.push(super::import::interrupted(&definition.name, *endpoint));
+                importing.push(super::import::interrupted(&entry.name, *endpoint));
             }
         }
         let replicas = definition.replicas.values();
         replicas
-            .map(|replica| self.replica_view(cluster, &definition, replica))
+            .map(|replica| self.replica_view(&entry.name, &definition, replica))
             .chain(importing)
             .collect()
     }
 
     fn replica_view(
         &self,
-        cluster: &DataCluster,
-        definition: &Cluster,
+        name: &str,
+        definition: &ClusterState,
         replica: &Replica,
     ) -> ReplicaView {
+        let cluster = &self.cluster;
         let member = cluster.replicas.member(replica.id);
         let status = member
             .as_ref()
@@ -65,20 +64,20 @@ impl Manager {
             reads: reads.whole + reads.fetched,
             whole_reads: reads.whole,
             id: Some(replica.id),
-            cluster: definition.name.clone(),
+            cluster: name.to_owned(),
             endpoint: replica.endpoint,
-            engine: replica.engine.name(),
+            engine: replica.engine.name().into(),
             state: if status.lost {
-                LOST
+                LOST.into()
             } else {
-                replica.state.name()
+                replica.state.name().into()
             },
             lease_seconds: lease.map(|it| it.as_secs_f64()),
             applied: reached,
             durable: position.as_ref().map_or(0, |position| position.durable.0),
             behind: definition.last_write.0.saturating_sub(last_known),
             in_flight: member.map_or(0, |member| member.in_flight.load(Ordering::Relaxed) as u64),
-            phase: status.progress.map(|progress| progress.phase.name()),
+            phase: status.progress.map(|progress| progress.phase.name().into()),
             rows_done: pace.rows,
             rows_total: pace.of_rows,
             rows_per_second: pace.rows_per_second,

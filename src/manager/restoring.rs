@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use pyql_catalog::Cluster;
+
 use super::admin::CatalogAdmin;
 use super::group::GroupHandle;
 
@@ -26,15 +28,12 @@ pub fn restores_in(scratch: &Path) -> PathBuf {
     scratch.join("restores")
 }
 
-/// Drops the data clusters that an earlier leader was restoring.
-pub(super) fn drop_unfinished(group: &GroupHandle, admin: &Arc<CatalogAdmin>) {
-    let catalog = group.catalog();
-    let clusters = catalog.clusters.values();
-    for cluster in clusters.filter(|cluster| is_restoring(&cluster.name)) {
-        let id = cluster.id;
-        let admin = admin.clone();
+/// Drops the data cluster of a term if an earlier leader was restoring it.
+pub(super) fn drop_if_unfinished(group: &Arc<GroupHandle>, entry: &Cluster) {
+    if is_restoring(&entry.name) {
+        let (id, admin) = (entry.id, CatalogAdmin::new(group));
         group.spawn("drop an unfinished restore", async move {
-            if let Err(error) = admin.drop_cluster(id, None).await {
+            if let Err(error) = admin.drop_cluster(id).await {
                 tracing::warn!(cluster = %id, %error, "an unfinished restore is not dropped");
             }
         });

@@ -1,16 +1,17 @@
-//! Decides which nodes vote, and removes nodes.
+//! Decides which nodes vote in the system group, and removes nodes.
 //!
-//! A removal begins with an entry of the log, so any later leader completes it: the node's
-//! replicas are taken out and their leases end, it loses its vote, it leaves the catalog, and it
-//! no longer receives the log.
+//! A removal begins with an entry of the log, so any later leader completes it: the balancer moves
+//! the node's data clusters away, it loses its vote, it leaves the catalog, and it no longer receives
+//! the log.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, select_ok};
+use futures::future::select_ok;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::ReplicaLocation;
-use pyql_log::command::Command;
+use pyql_catalog::placement::{MemberId, MemberRole};
+use pyql_catalog::{Catalog, Cluster};
+use pyql_log::command::CatalogCommand;
 use pyql_types::id::NodeId;
 
 use super::nodes::{NodeManager, VOTERS_MAX};
@@ -21,39 +22,16 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// The time for which one round of reconciliation waits for a learner to catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 
-/// The time for which a client waits for a removal to finish, and the polling interval.
-const REMOVAL_MAX: Duration = Duration::from_secs(10);
-const REMOVAL_LOOK: Duration = Duration::from_millis(20);
-
 impl NodeManager {
     /// Adds and removes voters as the catalog changes. Never returns.
     pub(super) async fn run(self: Arc<Self>) {
-        let reconcile = || self.reconcile_voters();
-        self.group
-            .keep_trying("change voters", LOOK_EVERY, reconcile)
-            .await;
-    }
-
-    /// Removes a node for good. Returns a note for the client if that continues in the background.
-    pub fn remove_node(&self, id: NodeId) -> BoxFuture<'_, Result<Option<String>>> {
-        Box::pin(async move {
-            self.dismiss(id).await?;
-            if id == self.group.node {
-                return Ok(Some(format!(
-                    "node {id} hands the lead over, and is then removed"
-                )));
-            }
-            let deadline = self.group.runtime.now() + REMOVAL_MAX;
-            while !self.group.catalog().was_removed(id) {
-                if self.group.runtime.now() >= deadline || self.group.leaving.is_cancelled() {
-                    return Ok(Some(format!(
-                        "the removal of node {id} has begun, and continues"
-                    )));
-                }
-                self.group.runtime.sleep(REMOVAL_LOOK).await;
-            }
-            Ok(None)
-        })
+        let mut last_error = None;
+        loop {
+            self.group.runtime.sleep(LOOK_EVERY).await;
+            let result = self.reconcile_voters().await;
+            self.group
+                .warn_once("change voters", &mut last_error, result);
+        }
     }
 
     /// Begins the removal of a node, unless it has begun. Fails with 42704 if there never was such
@@ -61,8 +39,7 @@ impl NodeManager {
     pub async fn dismiss(&self, id: NodeId) -> Result<()> {
         let _alone = self.admitting.lock().await;
         let catalog = self.group.catalog();
-        let missing = self.group.log.missing();
-        if catalog.is_leaving(&ReplicaLocation::Embedded(id)) {
+        if catalog.is_leaving(id) {
             return Ok(());
         }
         if !catalog.nodes.contains_key(&id) {
@@ -71,28 +48,51 @@ impl NodeManager {
                 format!("node {id} does not exist"),
             ));
         }
-        let stays = |location: &ReplicaLocation| {
-            *location != ReplicaLocation::Embedded(id) && !catalog.is_leaving(location)
-        };
-        self.check_majority(id, |node| stays(&ReplicaLocation::Embedded(node)))?;
-        let answers = |location: &ReplicaLocation| !matches!(location, ReplicaLocation::Embedded(node) if missing.contains_key(node));
+        self.check_majority(id, |node| node != id && !catalog.is_leaving(node))?;
         for cluster in catalog.clusters.values() {
-            let has_one = cluster
-                .in_sync()
-                .any(|it| it.location == ReplicaLocation::Embedded(id));
-            if has_one
-                && !cluster
-                    .in_sync()
-                    .any(|it| stays(&it.location) && answers(&it.location))
-            {
-                let reason = format!(
-                    "it has the last replica in sync of database \"{}\"",
-                    cluster.name
-                );
-                return Err(needed(id, &reason));
-            }
+            self.check_movable(&catalog, cluster, id)?;
         }
-        self.group.agree(Command::DismissNode(id)).await
+        self.group.agree(CatalogCommand::DismissNode(id)).await
+    }
+
+    /// Fails if a data cluster has a member on a node and could not do without it.
+    fn check_movable(&self, catalog: &Catalog, cluster: &Cluster, id: NodeId) -> Result<()> {
+        let mut roles = cluster.group.assignment.roles();
+        // Members that are leaving may still vote, and have the only rows.
+        roles.extend(
+            cluster
+                .group
+                .retiring
+                .iter()
+                .map(|it| (it.node, MemberRole::Voter)),
+        );
+        if roles.get(&id) != Some(&MemberRole::Voter) {
+            return Ok(());
+        }
+        let answers = |node: NodeId| !self.group.log.node.neighbours.is_missing(node);
+        let voters = || {
+            roles
+                .iter()
+                .filter(|it| *it.1 == MemberRole::Voter)
+                .map(|it| *it.0)
+        };
+        let name = &cluster.name;
+        if voters().filter(|it| answers(*it)).count() <= voters().count() / 2 {
+            let reason = format!("database \"{name}\" has no majority that could remove it");
+            return Err(needed(id, &reason)
+                .hint("Start its missing nodes, use pyql recover --cluster, or drop it."));
+        }
+        let mut others = catalog
+            .nodes
+            .values()
+            .filter(|it| it.id != id && !it.is_leaving);
+        if others.any(|it| roles.contains_key(&it.id) || cluster.placement.admits(it)) {
+            return Ok(());
+        }
+        Err(needed(
+            id,
+            &format!("no other node has the labels that database \"{name}\" needs"),
+        ))
     }
 
     /// Fails unless a majority of the remaining voters answers.
@@ -101,12 +101,12 @@ impl NodeManager {
             .group
             .log
             .voters()
-            .into_keys()
+            .into_iter()
             .filter(|it| stays(*it))
             .collect();
         match (
             rest.iter()
-                .filter(|it| !self.group.log.is_quiet(**it))
+                .filter(|it| !self.group.log.node.neighbours.is_quiet(**it))
                 .count(),
             rest.len(),
         ) {
@@ -126,16 +126,13 @@ impl NodeManager {
         self.group.log.readmit_rolled_back().await?;
         let catalog = self.group.catalog();
         let members = self.group.log.members();
-        for id in members.iter().filter(|it| catalog.was_removed(**it)) {
-            self.group.log.remove_learner(*id).await?;
+        for member in members.keys().filter(|it| catalog.was_removed(it.node)) {
+            self.group.log.remove_learner(*member).await?;
         }
-        for node in catalog
-            .nodes
-            .values()
-            .filter(|it| !members.contains(&it.id))
-        {
-            if let Some(peer) = &node.peer {
-                self.group.log.add_learner(node.id, &peer.address).await?;
+        for node in catalog.nodes.values().filter(|it| it.peer.is_some()) {
+            let member = MemberId::of_system(node.id);
+            if !members.contains_key(&member) {
+                self.group.log.add_learner(member).await?;
             }
         }
         // A node that cannot be removed does not hold up the others.
@@ -159,39 +156,20 @@ impl NodeManager {
             .group
             .log
             .followers()
-            .get(&new)
+            .get(&MemberId::of_system(new))
             .is_some_and(|it| it.behind.is_some());
-        has_answered && self.group.log.missing().contains_key(&old)
+        has_answered && self.group.log.node.neighbours.is_missing(old)
     }
 
     async fn continue_removal(&self, id: NodeId) -> Result<()> {
         self.check_majority(id, |it| it != id)?;
         let catalog = self.group.catalog();
-        let location = ReplicaLocation::Embedded(id);
+        let mut members = catalog.clusters.values().flat_map(|it| it.group.members());
         if id == self.group.node {
-            // The next leader has to read somewhere.
-            if catalog
-                .clusters
-                .values()
-                .all(|it| it.in_sync().any(|it| it.location != location))
-            {
-                self.group.leaving.cancel();
-            }
-            return Ok(());
-        }
-        let mut is_out = true;
-        for cluster in catalog.clusters.values() {
-            for replica in cluster
-                .replicas
-                .values()
-                .filter(|it| it.location == location)
-            {
-                is_out &= self.clusters.get(cluster.id)?.replicas.withdraw(replica.id);
-            }
-        }
-        if is_out {
-            self.group.log.demote(id).await?;
-            self.group.agree(Command::RemoveNode(id)).await?;
+            self.group.leave_to(None);
+        } else if members.all(|member| member.node != id) {
+            self.group.log.demote(MemberId::of_system(id)).await?;
+            self.group.agree(CatalogCommand::RemoveNode(id)).await?;
             tracing::warn!(node = %id, "a node was removed");
         }
         Ok(())
@@ -204,9 +182,13 @@ impl NodeManager {
         let mut waits = Vec::new();
         for node in catalog.nodes.values() {
             let id = node.id;
-            if !node.is_leaving && !voters.contains_key(&id) && !self.group.log.is_quiet(id) {
+            if !node.is_leaving
+                && !voters.contains(&id)
+                && !self.group.log.node.neighbours.is_quiet(id)
+            {
                 waits.push(Box::pin(async move {
-                    self.group.log.caught_up(id).await.map(|()| id)
+                    let member = MemberId::of_system(id);
+                    self.group.log.caught_up(member).await.map(|()| member)
                 }));
             }
         }
@@ -221,8 +203,8 @@ impl NodeManager {
         else {
             return Ok(());
         };
-        let (id, _) = first?;
-        self.group.log.promote(id).await
+        let (member, _) = first?;
+        self.group.log.promote(member).await
     }
 }
 

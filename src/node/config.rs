@@ -7,6 +7,7 @@ use std::time::Duration;
 use pyql_base::error::{Error, SqlState};
 use pyql_base::tls::client::Roots;
 use pyql_base::tls::{TlsConfig, TlsError};
+use pyql_catalog::placement::Labels;
 use pyql_manager::retention::LogRetention;
 use pyql_peer::joining::JoinCredentials;
 
@@ -20,6 +21,12 @@ pub struct NodeConfig {
     pub group: Option<GroupConfig>,
     /// The number of replicas of each data cluster in this process.
     pub replicas: u32,
+    /// The node's failure domain, and the labels by which data clusters select it.
+    pub zone: Option<String>,
+    pub labels: Labels,
+    /// The silence after which the members of another node are replaced, while this one leads the
+    /// system group.
+    pub replace_after: Duration,
     /// The approximate number of bytes that an open transaction keeps in
     /// memory.
     pub transaction_bytes: usize,

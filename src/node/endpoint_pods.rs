@@ -6,7 +6,7 @@
 
 use pyql_base::error::Result;
 use pyql_base::runtime::Runtime;
-use pyql_catalog::{Cluster, Replica, ReplicaLocation, ReplicaState};
+use pyql_catalog::{ClusterState, Replica, ReplicaLocation, ReplicaState};
 use pyql_dispatch::Dispatch;
 use serde_json::Value as Json;
 
@@ -26,21 +26,21 @@ struct EndpointPod<'a> {
 /// Looks once at each replica that is not in sync. The last one in sync keeps that state even
 /// without its pod, and so is never removed.
 pub(super) async fn remove_surplus(dispatch: &Dispatch) {
-    let catalog = dispatch.catalog();
-    for cluster in catalog.clusters.values() {
-        for replica in cluster.replicas.values() {
-            if replica.state != ReplicaState::InSync
-                && let Err(error) = remove_if_surplus(dispatch, cluster, replica).await
-            {
-                tracing::warn!(%error, replica = %replica.id, "it is not known whether its pod returns");
-            }
+    let Some(cluster) = dispatch.group.log.cluster() else {
+        return;
+    };
+    for replica in cluster.replicas.values() {
+        if replica.state != ReplicaState::InSync
+            && let Err(error) = remove_if_surplus(dispatch, &cluster, replica).await
+        {
+            tracing::warn!(%error, replica = %replica.id, "it is not known whether its pod returns");
         }
     }
 }
 
 async fn remove_if_surplus(
     dispatch: &Dispatch,
-    cluster: &Cluster,
+    cluster: &ClusterState,
     replica: &Replica,
 ) -> Result<()> {
     let ReplicaLocation::Remote(agent) = &replica.location else {
@@ -58,9 +58,9 @@ async fn remove_if_surplus(
     // Waiting for the agent takes seconds, in which the StatefulSet may have grown.
     if pod.is_surplus(runtime).await? && is_gone.await && pod.is_surplus(runtime).await? {
         let joins = &dispatch.manager()?.joins;
-        joins.remove_keeping_tables(cluster.id, replica.id).await?;
+        joins.remove_keeping_tables(replica.id).await?;
         tracing::info!(
-            cluster = cluster.name,
+            cluster = %cluster.id,
             address = agent.address,
             "a replica was removed, since its pod was scaled away"
         );

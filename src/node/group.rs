@@ -18,9 +18,9 @@ use pyql_catalog::group::{Format, MIGRATION_HINT, Version};
 use pyql_catalog::{Node, SYSTEM_CLUSTER};
 use pyql_endpoint::directory::keep;
 use pyql_log::{Call, Transport, no_transport};
-use pyql_manager::members::{Admission, NodeRecord};
+use pyql_manager::admission::{Admission, NodeRecord};
 use pyql_peer::joining::JoinCredentials;
-use pyql_peer::{LOG, Peers, joining};
+use pyql_peer::{Peers, joining};
 use pyql_types::id::NodeId;
 use tokio::net::TcpListener;
 
@@ -74,6 +74,8 @@ impl GroupMembership {
                 replicas: config.replicas,
                 memory: NodeLimits::new(config.memory_bytes, &config.data).process_bytes as u64,
                 version: Version::current(),
+                zone: config.zone.clone(),
+                labels: config.labels.clone(),
             },
             peers: None,
             pod: None,
@@ -188,15 +190,15 @@ impl GroupMembership {
         Error::new(error.state(), message).hint("Start it with --join URL: it joins as a new node.")
     }
 
-    /// Returns the transport for Raft messages.
-    pub(super) fn transport(&self) -> Transport {
+    /// Returns the transport for calls to a path, which has connections of its own.
+    pub(super) fn transport(&self, path: &'static str) -> Transport {
         let Some(peers) = &self.peers else {
             return no_transport();
         };
         let peers = Arc::new(peers.with_own_connections());
         Arc::new(move |call: Call| {
             let peers = peers.clone();
-            Box::pin(async move { peers.call(call.target, LOG, call.body).await })
+            Box::pin(async move { peers.call(call.target, path, call.body).await })
         })
     }
 }

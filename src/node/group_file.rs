@@ -8,7 +8,7 @@ use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::KnownNode;
 use pyql_endpoint::directory::{failed, keep};
-use pyql_log::Log;
+use pyql_log::Logs;
 use pyql_peer::CERTIFICATE_FILE;
 use pyql_types::id::NodeId;
 use serde::{Deserialize, Serialize};
@@ -65,7 +65,7 @@ impl GroupFile {
                 log.display()
             ));
         }
-        (!Log::exists(runtime, &log))
+        (!Logs::exist(runtime, &log))
             .then(|| format!("node {id} has lost its log in {}", log.display()))
     }
 

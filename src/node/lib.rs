@@ -1,7 +1,7 @@
 //! A node: starts all components and stops them in the reverse order.
 //!
-//! Whoever leads, a node has its log, its replicas and its front ends. When it
-//! is elected, `dispatch::serving` begins a term, in which it serves clients.
+//! Whoever leads, a node has its logs, its replicas and its front ends. When it
+//! is elected in a group, `dispatch::serving` begins a term, in which it serves clients.
 //!
 //! It only connects the other crates, and never handles a statement.
 
@@ -26,14 +26,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, OptionFuture, join};
+use futures::future::{BoxFuture, OptionFuture, join, join_all};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::{DirectoryLock, Runtime, TaskSet, Threads};
 use pyql_base::tls::{ListenerTls, TlsError};
-use pyql_catalog::TokenKey;
 use pyql_dispatch::Dispatch;
-use pyql_dispatch::serving::Serving;
+use pyql_dispatch::groups::Groups;
+use pyql_dispatch::leaders::Leaders;
 use pyql_endpoint::embedded::found;
 use pyql_executor::{memory, options};
 use pyql_frontend::logins::Logins;
@@ -41,12 +41,12 @@ use pyql_frontend_http as http;
 use pyql_frontend_pg as pg;
 use pyql_host::Host;
 use pyql_leader::cluster::{ScratchSpace, TransactionIds};
-use pyql_log::command::Command;
-use pyql_log::{Log, LogConfig};
-use pyql_manager::NodeParts;
+use pyql_log::{LogConfig, Logs};
 use pyql_manager::restoring::restores_in;
+use pyql_manager::{CATALOG, NodeParts, SystemLink};
+use pyql_peer::LOG;
 use pyql_sqlite::scratch::Scratch;
-use pyql_types::id::{ClusterId, NodeId};
+use pyql_types::id::NodeId;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -75,7 +75,7 @@ pub const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running node.
 pub struct Node {
-    pub serving: Arc<Serving>,
+    pub groups: Arc<Groups>,
     pub pg: SocketAddr,
     pub http: SocketAddr,
     pub tls: Arc<ListenerTls>,
@@ -91,7 +91,7 @@ pub struct Node {
 impl Node {
     /// Starts a node. If it works alone, or has just founded a group, it serves
     /// clients when this returns. Otherwise it may still have to find the leader; see
-    /// [`Serving::leader`].
+    /// [`Serving::leader`](pyql_dispatch::serving::Serving::leader).
     pub fn start<'a>(config: &'a NodeConfig, runtime: &'a Runtime) -> BoxFuture<'a, Result<Node>> {
         Box::pin(async move {
             memory::install();
@@ -110,17 +110,21 @@ impl Node {
             let membership = Arc::new(
                 GroupMembership::find(config, runtime, (&http_listener, http), peer).await?,
             );
-            let log = open_log(config, runtime, &membership).await;
-            let log = log.map_err(|error| membership.refuse_log(runtime, error))?;
-            membership.learn(&log.state().catalog);
+            let logs = open_logs(config, runtime, &membership).await;
+            let logs = logs.map_err(|error| membership.refuse_log(runtime, error))?;
+            membership.learn(&logs.node.catalog());
             let tasks = TaskSet::new(runtime);
             let clients = TaskSet::new(runtime);
-            let parts = Arc::new(parts(config, runtime, log, &membership, &tasks));
+            let parts = Arc::new(parts(config, runtime, logs, &membership, &tasks));
             *parts.metrics.certificate_ends.lock() = tls.ends();
-            let serving = Serving::new(parts.clone());
             parts.host.limit_memory(&parts.space.limits);
+            let own = membership.clone();
+            let groups = Groups::start(parts.clone(), &tasks, move |it| {
+                Box::pin(register(it, own.clone()))
+            });
+            let leaders = Leaders::start(&groups);
             let node = Node {
-                serving: serving.clone(),
+                groups,
                 pg,
                 http,
                 tls: tls.clone(),
@@ -131,12 +135,12 @@ impl Node {
                 _lock: lock,
             };
             let logins = Arc::new(Logins::default());
-            let rest = http::Front::new(serving.clone(), logins.clone());
-            let sessions = pg::Server::new(serving.clone(), tls.clone(), logins, client_limits.pg);
+            let rest = http::Front::new(leaders.clone(), logins.clone());
+            let sessions = pg::Server::new(leaders.clone(), tls.clone(), logins, client_limits.pg);
             if let Some((listener, _)) = peer_listener {
                 node.serve_peers(listener, &rest, &sessions)?;
             }
-            node.follow_elections(&membership);
+            node.keep_known();
             node.prune_metrics();
             if let Err(error) = node.begin_alone(&membership).await {
                 node.stop().await;
@@ -159,7 +163,7 @@ impl Node {
             return Ok(());
         };
         let server = Arc::new(peer::PeerServer {
-            parts: self.parts.clone(),
+            groups: self.groups.clone(),
             http: http.clone(),
             pg: pg.clone(),
             statements: Threads::current(),
@@ -174,12 +178,15 @@ impl Node {
 
     /// Waits until this node serves clients, if it is the only one of its group.
     async fn begin_alone(&self, membership: &GroupMembership) -> Result<()> {
-        let voters = self.parts.log.voters();
-        if voters.len() != 1 || !voters.contains_key(&self.id()) {
+        let voters = self.parts.logs.system.voters();
+        if !voters.into_iter().eq([self.id()]) {
             return Ok(());
         }
-        self.serving.begun().await?;
-        let catalog = self.parts.log.state().catalog.clone();
+        tokio::select! {
+            begun = self.groups.begun() => begun?,
+            error = self.parts.logs.node.failed() => return Err(error),
+        }
+        let catalog = self.parts.logs.node.catalog();
         raise_format(
             &membership.data,
             &self.parts.runtime,
@@ -191,21 +198,15 @@ impl Node {
         }
     }
 
-    fn follow_elections(&self, membership: &Arc<GroupMembership>) {
-        let serving = self.serving.clone();
-        let member = membership.clone();
-        self.tasks.spawn("follow elections", async move {
-            let prepare = |dispatch| prepare(dispatch, member.clone());
-            serving.follow(prepare).await;
-        });
-        if membership.peers.is_some() {
-            let serving = self.serving.clone();
-            let member = membership.clone();
+    fn keep_known(&self) {
+        if self.membership.peers.is_some() {
+            let groups = self.groups.clone();
+            let member = self.membership.clone();
             let known = async move {
                 let watching =
-                    OptionFuture::from(member.pod.as_ref().map(|it| it.watch_others(&serving)));
-                let both = join(member.keep_known(serving.parts()), watching);
-                serving.parts().stopped.run_until_cancelled(both).await;
+                    OptionFuture::from(member.pod.as_ref().map(|it| it.watch_others(&groups)));
+                let both = join(member.keep_known(groups.parts()), watching);
+                groups.parts().stopped.run_until_cancelled(both).await;
             };
             self.tasks.spawn("keep the nodes' addresses", known);
         }
@@ -219,11 +220,13 @@ impl Node {
         self.tasks.spawn("prune metrics", async move {
             let pause = || stop.run_until_cancelled(parts.runtime.sleep(PRUNE_METRICS_EVERY));
             while pause().await.is_some() {
-                let catalog = parts.log.state().catalog.clone();
-                let replicas = catalog.clusters.values().flat_map(|it| it.replicas.keys());
-                let existing: BTreeSet<u64> = replicas.map(|id| id.0).collect();
+                let next_replica = parts.logs.node.catalog().next_replica;
+                let states = parts.logs.all().into_iter().filter_map(|log| log.cluster());
+                let existing: BTreeSet<u64> = states
+                    .flat_map(|it| Vec::from_iter(it.replicas.keys().map(|id| id.0)))
+                    .collect();
                 // A replica may have been created since the catalog was read.
-                let exists = |id: u64| id >= catalog.next_replica || existing.contains(&id);
+                let exists = |id: u64| id >= next_replica || existing.contains(&id);
                 parts.metrics.retain_replicas(exists);
             }
         });
@@ -237,45 +240,45 @@ impl Node {
     }
 
     pub fn id(&self) -> NodeId {
-        self.parts.log.node()
+        self.parts.logs.node.id()
     }
 
-    /// The services of this node. Fails if another node leads.
+    /// The services of the system group. Fails if another node leads it.
     pub fn dispatch(&self) -> Result<Arc<Dispatch>> {
-        let dispatch = self.serving.dispatch();
+        let dispatch = self.groups.system.dispatch();
         dispatch.ok_or_else(|| Error::unavailable("another node leads"))
     }
 
-    /// Waits until the log has failed, and returns the error. The node can then
+    /// Waits until a log has failed, and returns the error. The node can then
     /// neither write nor read, and has to be stopped. So has a pod that was removed: at its next
     /// start it joins afresh.
     pub async fn failed(&self) -> Error {
-        let log = &self.parts.log;
+        let logs = &self.parts.logs;
         tokio::select! {
-            error = log.failed() => error,
-            () = log.removed().cancelled(), if self.membership.pod.is_some() => {
+            error = logs.node.failed() => error,
+            () = logs.node.removed().cancelled(), if self.membership.pod.is_some() => {
                 Error::unavailable("this pod was removed: at its next start it joins as a new node")
             }
         }
     }
 
-    /// Waits for clients to finish, hands the lead over, and then stops everything. The log is
+    /// Waits for clients to finish, hands its groups over, and then stops everything. The logs are
     /// stopped last.
     pub async fn stop(&self) {
-        let log = &self.parts.log;
+        let logs = &self.parts.logs;
         if let Some(pod) = &self.membership.pod {
             tokio::select! {
                 biased;
                 _ = self.failed() => {}
-                () = pod.wait_for_others(log) => {}
+                () = pod.wait_for_others(logs) => {}
             }
         }
         self.parts.shutdown.cancel();
-        log.retire();
+        logs.node.retire();
         if self.parts.peers.is_none() {
             self.parts.stopped.cancel();
         }
-        if let Some(dispatch) = self.serving.dispatch() {
+        for dispatch in self.groups.services.all_leading() {
             dispatch.group.leaving(true).cancel();
         }
         // Meanwhile it serves the clients of other nodes as before.
@@ -284,23 +287,17 @@ impl Node {
             Some(pod) => pod.is_surplus().await,
             None => false,
         };
-        if let Some(dispatch) = self
-            .serving
-            .dispatch()
-            .filter(|_| leaves || log.is_dispensable())
-        {
-            dispatch.group.hand_over().await;
-        }
+        let mut leading = self.groups.services.all_leading();
+        leading.retain(|it| leaves || it.group.log.is_dispensable());
+        join_all(leading.iter().map(|it| it.group.hand_over())).await;
         if leaves {
-            self.membership.leave(&self.parts).await;
+            self.membership.leave(&self.groups).await;
         }
         self.parts.stopped.cancel();
         self.tasks.shutdown(TASKS_MAX).await;
-        if let Some(dispatch) = self.serving.dispatch() {
-            dispatch.end().await;
-        }
+        self.groups.close().await;
         self.parts.host.close().await;
-        self.parts.log.shutdown().await;
+        logs.shutdown().await;
     }
 }
 
@@ -314,14 +311,14 @@ async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr)> {
     Ok((listener, address))
 }
 
-/// Opens the log. In a group it has threads of its own.
-async fn open_log(
+/// Opens the logs. Among other nodes they have threads of their own.
+async fn open_logs(
     config: &NodeConfig,
     runtime: &Runtime,
     membership: &GroupMembership,
-) -> Result<Arc<Log>> {
+) -> Result<Arc<Logs>> {
     let log_config = log_config(config, runtime, membership).await;
-    let opening = Log::open(log_config, runtime.clone());
+    let opening = Logs::open(log_config, runtime.clone());
     if membership.peers.is_none() {
         return opening.await;
     }
@@ -332,7 +329,7 @@ async fn open_log(
 fn parts(
     config: &NodeConfig,
     runtime: &Runtime,
-    log: Arc<Log>,
+    logs: Arc<Logs>,
     membership: &GroupMembership,
     tasks: &TaskSet,
 ) -> NodeParts {
@@ -345,7 +342,7 @@ fn parts(
     limits.log_statement.clone_from(&config.log_statement);
     NodeParts {
         runtime: runtime.clone(),
-        host: Host::start(runtime, log.clone(), replicas, tasks),
+        host: Host::start(runtime, logs.clone(), replicas, tasks),
         peers: membership.peers.clone(),
         space: Arc::new(ScratchSpace {
             directory: scratch,
@@ -354,10 +351,15 @@ fn parts(
         }),
         log_retention: config.log_retention,
         metrics: Arc::default(),
-        ids: Arc::new(TransactionIds::new(log.node(), log.boot())),
+        ids: Arc::new(TransactionIds::new(logs.node.id(), logs.node.boot())),
         shutdown: CancellationToken::new(),
         stopped: CancellationToken::new(),
-        log,
+        link: SystemLink::new(runtime, logs.system.clone(), membership.transport(CATALOG)),
+        replace_after: config.replace_after,
+        led: Default::default(),
+        join_turns: Default::default(),
+        measuring: Default::default(),
+        logs,
     }
 }
 
@@ -378,35 +380,15 @@ async fn log_config(
     LogConfig {
         directory: config.data.join("log"),
         node: membership.node,
-        address: membership.record.address.clone(),
         at_least: at_least.await,
         single_voter_init: membership.founds,
         group: membership.group,
-        transport: membership.transport(),
+        transport: membership.transport(LOG),
     }
 }
 
-/// Registers this node, and creates what each new group needs once: the key for
-/// signing tokens and the id of the system cluster.
-async fn prepare(dispatch: Arc<Dispatch>, membership: Arc<GroupMembership>) -> Result<()> {
-    dispatch
-        .manager()?
-        .nodes
-        .register(membership.node, &membership.record)
-        .await?;
-    let catalog = dispatch.catalog();
-    let runtime = dispatch.runtime();
-    if catalog.token_key.is_none() {
-        let mut key = vec![0; 32];
-        runtime.random_bytes(&mut key);
-        dispatch
-            .group
-            .agree(Command::SetTokenKey(TokenKey(key)))
-            .await?;
-    }
-    if catalog.system_cluster.is_none() {
-        let id = ClusterId(runtime.random_uuid());
-        dispatch.group.agree(Command::SetSystemCluster(id)).await?;
-    }
-    Ok(())
+/// Registers what has changed about this node, which has been elected in the system group.
+async fn register(dispatch: Arc<Dispatch>, membership: Arc<GroupMembership>) -> Result<()> {
+    let nodes = &dispatch.system_manager()?.nodes;
+    nodes.register(membership.node, &membership.record).await
 }

@@ -15,9 +15,9 @@ use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
-use pyql_dispatch::serving::Serving;
-use pyql_log::Log;
-use pyql_manager::members::Admission;
+use pyql_dispatch::groups::Groups;
+use pyql_log::{Log, Logs};
+use pyql_manager::admission::Admission;
 use pyql_peer::joining::plain_client;
 use serde_json::{Value as Json, json};
 use tokio::net::TcpListener;
@@ -151,16 +151,21 @@ impl Pod {
         }
     }
 
-    /// Waits while the other voters would be no majority without this pod, which is to be replaced.
+    /// Waits while the other voters of some group would be no majority without this pod, which is to be replaced.
     /// Kubernetes begins an upgrade even if a pod with a lower ordinal is down.
-    pub(super) async fn wait_for_others(&self, log: &Log) {
+    pub(super) async fn wait_for_others(&self, logs: &Logs) {
         let deadline = self.runtime.now() + NEEDED_MAX;
-        let is_needed = || {
-            log.voters().len() > 2
+        let needs_it = |log: &Log| {
+            log.voters().contains(&log.node())
+                && log.voters().len() > 2
                 && !log.is_dispensable()
                 && log.isolation().borrow().check().is_ok()
         };
-        while is_needed()
+        while logs
+            .all()
+            .iter()
+            .chain([&logs.system])
+            .any(|it| needs_it(it))
             && self.runtime.now() < deadline
             && wanted_pods(&self.runtime, &self.set)
                 .await
@@ -185,11 +190,11 @@ impl Pod {
 
     /// While this pod leads, removes the surplus nodes that could not leave by themselves, and
     /// the replicas of surplus agents. Never returns.
-    pub(super) async fn watch_others(&self, serving: &Serving) {
+    pub(super) async fn watch_others(&self, groups: &Groups) {
         let nodes = async {
             loop {
                 self.runtime.sleep(POLL_PERIOD).await;
-                if let Err(error) = self.remove_surplus(serving).await {
+                if let Err(error) = self.remove_surplus(groups).await {
                     tracing::warn!(%error, "surplus pods are not removed");
                 }
             }
@@ -197,7 +202,7 @@ impl Pod {
         let agents = async {
             loop {
                 self.runtime.sleep(POLL_PERIOD).await;
-                if let Some(dispatch) = serving.dispatch() {
+                for dispatch in groups.services.all_leading() {
                     endpoint_pods::remove_surplus(&dispatch).await;
                 }
             }
@@ -205,9 +210,9 @@ impl Pod {
         join(nodes, agents).await;
     }
 
-    async fn remove_surplus(&self, serving: &Serving) -> Result<()> {
-        let missing = serving.parts().log.missing();
-        let Some(dispatch) = serving.dispatch().filter(|_| !missing.is_empty()) else {
+    async fn remove_surplus(&self, groups: &Groups) -> Result<()> {
+        let missing = groups.parts().logs.node.neighbours.missing();
+        let Some(dispatch) = groups.system.dispatch().filter(|_| !missing.is_empty()) else {
             return Ok(());
         };
         let wanted = wanted_pods(&self.runtime, &self.set).await?;
@@ -219,7 +224,7 @@ impl Pod {
                 && missing.contains_key(&node.id)
                 && (1..=ordinal).contains(&wanted)
             {
-                dispatch.manager()?.nodes.dismiss(node.id).await?;
+                dispatch.system_manager()?.nodes.dismiss(node.id).await?;
             }
         }
         Ok(())

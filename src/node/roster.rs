@@ -9,8 +9,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use pyql_catalog::Catalog;
 use pyql_catalog::group::Format;
+use pyql_dispatch::groups::Groups;
 use pyql_manager::NodeParts;
-use pyql_peer::{LEAVE, Peers, ROSTER, Roster, says_removed};
+use pyql_peer::{Peers, ROSTER, Roster, says_removed};
 use pyql_types::id::NodeId;
 
 use super::directory::raise_format;
@@ -60,20 +61,19 @@ impl GroupMembership {
             () = exchanging => {}
         }
         tracing::error!(node = %self.node, "this node was removed from its group, and refuses clients");
-        parts.log.retire();
-        parts.log.removed().cancel();
+        parts.logs.node.note_removal();
     }
 
     async fn follow_catalog(&self, parts: &NodeParts, peers: &Peers) {
         let mut written = None;
         let mut format = Format::OLDEST;
         loop {
-            let catalog = parts.log.state().catalog.clone();
+            let catalog = parts.logs.node.catalog();
             peers.learn(&catalog.reachable());
             let Roster { nodes, removed } = peers.roster();
             let group_file = GroupFile {
                 id: self.node,
-                group: parts.log.group(),
+                group: parts.logs.node.group(),
                 nodes,
                 removed,
             };
@@ -123,23 +123,21 @@ impl GroupMembership {
 
     /// Asks for the removal of this node. It votes until it is removed, since the others may be no
     /// majority without it.
-    pub(super) async fn leave(&self, parts: &NodeParts) {
-        let Some(peers) = &self.peers else { return };
-        let log = &parts.log;
-        let runtime = &parts.runtime;
+    pub(super) async fn leave(&self, groups: &Groups) {
+        let NodeParts { runtime, logs, .. } = &**groups.parts();
         let deadline = runtime.now() + LEAVE_MAX;
-        let mut reason = "no leader answers".to_owned();
-        while !log.removed().is_cancelled() {
+        let mut reason = "its data clusters have not moved yet".to_owned();
+        while !logs.node.removed().is_cancelled() {
             if runtime.now() >= deadline {
                 return tracing::error!(reason, "this node stops before it was removed");
             }
-            log.hand_over().await;
-            if let Some(leader) = log.leader()
-                && let Ok(Ok(answer)) = runtime
-                    .timeout(ANSWER_MAX, peers.call(leader, LEAVE, Vec::new()))
-                    .await
+            logs.system.hand_over(None).await;
+            let admin = groups.system.following().admin();
+            if let Ok(Err(error)) = runtime
+                .timeout(ANSWER_MAX, admin.dismiss_node(self.node))
+                .await
             {
-                reason = String::from_utf8_lossy(&answer).into_owned();
+                error.message().clone_into(&mut reason);
             }
             runtime.sleep(POLL_PERIOD).await;
         }

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use pyql_auth::password::random_verifier;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::UserKind;
-use pyql_dispatch::Dispatch;
+use pyql_dispatch::{Dispatch, resolve_name};
 use pyql_session::{Reply, Session};
 use pyql_types::id::SchemaVersion;
 
@@ -31,26 +31,28 @@ pub const ROWS: &str = include_str!("sandbox/rows.sql");
 /// Creates the users, the data cluster and the sample data unless they exist.
 pub fn prepare(dispatch: &Arc<Dispatch>) -> BoxFuture<'_, Result<()>> {
     Box::pin(async move {
-        let admin = &dispatch.manager()?.admin;
+        let admin = dispatch.admin();
         let user = |name: &str| dispatch.catalog().user_named(name).cloned();
         let password = |password: &str| Some(random_verifier(password, dispatch.runtime()));
         if user(ADMIN.0).is_none() {
             let email = Some("admin@pyql.example");
             admin
-                .create_user(ADMIN.0, email, UserKind::Admin, password(ADMIN.1), None)
+                .create_user(ADMIN.0, email, UserKind::Admin, password(ADMIN.1))
                 .await?;
         }
         if user(DEMO.0).is_none() {
             let email = Some("demo@pyql.example");
             admin
-                .create_user(DEMO.0, email, UserKind::User, password(DEMO.1), None)
+                .create_user(DEMO.0, email, UserKind::User, password(DEMO.1))
                 .await?;
         }
         let demo = user(DEMO.0).ok_or_else(|| Error::internal("the sandbox's user is missing"))?;
         if dispatch.catalog().clusters_named(CLUSTER, &demo).is_empty() {
             admin.create_cluster(CLUSTER, demo.id, None).await?;
         }
-        let mut session = Session::open(dispatch.clone(), demo, CLUSTER, &[])?;
+        let cluster = resolve_name(&dispatch.catalog(), CLUSTER, &demo)?;
+        let dispatch = dispatch.services.first_term(cluster).await?;
+        let mut session = Session::open(dispatch, demo, CLUSTER, &[])?;
         // This is one transaction: if the sandbox is killed here, it has no sample
         // data and creates them at the next start. If a user has dropped the
         // tables, they are not created again.

@@ -48,14 +48,11 @@ pub const LOG: &str = "/log";
 /// The path at which a node tells another one about itself. The answer is a [`Roster`].
 pub const ROSTER: &str = "/roster";
 
-/// The path at which a node asks the leader to remove it.
-pub const LEAVE: &str = "/leave";
-
 /// The path at which a former leader asks the present one for the outcome of a transaction.
 pub const OUTCOME: &str = "/outcome";
 
-/// The path at which the leader asks a node about the reads that it answers.
-pub const READS: &str = "/reads";
+/// The path at which a node asks another about its sessions and the data clusters that it leads.
+pub const REPORT: &str = "/report";
 
 /// The other nodes of the group, and this node's identity towards them.
 pub struct Peers {

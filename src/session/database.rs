@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use pyql_base::error::Result;
 use pyql_base::limits::Limits;
-use pyql_catalog::Cluster;
 use pyql_catalog::schema::Schema;
+use pyql_catalog::{Cluster, ClusterState};
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::sequence::{LastValues, OwnSequences, SessionSequences};
 use pyql_leader::temporary::Temporary;
@@ -59,8 +59,13 @@ impl SessionDatabase {
         self.name = name;
     }
 
-    /// Returns the data cluster's entry in the catalog.
-    pub fn definition(&self) -> Result<Arc<Cluster>> {
+    /// Returns the data cluster's entry in the directory.
+    pub fn entry(&self) -> Result<Arc<Cluster>> {
+        self.cluster.entry()
+    }
+
+    /// Returns the data cluster's state in its own log.
+    pub fn definition(&self) -> Result<Arc<ClusterState>> {
         self.cluster.definition()
     }
 

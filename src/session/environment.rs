@@ -19,6 +19,7 @@ use pyql_leader::cluster::DataCluster;
 use pyql_leader::refused::no_access;
 use pyql_leader::sequence::OwnSequences;
 use pyql_leader::transaction::{OpenTransaction, WaitLimits};
+use pyql_manager::admin::CatalogAdmin;
 use pyql_planner::Plan;
 use pyql_types::Type;
 use pyql_types::datetime::UNIX_EPOCH;
@@ -93,6 +94,16 @@ impl Environment {
     pub(crate) fn catalog(&self) -> Arc<Catalog> {
         let draft = self.block.roles.catalog().cloned();
         draft.unwrap_or_else(|| self.dispatch.catalog())
+    }
+
+    /// Returns the means to change the catalog as long as the session's roles keep the rights that
+    /// they have now. [`Environment::check_access`] must follow.
+    pub(crate) fn catalog_admin(&self) -> CatalogAdmin {
+        let current = self.identity.actor().user.as_ref().map(|it| it.id);
+        let users = self.identity.authors().iter().chain(current);
+        self.dispatch
+            .admin()
+            .on_behalf_of(users.chain([self.identity.user().id]).collect())
     }
 
     /// Whether a plan is still valid: neither the schema nor the search path
@@ -255,11 +266,13 @@ impl Environment {
         Error::new(state, message)
     }
 
-    /// Fails with 57P03 if the catalog of this node may be out of date, unless the session accepts
-    /// stale reads.
+    /// Fails with 57P03 if the catalog of this node may be out of date. A session that accepts stale
+    /// reads also accepts an old schema, but no old rights.
     pub async fn confirm_catalog(&self) -> Result<()> {
         match self.settings.parsed().consistency {
-            Consistency::Any | Consistency::Session => Ok(()),
+            Consistency::Any | Consistency::Session => {
+                self.dispatch.group.log.node.lease.confirm().await
+            }
             Consistency::Strong | Consistency::Quorum => {
                 self.dispatch.confirm_catalog(self.database.cluster()).await
             }
@@ -297,8 +310,8 @@ impl Environment {
         let roles = &mut self.block.roles;
         roles.refresh(&self.dispatch, &self.effects, own)?;
         let id = self.database.cluster().id;
-        let changed = self.database.cluster().log.with_state(|state| {
-            let catalog = roles.catalog().unwrap_or(&state.catalog);
+        let changed = self.database.cluster().log.node.with_catalog(|logged| {
+            let catalog = roles.catalog().unwrap_or(logged);
             let Some(user) = catalog.users.get(&own.id) else {
                 let message = format!("role \"{}\" does not exist", own.name);
                 return Err(Error::new(

@@ -10,15 +10,14 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, Kind, Result, SqlState};
 use pyql_catalog::schema::ImportState;
-use pyql_catalog::{Cluster, User};
+use pyql_catalog::{ClusterState, User};
 use pyql_dispatch::Dispatch;
 use pyql_endpoint::message::DatabaseDescription;
 use pyql_endpoint::user_database::room_needed;
-use pyql_leader::refused::{cancelled, dropped};
+use pyql_leader::refused::cancelled;
 use pyql_manager::import::Import;
 use pyql_manager::joining::{Applicant, has_table, known_replica, refuse_clash};
 use pyql_types::digest::Digest;
-use pyql_types::id::ClusterId;
 use tokio_util::sync::CancellationToken;
 
 use crate::coordinator::Session;
@@ -41,7 +40,7 @@ pub struct JoinOptions {
 pub fn join<'a>(
     dispatch: &'a Arc<Dispatch>,
     user: &'a Arc<User>,
-    cluster: &'a Cluster,
+    cluster: &'a ClusterState,
     mut joining: JoinOptions,
 ) -> BoxFuture<'a, Result<Vec<String>>> {
     Box::pin(async move {
@@ -51,7 +50,8 @@ pub fn join<'a>(
             return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
         }
         let _turn = joins.begin_join(user.id)?;
-        let open = || open(dispatch, user, cluster);
+        let _lead = dispatch.group.keep_lead();
+        let open = || open(dispatch, user);
         let imports = &cluster.schema.imports;
         let resumes = joining
             .applicant
@@ -101,7 +101,7 @@ pub fn join<'a>(
             // Copying them may have taken hours.
             found = joins.examine(cluster, &joining.applicant).await?;
         }
-        notes.extend(finish(dispatch, user, cluster.id, &joining, found).await?);
+        notes.extend(finish(dispatch, user, &joining, found).await?);
         Ok(notes)
     })
 }
@@ -109,7 +109,7 @@ pub fn join<'a>(
 /// Fails with 54000 if the leader's disk cannot take the tables. Nothing is locked yet.
 fn check_room(
     dispatch: &Dispatch,
-    cluster: &Cluster,
+    cluster: &ClusterState,
     found: &DatabaseDescription,
     imported: &[String],
 ) -> Result<()> {
@@ -117,7 +117,7 @@ fn check_room(
         .iter()
         .filter(|name| !has_table(cluster, name, found.engine));
     let needed = room_needed(new.filter_map(|name| found.sizes.get(name)));
-    match dispatch.group.log.disk_bytes() {
+    match dispatch.group.log.node.disk_bytes() {
         Some([free, _]) if free < needed => {
             let message = format!(
                 "the tables need about {} MiB on each node, and the leader has {} MiB free: add disk space, or import fewer tables",
@@ -134,16 +134,11 @@ fn check_room(
 async fn finish(
     dispatch: &Arc<Dispatch>,
     user: &Arc<User>,
-    cluster: ClusterId,
     joining: &JoinOptions,
     mut found: DatabaseDescription,
 ) -> Result<Vec<String>> {
     let joins = &dispatch.manager()?.joins;
-    let cluster = &dispatch
-        .catalog()
-        .cluster(cluster)
-        .cloned()
-        .ok_or_else(dropped)?;
+    let cluster = &dispatch.manager()?.cluster.definition()?;
     let applicant = &joining.applicant;
     let import_state = cluster.schema.imports.get(&found.database);
     let mut notes = Vec::new();
@@ -167,12 +162,7 @@ async fn finish(
     // A replica's agent may only tell its address while a client imports its tables.
     if import_state.is_some()
         && !joins.has_running_import(found.database)
-        && let Err(error) = async {
-            open(dispatch, user, cluster)?
-                .end_import(found.database)
-                .await
-        }
-        .await
+        && let Err(error) = async { open(dispatch, user)?.end_import(found.database).await }.await
     {
         tracing::warn!(%error, "a join is recorded as unfinished until the next one");
     }
@@ -191,7 +181,7 @@ fn interrupted_note(table: &str) -> String {
 pub fn remove<'a>(
     dispatch: &'a Arc<Dispatch>,
     user: &'a Arc<User>,
-    cluster: &'a Cluster,
+    cluster: &'a ClusterState,
     database: uuid::Uuid,
 ) -> BoxFuture<'a, Result<Option<&'static str>>> {
     Box::pin(async move {
@@ -201,7 +191,7 @@ pub fn remove<'a>(
                 let message = "the database's tables are being imported: cancel the join or stop its agent first";
                 return Err(Error::new(SqlState::OBJECT_IN_USE, message));
             }
-            open(dispatch, user, cluster)?.end_import(database).await?;
+            open(dispatch, user)?.end_import(database).await?;
             if known_replica(cluster, database).is_none() {
                 return Ok(None);
             }
@@ -219,13 +209,15 @@ pub fn remove<'a>(
 }
 
 /// Opens a session that may use hidden tables.
-fn open(dispatch: &Arc<Dispatch>, user: &Arc<User>, cluster: &Cluster) -> Result<TableImporter> {
+fn open(dispatch: &Arc<Dispatch>, user: &Arc<User>) -> Result<TableImporter> {
     let startup = [
         ("application_name".to_owned(), "join".to_owned()),
         ("statement_timeout".to_owned(), "0".to_owned()),
         ("search_path".to_owned(), "public".to_owned()),
     ];
-    let name = dispatch.catalog().name_for(cluster, user);
+    let name = dispatch
+        .catalog()
+        .name_for(&*dispatch.manager()?.cluster.entry()?, user);
     Session::open(dispatch.clone(), user.clone(), &name, &startup).map(TableImporter::new)
 }
 
@@ -303,7 +295,7 @@ async fn import_tables(
 /// with 42P07 if their rows differ from those that were `imported`; with `replace`, returns a note
 /// instead.
 async fn move_old_tables(
-    cluster: &Cluster,
+    cluster: &ClusterState,
     import: &Import,
     (left, imported): (Vec<String>, &BTreeMap<String, Digest>),
     replace: bool,

@@ -47,8 +47,7 @@ pub(super) fn session(dispatch: &Arc<Dispatch>) -> Session {
 pub(super) fn session_with(dispatch: &Arc<Dispatch>, consistency: &str) -> Session {
     let settings = [("pyql.consistency".to_owned(), consistency.to_owned())];
     let user = dispatch.catalog().user_named(NAME).unwrap().clone();
-    Session::open(dispatch.clone(), user, NAME, &settings)
-        .expect("a leader serves all data clusters")
+    Session::open(dispatch.clone(), user, NAME, &settings).expect("the user has access")
 }
 
 /// Runs a statement, and returns the lists that it selects.
@@ -205,7 +204,7 @@ impl World {
         } else {
             (self.session.get()?.clone(), "strong")
         };
-        let serving = process.node.get()?.clone();
+        let serving = self.serving(node)?;
         let read = process.run(async move {
             let mut session = match serving.dispatch() {
                 Some(dispatch) => session_with(&dispatch, consistency),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use pyql_base::runtime::scheduler::{Carrier, Pid};
 use pyql_log::{PendingAnswer, Transport};
+use pyql_types::id::NodeId;
 use tokio::sync::oneshot;
 
 use super::process::AGENT;
@@ -17,8 +18,10 @@ use super::world::World;
 pub(super) struct Message {
     pub(super) from: u64,
     pub(super) to: u64,
-    /// Whether the message is for the log rather than for a replica.
+    /// Whether the message is for a log or the catalog rather than for a replica.
     pub(super) is_log: bool,
+    /// Whether it is a call about the catalog: for a lease, or a change.
+    pub(super) is_catalog: bool,
     pub(super) is_answer: bool,
 }
 
@@ -40,10 +43,10 @@ pub(super) struct Network {
     pub(super) resets: bool,
 }
 
-/// Carries the calls of a log.
-pub(super) fn transport(world: &Arc<World>) -> Transport {
+/// Carries the calls of the logs, or those about the catalog.
+pub(super) fn transport(world: &Arc<World>, is_catalog: bool) -> Transport {
     let world = Arc::downgrade(world);
-    Arc::new(move |it| call(&world, it.target.0, true, it.body))
+    Arc::new(move |it| call(&world, it.target.0, (true, is_catalog), it.body))
 }
 
 /// Carries the calls to replicas.
@@ -53,17 +56,23 @@ pub(super) fn carrier(world: &Arc<World>) -> Carrier {
         let to = location
             .strip_prefix("node ")
             .map_or(AGENT, |id| id.parse().unwrap());
-        call(&world, to, false, bytes)
+        call(&world, to, (false, false), bytes)
     })
 }
 
 /// Sends a call, which is delivered even if its sender crashes.
-fn call(world: &Weak<World>, to: u64, is_log: bool, bytes: Vec<u8>) -> PendingAnswer {
+fn call(
+    world: &Weak<World>,
+    to: u64,
+    (is_log, is_catalog): (bool, bool),
+    bytes: Vec<u8>,
+) -> PendingAnswer {
     let world = world.upgrade().expect("it outlives its processes");
     let message = Message {
         from: Pid::current().machine,
         to,
         is_log,
+        is_catalog,
         is_answer: false,
     };
     if world.chance(world.network.lock().repeated_percent) {
@@ -88,7 +97,14 @@ async fn exchange(world: Arc<World>, call: Message, bytes: Vec<u8>) -> Option<Ve
     let agent = process.agent.get().cloned();
     let answer = process.run(async move {
         match node {
-            Some(node) if call.is_log => node.parts().log.receive(&bytes).boxed().await,
+            Some(node) if call.is_catalog => {
+                node.parts()
+                    .link
+                    .receive(NodeId(call.from), &bytes)
+                    .boxed()
+                    .await
+            }
+            Some(node) if call.is_log => node.parts().logs.receive(&bytes).boxed().await,
             Some(node) => node.parts().host.receive(&bytes).boxed().await,
             None => agent?.receive(&bytes).boxed().await,
         }

@@ -6,14 +6,14 @@ use std::sync::{Arc, OnceLock};
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::scheduler::Pid;
 use pyql_base::runtime::{Runtime, TaskSet};
-use pyql_dispatch::serving::Serving;
+use pyql_dispatch::groups::Groups;
 use pyql_endpoint::agent::AgentReplica;
 use pyql_endpoint::embedded::found;
 use pyql_endpoint::user_database::SqliteFile;
 use pyql_host::Host;
 use pyql_leader::cluster::{ScratchSpace, TRANSACTION_BYTES, TransactionIds};
-use pyql_log::{Log, LogConfig, Transport};
-use pyql_manager::NodeParts;
+use pyql_log::{LogConfig, Logs, Transport};
+use pyql_manager::{NodeParts, REPLACE_AFTER, SystemLink};
 use pyql_peer::Peers;
 use pyql_types::id::NodeId;
 use tokio_util::sync::CancellationToken;
@@ -33,7 +33,7 @@ pub(super) struct Process {
     pub(super) directory: PathBuf,
     pub(super) crashed: CancellationToken,
     /// The node, once it has started. A process has either a node or an agent.
-    pub(super) node: OnceLock<Arc<Serving>>,
+    pub(super) node: OnceLock<Arc<Groups>>,
     pub(super) agent: OnceLock<Arc<AgentReplica>>,
     tasks: TaskSet,
 }
@@ -84,7 +84,7 @@ impl Process {
     }
 
     /// Puts a node together as `Node::start` does. The first one founds the group.
-    pub(super) async fn start_node(self: Arc<Self>, transport: Transport) {
+    pub(super) async fn start_node(self: Arc<Self>, transport: Transport, catalog: Transport) {
         let runtime = Runtime::current();
         let data = &self.directory;
         let config = LogConfig {
@@ -95,11 +95,11 @@ impl Process {
             transport,
             ..LogConfig::alone(&data.join("log"))
         };
-        let log = Log::open(config, runtime.clone())
+        let logs = Logs::open(config, runtime.clone())
             .await
             .expect("the log opens");
-        let serving = Serving::new(Arc::new(NodeParts {
-            host: Host::start(&runtime, log.clone(), data.join("replicas"), &self.tasks),
+        let parts = Arc::new(NodeParts {
+            host: Host::start(&runtime, logs.clone(), data.join("replicas"), &self.tasks),
             peers: Some(Peers::open(data, &runtime).expect("a certificate can be made")),
             space: Arc::new(ScratchSpace {
                 directory: data.join("scratch"),
@@ -108,20 +108,22 @@ impl Process {
             }),
             log_retention: Default::default(),
             metrics: Arc::default(),
-            ids: Arc::new(TransactionIds::new(log.node(), log.boot())),
+            ids: Arc::new(TransactionIds::new(logs.node.id(), logs.node.boot())),
             shutdown: CancellationToken::new(),
             stopped: CancellationToken::new(),
-            log: log.clone(),
+            link: SystemLink::new(&runtime, logs.system.clone(), catalog),
+            replace_after: REPLACE_AFTER,
+            led: Default::default(),
+            join_turns: Default::default(),
+            measuring: Default::default(),
+            logs: logs.clone(),
             runtime,
-        }));
-        self.node.get_or_init(|| serving.clone());
-        self.tasks.spawn("follow elections", async move {
-            serving.follow(|_| async { Ok(()) }).await
         });
-        self.tasks.spawn(
-            "watch the log",
-            async move { panic!("{}", log.failed().await) },
-        );
+        self.node
+            .get_or_init(|| Groups::start(parts, &self.tasks, |_| Box::pin(async { Ok(()) })));
+        self.tasks.spawn("watch the log", async move {
+            panic!("{}", logs.node.failed().await)
+        });
     }
 }
 

@@ -51,6 +51,8 @@ enum Fault {
     GoBack,
     Compact,
     HandOver,
+    /// A member moves to a node that has none.
+    Move,
 }
 
 /// Chooses a fault. A run either compacts the log or reverts replicas to backups: both together
@@ -84,6 +86,9 @@ fn choose(world: &World, compacts: bool) -> Fault {
         past,
         past,
         HandOver,
+        Move,
+        Move,
+        Move,
     ])
 }
 
@@ -141,6 +146,19 @@ async fn inject(world: &Arc<World>, fault: Fault, at: u64) {
             .dispatch(at)
             .into_iter()
             .for_each(|it| it.group.leaving(false).cancel()),
+        Fault::Move => {
+            let (mut with, without): (Vec<_>, Vec<_>) = world
+                .nodes()
+                .into_iter()
+                .partition(|it| world.serving(*it).is_some());
+            with.retain(|it| !world.process(*it).crashed.is_cancelled());
+            if !with.is_empty() && !without.is_empty() {
+                let (world, from, to) = (world.clone(), world.any(&with), world.any(&without));
+                world
+                    .clone()
+                    .spawn(async move { world.move_replica(from, from, to).await });
+            }
+        }
     }
 }
 
@@ -181,7 +199,8 @@ async fn client(world: Arc<World>, writes: bool, stop: CancellationToken) {
 }
 
 async fn faults_under_load(world: Arc<World>) -> Verdict {
-    world.found(if world.chance(20) { 5 } else { 3 }).await?;
+    let (nodes, voters) = world.any(&[(3, 3), (3, 3), (4, 3), (4, 3), (5, 3), (5, 5)]);
+    world.found_on(nodes, voters).await?;
     if world.chance(25) {
         world.add_agent(world.chance(50)).await?;
     }

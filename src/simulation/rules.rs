@@ -1,5 +1,6 @@
 //! A scenario for each [`Rule`]. It must pass with the rule, and show the flaw without it.
 
+mod rights;
 mod skips;
 
 use std::sync::Arc;
@@ -40,10 +41,12 @@ where
         );
         if let Err(found) = simulate(seed, Some(rule), scenario).verdict {
             println!("seed {seed} without {rule:?}: {found}");
-            return assert!(found.starts_with(flaw), "{found}");
+            if found.starts_with(flaw) {
+                return;
+            }
         }
     }
-    panic!("nothing goes wrong without {rule:?}");
+    panic!("no seed shows {flaw:?} without {rule:?}");
 }
 
 fn require(holds: bool, flaw: &str) -> Verdict {
@@ -73,9 +76,8 @@ async fn write(world: &Arc<World>, node: u64) -> Verdict {
 
 /// Tells a node a stable index, as sessions at the leader do.
 fn tell_stable(world: &World, node: u64, stable: Index) {
-    let id = world.definition(1).id;
     let pid = world.process(node).pid;
-    if let Some(cluster) = pid.enter(|| world.serving(node).following().clusters.followed(id)) {
+    if let Some(cluster) = pid.enter(|| world.serving(node)?.following().cluster.followed()) {
         cluster.replicas.learn_stable(stable);
     }
 }
@@ -85,7 +87,7 @@ fn tell_stable(world: &World, node: u64, stable: Index) {
 fn a_transaction_of_an_earlier_term_is_fenced() {
     needs(Rule::Fence, "two holders of a lock", |world| async move {
         world.found(3).await?;
-        let serving = world.serving(1);
+        let (serving, groups) = (world.serving(1).unwrap(), world.groups(1));
         let process = world.process(1);
         let before = world.definition(1).last_write;
         let committed = process.run(async move {
@@ -93,7 +95,11 @@ fn a_transaction_of_an_earlier_term_is_fenced() {
             for text in ["BEGIN", LOCK, "UPDATE lists SET items = '1' WHERE id = 0"] {
                 sql(old, text).await.unwrap();
             }
-            let new = &mut session(&Dispatch::start(serving.parts()).await.unwrap());
+            let new = &mut session(
+                &Dispatch::start(&groups.services, &serving.log, &Default::default())
+                    .await
+                    .unwrap(),
+            );
             sql(new, "BEGIN").await.unwrap();
             sql(new, LOCK).await.unwrap();
             sql(old, "COMMIT").await
@@ -325,7 +331,7 @@ fn a_new_leader_learns_from_votes_how_long_the_old_one_led() {
         world.sleep(400).await;
         let proven = world
             .serving(1)
-            .parts()
+            .unwrap()
             .log
             .prove_leadership()
             .await

@@ -12,14 +12,18 @@ use pyql_base::error::Result;
 use pyql_base::runtime::scheduler::Pid;
 use pyql_base::runtime::{Runtime, Sleep, TaskSet};
 use pyql_catalog::group::Version;
-use pyql_catalog::{Agent, Cluster, EngineKind, ReplicaLocation, ReplicaState, UserKind};
+use pyql_catalog::placement::Placement;
+use pyql_catalog::{Agent, ClusterState, EngineKind, ReplicaLocation, ReplicaState};
 use pyql_dispatch::Dispatch;
+use pyql_dispatch::groups::Groups;
 use pyql_dispatch::serving::Serving;
 use pyql_leader::replica::Replicas;
-use pyql_log::command::Command;
-use pyql_manager::members::NodeRecord;
+use pyql_log::command::{CatalogCommand, Command};
+use pyql_log::testing::{create_cluster, create_user};
+use pyql_manager::admission::NodeRecord;
 use pyql_session::SessionState;
-use pyql_types::id::NodeId;
+use pyql_types::id::{ClusterId, NodeId, UserId};
+use uuid::Uuid;
 
 use super::Verdict;
 use super::client::{KEYS, WriteMethod, session, session_with, sql};
@@ -29,6 +33,8 @@ use super::process::{AGENT, DATABASE, Process, copy_files};
 
 /// The name of the user and of the data cluster.
 pub(super) const NAME: &str = "lists";
+pub(super) const USER: UserId = UserId(Uuid::from_u128(2));
+pub(super) const CLUSTER: ClusterId = ClusterId(Uuid::from_u128(3));
 
 /// The time limit for any operation of a group without faults. A lost call is abandoned after 20
 /// s.
@@ -104,9 +110,12 @@ impl World {
         while !holds() {
             if self.runtime.now() > deadline {
                 return Err(format!(
-                    "waited in vain for {what}: leaders {:?}, {:?}",
-                    self.leaders(),
-                    self.definition(1).replicas
+                    "waited in vain for {what}: {:?}",
+                    Vec::from_iter(
+                        self.leaders()
+                            .into_iter()
+                            .map(|it| (it, self.definition(it).replicas.clone()))
+                    )
                 ));
             }
             self.sleep(5).await;
@@ -129,7 +138,7 @@ impl World {
         self.processes.lock()[&machine].clone()
     }
 
-    pub(super) fn serving(&self, node: u64) -> Arc<Serving> {
+    pub(super) fn groups(&self, node: u64) -> Arc<Groups> {
         self.process(node)
             .node
             .get()
@@ -137,34 +146,54 @@ impl World {
             .clone()
     }
 
-    /// The services of a node that runs and believes that it leads.
+    /// The role of a node in the group of the data cluster, if it has a member.
+    pub(super) fn serving(&self, node: u64) -> Option<Arc<Serving>> {
+        self.process(node).node.get()?.serving(Some(CLUSTER))
+    }
+
+    /// The services of a node that runs and believes that it leads the data cluster.
     pub(super) fn dispatch(&self, node: u64) -> Option<Arc<Dispatch>> {
-        let process = self.process(node);
-        process
-            .node
-            .get()?
-            .dispatch()
-            .filter(|_| !process.crashed.is_cancelled())
+        let is_running = !self.process(node).crashed.is_cancelled();
+        self.serving(node)?.dispatch().filter(|_| is_running)
     }
 
     pub(super) fn replicas(&self, leader: u64) -> Option<Arc<Replicas>> {
-        let cluster = self
-            .dispatch(leader)?
-            .clusters
-            .get(self.session.get()?.cluster);
-        Some(cluster.ok()?.replicas.clone())
+        Some(self.dispatch(leader)?.cluster.opened()?.replicas.clone())
     }
 
-    /// The data cluster, as a node knows it.
-    pub(super) fn definition(&self, node: u64) -> Arc<Cluster> {
-        let state = self.serving(node).parts().log.state();
-        state
-            .catalog
-            .clusters
-            .values()
-            .next()
-            .expect("it was created")
-            .clone()
+    /// The data cluster, as a node with a member knows it.
+    pub(super) fn definition(&self, node: u64) -> Arc<ClusterState> {
+        let log = &self.serving(node).expect("it has a member").log;
+        log.state().cluster.clone().expect("it was founded")
+    }
+
+    /// Changes the catalog through a node. `None` if that crashes meanwhile.
+    pub(super) async fn change(&self, node: u64, command: CatalogCommand) -> Option<Result<()>> {
+        let groups = self.groups(node);
+        let changed = async move { groups.system.following().admin().change(command).await };
+        self.process(node).run(changed.boxed()).await
+    }
+
+    /// Asks through a node for a member to be moved. That may be refused.
+    pub(super) async fn move_replica(&self, node: u64, from: u64, to: u64) {
+        let dispatch = self
+            .process(node)
+            .pid
+            .enter(|| self.groups(node).system.following().clone());
+        let moved = async move {
+            let cluster = dispatch.catalog().cluster(CLUSTER)?.clone();
+            Some(
+                dispatch
+                    .admin()
+                    .move_replica(&cluster, NodeId(from), NodeId(to))
+                    .await,
+            )
+        };
+        let moved = self.process(node).run(moved.boxed()).await.flatten();
+        self.note(format!(
+            "move from {from} to {to}: {:?}",
+            moved.map(|it| it.map_err(|it| it.state()))
+        ));
     }
 
     pub(super) fn leaders(&self) -> Vec<u64> {
@@ -207,7 +236,10 @@ impl World {
         self.processes.lock().insert(machine, process.clone());
         let started = match machine {
             AGENT => process.clone().start_agent().boxed(),
-            _ => process.clone().start_node(transport(self)).boxed(),
+            _ => process
+                .clone()
+                .start_node(transport(self, false), transport(self, true))
+                .boxed(),
         };
         process.run(started).await.expect("it starts");
     }
@@ -259,30 +291,69 @@ impl World {
         }
     }
 
-    /// Forms a group that node 1 leads, with a replica of empty lists on each node.
+    /// Starts nodes that all have a replica of empty lists. Node 1 leads both groups.
     pub(super) async fn found(self: &Arc<Self>, nodes: u64) -> Verdict {
+        self.found_on(nodes, nodes).await
+    }
+
+    /// Like [`World::found`], but only the first `voters` nodes have a replica.
+    pub(super) async fn found_on(self: &Arc<Self>, nodes: u64, voters: u64) -> Verdict {
         for node in 1..=nodes {
             self.start(node).await;
         }
-        let founder = self.process(self.leader().await);
+        let (founder, system) = (self.process(1), self.groups(1).system.clone());
+        self.until("a leader", || system.dispatch().is_some())
+            .await?;
+        founder
+            .run(self.clone().register().boxed())
+            .await
+            .unwrap()
+            .unwrap();
+        self.until("all voters", || system.log.voters().len() as u64 == nodes)
+            .await?;
+        let founders = Vec::from_iter((1..=voters).map(|node| (node, 1)));
+        let placement = Placement {
+            voters: voters as u32,
+            ..Placement::default()
+        };
+        let commands = [
+            CatalogCommand::PauseBalancer(true),
+            create_user(USER.0.as_u128(), NAME, None),
+            create_cluster(CLUSTER, NAME, USER, &founders),
+            CatalogCommand::SetPlacement {
+                cluster: CLUSTER,
+                placement,
+            },
+        ];
+        // It must not see the default placement.
+        founder.pid.hold(Some("balance"));
+        for command in commands {
+            system
+                .log
+                .propose(command.into())
+                .await
+                .unwrap()
+                .answer
+                .check()
+                .unwrap();
+        }
+        founder.pid.recover();
+        self.until("the first leader", || self.dispatch(1).is_some())
+            .await?;
         founder
             .run(self.clone().create().boxed())
             .await
             .unwrap()
             .unwrap();
-        self.until("all voters", || {
-            self.serving(1).parts().log.voters().len() as u64 == nodes
-        })
-        .await?;
         self.settled().await
     }
 
-    async fn create(self: Arc<Self>) -> Result<()> {
-        let dispatch = self.dispatch(1).unwrap();
+    async fn register(self: Arc<Self>) -> Result<()> {
+        let dispatch = self.groups(1).system.dispatch().unwrap();
         for node in self.nodes() {
             let name = format!("node{node}:1");
             let peer = self
-                .serving(node)
+                .groups(node)
                 .parts()
                 .peers
                 .as_ref()
@@ -294,23 +365,20 @@ impl World {
                 replicas: 1,
                 memory: 0,
                 version: Version::current(),
+                zone: None,
+                labels: Default::default(),
             };
             dispatch
-                .manager()?
+                .system_manager()?
                 .nodes
                 .register(NodeId(node), &record)
                 .await?;
         }
-        let owner = dispatch
-            .manager()?
-            .admin
-            .create_user(NAME, None, UserKind::User, None, None)
-            .await?;
-        dispatch
-            .manager()?
-            .admin
-            .create_cluster(NAME, owner, None)
-            .await?;
+        Ok(())
+    }
+
+    async fn create(self: Arc<Self>) -> Result<()> {
+        let dispatch = self.dispatch(1).unwrap();
         let stale = || session_with(&dispatch, "any").failover().state();
         self.stale_session.get_or_init(stale);
         let session = &mut session(&dispatch);
@@ -339,21 +407,17 @@ impl World {
             engine: EngineKind::Sqlite,
             token: String::new(),
         });
-        dispatch
-            .group
-            .agree(Command::AddReplica {
-                cluster,
-                endpoint: DATABASE,
-                location,
-                is_imported: false,
-            })
-            .await
-            .unwrap();
-        dispatch
-            .group
-            .agree(Command::SetEmbedded { cluster, embedded })
-            .await
-            .unwrap();
+        let added = async move {
+            dispatch
+                .cluster
+                .add_replica(location, Some(DATABASE), false)
+                .await?;
+            dispatch
+                .group
+                .agree(Command::SetEmbedded { cluster, embedded })
+                .await
+        };
+        self.process(1).run(added.boxed()).await.unwrap().unwrap();
         self.settled().await
     }
 
@@ -367,7 +431,7 @@ impl World {
         let wanted = if cluster.no_embedded {
             1
         } else {
-            self.machines().len()
+            cluster.assignment.members.len() + usize::from(self.machines().contains(&AGENT))
         };
         cluster.replicas.len() == wanted
             && cluster
@@ -375,9 +439,12 @@ impl World {
                 .values()
                 .all(|it| it.state == ReplicaState::InSync && it.since <= replicas.stable())
             && cluster.last_write <= replicas.stable()
-            && self
-                .dispatch(leader)
-                .is_some_and(|it| it.clusters.is_served(cluster.id))
+            && !replicas.is_stalled()
+            && self.nodes().into_iter().all(|node| {
+                let catalog = self.groups(node).parts().logs.node.catalog();
+                let group = catalog.cluster(CLUSTER).map(|it| &it.group);
+                group.is_some_and(|it| !it.is_moving() && it.assignment == cluster.assignment)
+            })
     }
 
     async fn settled(&self) -> Verdict {
@@ -414,7 +481,8 @@ impl World {
                 return Err(format!("replicas have differed: {loser:?}"));
             }
             let mut all_answer = true;
-            for node in self.nodes().into_iter().filter(|_| !cluster.no_embedded) {
+            let members = cluster.assignment.members.keys().map(|it| it.node.0);
+            for node in members.filter(|_| !cluster.no_embedded) {
                 match self.read(node).await {
                     Some(own) if own != lists => {
                         return Err(format!(

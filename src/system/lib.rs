@@ -21,6 +21,7 @@ mod pg_type;
 mod pyql;
 mod pyql_joins;
 mod pyql_limits;
+mod pyql_members;
 mod pyql_work;
 mod read;
 mod registry;
@@ -33,9 +34,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pyql_catalog::budget::Limit;
+use pyql_catalog::placement::{MemberId, MemberRole};
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::stored_sql::StoredSql;
-use pyql_catalog::{Catalog, Cluster, User, UserKind};
+use pyql_catalog::{Catalog, Cluster, SequenceValues, User, UserKind};
 use pyql_expression::context::Context;
 use pyql_expression::effects::AdvisoryLock;
 use pyql_expression::expression::Expression;
@@ -118,6 +120,7 @@ pub struct CatalogView {
     /// The data cluster of the session, and its schema including changes of the
     /// open transaction.
     pub cluster: Arc<Cluster>,
+    pub sequence_values: SequenceValues,
     pub schema: Arc<Schema>,
     pub system: Arc<Schema>,
     /// The system relations, which the catalogs list beside the tables of users.
@@ -137,6 +140,8 @@ pub trait LiveState: Send + Sync {
     fn quorum(&self) -> work::QuorumView;
     fn jobs(&self) -> Vec<work::JobView>;
     fn replicas(&self) -> Vec<ReplicaView>;
+    /// What the leader of a data cluster says of it; `None` if none has answered.
+    fn summary(&self, cluster: ClusterId) -> Option<ClusterSummary>;
     /// Differing rows of replicas that diverged.
     fn differences(&self) -> Vec<(ReplicaId, Difference)>;
     fn sessions(&self) -> Vec<SessionView>;
@@ -254,28 +259,38 @@ fn columns_in(expression: &Expression, table: &Table) -> Vec<ColumnId> {
 }
 
 /// What the leader knows about a node, as `pyql.nodes` shows it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub struct NodeView {
-    pub state: &'static str,
+    pub state: work::Word,
     /// The number of log entries by which the node lags.
     pub behind: Option<u64>,
 }
 
+/// The state of a data cluster as `pyql.clusters` and `pyql.members` show it.
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+pub struct ClusterSummary {
+    pub leader: NodeId,
+    pub replicas: u64,
+    pub in_sync: u64,
+    /// The members that its group has now.
+    pub members: Vec<(MemberId, MemberRole)>,
+}
+
 /// One replica as `pyql.replicas` shows it.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct ReplicaView {
     /// `None` while the tables of a database are being imported.
     pub id: Option<ReplicaId>,
     /// The name of its data cluster.
     pub cluster: String,
     pub endpoint: uuid::Uuid,
-    pub engine: &'static str,
-    pub state: &'static str,
+    pub engine: work::Word,
+    pub state: work::Word,
     pub applied: u64,
     pub durable: u64,
     pub behind: u64,
     pub in_flight: u64,
-    pub phase: Option<&'static str>,
+    pub phase: Option<work::Word>,
     /// The progress of a copy: rows copied, total rows, speed and time left.
     pub rows_done: Option<u64>,
     pub rows_total: Option<u64>,

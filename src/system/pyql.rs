@@ -1,6 +1,7 @@
 //! The schema `pyql`: the current state of the nodes, data clusters and
 //! replicas.
 
+use pyql_catalog::placement::label_texts;
 use pyql_catalog::schema::{Namespace, Sequence};
 use pyql_catalog::{Cluster, UserKind};
 use pyql_types::datetime::UNIX_EPOCH;
@@ -10,7 +11,7 @@ use pyql_types::{Row, Type, Value};
 
 use super::relation::{Relation, SparseRows};
 use super::value::{int, list, oid, optional};
-use super::{CatalogView, object};
+use super::{CatalogView, ClusterSummary, object};
 
 /// The columns of `pyql.replicas`.
 const REPLICAS: [(&str, Type); 20] = [
@@ -40,6 +41,7 @@ const REPLICAS: [(&str, Type); 20] = [
 pub(crate) fn relations() -> Vec<Relation> {
     let mut all = of_catalog();
     all.push(super::pyql_limits::relation());
+    all.push(super::pyql_members::relation());
     all.extend(super::pyql_joins::relations());
     all.extend(super::pyql_work::relations());
     all.push(super::pg_catalog::statistics::statements_relation());
@@ -61,6 +63,8 @@ fn of_catalog() -> Vec<Relation> {
                 ("state", Type::Text),
                 ("behind", Type::Int8),
                 ("version", Type::Text),
+                ("zone", Type::Text),
+                ("labels", Type::Array(Box::new(Type::Text))),
             ],
             |view| SparseRows::new(&[], nodes(view)),
         ),
@@ -75,6 +79,11 @@ fn of_catalog() -> Vec<Relation> {
                 ("replicas", Type::Int8),
                 ("in_sync", Type::Int8),
                 ("access", Type::Array(Box::new(Type::Text))),
+                ("leader", Type::Int8),
+                ("nodes", Type::Array(Box::new(Type::Int8))),
+                ("voters", Type::Int4),
+                ("read_replicas", Type::Int4),
+                ("labels", Type::Array(Box::new(Type::Text))),
             ],
             |view| SparseRows::new(&[], clusters(view)),
         ),
@@ -123,7 +132,7 @@ fn of_catalog() -> Vec<Relation> {
 /// reads this relation.
 fn sequences(view: &CatalogView) -> Vec<Row> {
     let row = |sequence: &Sequence| {
-        let sequence_value = view.cluster.sequence_values.get(&sequence.id);
+        let sequence_value = view.sequence_values.get(&sequence.id);
         vec![
             oid(sequence.id.0),
             Value::text(sequence.name.as_str()),
@@ -151,9 +160,11 @@ fn nodes(view: &CatalogView) -> Vec<Row> {
                 int(node.id.0),
                 Value::text(&*node.name),
                 Value::text(&*node.address),
-                optional(seen.map(|seen| seen.state)),
+                Value::text(seen.map_or("unknown", |seen| &seen.state)),
                 seen.and_then(|seen| seen.behind).map_or(Value::Null, int),
                 Value::text(&*node.version.release),
+                optional(node.zone.as_deref()),
+                list(Type::Text, label_texts(&node.labels).map(Value::text)),
             ]
         })
         .collect()
@@ -164,14 +175,30 @@ fn clusters(view: &CatalogView) -> Vec<Row> {
     let owner = |id| view.catalog.users.get(id).map(|user| user.name.clone());
     view.clusters()
         .map(|cluster| {
+            let summary = view.live.summary(cluster.id);
+            let told = |read: fn(&ClusterSummary) -> u64| {
+                summary.as_ref().map(read).map_or(Value::Null, int)
+            };
+            let placement = &cluster.placement;
+            let nodes = cluster
+                .group
+                .assignment
+                .members
+                .keys()
+                .map(|it| int(it.node.0));
             vec![
                 Value::Uuid(*cluster.id.0.as_bytes()),
                 Value::text(&*cluster.name),
                 optional(owner(&cluster.owner).as_deref()),
                 Value::text(&*cluster.created),
-                int(cluster.replicas.len() as u64),
-                int(cluster.in_sync().count() as u64),
+                told(|it| it.replicas),
+                told(|it| it.in_sync),
                 list(Type::Text, access(view, cluster)),
+                told(|it| it.leader.0),
+                list(Type::Int8, nodes),
+                int(placement.voters.into()),
+                Value::Int(placement.read_replicas.number()),
+                list(Type::Text, label_texts(&placement.labels).map(Value::text)),
             ]
         })
         .collect()
@@ -190,13 +217,13 @@ fn replicas(view: &CatalogView) -> Vec<Row> {
         vec![
             replica.id.map_or(Value::Null, |id| int(id.0)),
             Value::Uuid(*replica.endpoint.as_bytes()),
-            Value::text(replica.engine),
-            Value::text(replica.state),
+            Value::text(&*replica.engine),
+            Value::text(&*replica.state),
             int(replica.applied),
             int(replica.durable),
             int(replica.behind),
             int(replica.in_flight),
-            optional(replica.phase),
+            optional(replica.phase.as_deref()),
             replica.rows_done.map_or(Value::Null, int),
             replica.rows_total.map_or(Value::Null, int),
             replica.rows_per_second.map_or(Value::Null, Value::Float),

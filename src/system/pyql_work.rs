@@ -87,7 +87,7 @@ fn transactions(view: &CatalogView) -> SparseRows {
             Value::text(if open.waits_for.is_some() {
                 "waiting"
             } else {
-                client.map_or("active", |it| it.state)
+                client.map_or("active", |it| &it.state)
             }),
             open.seconds.map_or(Value::Null, Value::Float),
             int(open.locks),
@@ -103,13 +103,13 @@ fn transactions(view: &CatalogView) -> SparseRows {
 fn jobs(view: &CatalogView) -> SparseRows {
     let row = |job: &JobView| {
         vec![
-            Value::text(job.kind),
+            Value::text(&*job.kind),
             optional(job.cluster.as_deref()),
             job.replica.map_or(Value::Null, |it| int(it.0)),
-            Value::text(job.state),
+            Value::text(&*job.state),
             job.done.map_or(Value::Null, int),
             job.total.map_or(Value::Null, int),
-            optional(job.unit),
+            optional(job.unit.as_deref()),
             job.finished
                 .map_or(Value::Null, |it| Value::Timestamptz(it + UNIX_EPOCH)),
             optional(job.note.as_deref()),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use pyql_types::id::TableId;
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct DatabaseCounts {
     pub commits: u64,
     pub rollbacks: u64,
@@ -16,7 +16,7 @@ pub struct DatabaseCounts {
     pub reset_at: i64,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, serde::Serialize, serde::Deserialize)]
 pub struct RowCounts {
     pub inserted: u64,
     pub updated: u64,

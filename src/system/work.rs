@@ -1,9 +1,14 @@
 //! What a group is doing at the moment, as plain data for relations and metrics.
 
+use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use pyql_types::id::{ClusterId, NodeId, ReplicaId, TableId};
+use serde::{Deserialize, Serialize};
+
+/// A fixed word, which may have come from another node.
+pub type Word = Cow<'static, str>;
 
 /// The group as one node sees it.
 pub struct QuorumView {
@@ -23,7 +28,7 @@ impl QuorumView {
 }
 
 /// One client session as `pg_stat_activity` shows it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SessionView {
     pub id: u64,
     pub user: String,
@@ -34,13 +39,13 @@ pub struct SessionView {
     pub owner: u64,
     /// When its transaction block began, in microseconds since 2000-01-01 UTC.
     pub began: Option<i64>,
-    pub state: &'static str,
+    pub state: Word,
     pub client: ClientInfo,
     pub activity: Activity,
 }
 
 /// The connection of a client.
-#[derive(Clone, Copy, Debug, Default, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct ClientInfo {
     pub address: Option<SocketAddr>,
     /// The address to which it has connected.
@@ -49,7 +54,7 @@ pub struct ClientInfo {
 }
 
 /// What a session is doing. Times are in microseconds since 2000-01-01 UTC.
-#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Activity {
     pub connected_at: i64,
     /// The beginning of the running or last statement, and its time.
@@ -77,6 +82,7 @@ pub enum WaitTarget {
 }
 
 /// A session that has an open transaction, holds locks or waits for one.
+#[derive(Clone, Serialize, Deserialize)]
 pub struct TransactionView {
     pub cluster: ClusterId,
     /// The session's id in the lock table of its data cluster.
@@ -87,8 +93,11 @@ pub struct TransactionView {
     pub seconds: Option<f64>,
     pub locks: u64,
     pub tables: Vec<String>,
-    /// The locked tables, each with the name of the lock mode.
+    /// The locked tables, each with the name of the lock mode. Like what it waits for, only
+    /// sessions of the same data cluster see them.
+    #[serde(skip)]
     pub table_locks: Vec<(TableId, &'static str)>,
+    #[serde(skip)]
     pub awaited: Option<WaitTarget>,
     pub waits_for: Option<String>,
     pub waiting_seconds: Option<f64>,
@@ -96,19 +105,19 @@ pub struct TransactionView {
 }
 
 /// Work that the leader does in the background.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct JobView {
-    pub kind: &'static str,
+    pub kind: Word,
     /// The name of its data cluster; `None` if it concerns the whole group.
     pub cluster: Option<String>,
     pub replica: Option<ReplicaId>,
     /// The subject of the job: the uuid of an endpoint or a data cluster, or the name of a node.
     pub subject: Option<String>,
     /// `running`, `queued` if it will run by itself, or `waiting` for an operator.
-    pub state: &'static str,
+    pub state: Word,
     pub done: Option<u64>,
     pub total: Option<u64>,
-    pub unit: Option<&'static str>,
+    pub unit: Option<Word>,
     pub seconds_left: Option<f64>,
     /// When the job was last completed, in microseconds since 1970.
     pub finished: Option<i64>,

@@ -38,6 +38,14 @@ pub enum Rule {
     EvaluationIndex,
     /// A candidate that learns of a node with a longer log lets that node win the election.
     Yield,
+    /// A change of the catalog is refused if a right was taken away since it was checked.
+    CheckedRights,
+    /// A change of the catalog is acknowledged when every node has it or has lost its lease.
+    CatalogLease,
+    /// A new leader of the system group assumes that every node has a lease on the catalog.
+    EarlierCatalogLeases,
+    /// A voter refuses votes while a proof of leadership may rest on its support.
+    Support,
 }
 
 thread_local! {

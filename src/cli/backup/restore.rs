@@ -60,6 +60,7 @@ impl Restore {
             replace: self.replace,
             no_owner: self.no_owner,
             at: self.at,
+            source: None,
         };
         let restored = async {
             if self.from == STANDARD {
@@ -101,8 +102,11 @@ async fn restore(
     let job = Uuid::from_u128(xxh3_128(
         format!("{} {restore:?}", header.backup).as_bytes(),
     ));
-    node.begin(job, &JobRequest::Restore(restore.clone()))
-        .await?;
+    let request = message::Restore {
+        source: restore.at.map(|_| head.cluster),
+        ..restore.clone()
+    };
+    node.begin(job, &JobRequest::Restore(request)).await?;
     let mut progress = node.follow(job, &mut meter).await.map_err(unless_unknown)?;
     if progress.is_waiting() {
         let mut next = match progress.parts {

@@ -52,6 +52,7 @@ fn replica(replica: &ReplicaReport, agents: &[ExaminedAgent]) -> Option<Finding>
             "replica {id} of {cluster} at {address} is {}",
             replica.state
         ),
+        None if replica.state == "unknown" => format!("{cluster} is not served"),
         None => format!("a database joins {cluster}"),
     };
     let left = replica.seconds_left.map(|it| format!("{it:.0} s left"));
@@ -64,6 +65,10 @@ fn replica(replica: &ReplicaReport, agents: &[ExaminedAgent]) -> Option<Finding>
     let agent = agents.iter().find(|it| it.address == *address);
     Some(match (replica.id, replica.state.as_str()) {
         (_, "in_sync") => return None,
+        (None, "unknown") => Finding::problem(
+            text,
+            "Start its nodes, which pyql.members lists. If most are lost, see docs/placement.md.",
+        ),
         (None, _) if replica.rows_done.is_none() => Finding::problem(
             text,
             "Let it join again, which resumes, or remove it; see docs/databases.md.",

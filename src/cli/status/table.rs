@@ -29,7 +29,16 @@ pub(super) fn tables(answer: &str) -> serde_json::Result<String> {
     let clusters = rows("clusters").filter(|row| cell(row, "replicas") != "0");
     let clusters = clusters.map(|row| {
         let in_sync = format!("{} of {}", cell(row, "in_sync"), cell(row, "replicas"));
-        [cell(row, "name"), cell(row, "owner"), in_sync]
+        let in_sync = if row["replicas"].is_null() {
+            "unknown".to_owned()
+        } else {
+            in_sync
+        };
+        let member = rows("members").find(|it| it["cluster_id"] == row["id"]);
+        let reason = member.map(|it| cell(it, "reason")).unwrap_or_default();
+        let [name, owner, leader, nodes] =
+            ["name", "owner", "leader", "nodes"].map(|it| cell(row, it));
+        [name, owner, in_sync, leader, nodes, reason]
     });
     let replicas = rows("replicas").map(|row| {
         let [cluster, id, engine, address, state, behind] =
@@ -68,7 +77,17 @@ pub(super) fn tables(answer: &str) -> serde_json::Result<String> {
         warning.unwrap_or_default(),
         table(["LEADER", "TERM", "VOTERS REACHED", "LOG"], quorum),
         table(["NODE", "ADDRESS", "STATE", "BEHIND"], nodes),
-        table(["CLUSTER", "OWNER", "IN SYNC"], clusters),
+        table(
+            [
+                "CLUSTER",
+                "OWNER",
+                "IN SYNC",
+                "LEADER",
+                "NODES",
+                "LAST CHANGE",
+            ],
+            clusters,
+        ),
         table(
             [
                 "CLUSTER", "REPLICA", "ENGINE", "ADDRESS", "STATE", "BEHIND", "LEASE", "NOTE",
@@ -181,7 +200,9 @@ mod tests {
                 {"id": 2, "name": "b", "address": "n2:8080", "state": "missing", "behind": null}],
             "clusters": [
                 {"id": "x", "name": "pyql", "owner": null, "replicas": 0, "in_sync": 0},
-                {"id": "y", "name": "company", "owner": "demo", "replicas": 2, "in_sync": 1}],
+                {"id": "y", "name": "company", "owner": "demo", "replicas": 2, "in_sync": 1,
+                 "leader": 1, "nodes": [1, 2]}],
+            "members": [{"cluster_id": "y", "reason": "node 3 is lost"}],
             "replicas": [
                 {"id": 1, "cluster": "company", "engine": "sqlite", "address": "node1:8080",
                  "state": "in_sync", "behind": 0, "phase": null, "reason": null},
@@ -194,8 +215,8 @@ NODE  ADDRESS     STATE    BEHIND
 1     node1:8080  leader   0
 2     n2:8080     missing
 
-CLUSTER  OWNER  IN SYNC
-company  demo   1 of 2
+CLUSTER  OWNER  IN SYNC  LEADER  NODES  LAST CHANGE
+company  demo   1 of 2   1       1,2    node 3 is lost
 
 CLUSTER  REPLICA  ENGINE    ADDRESS     STATE    BEHIND  LEASE  NOTE
 company  1        sqlite    node1:8080  in_sync  0

@@ -13,7 +13,7 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{IndexKey, Schema};
 use pyql_leader::conversion::TableConversion;
 use pyql_leader::refused::Refused;
-use pyql_types::id::{Index, TableId};
+use pyql_types::id::TableId;
 use pyql_types::value::estimated_bytes;
 
 use super::evaluator::Evaluator;
@@ -43,8 +43,7 @@ impl Evaluator<'_> {
         let Some(room) = storage.room().filter(|_| !tables.is_empty()) else {
             return Ok(());
         };
-        // A new leader may not know the size of the file yet.
-        if storage.measured().at > Index(0)
+        if storage.is_measured()
             && let Some(bound) = self.bound(changes, storage.used())
             && self.transaction.growth.saturating_add(bound) <= room / BOUNDED_PART
         {

@@ -6,10 +6,12 @@
 //! file may be damaged, the index that most replicas of a data cluster have
 //! applied is used.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use pyql_base::runtime::Runtime;
 use pyql_executor::connections::ReadConnection;
+use pyql_sqlite::file::beside;
 use pyql_sqlite::position;
 use pyql_types::id::{ClusterId, Index, ReplicaId};
 
@@ -19,6 +21,14 @@ const ENDING: &str = ".db";
 /// The path of a replica's file.
 pub fn path(directory: &Path, cluster: ClusterId, replica: ReplicaId) -> PathBuf {
     directory.join(format!("{cluster}-{replica}{ENDING}"))
+}
+
+/// Deletes the files of a replica that is closed, so that they stay away after a power loss.
+pub fn remove(runtime: &Runtime, path: &Path) -> std::io::Result<()> {
+    for ending in ["", "-wal", "-shm", ".kept"] {
+        runtime.disk().remove(&beside(path, ending))?;
+    }
+    runtime.disk().sync_parent(path)
 }
 
 /// The replicas that have a file in a directory.
@@ -37,20 +47,20 @@ pub fn replicas(directory: &Path) -> Vec<(ClusterId, ReplicaId)> {
     ids
 }
 
-/// The highest index that most replicas of some data cluster have applied.
-pub fn applied_by_most(directory: &Path) -> Index {
-    let mut clusters: HashMap<ClusterId, Vec<Index>> = HashMap::new();
+/// For each data cluster, the highest index that most of its replicas have applied.
+pub fn applied_by_most(directory: &Path) -> BTreeMap<ClusterId, Index> {
+    let mut clusters: BTreeMap<ClusterId, Vec<Index>> = BTreeMap::new();
     for (cluster, replica) in replicas(directory) {
         // An unreadable file is ignored here; it will be repaired.
         if let Some(applied) = applied(&path(directory, cluster, replica)) {
             clusters.entry(cluster).or_default().push(applied);
         }
     }
-    let most = clusters.into_values().filter_map(|mut applied| {
+    let most = clusters.into_iter().filter_map(|(cluster, mut applied)| {
         applied.sort_unstable_by(|a, b| b.cmp(a));
-        applied.get(applied.len() / 2).copied()
+        Some((cluster, *applied.get(applied.len() / 2)?))
     });
-    most.max().unwrap_or_default()
+    most.collect()
 }
 
 /// The applied index of a file, if it can be read.
@@ -73,15 +83,15 @@ mod tests {
             let path = path(directory.path(), cluster, ReplicaId(replica));
             drop(Writer::open(&path, Index(applied)).unwrap());
         };
-        assert_eq!(applied_by_most(directory.path()), Index(0));
+        assert!(applied_by_most(directory.path()).is_empty());
         make(0, 10);
-        assert_eq!(applied_by_most(directory.path()), Index(10));
+        assert_eq!(applied_by_most(directory.path())[&cluster], Index(10));
         make(1, 12);
         make(2, u64::from(u32::MAX));
-        assert_eq!(applied_by_most(directory.path()), Index(12));
+        assert_eq!(applied_by_most(directory.path())[&cluster], Index(12));
         std::fs::write(directory.path().join("x-9.db"), "no database").unwrap();
         std::fs::write(directory.path().join("other"), "").unwrap();
-        assert_eq!(applied_by_most(directory.path()), Index(12));
-        assert_eq!(applied_by_most(Path::new("/nowhere")), Index(0));
+        assert_eq!(applied_by_most(directory.path())[&cluster], Index(12));
+        assert!(applied_by_most(Path::new("/nowhere")).is_empty());
     }
 }

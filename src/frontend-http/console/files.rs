@@ -28,6 +28,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/cluster.js",
     "pages/members.js",
     "pages/picture.js",
+    "pages/placement.js",
     "pages/query.js",
     "pages/results.js",
     "pages/route.js",

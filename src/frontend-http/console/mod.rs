@@ -13,8 +13,6 @@ mod results;
 mod sessions;
 mod traffic;
 
-use std::sync::Arc;
-
 use axum::Router;
 use axum::http::header::{
     ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
@@ -24,7 +22,7 @@ use axum::middleware::map_response;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{any, get, post};
 
-use super::{Http, status};
+use super::status;
 pub(super) use query::REQUEST_BYTES_MAX;
 
 /// The route that runs statements.
@@ -35,7 +33,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";
 
-pub(super) fn routes() -> Router<Arc<Http>> {
+pub(super) fn routes() -> Router {
     let session = get(sessions::describe)
         .post(sessions::begin)
         .delete(sessions::end);

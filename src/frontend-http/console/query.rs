@@ -11,7 +11,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use pyql_base::error::{Error, Result, SqlState};
@@ -79,7 +78,7 @@ impl Drop for CancelOnDrop {
 
 /// Returns the results. If a statement fails, its error follows them, and the status is still 200.
 pub(super) async fn answer(
-    State(http): State<Arc<Http>>,
+    http: Http,
     caller: RestCaller,
     body: Body,
 ) -> Result<Response, Failure> {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::{ORIGIN, SET_COOKIE};
 use axum::http::request::Parts;
@@ -32,11 +31,7 @@ struct SignIn {
 }
 
 /// Checks a password. Returns a ticket, and sets the cookie with its signature.
-pub(super) async fn begin(
-    State(http): State<Arc<Http>>,
-    parts: Parts,
-    body: Body,
-) -> Result<Response, Failure> {
+pub(super) async fn begin(http: Http, parts: Parts, body: Body) -> Result<Response, Failure> {
     // The parser's message may quote the password.
     let asked: SignIn = serde_json::from_slice(&body.0).map_err(|_| {
         Failure::error(
@@ -78,18 +73,16 @@ fn cookie(parts: &Parts, ticket: &Ticket, value: &str, seconds: u64) -> String {
 }
 
 /// Tells who is signed in, and what this user can do with each data cluster.
-pub(super) async fn describe(
-    State(http): State<Arc<Http>>,
-    KnownUser(user): KnownUser,
-) -> Response {
+pub(super) async fn describe(http: Http, KnownUser(user): KnownUser) -> Response {
     let catalog = http.dispatch.catalog();
+    let states = http.dispatch.services.gather_states().await;
     let described = |cluster: &Arc<Cluster>| {
         json!({
             "id": cluster.id.to_string(),
             "name": catalog.name_for(cluster, &user),
             "may_connect": cluster.admits(user.id),
             "may_manage": cluster.is_administered_by(&user),
-            "replicas": cluster.replicas.keys().map(|it| it.0).collect::<Vec<_>>(),
+            "replicas": Vec::from_iter(states.get(&cluster.id).into_iter().flat_map(|it| it.replicas.keys())),
         })
     };
     let visible = catalog

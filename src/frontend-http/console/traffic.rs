@@ -1,10 +1,8 @@
 //! The counters for the charts. Each node counts the reads that it answers itself, and a page
 //! may ask only its own node, so that node asks the others.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::State;
 use axum::response::Response;
 use futures::future::join_all;
 use http_body_util::BodyExt;
@@ -29,14 +27,14 @@ const WANTED: [&str; 4] = [
 
 /// Returns the lines of [`WANTED`] for each node, by node id. Nodes that do not answer are left
 /// out.
-pub(super) async fn of_all_nodes(State(http): State<Arc<Http>>, _: KnownUser) -> Response {
+pub(super) async fn of_all_nodes(http: Http, _: KnownUser) -> Response {
     let nodes: Vec<NodeId> = http.dispatch.catalog().nodes.keys().copied().collect();
     let answers = join_all(nodes.into_iter().map(|node| lines_of(&http, node))).await;
     let all: Map<String, Json> = answers.into_iter().flatten().collect();
     ok(&Json::Object(all))
 }
 
-async fn lines_of(http: &Arc<Http>, node: NodeId) -> Option<(String, Json)> {
+async fn lines_of(http: &Http, node: NodeId) -> Option<(String, Json)> {
     let asking = http
         .dispatch
         .runtime()
@@ -47,9 +45,9 @@ async fn lines_of(http: &Arc<Http>, node: NodeId) -> Option<(String, Json)> {
     Some((node.to_string(), json!(lines)))
 }
 
-async fn metrics_of(http: &Arc<Http>, node: NodeId) -> Option<String> {
+async fn metrics_of(http: &Http, node: NodeId) -> Option<String> {
     if node == http.dispatch.node() {
-        return Some(metrics::render(State(http.clone())).await);
+        return Some(metrics::render(http.clone()).await);
     }
     let request = hyper::Request::get("/metrics")
         .body(peer::body(Vec::new()))

@@ -27,6 +27,7 @@ use super::encode::RowEncoder;
 use super::error::Failure;
 
 pub(super) use definition::{RestSystemTable, describe};
+use rows::States;
 pub(super) use share::write;
 
 /// Handles a read of one of the tables.
@@ -37,28 +38,34 @@ pub(super) async fn read(
 ) -> Result<Response, Failure> {
     let view = RestSystemTable::named(table)?;
     let live = match view {
-        RestSystemTable::Jobs => rows::other_job_rows(&http.dispatch),
+        RestSystemTable::Jobs => rows::other_job_rows(&http.dispatch).await,
         RestSystemTable::Quorum => rows::quorum_rows(http).await,
         _ => Vec::new(),
     };
-    let text = answer(view, wanted, &http.dispatch.catalog(), &live)?;
+    let states = match view {
+        RestSystemTable::Clusters | RestSystemTable::Auth | RestSystemTable::Quorum => {
+            States::new()
+        }
+        _ => http.dispatch.services.gather_states().await,
+    };
+    let text = answer(view, wanted, (&http.dispatch.catalog(), &states), &live)?;
     Ok(([(CONTENT_TYPE, "application/json")], text).into_response())
 }
 
-/// Returns the rows that follow from the catalog.
-fn catalog_rows(view: RestSystemTable, catalog: &Catalog) -> Result<Vec<Row>> {
+/// Returns the rows that follow from the replicated state.
+fn catalog_rows(view: RestSystemTable, catalog: &Catalog, states: &States) -> Result<Vec<Row>> {
     Ok(match view {
         RestSystemTable::Clusters => rows::cluster_rows(catalog),
-        RestSystemTable::Endpoints => rows::endpoint_rows(catalog),
-        RestSystemTable::Tables => rows::table_rows(catalog),
-        RestSystemTable::State => rows::state_rows(catalog),
-        RestSystemTable::Transactions if rows::everything_in_sync(catalog) => Vec::new(),
+        RestSystemTable::Endpoints => rows::endpoint_rows(catalog, states),
+        RestSystemTable::Tables => rows::table_rows(catalog, states),
+        RestSystemTable::State => rows::state_rows(catalog, states),
+        RestSystemTable::Transactions if rows::everything_in_sync(states) => Vec::new(),
         RestSystemTable::Transactions => {
             return Err(Error::unsupported(
                 "listing the writes that an endpoint lacks",
             ));
         }
-        RestSystemTable::Jobs => rows::job_rows(catalog),
+        RestSystemTable::Jobs => rows::job_rows(states),
         RestSystemTable::Auth => rows::user_rows(catalog),
         RestSystemTable::Quorum => Vec::new(),
     })
@@ -68,7 +75,7 @@ fn catalog_rows(view: RestSystemTable, catalog: &Catalog) -> Result<Vec<Row>> {
 fn answer(
     view: RestSystemTable,
     wanted: &RowSelection<'_>,
-    catalog: &Catalog,
+    (catalog, states): (&Catalog, &States),
     live: &[Row],
 ) -> Result<String, Failure> {
     if wanted.is_without_selection() {
@@ -76,7 +83,7 @@ fn answer(
     }
     let (keys, columns, conditions) =
         asked(&view.table(), wanted).map_err(|error| Failure::read(&error))?;
-    let rows = catalog_rows(view, catalog).map_err(|error| Failure::read(&error))?;
+    let rows = catalog_rows(view, catalog, states).map_err(|error| Failure::read(&error))?;
     let types = columns.iter().map(|at| view.columns()[*at].1.clone());
     let encoder = RowEncoder::new(keys.iter().map(String::as_str), types);
     let mut text = String::from("{\"data\":[");

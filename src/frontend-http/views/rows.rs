@@ -1,18 +1,32 @@
 //! Creates the rows of the tables in the data cluster `pyql`. Values are in the
 //! order of the columns.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pyql_catalog::schema::{Namespace, Table};
-use pyql_catalog::{Catalog, Cluster, Node, ReplicaState, SYSTEM_CLUSTER, UserKind};
+use pyql_catalog::{Catalog, Cluster, ClusterState, Node, ReplicaState, SYSTEM_CLUSTER, UserKind};
 use pyql_dispatch::Dispatch;
 use pyql_planner::pyql;
+use pyql_types::id::ClusterId;
 use pyql_types::{Row, Value};
 use serde_json::{Value as JsonValue, json};
 
 use super::definition::{RestSystemTable, describe};
 use crate::quorum::quorum_json;
 use crate::{Http, system};
+
+/// The states of the data clusters that could be learnt.
+pub(super) type States = BTreeMap<ClusterId, Arc<ClusterState>>;
+
+fn known<'a>(
+    catalog: &'a Catalog,
+    states: &'a States,
+) -> impl Iterator<Item = (&'a Cluster, &'a ClusterState)> {
+    states
+        .values()
+        .filter_map(|state| Some((&**catalog.cluster(state.id)?, &**state)))
+}
 
 fn text(value: impl ToString) -> Value {
     Value::text(value.to_string())
@@ -56,7 +70,7 @@ pub(super) fn cluster_rows(catalog: &Catalog) -> Vec<Row> {
 
 /// Returns a row for each node, which stores the system's tables, and for each
 /// replica of a data cluster.
-pub(super) fn endpoint_rows(catalog: &Catalog) -> Vec<Row> {
+pub(super) fn endpoint_rows(catalog: &Catalog, states: &States) -> Vec<Row> {
     let system = catalog.system_cluster.map_or(Value::Null, text);
     let mut rows: Vec<Row> = Vec::new();
     for node in catalog.nodes.values() {
@@ -68,8 +82,8 @@ pub(super) fn endpoint_rows(catalog: &Catalog) -> Vec<Row> {
             system.clone(),
         ]);
     }
-    for cluster in catalog.clusters.values() {
-        for replica in cluster.replicas.values() {
+    for (cluster, state) in known(catalog, states) {
+        for replica in state.replicas.values() {
             rows.push(vec![
                 text(replica.endpoint),
                 text(&cluster.name),
@@ -82,7 +96,7 @@ pub(super) fn endpoint_rows(catalog: &Catalog) -> Vec<Row> {
     rows
 }
 
-pub(super) fn table_rows(catalog: &Catalog) -> Vec<Row> {
+pub(super) fn table_rows(catalog: &Catalog, states: &States) -> Vec<Row> {
     let row = |id: String, name: &str, database: Value, cluster: String, config: JsonValue| {
         vec![
             text(id),
@@ -108,10 +122,10 @@ pub(super) fn table_rows(catalog: &Catalog) -> Vec<Row> {
             ));
         }
     }
-    for cluster in catalog.clusters.values() {
-        for table in user_tables(cluster) {
+    for (cluster, state) in known(catalog, states) {
+        for table in user_tables(state) {
             let id = format!("{}.{}", cluster.id, table.id);
-            let config = pyql::describe(&cluster.schema, table);
+            let config = pyql::describe(&state.schema, table);
             let database = text(&cluster.name);
             rows.push(row(
                 id,
@@ -125,14 +139,14 @@ pub(super) fn table_rows(catalog: &Catalog) -> Vec<Row> {
     rows
 }
 
-fn user_tables(cluster: &Cluster) -> impl Iterator<Item = &Arc<Table>> {
+fn user_tables(cluster: &ClusterState) -> impl Iterator<Item = &Arc<Table>> {
     cluster
         .schema
         .visible_tables()
         .filter(|table| table.namespace == Namespace::Public)
 }
 
-pub(super) fn state_rows(catalog: &Catalog) -> Vec<Row> {
+pub(super) fn state_rows(catalog: &Catalog, states: &States) -> Vec<Row> {
     let row = |endpoint: String, table: &str, cluster: String, state: &str, in_sync: bool| {
         vec![
             text(format!("{endpoint}{table}")),
@@ -154,7 +168,7 @@ pub(super) fn state_rows(catalog: &Catalog) -> Vec<Row> {
             }
         }
     }
-    for cluster in catalog.clusters.values() {
+    for cluster in states.values() {
         for replica in cluster.replicas.values() {
             for table in user_tables(cluster) {
                 rows.push(row(
@@ -170,18 +184,17 @@ pub(super) fn state_rows(catalog: &Catalog) -> Vec<Row> {
     rows
 }
 
-pub(super) fn everything_in_sync(catalog: &Catalog) -> bool {
-    catalog
-        .clusters
+pub(super) fn everything_in_sync(states: &States) -> bool {
+    states
         .values()
         .flat_map(|cluster| cluster.replicas.values())
         .all(|replica| replica.state == ReplicaState::InSync)
 }
 
 /// Returns a row for each repair that is running or waiting.
-pub(super) fn job_rows(catalog: &Catalog) -> Vec<Row> {
+pub(super) fn job_rows(states: &States) -> Vec<Row> {
     let mut rows = Vec::new();
-    for cluster in catalog.clusters.values() {
+    for cluster in states.values() {
         for replica in cluster.replicas.values() {
             let status = match replica.state {
                 ReplicaState::InSync => continue,
@@ -212,19 +225,26 @@ pub(super) fn job_rows(catalog: &Catalog) -> Vec<Row> {
 }
 
 /// Returns a row for each job that is not a repair.
-pub(super) fn other_job_rows(dispatch: &Dispatch) -> Vec<Row> {
+pub(super) async fn other_job_rows(dispatch: &Dispatch) -> Vec<Row> {
     let node = dispatch
         .catalog()
         .nodes
         .get(&dispatch.node())
         .map_or(Value::Null, |it| text(&it.name));
-    let manager = dispatch.manager().into_iter();
-    let jobs = manager.flat_map(|manager| manager.jobs(&dispatch.clusters.all()));
+    let gathered = dispatch.gather().await;
+    let details = gathered
+        .clusters
+        .values()
+        .filter_map(|it| it.details.as_ref());
+    let jobs = details
+        .flat_map(|it| &it.jobs)
+        .chain(&gathered.system.jobs)
+        .cloned();
     let rows = jobs.filter(|job| job.replica.is_none()).map(|job| {
         let name = job
             .subject
-            .map_or(job.kind.to_owned(), |it| format!("{}_{it}", job.kind));
-        let recurs = ["compare", "compact_log"].contains(&job.kind);
+            .map_or(job.kind.to_string(), |it| format!("{}_{it}", job.kind));
+        let recurs = ["compare", "compact_log"].contains(&&*job.kind);
         vec![
             text(&name),
             text(&name),

@@ -4,7 +4,8 @@
 use axum::response::Response;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::Catalog;
-use pyql_log::command::Command;
+use pyql_log::command::CatalogCommand;
+use pyql_manager::admin::CatalogAdmin;
 use pyql_planner::pyql;
 use pyql_planner::pyql::{Json, Scope, WriteKind};
 use pyql_types::id::{ClusterId, UserId};
@@ -13,12 +14,14 @@ use super::rows::cluster_row;
 use super::{RestSystemTable, read_only};
 use crate::body::{Body, with_io};
 use crate::error::{Failure, ok};
+use crate::request::RestCaller;
 use crate::write::acknowledged;
 use crate::{Http, audit};
 
 /// Handles a write. Only `access` can be updated.
 pub(crate) async fn write(
     http: &Http,
+    caller: &RestCaller,
     table: &str,
     change: &WriteKind<'_>,
     body: &Body,
@@ -31,16 +34,16 @@ pub(crate) async fn write(
         WriteKind::Update | WriteKind::UpdateKey(_) => body.json_or_error()?,
         _ => return Err(read_only(table)),
     };
+    let admin = http.admin(&caller.user)?;
     let catalog = http.dispatch.catalog();
     let shared = sharing(&catalog, change, &input).map_err(|error| Failure::request(&error))?;
     for (cluster, access) in shared {
         audit::note(|| format!("shared={cluster} "));
-        http.manager()?
-            .admin
-            .set_access(cluster, access, None)
+        admin
+            .change(CatalogCommand::SetAccess { cluster, access })
             .await
             .map_err(|error| Failure::request(&error))?;
-        let offered = offer_name(http, cluster).await;
+        let offered = offer_name(http, &admin, cluster).await;
         offered.map_err(|error| Failure::request(&error))?;
     }
     let nodes: Vec<String> = catalog.nodes.values().map(|it| it.name.clone()).collect();
@@ -49,7 +52,7 @@ pub(crate) async fn write(
 
 /// Binds the name of a data cluster for the users who share it and cannot connect by that name, as
 /// an admin's GRANT does. Only admins can write here.
-async fn offer_name(http: &Http, cluster: ClusterId) -> Result<()> {
+async fn offer_name(http: &Http, admin: &CatalogAdmin, cluster: ClusterId) -> Result<()> {
     let catalog = http.dispatch.catalog();
     let Some(shared) = catalog.cluster(cluster) else {
         return Ok(());
@@ -58,8 +61,9 @@ async fn offer_name(http: &Http, cluster: ClusterId) -> Result<()> {
     if users.is_empty() {
         return Ok(());
     }
-    let command = Command::BindName { cluster, users };
-    http.dispatch.clusters.agree_everywhere(command, None).await
+    admin
+        .change(CatalogCommand::BindName { cluster, users })
+        .await
 }
 
 /// Returns the data clusters that an update of `access` selects, and the users

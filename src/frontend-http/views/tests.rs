@@ -1,9 +1,9 @@
 //! Tests of the views over a small catalog, and of sharing.
 
 use pyql_auth::password::verifier;
-use pyql_catalog::schema::Schema;
 use pyql_catalog::{
-    Cluster, EngineKind, Node, Replica, ReplicaLocation, ReplicaState, TokenKey, User, UserKind,
+    Cluster, ClusterState, EngineKind, Node, Replica, ReplicaLocation, ReplicaState, TokenKey,
+    User, UserKind,
 };
 use pyql_planner::pyql::WriteKind;
 use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId, UserId};
@@ -45,7 +45,7 @@ fn replica(number: u64, state: ReplicaState) -> Replica {
     }
 }
 
-fn catalog(last: ReplicaState) -> Catalog {
+fn catalog(last: ReplicaState) -> (Catalog, States) {
     let mut catalog = Catalog {
         token_key: Some(TokenKey(b"secret key".to_vec())),
         system_cluster: Some(ClusterId(Uuid::from_u128(99))),
@@ -66,7 +66,10 @@ fn catalog(last: ReplicaState) -> Catalog {
         memory: 0,
         replicas: 1,
         since: Index(1),
-        boot: None,
+        zone: None,
+        labels: Default::default(),
+        barred_below: 0,
+        tombstones: Vec::new(),
         version: pyql_catalog::group::Version::current(),
         is_leaving: false,
         successor: None,
@@ -82,37 +85,33 @@ fn catalog(last: ReplicaState) -> Catalog {
         guests: Default::default(),
         created: "2026-11-22".to_owned(),
         created_by: "node".to_owned(),
-        schema: Arc::new(Schema::empty()),
-        sequence_values: Default::default(),
-        replicas: replicas.into_iter().map(|it| (it.id, it)).collect(),
-        no_embedded: false,
-        settled: None,
-        skips: Default::default(),
-        skip_spans: Vec::new(),
-        undo: None,
-        skipped_versions: Vec::new(),
         created_at: Index(1),
-        last_write: Index(9),
+        placement: Default::default(),
+        group: Default::default(),
+        joined: Default::default(),
+    };
+    let state = ClusterState {
+        replicas: replicas.into_iter().map(|it| (it.id, it)).collect(),
+        ..ClusterState::empty(company.id, Index(1))
     };
     catalog.clusters.insert(company.id, Arc::new(company));
-    catalog
+    (catalog, [(state.id, Arc::new(state))].into())
 }
 
-fn shown(view: RestSystemTable, wanted: &RowSelection<'_>, catalog: &Catalog) -> JsonValue {
-    let text = answer(view, wanted, catalog, &[]).unwrap();
+fn shown(
+    view: RestSystemTable,
+    wanted: &RowSelection<'_>,
+    (catalog, states): &(Catalog, States),
+) -> JsonValue {
+    let text = answer(view, wanted, (catalog, states), &[]).unwrap();
     serde_json::from_str(&text).unwrap()
 }
 
 #[test]
 fn no_view_shows_a_secret() {
+    let (catalog, states) = catalog(ReplicaState::InSync);
     for view in RestSystemTable::ALL {
-        let text = answer(
-            view,
-            &RowSelection::All,
-            &catalog(ReplicaState::InSync),
-            &[],
-        )
-        .unwrap();
+        let text = answer(view, &RowSelection::All, (&catalog, &states), &[]).unwrap();
         for secret in ["secret", "salt", "storedkey"] {
             assert!(!text.to_lowercase().contains(secret), "{view:?}: {text}");
         }
@@ -159,7 +158,7 @@ fn views_show_what_is() {
         answer(
             RestSystemTable::Transactions,
             &RowSelection::All,
-            &catalog,
+            (&catalog.0, &catalog.1),
             &[]
         )
         .unwrap_err()
@@ -175,7 +174,7 @@ fn sharing_names_users() {
     let share = |set: JsonValue, condition: JsonValue| {
         let body = json!({"set": set, "where": condition}).to_string();
         let body = Json::parse(body.as_bytes()).unwrap();
-        sharing(&catalog, &WriteKind::Update, &body).map_err(|error| error.state().to_string())
+        sharing(&catalog.0, &WriteKind::Update, &body).map_err(|error| error.state().to_string())
     };
     let allow = |users: &[u128]| {
         let users: Vec<String> = users.iter().map(|user| id(*user)).collect();

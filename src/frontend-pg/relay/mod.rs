@@ -27,10 +27,10 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{Limits, Reservation};
 use pyql_base::msgpack;
-use pyql_frontend::leaders::leader_of;
+use pyql_dispatch::leaders::LeaderFinder;
 use pyql_frontend::waiting::ConnectionSlot;
 use pyql_peer::SessionStream;
-use pyql_types::id::NodeId;
+use pyql_types::id::{ClusterId, NodeId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -64,6 +64,7 @@ const NO_EFFECT: &str = "The statements without an answer had no effect.";
 /// A client of this node whose session is at the leader.
 pub(super) struct Relay {
     server: Arc<Server>,
+    finder: Arc<LeaderFinder>,
     client: Wire,
     standing: ClientSlot,
     reads: LocalReads,
@@ -124,18 +125,21 @@ type RelayEnd = Option<ClosedBy>;
 impl Relay {
     pub(super) fn new(
         server: &Arc<Server>,
+        cluster: Option<ClusterId>,
         mut client: Wire,
         socket: ClientSocket,
         standing: ClientSlot,
     ) -> Relay {
-        let limits = &server.serving.parts().space.limits;
+        let limits = &server.parts().space.limits;
         client.open(limits.clone());
         client.watch(socket.clone());
         let mut conversation = Conversation::default();
         conversation.journal.memory = Some(Reservation::new(&Arc::new(Limits::shared(limits))));
+        let finder = server.leaders.of(cluster);
         Relay {
             server: server.clone(),
-            reads: LocalReads::new(server.clone(), socket, &client),
+            reads: LocalReads::new(server.clone(), finder.clone(), socket, &client),
+            finder,
             client,
             standing,
             conversation: Mutex::new(conversation),
@@ -158,7 +162,7 @@ impl Relay {
     ) -> Relay {
         Relay {
             introduction: introduction.clone(),
-            leader: Some(LeaderConnection::new(&self.server, node, stream)),
+            leader: Some(LeaderConnection::new(&self.finder, node, stream)),
             ..self
         }
     }
@@ -183,6 +187,7 @@ impl Relay {
         let client = connection.session.activity().client();
         let mut relay = Relay::new(
             server,
+            conversation.state.as_ref().map(|it| it.cluster),
             connection.wire,
             socket,
             ClientSlot::Session {
@@ -250,7 +255,9 @@ impl Relay {
         let Some((ahead, question)) = conversation.take_ahead() else {
             return Ok(());
         };
-        let found = LeaderConnection::find(&self.server, &self.introduction, question, 0).await;
+        let found =
+            LeaderConnection::find(&self.server, &self.finder, &self.introduction, question, 0)
+                .await;
         let error = match (found.map(|(answer, _)| answer), ahead.into_rest()) {
             (Ok(AHEAD_IS_TRUE), Some(mut rest)) => {
                 let answered = conversation.journal.answered;
@@ -293,8 +300,14 @@ impl Relay {
             }
         }
         let cancels = conversation.journal.cancels;
-        let found =
-            LeaderConnection::find(&self.server, &self.introduction, resumption, cancels).await;
+        let found = LeaderConnection::find(
+            &self.server,
+            &self.finder,
+            &self.introduction,
+            resumption,
+            cancels,
+        )
+        .await;
         let is_harmless = is_idle
             || !conversation.may_have_committed()
             || unsent
@@ -395,7 +408,7 @@ impl Relay {
             (to, unsent),
             conversation,
             &mut self.reads,
-            &self.server,
+            (&self.server, &self.finder),
         );
         let down = async {
             loop {
@@ -434,15 +447,15 @@ impl Relay {
 }
 
 impl LeaderConnection {
-    fn new(server: &Server, node: NodeId, stream: SessionStream) -> LeaderConnection {
+    fn new(finder: &Arc<LeaderFinder>, node: NodeId, stream: SessionStream) -> LeaderConnection {
         let (from, to) = tokio::io::split(stream);
-        let serving = server.serving.clone();
+        let finder = finder.clone();
         LeaderConnection {
             from,
             to,
             received: BytesMut::new(),
             unsent: BytesMut::new(),
-            replaced: Box::pin(async move { serving.replaced(node).await }),
+            replaced: Box::pin(async move { finder.replaced(node).await }),
         }
     }
 
@@ -450,15 +463,15 @@ impl LeaderConnection {
     /// answer, too.
     async fn find(
         server: &Server,
+        finder: &Arc<LeaderFinder>,
         introduction: &Introduction,
         mut resumption: Resumption,
         cancels: u64,
     ) -> Result<(u8, LeaderConnection)> {
-        let serving = &server.serving;
-        let parts = server.serving.parts();
-        let peers = parts.peers.as_ref().ok_or_else(Error::session_lost)?;
+        let parts = server.parts();
         let introduction = Introduction {
-            reader: Some(parts.log.node()),
+            reader: Some(parts.logs.node.id()),
+            group: finder.group,
             session: introduction.session,
             client: introduction.client,
             resumes: true,
@@ -466,7 +479,8 @@ impl LeaderConnection {
         };
         let found = async {
             loop {
-                let node = leader_of(serving, resumption.state.cluster).await?;
+                let node = finder.find_node().await?;
+                let peers = parts.peers.as_ref().ok_or_else(Error::session_lost)?;
                 resumption.is_cancelled = server
                     .recent_cancels
                     .has_after(cancels, &resumption.cancel_key);
@@ -474,14 +488,15 @@ impl LeaderConnection {
                     .map_err(|error| Error::internal(error.to_string()))?;
                 let opened = tokio::select! {
                     opened = introduction::offer(peers, node, &introduction, &packet) => opened,
-                    () = serving.replaced(node) => Err(io::Error::other("it was replaced")),
+                    () = finder.replaced(node) => Err(io::Error::other("it was replaced")),
                 };
                 match opened {
                     Ok((answer, stream)) => {
-                        return Ok((answer, LeaderConnection::new(server, node, stream)));
+                        return Ok((answer, LeaderConnection::new(finder, node, stream)));
                     }
-                    Err(_) => tokio::time::sleep(RESUME_RETRY).await,
+                    Err(_) => finder.refused(node),
                 }
+                tokio::time::sleep(RESUME_RETRY).await;
             }
         };
         let found = tokio::time::timeout(RESUME_MAX, found).await;
@@ -516,14 +531,14 @@ async fn pass_up(
     (leader, unsent): (&mut WriteHalf<SessionStream>, &mut BytesMut),
     conversation: &Mutex<Conversation>,
     reads: &mut LocalReads,
-    server: &Server,
+    (server, finder): (&Server, &LeaderFinder),
 ) -> io::Result<()> {
     loop {
         let read = received.len();
         if read > 0 {
             let mut conversation = conversation.lock();
             if conversation.journal.is_answered() {
-                conversation.journal.since = server.serving.parts().log.with_state(|it| it.applied);
+                conversation.journal.since = finder.position().applied;
                 conversation.journal.cancels = server.recent_cancels.count();
             }
             if let Some(handover) = reads.hand_over(received).map_err(io::Error::other)? {

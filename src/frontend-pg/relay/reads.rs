@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use pyql_base::error::Error;
 use pyql_base::msgpack;
+use pyql_dispatch::leaders::LeaderFinder;
 use pyql_session::{ClientInfo, Session};
 use tokio_util::sync::CancellationToken;
 
@@ -28,6 +29,7 @@ use crate::wire::Wire;
 /// Answers the follower reads of one relayed client.
 pub(super) struct LocalReads {
     server: Arc<Server>,
+    finder: Arc<LeaderFinder>,
     client: ClientSocket,
     /// The termination token of the client's [`Wire`].
     terminated: CancellationToken,
@@ -46,9 +48,15 @@ pub(super) enum Tried {
 }
 
 impl LocalReads {
-    pub(super) fn new(server: Arc<Server>, client: ClientSocket, wire: &Wire) -> LocalReads {
+    pub(super) fn new(
+        server: Arc<Server>,
+        finder: Arc<LeaderFinder>,
+        client: ClientSocket,
+        wire: &Wire,
+    ) -> LocalReads {
         LocalReads {
             server,
+            finder,
             client,
             terminated: wire.terminated.clone(),
             local: None,
@@ -139,7 +147,7 @@ impl LocalReads {
     /// Opens the session for reads. Returns `None` if this node cannot answer any.
     fn open(&self, conversation: &Conversation) -> Option<LocalSession> {
         let (process, secret) = conversation.cancel_key.as_ref()?;
-        let dispatch = self.server.serving.following();
+        let dispatch = &self.finder.following()?;
         let session = Session::for_follower_reads(dispatch, conversation.state.as_ref()?)?;
         let client = self.client.clone();
         session.control().watch_client(move || client.is_gone());

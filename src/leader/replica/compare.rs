@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use pyql_catalog::{Cluster, ReplicaState};
+use pyql_catalog::{ClusterState, ReplicaState};
 use pyql_endpoint::{Fault, HashRequest, HashSubject, TableHash};
 use pyql_log::command::Command;
 use pyql_types::Row;
@@ -325,7 +325,7 @@ impl Replicas {
 }
 
 /// Whether a replica has the same state and incarnation as when it was asked.
-fn is_there(definition: &Cluster, peer: &ComparedReplica) -> bool {
+fn is_there(definition: &ClusterState, peer: &ComparedReplica) -> bool {
     let replica = definition.replicas.get(&peer.reporter.replica);
     replica.is_some_and(|replica| {
         let in_sync = replica.state == ReplicaState::InSync;

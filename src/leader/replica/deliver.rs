@@ -33,17 +33,12 @@ const IDLE_CLUSTER_TICK: Duration = Duration::from_secs(2);
 const NEWS_WAIT: Duration = Duration::from_millis(3);
 
 /// The time within which a replica that is applying a delivery must respond.
-const SILENT_MAX: Duration = Duration::from_millis(500);
+pub(super) const SILENT_MAX: Duration = Duration::from_millis(500);
 
 /// The time after which a replica that does not respond is taken out, even if
 /// no other replica is faster. If none responds, their disk is probably busy,
 /// and repairs would only make that worse.
 const SILENT_TOGETHER_MAX: Duration = Duration::from_secs(10);
-
-/// A delivery is too slow if it takes longer than this and more than
-/// [`SLOWER_MAX`] times as long as on the fastest replica.
-const SLOW_MIN: Duration = Duration::from_secs(2);
-const SLOWER_MAX: f64 = 3.0;
 
 /// The number of tries for a failing delivery. The pause in between starts at
 /// [`RETRY_WAIT`] and doubles.
@@ -83,6 +78,10 @@ impl Replicas {
                 let pause = self.idle.pause(IDLE_CLUSTER_TICK, self.runtime.now());
                 let woken = self.runtime.timeout(pause, self.idle.awake());
                 stopped.run_until_cancelled(woken).await;
+                if !self.idle.is_idle() {
+                    // Nobody has proven the leadership meanwhile, and a lease needs that.
+                    stopped.run_until_cancelled(self.confirm_lead()).await;
+                }
                 // A lease that was asked for so long ago would be over.
                 member.update(|status| status.lease_request = None);
                 continue;
@@ -127,7 +126,13 @@ impl Replicas {
         match replica.state {
             ReplicaState::InSync => self.keep_in_sync(member, &replica).await,
             ReplicaState::Quarantined => false,
-            _ if self.log.state().catalog.is_leaving(&replica.location) => false,
+            _ if self
+                .log
+                .with_cluster(|it| it.is_retiring(&replica.location))
+                == Some(true) =>
+            {
+                false
+            }
             _ => self.repair(member, &replica).await,
         }
     }
@@ -150,6 +155,9 @@ impl Replicas {
         let more = self.deliver(member, &position, replica).await;
         if member.status().position.is_some() {
             self.set_recovered(member);
+            if self.lags(member) {
+                return self.fail_permanently(member, LAGS.to_owned(), false).await;
+            }
         }
         more
     }
@@ -179,7 +187,7 @@ impl Replicas {
             return Ok(position);
         }
         if let Some(ReplicaLocation::Embedded(node)) = self.replica(member.id).map(|it| it.location)
-            && self.log.is_quiet(node)
+            && self.log.node.neighbours.is_quiet(node)
         {
             return Err(Fault::Unreachable(format!("node {node} does not answer")));
         }
@@ -366,8 +374,7 @@ impl Replicas {
     ) -> pyql_base::error::Result<(Vec<Delivery>, Index)> {
         let mut deliveries = Vec::new();
         let mut upto = after;
-        // If only chunks and entries of other data clusters were read,
-        // continue.
+        // If only chunks and entries without writes were read, continue.
         while deliveries.is_empty() && upto < target {
             let read = self
                 .log
@@ -408,6 +415,9 @@ impl Replicas {
         if !request.entries.is_empty() {
             let took = self.runtime.now().since(began);
             self.metrics.applied(member.id.0, took);
+            if applied.is_ok() {
+                self.note_duration(member, took);
+            }
         }
         applied
     }
@@ -449,63 +459,6 @@ impl Replicas {
         if let Ok(Ok(asks)) = renewed {
             member.update(|status| status.lease_request = Some(asks));
         }
-    }
-
-    /// Whether a replica that does not respond delays others: another in-sync
-    /// replica reached the index at least [`SILENT_MAX`] ago, or there is no
-    /// other. No write waits for one that is being repaired. A database that is the
-    /// only replica may need longer to respond than a file.
-    fn keeps_waiting(&self, member: &Member, upto: Index) -> bool {
-        let Some(definition) = self.definition() else {
-            return true;
-        };
-        let replica = definition.replicas.get(&member.id);
-        if replica.is_some_and(|replica| replica.state != ReplicaState::InSync) {
-            return false;
-        }
-        let now = self.runtime.now();
-        let waits = |other: &Member| {
-            let moved = other.status().progressed_at;
-            let long = moved.is_none_or(|moved| now.since(moved) >= SILENT_MAX);
-            other.applied() >= upto && long
-        };
-        let mut others = definition
-            .in_sync()
-            .filter(|replica| replica.id != member.id)
-            .filter_map(|replica| self.member(replica.id))
-            .peekable();
-        let is_file = member.endpoint.queries() == QueryMode::Run;
-        match others.peek() {
-            None => is_file,
-            Some(_) => others.any(|other| waits(&other)),
-        }
-    }
-
-    /// Whether writes wait for a replica whose delivery takes much longer than it
-    /// took on the fastest other one.
-    fn is_too_slow(&self, member: &Member, upto: Index, began: Instant) -> bool {
-        let elapsed = self.runtime.now().since(began);
-        let replica = self.replica(member.id);
-        let counts = replica.is_some_and(|replica| replica.state == ReplicaState::InSync);
-        if !counts || elapsed < SLOW_MIN {
-            return false;
-        }
-        let others = self.members();
-        let others = others.iter().filter(|other| other.id != member.id);
-        let fastest = others
-            .filter_map(|other| {
-                let status = other.status();
-                let done = status
-                    .position
-                    .filter(|position| position.applied >= upto)
-                    .is_some();
-                status
-                    .progressed_at
-                    .filter(|_| done)
-                    .map(|moved| moved.since(began))
-            })
-            .min();
-        fastest.is_some_and(|fastest| elapsed.as_secs_f64() > SLOWER_MAX * fastest.as_secs_f64())
     }
 
     fn accept(self: &Arc<Self>, member: &Member, request: &Apply, applied: ApplyResult) {
@@ -684,7 +637,7 @@ impl Replicas {
 }
 
 /// The index of the last entry in a delivery, which every replica that applies it reaches. The
-/// delivery's range may extend further over entries of other data clusters, which an idle replica
+/// delivery's range may extend further over entries without writes, which an idle replica
 /// does not pass.
 fn last_entry(request: &Apply) -> Index {
     let last = request.entries.last();
@@ -693,4 +646,5 @@ fn last_entry(request: &Apply) -> Index {
 
 const SILENT: &str = "it was silent for too long";
 const SLOW: &str = "it was much slower than the others";
+const LAGS: &str = "it is always much slower than the majority";
 const SKIPPED: &str = "it may have applied a transaction that was skipped";

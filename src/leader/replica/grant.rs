@@ -41,9 +41,9 @@ impl Replicas {
     }
 
     /// Whether the catalog of a follower has every change of users, data clusters and this schema
-    /// that was acknowledged before the call. The lease of one of its replicas proves that.
+    /// that was acknowledged before the call. Its own lease and that of a replica prove that.
     pub fn has_current_catalog(&self) -> bool {
-        self.has_applied(|position| position.schema_change)
+        self.has_applied(|position| position.schema_change) && self.log.node.lease.is_valid()
     }
 
     /// Whether a follower has applied every acknowledged entry of this data cluster to its own
@@ -155,14 +155,14 @@ impl Replicas {
         Some(withheld)
     }
 
-    /// Begins to take out a replica of a node that leaves. Returns whether it is out and has no
+    /// Begins to take out a replica of a member that retires. Returns whether it is out and has no
     /// lease. Until then it must stay in the catalog, so that any leader's writes wait for it.
     pub fn withdraw(self: &Arc<Self>, id: ReplicaId) -> bool {
         if self
             .replica(id)
             .is_some_and(|it| it.state == ReplicaState::InSync)
         {
-            self.start_taking_out(id, "its node is being removed", false);
+            self.start_taking_out(id, "the data cluster leaves its node", false);
             return false;
         }
         let is_out = self

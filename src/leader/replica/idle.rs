@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyql_base::runtime::{Instant, idle_pause};
-use pyql_catalog::Cluster;
+use pyql_catalog::ClusterState;
 use tokio::sync::watch;
 
 /// The time without use after which a data cluster is idle.
@@ -20,7 +20,7 @@ pub struct IdleState {
     /// Whether the data cluster was used since the last [`IdleState::consider`].
     is_used: AtomicBool,
     /// When the data cluster was last found in use, and its definition then.
-    last_use: Mutex<Option<(Instant, Arc<Cluster>)>>,
+    last_use: Mutex<Option<(Instant, Arc<ClusterState>)>>,
     is_idle: watch::Sender<bool>,
 }
 
@@ -35,9 +35,9 @@ impl IdleState {
 
     /// Decides whether the data cluster is idle. Any change in the log counts as a use, and so
     /// does a repair.
-    pub fn consider(&self, definition: Option<Arc<Cluster>>, now: Instant) {
+    pub fn consider(&self, definition: Option<Arc<ClusterState>>, now: Instant) {
         let is_used = self.is_used.swap(false, Ordering::Relaxed);
-        let is_sound = |it: &Arc<Cluster>| it.in_sync().count() == it.replicas.len();
+        let is_sound = |it: &Arc<ClusterState>| it.in_sync().count() == it.replicas.len();
         let mut last_use = self.last_use.lock();
         match (definition.filter(is_sound), &*last_use) {
             (Some(it), Some((at, before))) if !is_used && Arc::ptr_eq(&it, before) => {
@@ -54,11 +54,6 @@ impl IdleState {
         *self.is_idle.borrow()
     }
 
-    /// Whether the data cluster stays idle unless its definition changes.
-    pub fn is_undisturbed(&self) -> bool {
-        self.is_idle() && !self.is_used.load(Ordering::Relaxed)
-    }
-
     /// The time until the next periodic check. It starts at `usual` and grows with the idle time.
     pub(super) fn pause(&self, usual: Duration, now: Instant) -> Duration {
         let last_use = self.last_use.lock().as_ref().map_or(now, |(at, _)| *at);
@@ -66,7 +61,7 @@ impl IdleState {
     }
 
     /// Completes when the data cluster is not idle.
-    pub(super) async fn awake(&self) {
+    pub async fn awake(&self) {
         drop(self.is_idle.subscribe().wait_for(|it| !it).await);
     }
 

@@ -146,7 +146,7 @@ impl Replicas {
         let is_unchecked = self
             .replica(member.id)
             .is_some_and(|it| it.incarnation.is_none());
-        let epoch = self.log.state().catalog.epoch;
+        let epoch = self.definition().and_then(|it| it.epoch);
         let missed = epoch.filter(|it| is_unchecked && (1..it.term.0).contains(&position.term.0));
         missed.map_or(self.log.found_end(), |it| it.after)
     }
@@ -179,8 +179,10 @@ impl Replicas {
     /// applied entries that the log does not contain.
     fn note_loss(&self, member: &Member, position: &ReplicaPosition) {
         let known = member.update(|status| std::mem::replace(&mut status.lost, true));
-        let definition = self.definition();
-        let name = definition.map_or_else(String::new, |it| it.name.clone());
+        let catalog = self.log.node.catalog();
+        let name = catalog
+            .cluster(self.cluster)
+            .map_or_else(String::new, |it| it.name.clone());
         let needed = self.log.first_index().0.saturating_sub(1);
         let location = member.endpoint.location();
         let advice = match position.applied.0 > needed {

@@ -13,17 +13,16 @@ use std::time::Duration;
 use pyql_base::error::Result;
 use pyql_base::runtime::{Instant, Runtime};
 use pyql_endpoint::DeliveryAttempt;
-use pyql_log::Log;
+use pyql_log::{Log, PROOF_AGE_MAX};
 use pyql_types::id::Index;
+
+use super::idle::IdleState;
 
 /// The duration of a lease, from the time at which the replica asked for it.
 pub const LEASE: Duration = Duration::from_millis(500);
 
 /// The time after which a lease has ended by everybody's clock.
 pub const LEASE_MAX: Duration = LEASE.saturating_add(LEASE.checked_div(10).unwrap());
-
-/// The maximum age of a proof of leadership when a lease is granted.
-pub const PROOF_AGE_MAX: Duration = Duration::from_millis(150);
 
 /// The time after a proof of leadership at which all leases that depend on it have expired.
 pub(super) const AFTER_PROOF_MAX: Duration = LEASE_MAX
@@ -70,14 +69,22 @@ impl LeadershipProof {
         }
     }
 
-    /// Proves leadership at regular intervals. Never returns.
-    pub async fn prove(&self, log: Arc<Log>) {
+    /// Proves leadership at regular intervals, except while the data cluster is idle. Never returns.
+    pub async fn prove(&self, log: &Log, idle: Option<&IdleState>) {
         loop {
+            if let Some(idle) = idle.filter(|it| it.is_idle()) {
+                log.release_memory();
+                idle.awake().await;
+            }
             match log.prove_leadership().await {
                 Ok(moment) => self.note_proof(moment),
                 Err(error) => tracing::debug!(%error, "leadership not proven"),
             }
-            self.runtime.sleep(PROOF_EVERY).await;
+            // All groups of the node ask at the same moments, so that their questions share a call.
+            let late = nanoseconds(self.runtime.now()) % PROOF_EVERY.as_nanos() as u64;
+            self.runtime
+                .sleep(PROOF_EVERY - Duration::from_nanos(late))
+                .await;
         }
     }
 

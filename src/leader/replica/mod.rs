@@ -13,6 +13,7 @@ mod differences;
 mod grant;
 mod idle;
 mod incarnation;
+mod lag;
 pub mod lease;
 mod operator;
 mod outcome;
@@ -36,7 +37,7 @@ use parking_lot::Mutex;
 use pyql_base::error::Result;
 use pyql_base::metrics::{Metrics, ReadCounter};
 use pyql_base::runtime::{Instant, Runtime, TaskSet};
-use pyql_catalog::{Cluster, Replica, ReplicaState, SequenceValues, Settled};
+use pyql_catalog::{ClusterState, Replica, ReplicaState, SequenceValues, Settled};
 use pyql_endpoint::Endpoint;
 use pyql_endpoint::shared_index::SharedIndex;
 use pyql_executor::sizes::SizeEstimate;
@@ -236,9 +237,8 @@ impl Replicas {
 
     /// The current definition of the data cluster in the log; `None` if it was
     /// dropped.
-    pub fn definition(&self) -> Option<Arc<Cluster>> {
-        self.log
-            .with_state(|it| it.catalog.cluster(self.cluster).cloned())
+    pub fn definition(&self) -> Option<Arc<ClusterState>> {
+        self.log.cluster()
     }
 
     pub fn replica(&self, id: ReplicaId) -> Option<Replica> {
@@ -344,21 +344,31 @@ impl Replicas {
     /// Forgets a replica that is no longer in the catalog. If that is because the
     /// data cluster was dropped, all waiting requests end.
     async fn removed(self: &Arc<Self>, member: &Member, sequence_values: SequenceValues) {
-        if self.definition().is_none() {
+        let is_dropped = self.definition().is_none();
+        if is_dropped {
             self.abandon();
-            return member.endpoint.release(sequence_values).await;
+            member.endpoint.release(sequence_values.clone()).await;
         }
         self.members.rcu(|members| {
             let mut members = BTreeMap::clone(members);
             members.remove(&member.id);
             members
         });
+        if is_dropped {
+            return;
+        }
         self.with_results(|results| results.forget(member.id));
         // Writes no longer wait for it.
         self.compare_results();
         if !member.status().keeps_tables {
             member.endpoint.release(sequence_values).await;
         }
+    }
+
+    /// Lets the senders of a dropped data cluster release their replicas. Returns whether all have.
+    pub fn release_all(&self) -> bool {
+        self.idle.note_use();
+        self.members.load().is_empty()
     }
 
     /// Ends all waiting requests, because the data cluster was dropped.
@@ -431,7 +441,7 @@ impl Replicas {
 
     /// The in-sync replicas, and the lowest applied index of replicas that are
     /// being taken out and may still have a lease.
-    fn reporters(&self, definition: &Cluster) -> (Vec<Reporter>, Option<Index>) {
+    fn reporters(&self, definition: &ClusterState) -> (Vec<Reporter>, Option<Index>) {
         let now = self.runtime.now();
         let members = self.members.load();
         let mut reporters = Vec::with_capacity(members.len());

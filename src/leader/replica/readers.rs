@@ -3,13 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use pyql_catalog::{Cluster, Replica, ReplicaLocation, ReplicaState};
+use pyql_catalog::{ClusterState, Replica, ReplicaLocation, ReplicaState};
 use pyql_endpoint::{Endpoint, QueryMode};
 use pyql_types::id::Index;
 
 use super::lease::LEASE_MAX;
 use super::{Member, Replicas};
+
+/// The interval between checks whether all members have applied a change.
+const KNOWN_LOOK: Duration = Duration::from_millis(10);
 
 impl Member {
     /// Returns a number by which a node's own replicas are ordered, the least busy first.
@@ -25,9 +29,10 @@ impl Replicas {
     /// delivers to them. `open` returns the endpoint of a replica if this node can read it.
     pub fn follow(&self, open: impl Fn(&Replica) -> Option<Arc<dyn Endpoint>>) {
         let mut followed_at = self.followed_at.lock();
-        let catalog = self.log.with_state(|state| state.catalog.clone());
-        let is_known = *followed_at == Some(catalog.defined_at);
-        let Some(definition) = catalog.cluster(self.cluster).filter(|_| !is_known) else {
+        let Some(definition) = self
+            .definition()
+            .filter(|it| *followed_at != Some(it.defined_at))
+        else {
             return;
         };
         self.members.rcu(|members| {
@@ -48,12 +53,24 @@ impl Replicas {
                 },
             }
         }
-        *followed_at = is_complete.then_some(catalog.defined_at);
+        *followed_at = is_complete.then_some(definition.defined_at);
+    }
+
+    /// Waits until every member has applied this node's state, or can no longer answer reads.
+    pub async fn spread_definition(&self) {
+        let applied = self.log.position().applied;
+        let known = async {
+            while self.may_read_without(applied) {
+                self.runtime.sleep(KNOWN_LOOK).await;
+            }
+        };
+        // After that, all leases have ended that were granted before the change.
+        let _ = self.runtime.timeout(LEASE_MAX, known).await;
     }
 
     /// Whether some node may answer reads of its clients without knowing this entry of
     /// the log.
-    pub fn may_read_without(&self, index: Index) -> bool {
+    fn may_read_without(&self, index: Index) -> bool {
         let members = self.members.load();
         let now = self.runtime.now();
         members.values().any(|member| {
@@ -85,7 +102,7 @@ impl Replicas {
     fn is_read_by_followers(&self, member: &Member) -> bool {
         match member.endpoint.queries() {
             QueryMode::OnItsNode => true,
-            QueryMode::FetchRows => self.log.with_state(|it| it.catalog.nodes.len() > 1),
+            QueryMode::FetchRows => self.log.node.with_catalog(|it| it.nodes.len() > 1),
             QueryMode::Run | QueryMode::Refuse => false,
         }
     }
@@ -95,7 +112,10 @@ impl Replicas {
     /// follower does.
     pub(super) fn log_to_know(&self, member: &Member, applied: Index) -> Index {
         match member.endpoint.queries() {
-            QueryMode::FetchRows => self.log.with_state(|it| it.catalog.defined_at).min(applied),
+            QueryMode::FetchRows => self
+                .log
+                .with_cluster(|it| it.defined_at.min(applied))
+                .unwrap_or(applied),
             _ => applied,
         }
     }
@@ -117,7 +137,7 @@ impl Replicas {
     }
 
     /// Whether the leader may send queries to this replica when it is in sync.
-    pub fn answers_queries(&self, definition: &Cluster, member: &Member) -> bool {
+    pub fn answers_queries(&self, definition: &ClusterState, member: &Member) -> bool {
         let runs = |replica: &Replica| {
             let members = self.members.load();
             let other = members.get(&replica.id);
@@ -134,7 +154,7 @@ impl Replicas {
     }
 
     /// The least busy of this node's in-sync replicas that have a weight. The first one wins a tie.
-    pub fn least_busy(&self, definition: &Cluster) -> Option<Arc<Member>> {
+    pub fn least_busy(&self, definition: &ClusterState) -> Option<Arc<Member>> {
         let members = self.members.load();
         let weighted = definition.in_sync().filter(|replica| replica.weight > 0);
         let served = weighted.filter_map(|it| Some((members.get(&it.id)?, it.weight)));

@@ -272,6 +272,7 @@ impl Replicas {
             // No other replica was seen at the same index. That may change with
             // the next entry or delivery.
             None => Ok(false),
+            Some(true) if !succeeds && self.lags(member) => Ok(false),
             Some(true) if !succeeds && !self.rows_agree(member)? => Ok(false),
             Some(true) => Ok(self.put_back(member, &now).await),
         }
@@ -317,7 +318,7 @@ impl Replicas {
     /// all replicas in sync are on missing nodes, and nothing suggests that this one is wrong.
     /// Otherwise the loss of one node could stop the data cluster.
     fn may_succeed_the_others(&self, member: &Member, replica: &Replica) -> bool {
-        let missing = self.log.missing();
+        let missing = self.log.node.neighbours.missing();
         let status = member.status();
         let is_missing = |it: &Replica| matches!(it.location, ReplicaLocation::Embedded(node) if missing.contains_key(&node));
         let is_suspect = status.must_copy

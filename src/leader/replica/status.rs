@@ -4,6 +4,7 @@ use pyql_base::runtime::Instant;
 use pyql_endpoint::{ReplicaPosition, Stamp};
 use pyql_types::id::{Incarnation, Index, ReplicaId, TransactionId};
 
+use super::lag::Lag;
 use super::progress::RepairProgress;
 
 /// What this node knows of a replica.
@@ -59,6 +60,8 @@ pub struct ReplicaStatus {
     pub row_check: RowCheck,
     /// The number of successive copies that failed or had wrong rows.
     pub failed_copies: u32,
+    /// Whether its deliveries are always slow.
+    pub lag: Lag,
 }
 
 /// The comparison of a replica's rows with those of the replicas in sync.

@@ -37,6 +37,49 @@ fn slow_and_silent_replicas_leave_and_come_back() {
     }
 }
 
+#[test]
+fn a_replica_that_is_always_slow_stays_out_until_it_keeps_up() {
+    let slow = InjectedFaults {
+        slow: Duration::from_millis(450),
+        ..InjectedFaults::default()
+    };
+    simulate(3, async |bench| {
+        // Now and then is not always.
+        for round in 0..40 {
+            let is_slow = round % 8 != 0;
+            bench.fakes[1].ill(if is_slow {
+                slow
+            } else {
+                InjectedFaults::default()
+            });
+            bench.write().await;
+            assert_eq!(bench.states(), [ReplicaState::InSync; 3]);
+        }
+        for _ in 0..8 {
+            bench.write().await;
+        }
+        for _ in 0..100 {
+            assert!(bench.write().await.0 < Duration::from_millis(100));
+            assert_ne!(bench.states()[1], ReplicaState::InSync);
+            bench.settle().await;
+        }
+        bench.fakes[1].ill(InjectedFaults::default());
+        for _ in 0..4 {
+            bench.write().await;
+            bench.settle().await;
+        }
+        assert_eq!(bench.states(), [ReplicaState::InSync; 3]);
+    });
+    // A majority that is slow sets the pace.
+    simulate(3, async |bench| {
+        bench.fakes[1..].iter().for_each(|fake| fake.ill(slow));
+        for _ in 0..40 {
+            bench.write().await;
+            assert_eq!(bench.states(), [ReplicaState::InSync; 3]);
+        }
+    });
+}
+
 /// All replicas fall silent when the disk that they share is busy.
 #[test]
 fn replicas_that_are_silent_together_stay() {
@@ -340,7 +383,7 @@ fn leases_are_for_those_the_log_has_in_sync() {
         });
         let opened = bench.replicas.leadership.as_ref().unwrap().opened_at;
         let expiry = bench.replicas.lease_expiry(never).await;
-        let longest = lease::LEASE + lease::PROOF_AGE_MAX;
+        let longest = lease::LEASE + pyql_log::PROOF_AGE_MAX;
         assert_eq!(expiry, opened + longest.mul_f64(1.1));
     });
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use pyql_types::id::{Boot, ClusterId, Index, NodeId, TransactionId};
+use pyql_types::id::{Boot, Index, NodeId, TransactionId};
 use pyql_types::idempotency::{IdempotencyRecord, Relayed};
 use serde::{Deserialize, Serialize};
 
@@ -18,13 +18,8 @@ const REQUESTS_MAX: usize = 65_536;
 /// The maximum total size of the results in a set of idempotency records.
 const BYTES_MAX: usize = 16 << 20;
 
-/// The memory limit for the request ids of all data clusters, and the overhead of each id. Above
-/// the limit, the data cluster that uses the most evicts its oldest.
-const ALL_REQUESTS_BYTES_MAX: usize = 48 << 20;
-const REQUEST_BYTES: usize = 256;
-
-/// The memory limit for the recent notifications of all data clusters.
-const ALL_NOTIFICATIONS_BYTES_MAX: usize = 8 << 20;
+/// The memory that a record takes beside its results.
+const RECORD_BYTES: usize = 256;
 
 /// The placeholder transaction id of an entry that changes the catalog. No node has the id 0.
 const NO_TRANSACTION: TransactionId = TransactionId {
@@ -51,8 +46,8 @@ impl LoggedRecord {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct IdempotencyTable {
     sessions: RecentRecords<u64>,
-    clients: BTreeMap<ClusterId, RecentRecords<u128>>,
-    signals: BTreeMap<ClusterId, Signals>,
+    clients: RecentRecords<u128>,
+    pub(crate) signals: Signals,
 }
 
 /// The newest idempotency records by their keys.
@@ -66,8 +61,8 @@ struct RecentRecords<K: Ord> {
 }
 
 impl IdempotencyTable {
-    pub(crate) fn of_client(&self, cluster: ClusterId, request: u128) -> Option<LoggedRecord> {
-        self.clients.get(&cluster)?.by_key.get(&request).cloned()
+    pub(crate) fn of_client(&self, request: u128) -> Option<LoggedRecord> {
+        self.clients.by_key.get(&request).cloned()
     }
 
     /// The last idempotency record of a session; `None` if it is unknown whether it has one after
@@ -77,17 +72,8 @@ impl IdempotencyTable {
         (found.is_some() || since >= self.sessions.forgotten).then_some(found)
     }
 
-    pub(crate) fn with_signals<T>(
-        &self,
-        cluster: ClusterId,
-        read: impl FnOnce(&Signals) -> T,
-    ) -> T {
-        read(self.signals.get(&cluster).unwrap_or(&Signals::default()))
-    }
-
     pub(super) fn note(
         &mut self,
-        cluster: ClusterId,
         index: Index,
         transaction: TransactionId,
         record: &Arc<IdempotencyRecord>,
@@ -97,35 +83,18 @@ impl IdempotencyTable {
             transaction,
             record: record.clone(),
         };
-        if record.signal.is_some() || record.phase.is_some() {
-            let signals = self.signals.entry(cluster).or_default();
-            if let Some(signal) = &record.signal {
-                signals.note(index, transaction, signal);
-            }
-            if let Some(phase) = &record.phase {
-                signals.prepared.note(index, transaction, phase);
-            }
-            while let Some(largest) = largest_beyond(
-                &mut self.signals,
-                Signals::bytes,
-                ALL_NOTIFICATIONS_BYTES_MAX,
-            ) && largest.forget_oldest()
-            {}
+        if let Some(signal) = &record.signal {
+            self.signals.note(index, transaction, signal);
+        }
+        if let Some(phase) = &record.phase {
+            self.signals.prepared.note(index, transaction, phase);
         }
         if let Some(relayed) = record.relayed {
             self.sessions
                 .insert(relayed.session, logged(), SESSIONS_MAX);
         }
         if let Some(request) = record.client {
-            self.clients
-                .entry(cluster)
-                .or_default()
-                .insert(request, logged(), REQUESTS_MAX);
-            let bytes = |kept: &RecentRecords<u128>| kept.bytes + kept.by_key.len() * REQUEST_BYTES;
-            while let Some(largest) =
-                largest_beyond(&mut self.clients, bytes, ALL_REQUESTS_BYTES_MAX)
-                && largest.forget_oldest()
-            {}
+            self.clients.insert(request, logged(), REQUESTS_MAX);
         }
     }
 
@@ -142,39 +111,42 @@ impl IdempotencyTable {
     }
 
     /// Frees the request id of a transaction that has no effect.
-    pub(super) fn note_skipped(&mut self, cluster: ClusterId, transaction: TransactionId) {
-        if let Some(signals) = self.signals.get_mut(&cluster) {
-            signals.note_skipped(transaction);
-        }
-        if let Some(clients) = self.clients.get_mut(&cluster)
-            && let Some((key, _)) = clients
-                .by_key
-                .iter()
-                .find(|(_, it)| it.transaction == transaction)
-        {
-            clients.remove(*key);
+    pub(super) fn note_skipped(&mut self, transaction: TransactionId) {
+        self.signals.note_skipped(transaction);
+        let mut records = self.clients.by_key.iter();
+        if let Some((key, _)) = records.find(|(_, it)| it.transaction == transaction) {
+            self.clients.remove(*key);
         }
     }
 
-    pub(super) fn retain(&mut self, exists: impl Fn(&ClusterId) -> bool) {
-        self.signals.retain(|cluster, _| exists(cluster));
-        self.clients.retain(|cluster, _| exists(cluster));
+    /// The approximate memory of the records and notifications.
+    pub(crate) fn bytes(&self) -> usize {
+        self.sessions.memory() + self.clients.memory() + self.signals.bytes()
     }
-}
 
-/// Returns the state of the data cluster that uses the most bytes, if the total exceeds `limit`.
-fn largest_beyond<T>(
-    all: &mut BTreeMap<ClusterId, T>,
-    bytes: impl Fn(&T) -> usize,
-    limit: usize,
-) -> Option<&mut T> {
-    if all.values().map(&bytes).sum::<usize>() <= limit {
-        return None;
+    /// Evicts the oldest records of the largest kind until all take at most this much memory.
+    pub(crate) fn shrink_to(&mut self, bytes: usize) {
+        while self.bytes() > bytes {
+            let records = self.sessions.memory().max(self.clients.memory());
+            let has_shrunk = if self.signals.bytes() > records {
+                self.signals.forget_oldest()
+            } else if self.sessions.memory() == records {
+                self.sessions.forget_oldest()
+            } else {
+                self.clients.forget_oldest()
+            };
+            if !has_shrunk {
+                return;
+            }
+        }
     }
-    all.values_mut().max_by_key(|kept| bytes(kept))
 }
 
 impl<K: Ord + Copy> RecentRecords<K> {
+    fn memory(&self) -> usize {
+        self.bytes + self.by_key.len() * RECORD_BYTES
+    }
+
     fn insert(&mut self, key: K, logged: LoggedRecord, count_max: usize) {
         let index = logged.index;
         self.bytes += logged.record.bytes();
@@ -226,7 +198,6 @@ mod tests {
                 number,
             };
             records.note(
-                ClusterId(uuid::Uuid::nil()),
                 Index(2 + number),
                 id,
                 &Arc::new(IdempotencyRecord::of_statement(relayed, None, &[])),

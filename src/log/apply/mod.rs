@@ -5,12 +5,11 @@
 //! command that the state does not allow is refused in its [`Answer`] and
 //! changes nothing; applying never fails.
 
-mod directory;
+mod catalog;
 mod idempotency;
-mod nodes;
 mod prepared;
 mod recent;
-mod roles;
+mod replicas;
 mod signals;
 
 use std::collections::BTreeMap;
@@ -20,31 +19,36 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
-use pyql_catalog::{Catalog, Cluster, SchemaUndo, Settled};
+use pyql_catalog::{Catalog, ClusterState, SchemaUndo, Settled};
 use pyql_types::chunk::ChunkRef;
 use pyql_types::id::{
     Boot, ClusterId, Index, NodeId, ObjectId, SchemaVersion, Term, TransactionId,
 };
 use serde::{Deserialize, Serialize};
 
+pub use self::catalog::preview;
+use self::catalog::{CatalogMachine, no_cluster};
 pub(super) use self::idempotency::IdempotencyTable;
 pub use self::idempotency::LoggedRecord;
 use self::recent::{Duplication, RecentTransactions};
 pub use self::signals::Signals;
 use super::command::{Answer, Batch, ChunkEntry, ChunkList, Command, SchemaEntry};
 
-/// The number of reverted schema versions that are stored for each data
-/// cluster. Entries that were written with such a version follow it closely.
+/// The number of reverted schema versions that are stored.
+/// Entries that were written with such a version follow it closely.
 const SKIPPED_VERSIONS_MAX: usize = 64;
 
 /// The number of index ranges from a skipped transaction to its [`Command::Skip`] that are stored
 /// for each data cluster.
 const SKIP_SPANS_MAX: usize = 64;
 
-/// An immutable snapshot of the replicated state on a node.
+/// An immutable snapshot of the replicated state of one group on a node.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ReplicatedState {
-    pub catalog: Arc<Catalog>,
+    /// It is empty except in the system group; see [`crate::LocalNode::catalog`].
+    pub(crate) catalog: Arc<Catalog>,
+    /// `None` in the system group, and before the data cluster is founded.
+    pub cluster: Option<Arc<ClusterState>>,
     /// The index of the last applied entry, and its term.
     pub applied: Index,
     pub term: Term,
@@ -68,7 +72,8 @@ pub struct FencingEntry {
 /// entries.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct CommandMachine {
-    catalog: Arc<Catalog>,
+    system: CatalogMachine,
+    cluster: Option<Arc<ClusterState>>,
     applied: Index,
     term: Term,
     fencing_entry: Option<FencingEntry>,
@@ -83,22 +88,6 @@ pub(super) struct CommandMachine {
     /// For entries above the truncation index, the transactions that were duplicates or refused.
     ineffective: BTreeMap<Index, Vec<TransactionId>>,
     truncation_index: Index,
-}
-
-/// Returns the catalog as it would be after commands about roles, or the error with which the log
-/// would refuse them.
-pub fn preview<'a>(
-    catalog: Arc<Catalog>,
-    commands: impl IntoIterator<Item = &'a Command>,
-) -> Result<Arc<Catalog>> {
-    let mut machine = CommandMachine {
-        catalog,
-        ..CommandMachine::default()
-    };
-    for command in commands {
-        machine.directory(Index(0), command)?;
-    }
-    Ok(machine.catalog)
 }
 
 impl CommandMachine {
@@ -125,6 +114,7 @@ impl CommandMachine {
             Some(command) if fencing_index.is_some() && fencing_index != newest => {
                 Err(self.refuse_late(index, command))
             }
+            Some(Command::Catalog(change)) => Ok(self.system.apply(index, change)),
             Some(Command::Batch(batch)) => Ok(self.batch(index, batch)),
             Some(Command::Chunk(chunk)) => self.chunk(index, chunk),
             Some(Command::Abandon(of)) => {
@@ -156,7 +146,9 @@ impl CommandMachine {
                 self.raise_truncation_index(*truncation_index);
                 Ok(Answer::default())
             }
-            Some(other) => self.directory(index, other),
+            Some(other) => self
+                .change_replicas(index, other)
+                .map(|()| Answer::default()),
         };
         self.recent.advance(index);
         result.unwrap_or_else(|error| Answer::refuse(&error))
@@ -165,7 +157,8 @@ impl CommandMachine {
     /// The part of the state that other modules use.
     pub(super) fn state(&self) -> ReplicatedState {
         ReplicatedState {
-            catalog: self.catalog.clone(),
+            catalog: self.system.catalog.clone(),
+            cluster: self.cluster.clone(),
             applied: self.applied,
             term: self.term,
             fencing_entry: self.fencing_entry,
@@ -182,12 +175,11 @@ impl CommandMachine {
             Some(Command::Schema(entry)) => entry.cluster,
             _ => return skipped,
         };
-        let skips = self.catalog.cluster(cluster).map(|cluster| &cluster.skips);
+        let skips = self.cluster(cluster).ok().map(|cluster| &cluster.skips);
         if let Some(ids) = skips.and_then(|skips| skips.get(&index)) {
             skipped.extend(ids);
         }
-        if let (Some(Command::Batch(batch)), Some(cluster)) =
-            (command, self.catalog.cluster(cluster))
+        if let (Some(Command::Batch(batch)), Some(cluster)) = (command, &self.cluster)
             && cluster.skipped_versions.contains(&batch.schema)
         {
             skipped.extend(batch.transactions.iter().map(|it| it.id));
@@ -200,7 +192,7 @@ impl CommandMachine {
         let Some(Command::Schema(entry)) = command else {
             return false;
         };
-        let cluster = self.catalog.cluster(entry.cluster);
+        let cluster = self.cluster.as_ref();
         let skipped = cluster.and_then(|cluster| cluster.skips.get(&index));
         skipped.is_some_and(|skipped| skipped.contains(&entry.id))
     }
@@ -209,9 +201,12 @@ impl CommandMachine {
         self.fencing_entry = Some(entry);
         // The transactions of these chunks ended with the previous sequencer.
         self.parts.clear();
-        let catalog = Arc::make_mut(&mut self.catalog);
-        if let Some(node) = catalog.nodes.get_mut(&entry.node) {
-            node.boot = Some(entry.boot);
+    }
+
+    /// Records that an entry has changed more of the state than the positions of writes.
+    fn note_definition(&mut self, index: Index) {
+        if let Some(cluster) = &mut self.cluster {
+            Arc::make_mut(cluster).defined_at = index;
         }
     }
 
@@ -245,8 +240,7 @@ impl CommandMachine {
         }
         for (position, record) in &batch.idempotency_records {
             if let Some(id) = ids.get(*position).filter(|id| !skipped.contains(id)) {
-                self.idempotency_records
-                    .note(batch.cluster, index, *id, record);
+                self.idempotency_records.note(index, *id, record);
             }
         }
         if !skipped.is_empty() {
@@ -327,8 +321,7 @@ impl CommandMachine {
             Ok(schema) => {
                 self.recent.note(entry.id, index);
                 for (_, record) in &entry.idempotency_records {
-                    self.idempotency_records
-                        .note(entry.cluster, index, entry.id, record);
+                    self.idempotency_records.note(index, entry.id, record);
                 }
                 self.complete(index, entry.chunks.as_ref());
                 if let Some(cluster) = self.cluster_mut(entry.cluster) {
@@ -372,7 +365,7 @@ impl CommandMachine {
             return Err(Error::internal("only an earlier entry can be skipped"));
         }
         self.cluster(cluster)?;
-        self.idempotency_records.note_skipped(cluster, transaction);
+        self.idempotency_records.note_skipped(transaction);
         let above = at > self.truncation_index;
         let span = at..self.applied;
         if let (Some(cluster), true) = (self.cluster_mut(cluster), above) {
@@ -413,27 +406,17 @@ impl CommandMachine {
             "only applied entries are removed"
         );
         self.truncation_index = truncation_index;
-        self.idempotency_records
-            .retain(|id| self.catalog.clusters.contains_key(id));
         let next = Index(truncation_index.0 + 1);
         self.ineffective = self.ineffective.split_off(&next);
         self.completed = self.completed.split_off(&next);
-        let stale: Vec<ClusterId> = self
-            .catalog
-            .clusters
-            .values()
-            .filter(|cluster| {
-                let undo = cluster.undo.iter().map(|undo| &undo.index);
-                undo.chain(cluster.skips.keys())
-                    .any(|index| *index <= truncation_index)
-            })
-            .map(|cluster| cluster.id)
-            .collect();
-        for id in stale {
-            if let Some(cluster) = self.cluster_mut(id) {
-                cluster.skips = cluster.skips.split_off(&next);
-                cluster.undo.take_if(|undo| undo.index <= truncation_index);
-            }
+        let is_stale = |cluster: &&mut Arc<ClusterState>| {
+            let undo = cluster.undo.iter().map(|undo| &undo.index);
+            undo.chain(cluster.skips.keys())
+                .any(|index| *index <= truncation_index)
+        };
+        if let Some(cluster) = self.cluster.as_mut().filter(is_stale).map(Arc::make_mut) {
+            cluster.skips = cluster.skips.split_off(&next);
+            cluster.undo.take_if(|undo| undo.index <= truncation_index);
         }
     }
 
@@ -448,24 +431,25 @@ impl CommandMachine {
         Answer {
             repeated: which(Duplication::Before),
             forgotten: which(Duplication::Forgotten),
-            refused: None,
+            ..Answer::default()
         }
     }
 
-    fn cluster(&self, id: ClusterId) -> Result<&Arc<Cluster>> {
-        self.catalog.cluster(id).ok_or_else(no_cluster)
+    fn cluster(&self, id: ClusterId) -> Result<&Arc<ClusterState>> {
+        let cluster = self.cluster.as_ref().filter(|it| it.id == id);
+        cluster.ok_or_else(no_cluster)
     }
 
-    /// Returns a data cluster for modification. If a reader still has the last snapshot, this
-    /// copies the top level of the catalog and the fields of the data cluster, but never a schema.
-    fn cluster_mut(&mut self, id: ClusterId) -> Option<&mut Cluster> {
-        let catalog = Arc::make_mut(&mut self.catalog);
-        catalog.clusters.get_mut(&id).map(Arc::make_mut)
+    /// Returns the data cluster for modification. If a reader still has the last snapshot, this
+    /// copies its fields, but never a schema.
+    fn cluster_mut(&mut self, id: ClusterId) -> Option<&mut ClusterState> {
+        let cluster = self.cluster.as_mut().filter(|it| it.id == id);
+        cluster.map(Arc::make_mut)
     }
 }
 
 /// Removes the sequence values of the sequences that an entry drops. `next` is the schema after it.
-fn remove_dropped_sequences(cluster: &mut Cluster, entry: &SchemaEntry, next: &Schema) {
+fn remove_dropped_sequences(cluster: &mut ClusterState, entry: &SchemaEntry, next: &Schema) {
     let is_kept = |id: &ObjectId| next.sequences.contains_key(id);
     let Some(touched) = cluster.schema.touched_by(&entry.all_changes()) else {
         return cluster.sequence_values.retain(|id, _| is_kept(id));
@@ -476,7 +460,7 @@ fn remove_dropped_sequences(cluster: &mut Cluster, entry: &SchemaEntry, next: &S
 }
 
 /// Stores a running checksum that replicas agreed on, if it is newer.
-fn store_agreed_checksum(cluster: &mut Cluster, settled: Option<Settled>) {
+fn store_agreed_checksum(cluster: &mut ClusterState, settled: Option<Settled>) {
     if let Some(new) = settled
         && cluster.settled.is_none_or(|old| old.index < new.index)
     {
@@ -496,7 +480,7 @@ fn store_skip_span(spans: &mut Vec<Range<Index>>, span: Range<Index>) {
 
 /// Reverts a schema change. The schema gets a new version number, so that plans
 /// for the reverted version cannot be mistaken for plans for this one.
-fn revert_schema_change(cluster: &mut Cluster, at: Index, transaction: TransactionId) {
+fn revert_schema_change(cluster: &mut ClusterState, at: Index, transaction: TransactionId) {
     let is_it = |undo: &mut SchemaUndo| undo.index == at && undo.transaction == transaction;
     let Some(undo) = cluster.undo.take_if(is_it) else {
         return;
@@ -518,13 +502,6 @@ fn revert_schema_change(cluster: &mut Cluster, at: Index, transaction: Transacti
         .len()
         .saturating_sub(SKIPPED_VERSIONS_MAX);
     cluster.skipped_versions.drain(..surplus);
-}
-
-fn no_cluster() -> Error {
-    Error::new(
-        SqlState::INVALID_CATALOG_NAME,
-        "the database does not exist",
-    )
 }
 
 fn leader_has_changed() -> Error {

@@ -2,53 +2,20 @@
 //! snapshots.
 
 use proptest::prelude::*;
-use pyql_catalog::{ReplicaLocation, ReplicaState, SequenceValue, UserKind};
-use pyql_types::id::{Incarnation, ObjectId, ReplicaId, SchemaVersion, UserId};
+use pyql_catalog::placement::{Assignment, MemberId, MemberRole};
+use pyql_catalog::{ReplicaState, SequenceValue};
+use pyql_types::id::{Incarnation, ObjectId, ReplicaId, SchemaVersion};
 
 use super::*;
 use crate::codec;
 
 const CLUSTER: ClusterId = ClusterId(uuid::Uuid::from_u128(100));
-const OWNER: UserId = user(1);
-
-const fn user(number: u128) -> UserId {
-    UserId(uuid::Uuid::from_u128(number))
-}
 
 fn id(number: u64) -> TransactionId {
     TransactionId {
         node: NodeId(1),
         boot: Boot(7),
         number,
-    }
-}
-
-fn create_user(number: u128, name: &str, email: Option<&str>) -> Command {
-    Command::CreateUser {
-        id: user(number),
-        service: user(number + 1000),
-        name: name.to_owned(),
-        email: email.map(str::to_owned),
-        kind: UserKind::User,
-        verifier: None,
-        options: Default::default(),
-    }
-}
-
-fn create_cluster(number: u128, name: &str, owner: UserId) -> Command {
-    let replica = |it: u128| {
-        (
-            uuid::Uuid::from_u128(it),
-            ReplicaLocation::Embedded(NodeId(1)),
-        )
-    };
-    Command::CreateCluster {
-        id: ClusterId(uuid::Uuid::from_u128(number)),
-        name: name.to_owned(),
-        owner,
-        created: "2026-01-01".to_owned(),
-        created_by: "one".to_owned(),
-        replicas: (0..3).map(replica).collect(),
     }
 }
 
@@ -88,13 +55,27 @@ fn write(batch: Batch) -> Command {
 struct Run(CommandMachine);
 
 impl Run {
-    /// Creates a user and a data cluster with three replicas, by entries 1 and
-    /// 2.
+    /// Founds a data cluster with three replicas, by entry 2.
     fn ready() -> Run {
         let mut run = Run::default();
-        assert_eq!(run.apply(&create_user(1, "owner", None)), Answer::default());
-        let made = run.apply(&create_cluster(100, "company", OWNER));
-        assert_eq!(made, Answer::default());
+        run.0.apply(Index(1), Term(1), None, None);
+        let replica = |it: u64| (ReplicaId(it), uuid::Uuid::from_u128(it.into()), NodeId(1));
+        let found = Command::Found {
+            cluster: CLUSTER,
+            replicas: (0..3).map(replica).collect(),
+            assignment: Assignment {
+                version: Index(1),
+                members: [(
+                    MemberId {
+                        node: NodeId(1),
+                        number: 1,
+                    },
+                    MemberRole::Voter,
+                )]
+                .into(),
+            },
+        };
+        assert_eq!(run.apply(&found), Answer::default());
         run
     }
 
@@ -104,14 +85,14 @@ impl Run {
     }
 
     fn refusal(&mut self, command: &Command) -> String {
-        let before = self.0.state().catalog;
+        let before = self.0.state().cluster;
         let answer = self.apply(command);
-        assert_eq!(self.0.state().catalog, before, "a refusal changes nothing");
+        assert_eq!(self.0.state().cluster, before, "a refusal changes nothing");
         let (state, _) = answer.refused.expect("it is refused");
         String::from_utf8_lossy(&state).into_owned()
     }
 
-    fn cluster(&self) -> Arc<Cluster> {
+    fn cluster(&self) -> Arc<ClusterState> {
         self.0.cluster(CLUSTER).expect("it was made").clone()
     }
 
@@ -121,85 +102,12 @@ impl Run {
 }
 
 #[test]
-fn names_of_users_and_clusters_are_unique() {
-    let mut run = Run::ready();
-    let taken = create_user(2, "owner", None);
-    assert_eq!(run.refusal(&taken), "42710");
-    let other = create_user(2, "other", Some("a@b"));
-    assert_eq!(run.apply(&other), Answer::default());
-    assert_eq!(run.refusal(&create_user(3, "third", Some("a@b"))), "42710");
-    assert_eq!(run.refusal(&create_user(1, "fourth", None)), "42710");
-    assert_eq!(run.refusal(&create_cluster(101, "company", OWNER)), "42P04");
-    assert_eq!(run.refusal(&create_cluster(101, "pyql", OWNER)), "42P04");
-    assert_eq!(run.refusal(&create_cluster(101, "x", user(9))), "42704");
-    let theirs = create_cluster(101, "company", user(2));
-    assert_eq!(run.apply(&theirs), Answer::default());
-    let services = run.0.catalog.users.values();
-    let parents: Vec<_> = services.filter_map(|it| it.parent).collect();
-    assert_eq!(parents, [user(1), user(2)]);
-    assert_eq!(run.refusal(&Command::DropUser { id: user(2) }), "2BP01");
-    let gone = Command::DropCluster {
-        id: ClusterId(uuid::Uuid::from_u128(101)),
-    };
-    assert_eq!(run.apply(&gone), Answer::default());
-    assert_eq!(run.refusal(&gone), "3D000");
-    let shared = Command::SetAccess {
-        cluster: CLUSTER,
-        access: vec![user(2)],
-    };
-    run.apply(&shared);
-    assert_eq!(run.cluster().access, [user(2)]);
-    run.apply(&Command::DropUser { id: user(2) });
-    assert_eq!(run.cluster().access, []);
-    assert_eq!(run.0.catalog.users.len(), 2);
-}
-
-#[test]
-fn clusters_change_their_owners_and_names() {
-    let mut run = Run::ready();
-    run.apply(&create_user(2, "other", None));
-    run.apply(&create_cluster(101, "shop", OWNER));
-    run.apply(&create_cluster(102, "shop", user(2)));
-    let other = ClusterId(uuid::Uuid::from_u128(101));
-    let rename = |id, name: &str| Command::RenameCluster {
-        id,
-        name: name.to_owned(),
-    };
-    let give = |clusters: &[ClusterId], owner| Command::SetOwner {
-        clusters: clusters.to_vec(),
-        owner,
-    };
-    assert_eq!(run.refusal(&rename(other, "company")), "42P04");
-    assert_eq!(run.refusal(&rename(other, "pyql")), "42P04");
-    // The first could move, the second clashes: neither does.
-    assert_eq!(run.refusal(&give(&[CLUSTER, other], user(2))), "42P04");
-    assert_eq!(run.refusal(&give(&[CLUSTER], user(9))), "42704");
-    assert_eq!(run.apply(&rename(other, "store")), Answer::default());
-    let access = vec![user(2)];
-    run.apply(&Command::SetAccess {
-        cluster: CLUSTER,
-        access,
-    });
-    let moved = run.apply(&give(&[CLUSTER, other], user(2)));
-    assert_eq!(moved, Answer::default());
-    assert_eq!(run.cluster().owner, user(2));
-    assert_eq!(run.cluster().access, []);
-    let rename = |name: &str| Command::RenameUser {
-        id: OWNER,
-        name: name.to_owned(),
-    };
-    assert_eq!(run.refusal(&rename("other")), "42710");
-    assert_eq!(run.apply(&rename("new")), Answer::default());
-    assert_eq!(run.0.catalog.users[&OWNER].name, "new");
-}
-
-#[test]
 fn a_new_cluster_has_its_embedded_replicas_in_sync() {
     let run = Run::ready();
     let cluster = run.cluster();
     assert_eq!(cluster.in_sync().count(), 3);
     assert_eq!(cluster.created_at, Index(2));
-    assert_eq!(run.0.catalog.next_replica, 3);
+    assert_eq!(cluster.next_replica, 3);
 }
 
 #[test]
@@ -304,7 +212,7 @@ fn sequence_values_and_settled_checksums_are_stored() {
     assert_eq!(cluster.settled, settled(3));
     // The snapshot of a reader does not change, and it shares the schema with
     // the next one.
-    let old = held.catalog.cluster(CLUSTER).expect("it was made").clone();
+    let old = held.cluster.expect("it was made");
     assert_eq!(
         old.sequence_values.get(&ObjectId(1)),
         Some(&sequence_value(5))
@@ -556,42 +464,22 @@ fn commands_of_an_earlier_sequencer_have_no_effect() {
     };
     assert_eq!(under(&mut run, &write(batch(&[1]))).0, Ok(()));
     run.apply(&open(2));
-    let before = run.0.catalog.clone();
-    let late = [write(batch(&[2])), create_user(50, "late", None), part(3)];
+    let before = run.0.cluster.clone();
+    let late = [
+        write(batch(&[2])),
+        replica(0, ReplicaState::OutOfSync),
+        part(3),
+    ];
     for command in &late {
         let (result, index) = under(&mut run, command);
         assert_eq!(result, Err(SqlState::SERIALIZATION_FAILURE));
         let skipped = run.0.skipped(index, Some(command));
         assert_eq!(skipped.is_empty(), !matches!(command, Command::Batch(_)));
     }
-    assert_eq!(run.0.catalog, before);
+    assert_eq!(run.0.cluster, before);
     assert!(run.0.parts.is_empty());
     // The same transaction may be sent again.
     assert_eq!(run.apply(&late[0]), Answer::default());
-}
-
-#[test]
-fn node_ids_and_names_are_unique() {
-    let add = |number, name: &str, address: &str| Command::AddNode {
-        id: NodeId(number),
-        name: name.to_owned(),
-        address: address.to_owned(),
-        peer: None,
-        memory: 0,
-        replicas: 1,
-        version: pyql_catalog::group::Version::current(),
-    };
-    let mut run = Run::default();
-    run.apply(&add(1, "one", "a:1"));
-    run.apply(&Command::Fence {
-        node: NodeId(1),
-        boot: Boot(3),
-    });
-    assert_eq!(run.refusal(&add(1, "two", "a:1")), "42710");
-    assert_eq!(run.refusal(&add(2, "one", "a:1")), "42710");
-    assert_eq!(run.apply(&add(1, "one", "a:2")), Answer::default());
-    let node = run.0.catalog.nodes[&NodeId(1)].clone();
-    assert_eq!((node.address.as_str(), node.boot), ("a:2", Some(Boot(3))));
 }
 
 fn any_command() -> impl Strategy<Value = Command> {
@@ -602,9 +490,6 @@ fn any_command() -> impl Strategy<Value = Command> {
         1 => (0..6u64).prop_map(|number| Command::Abandon(id(number))),
         1 => (0..6u64, prop::collection::vec(0..60u64, 1..3))
             .prop_map(|(number, parts)| last(number, &parts)),
-        1 => (1..5u128).prop_map(|it| create_user(it, &format!("u{it}"), None)),
-        1 => (100..103u128, 1..5u128)
-            .prop_map(|(it, owner)| create_cluster(it, &format!("c{it}"), user(owner))),
         1 => (0..60u64, 0..40u64).prop_map(|(index, number)| Command::Skip {
             cluster: CLUSTER,
             index: Index(index),
@@ -634,10 +519,7 @@ proptest! {
                 restored = Run(codec::decode(&bytes).expect("it was just encoded"));
             }
             prop_assert_eq!(straight.apply(command), restored.apply(command));
-            let clusters = restored.0.catalog.clusters.values();
-            for cluster in clusters {
-                prop_assert!(cluster.in_sync().count() > 0);
-            }
+            prop_assert!(restored.cluster().in_sync().count() > 0);
         }
         prop_assert_eq!(straight.0, restored.0);
     }

@@ -2,8 +2,11 @@
 //!
 //! It uses WAL with `synchronous=FULL`: a commit is on disk when it returns.
 //! The writer does not run checkpoints; see [`super::writer`].
+//!
+//! It holds the logs of all groups of which the node is a member. Each has a [`Slot`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
@@ -16,7 +19,7 @@ use crate::codec;
 const APPLICATION_ID: i32 = 0x7079_716c;
 
 /// `PRAGMA user_version`: the version of the table layout.
-const LAYOUT_VERSION: i32 = 1;
+const LAYOUT_VERSION: i32 = 2;
 
 /// The time limit for waiting for other connections of this process (the
 /// checkpointer).
@@ -33,7 +36,39 @@ const WAL_BYTES_KEPT: u64 = 32 << 20;
 /// count pages).
 const CACHE_KIB: i32 = -8192;
 
-/// One change of the database. All changes of a job are in one transaction.
+/// The number of bits for the index in the key of an entry. The other bits are its slot.
+const INDEX_BITS: u32 = 44;
+const INDEX_MAX: u64 = (1 << INDEX_BITS) - 1;
+
+/// The number under which this node stores the log of one group. Keys of entries begin with it, so
+/// that one tree without an index holds all logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Slot(pub(super) u32);
+
+impl Slot {
+    /// The slot of the system group, which also has the values of the whole file.
+    pub(super) const SYSTEM: Slot = Slot(0);
+    pub(super) const LAST: Slot = Slot((i64::MAX >> INDEX_BITS) as u32);
+
+    fn key(self, index: u64) -> i64 {
+        i64::from(self.0) << INDEX_BITS | index.min(INDEX_MAX) as i64
+    }
+}
+
+fn index_of(key: i64) -> u64 {
+    key as u64 & INDEX_MAX
+}
+
+/// The changes of one transaction.
+pub(super) struct FileChanges<C> {
+    pub(super) changes: C,
+    /// Entries to delete.
+    pub(super) removed: Option<(Slot, Range<u64>)>,
+    /// The [progress](super::LogProgress) of the file after the transaction.
+    pub(super) progress: u64,
+}
+
+/// One change of a slot. All changes of a job are in one transaction.
 #[derive(Debug)]
 pub(super) enum StoreChange {
     Put {
@@ -52,6 +87,8 @@ pub(super) enum StoreChange {
         meta: Vec<u8>,
         state: Vec<u8>,
     },
+    /// Removes all but the entries, which are deleted in steps.
+    Forget,
 }
 
 /// Single values that are stored beside the entries.
@@ -65,6 +102,12 @@ pub(super) enum MetaKey {
     First,
     /// The last known progress of the other nodes.
     Witness,
+    /// The progress of the file, unless an entry has a later one.
+    Progress,
+    /// The member to which the slot belongs.
+    Member,
+    /// The highest number of a member that this node has ever created.
+    LastMember,
 }
 
 impl MetaKey {
@@ -76,6 +119,9 @@ impl MetaKey {
             MetaKey::Purged => "purged",
             MetaKey::First => "first",
             MetaKey::Witness => "witness",
+            MetaKey::Progress => "progress",
+            MetaKey::Member => "member",
+            MetaKey::LastMember => "last member",
         }
     }
 }
@@ -134,10 +180,11 @@ fn connect(path: &Path, extra: OpenFlags) -> Result<Connection, String> {
 fn create(connection: &Connection) -> rusqlite::Result<()> {
     connection.execute_batch(&format!(
         "BEGIN IMMEDIATE;
-         CREATE TABLE entries (idx INTEGER PRIMARY KEY, data BLOB NOT NULL);
-         CREATE TABLE meta (name TEXT PRIMARY KEY, data BLOB NOT NULL) WITHOUT ROWID;
-         CREATE TABLE snapshot (
-             id INTEGER PRIMARY KEY CHECK (id = 1), meta BLOB NOT NULL, state BLOB NOT NULL);
+         CREATE TABLE entries (
+             idx INTEGER PRIMARY KEY, progress INTEGER NOT NULL, data BLOB NOT NULL);
+         CREATE TABLE meta (
+             slot INTEGER, name TEXT, data BLOB NOT NULL, PRIMARY KEY (slot, name)) WITHOUT ROWID;
+         CREATE TABLE snapshot (slot INTEGER PRIMARY KEY, meta BLOB NOT NULL, state BLOB NOT NULL);
          PRAGMA application_id = {APPLICATION_ID};
          PRAGMA user_version = {LAYOUT_VERSION};
          COMMIT;"
@@ -148,13 +195,12 @@ fn create(connection: &Connection) -> rusqlite::Result<()> {
 /// longer needed, in one transaction.
 pub(super) fn write<'a>(
     connection: &Connection,
-    changes: impl Iterator<Item = &'a StoreChange> + Clone,
-    removed: Option<(u64, u64)>,
+    transaction: &FileChanges<impl Iterator<Item = (Slot, &'a StoreChange)> + Clone>,
 ) -> rusqlite::Result<()> {
     for _ in 0..WRITES_MAX {
         let losses = wal_index::losses();
         connection.prepare_cached("BEGIN IMMEDIATE")?.execute([])?;
-        let made = apply_changes(connection, changes.clone(), removed);
+        let made = apply_changes(connection, transaction);
         if wal_index::losses() != losses {
             // It relied on an incomplete index. An error may have ended it.
             let _ = connection.execute_batch("ROLLBACK");
@@ -181,34 +227,57 @@ pub(super) fn write<'a>(
 
 fn apply_changes<'a>(
     connection: &Connection,
-    changes: impl Iterator<Item = &'a StoreChange>,
-    removed: Option<(u64, u64)>,
+    transaction: &FileChanges<impl Iterator<Item = (Slot, &'a StoreChange)> + Clone>,
 ) -> rusqlite::Result<()> {
-    for change in changes {
-        apply_change(connection, change)?;
+    let progress = transaction.progress;
+    let mut only_appends = transaction.removed.is_none();
+    for (slot, change) in transaction.changes.clone() {
+        only_appends &= matches!(change, StoreChange::Put { .. });
+        apply_change(connection, slot, change, progress)?;
     }
-    if let Some((from, end)) = removed {
+    if let Some((slot, removed)) = &transaction.removed {
         connection
             .prepare_cached("DELETE FROM entries WHERE idx >= ?1 AND idx < ?2")?
-            .execute(params![from as i64, end as i64])?;
+            .execute([slot.key(removed.start), slot.key(removed.end)])?;
+    }
+    // Entries carry the progress, so that the usual transaction changes no further page.
+    if !only_appends {
+        let bytes = codec::encode(&progress)
+            .map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.to_string().into()))?;
+        let key = MetaKey::Progress;
+        apply_change(
+            connection,
+            Slot::SYSTEM,
+            &StoreChange::Meta { key, bytes },
+            progress,
+        )?;
     }
     Ok(())
 }
 
-fn apply_change(connection: &Connection, change: &StoreChange) -> rusqlite::Result<()> {
+fn apply_change(
+    connection: &Connection,
+    slot: Slot,
+    change: &StoreChange,
+    progress: u64,
+) -> rusqlite::Result<()> {
     match change {
         StoreChange::Put { index, bytes } => connection
-            .prepare_cached("INSERT OR REPLACE INTO entries (idx, data) VALUES (?1, ?2)")?
-            .execute(params![*index as i64, bytes])?,
+            .prepare_cached("INSERT OR REPLACE INTO entries VALUES (?1, ?2, ?3)")?
+            .execute(params![slot.key(*index), progress as i64, bytes])?,
         StoreChange::Meta { key, bytes } => connection
-            .prepare_cached("INSERT OR REPLACE INTO meta (name, data) VALUES (?1, ?2)")?
-            .execute(params![key.name(), bytes])?,
+            .prepare_cached("INSERT OR REPLACE INTO meta VALUES (?1, ?2, ?3)")?
+            .execute(params![slot.0, key.name(), bytes])?,
         StoreChange::Truncate { since } => connection
-            .prepare_cached("DELETE FROM entries WHERE idx >= ?1")?
-            .execute(params![*since as i64])?,
+            .prepare_cached("DELETE FROM entries WHERE idx BETWEEN ?1 AND ?2")?
+            .execute([slot.key(*since), slot.key(INDEX_MAX)])?,
         StoreChange::Snapshot { meta, state } => connection
-            .prepare_cached("INSERT OR REPLACE INTO snapshot (id, meta, state) VALUES (1, ?1, ?2)")?
-            .execute(params![meta, state])?,
+            .prepare_cached("INSERT OR REPLACE INTO snapshot VALUES (?1, ?2, ?3)")?
+            .execute(params![slot.0, meta, state])?,
+        StoreChange::Forget => {
+            connection.execute("DELETE FROM meta WHERE slot = ?1", [slot.0])?;
+            connection.execute("DELETE FROM snapshot WHERE slot = ?1", [slot.0])?
+        }
     };
     Ok(())
 }
@@ -216,13 +285,14 @@ fn apply_change(connection: &Connection, change: &StoreChange) -> rusqlite::Resu
 /// Reads a single value. The codec verifies its checksum.
 pub(super) fn meta<T: serde::de::DeserializeOwned>(
     connection: &Connection,
+    slot: Slot,
     key: MetaKey,
 ) -> Result<Option<T>, String> {
     let bytes: Option<Vec<u8>> = connection
-        .prepare_cached("SELECT data FROM meta WHERE name = ?1")
+        .prepare_cached("SELECT data FROM meta WHERE slot = ?1 AND name = ?2")
         .and_then(|mut statement| {
             statement
-                .query_row([key.name()], |row| row.get(0))
+                .query_row(params![slot.0, key.name()], |row| row.get(0))
                 .optional()
         })
         .map_err(|error| format!("the log's {} cannot be read: {error}", key.name()))?;
@@ -232,36 +302,56 @@ pub(super) fn meta<T: serde::de::DeserializeOwned>(
         .map_err(|error| format!("the log's {} cannot be read: {error}", key.name()))
 }
 
-/// The first and last index stored, if any.
-pub(super) fn range(connection: &Connection) -> Result<Option<(u64, u64)>, String> {
-    let ends: (Option<i64>, Option<i64>) = connection
-        .query_row(
-            "SELECT (SELECT min(idx) FROM entries), (SELECT max(idx) FROM entries)",
-            [],
-            |row| Ok((row.get(0)?, row.get(1)?)),
-        )
-        .map_err(|error| format!("the log cannot be read: {error}"))?;
-    match ends {
-        (Some(first), Some(last)) => match (u64::try_from(first), u64::try_from(last)) {
-            (Ok(first), Ok(last)) => Ok(Some((first, last))),
-            _ => Err("the log holds an entry with a negative index".to_owned()),
-        },
-        _ => Ok(None),
+/// The slots that have values or entries.
+pub(super) fn slots(connection: &Connection) -> rusqlite::Result<BTreeSet<Slot>> {
+    let mut described = connection.prepare("SELECT DISTINCT slot FROM meta")?;
+    let described = described.query_map([], |row| row.get(0).map(Slot))?;
+    let mut slots = described.collect::<rusqlite::Result<BTreeSet<Slot>>>()?;
+    let mut first_after = connection.prepare("SELECT min(idx) FROM entries WHERE idx > ?1")?;
+    let mut after = -1;
+    while let Some(key) = first_after.query_row([after], |row| row.get::<_, Option<i64>>(0))? {
+        let slot = Slot((key >> INDEX_BITS) as u32);
+        slots.insert(slot);
+        after = slot.key(INDEX_MAX);
     }
+    Ok(slots)
+}
+
+/// The first and last index stored, if any.
+pub(super) fn range(connection: &Connection, slot: Slot) -> Result<Option<(u64, u64)>, String> {
+    let ends = "SELECT (SELECT min(idx) FROM entries WHERE idx BETWEEN ?1 AND ?2),
+                       (SELECT max(idx) FROM entries WHERE idx BETWEEN ?1 AND ?2)";
+    let keys = [slot.key(0), slot.key(INDEX_MAX)];
+    let (first, last): (Option<i64>, Option<i64>) = connection
+        .prepare_cached(ends)
+        .and_then(|mut ends| ends.query_row(keys, |row| Ok((row.get(0)?, row.get(1)?))))
+        .map_err(|error| format!("the log cannot be read: {error}"))?;
+    Ok(first.map(index_of).zip(last.map(index_of)))
+}
+
+/// The progress of the file when an entry was written.
+pub(super) fn progress_at(
+    connection: &Connection,
+    slot: Slot,
+    index: u64,
+) -> rusqlite::Result<u64> {
+    connection
+        .prepare_cached("SELECT progress FROM entries WHERE idx = ?1")?
+        .query_row([slot.key(index)], |row| row.get(0))
+        .map(i64::unsigned_abs)
 }
 
 /// Reads the stored bytes of entries `from..=to`, up to `limit` bytes but at
 /// least one entry.
 pub(super) fn entries(
     connection: &Connection,
-    from: u64,
-    to: u64,
+    slot: Slot,
+    (from, to): (u64, u64),
     limit: usize,
 ) -> rusqlite::Result<BTreeMap<u64, Vec<u8>>> {
     let mut statement = connection
         .prepare_cached("SELECT idx, data FROM entries WHERE idx BETWEEN ?1 AND ?2 ORDER BY idx")?;
-    let to = i64::try_from(to).unwrap_or(i64::MAX);
-    let mut rows = statement.query(params![from as i64, to])?;
+    let mut rows = statement.query([slot.key(from), slot.key(to)])?;
     let mut found = BTreeMap::new();
     let mut size = 0;
     while let Some(row) = rows.next()? {
@@ -270,7 +360,7 @@ pub(super) fn entries(
         if size > limit && !found.is_empty() {
             break;
         }
-        found.insert(row.get::<_, i64>(0)? as u64, bytes);
+        found.insert(index_of(row.get(0)?), bytes);
     }
     Ok(found)
 }
@@ -279,38 +369,49 @@ pub(super) fn entries(
 /// only the lengths of the entries.
 pub(super) fn bytes_after(
     connection: &Connection,
+    slot: Slot,
     bytes: u64,
     entries: u64,
 ) -> rusqlite::Result<u64> {
-    let mut statement = connection
-        .prepare_cached("SELECT idx, length(data) FROM entries ORDER BY idx DESC LIMIT ?1")?;
-    let mut rows = statement.query([i64::try_from(entries).unwrap_or(i64::MAX)])?;
+    let mut statement = connection.prepare_cached(
+        "SELECT idx, length(data) FROM entries WHERE idx BETWEEN ?1 AND ?2
+         ORDER BY idx DESC LIMIT ?3",
+    )?;
+    let entries = i64::try_from(entries).unwrap_or(i64::MAX);
+    let mut rows = statement.query([slot.key(0), slot.key(INDEX_MAX), entries])?;
     let mut sum = 0_u64;
     while let Some(row) = rows.next()? {
         let length: i64 = row.get(1)?;
         sum = sum.saturating_add(length.unsigned_abs());
         if sum > bytes {
-            return Ok(row.get::<_, i64>(0)? as u64);
+            return Ok(index_of(row.get(0)?));
         }
     }
     Ok(0)
 }
 
 /// The size of these entries in bytes.
-pub(super) fn size(connection: &Connection, from: u64, to: u64) -> rusqlite::Result<u64> {
+pub(super) fn size(
+    connection: &Connection,
+    slot: Slot,
+    from: u64,
+    to: u64,
+) -> rusqlite::Result<u64> {
     let sum = "SELECT coalesce(sum(length(data)), 0) FROM entries WHERE idx BETWEEN ?1 AND ?2";
-    let to = i64::try_from(to).unwrap_or(i64::MAX);
     connection
         .prepare_cached(sum)?
-        .query_row(params![from as i64, to], |row| row.get::<_, i64>(0))
+        .query_row([slot.key(from), slot.key(to)], |row| row.get::<_, i64>(0))
         .map(i64::unsigned_abs)
 }
 
 /// The metadata and state of the stored snapshot.
-pub(super) fn snapshot(connection: &Connection) -> rusqlite::Result<Option<(Vec<u8>, Vec<u8>)>> {
+pub(super) fn snapshot(
+    connection: &Connection,
+    slot: Slot,
+) -> rusqlite::Result<Option<(Vec<u8>, Vec<u8>)>> {
     connection
-        .prepare_cached("SELECT meta, state FROM snapshot WHERE id = 1")?
-        .query_row([], |row| Ok((row.get(0)?, row.get(1)?)))
+        .prepare_cached("SELECT meta, state FROM snapshot WHERE slot = ?1")?
+        .query_row([slot.0], |row| Ok((row.get(0)?, row.get(1)?)))
         .optional()
 }
 

@@ -1,5 +1,5 @@
-//! The durable log: entries, vote, committed and purged positions, and the
-//! snapshot.
+//! The durable log of one group: entries, vote, committed and purged positions, and the
+//! snapshot. The logs of all groups share one [`LogFile`].
 //!
 //! Entries that openraft has purged remain readable for replication senders until the
 //! log's own truncation index passes them. Then they are deleted, a few at a time. The
@@ -11,73 +11,47 @@
 //! file.
 
 mod database;
+mod file;
 mod openraft_storage;
-mod progress;
 mod tail;
 mod writer;
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use pyql_base::runtime::{DirectoryLock, Disk, Runtime, Worker};
 use pyql_vfs::wal_index::reading;
 use rusqlite::Connection;
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
-use self::database::{MetaKey, StoreChange};
-pub(super) use self::progress::LogProgress;
+use self::database::{MetaKey, Slot, StoreChange};
+pub(super) use self::file::{Identity, LogFile, LogProgress, StoredMember, exists};
+use self::file::{encode, meta};
 use self::tail::Tail;
-use self::writer::{JobCompletion, Removal, WriteJob};
 use super::codec;
-use super::disk_space::DiskSpace;
 use super::raft::{Entry, LogId, SnapshotMeta, Vote};
-
-/// The name of the database in the log's directory.
-const FILE: &str = "log.db";
 
 /// The stored committed position is at most this many entries, and one append,
 /// behind.
 const COMMITTED_LAG: u64 = 64;
-
-/// Whether a directory contains a log; an empty file does not count. The
-/// database is not opened for this, since that would delete the files beside
-/// it.
-pub(super) fn exists(disk: &Disk, directory: &Path) -> bool {
-    disk.length(&directory.join(FILE)).is_ok_and(|it| it > 0)
-}
-
-/// The identity of a log: its group and its node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Identity {
-    pub(super) group: uuid::Uuid,
-    pub(super) node: u64,
-}
 
 /// A handle to the log on disk. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Store(Arc<StoreInner>);
 
 struct StoreInner {
-    runtime: Runtime,
-    writer: Worker<WriteJob>,
-    reader: Arc<Mutex<Connection>>,
+    file: LogFile,
+    slot: Slot,
     tail: Arc<Mutex<Tail>>,
     marks: Mutex<LogPositions>,
-    progress: Arc<Mutex<LogProgress>>,
+    /// The vote that is on disk.
+    vote: watch::Sender<Option<Vote>>,
     /// The index of the last appended entry, on disk or not.
     appended: watch::Sender<u64>,
-    removal: Arc<Removal>,
-    room: Arc<DiskSpace>,
 }
 
 /// The positions of the log.
 #[derive(Clone, Debug)]
 struct LogPositions {
-    vote: Option<Vote>,
     committed: Option<LogId>,
     /// The committed index that is stored on disk.
     committed_stored: u64,
@@ -93,6 +67,10 @@ struct LogPositions {
     /// The index after the last entry, purged or not. All entries from `first`
     /// on exist.
     end: u64,
+    /// The entries before this one are deleted, or about to be.
+    removed_before: u64,
+    /// openraft does not wait for a snapshot that is being built, whose slot may be reused by then.
+    is_closed: bool,
 }
 
 impl LogPositions {
@@ -104,72 +82,39 @@ impl LogPositions {
 }
 
 impl Store {
-    /// Opens the log in a directory, or creates one. `identity` receives the
-    /// stored identity, if there is one, and returns the identity to use.
-    pub(super) async fn open(
-        runtime: &Runtime,
-        directory: &Path,
-        identity: impl FnOnce(Option<Identity>) -> Result<Identity, String> + Send + 'static,
-    ) -> Result<(Store, Identity), String> {
-        let directory = directory.to_owned();
-        let inner = runtime.clone();
-        let disk = runtime.disk();
-        let location = directory.clone();
-        let opened = runtime.blocking(move || open(&inner, &directory, identity));
-        let opened = opened.await?;
-        let removal = Arc::new(Removal {
-            next: AtomicU64::new(opened.stored_first),
-            end: AtomicU64::new(0),
-        });
-        let files = [opened.path.clone(), opened.path.with_extension("db-wal")];
-        let room = Arc::new(DiskSpace::new(disk, location, files));
-        let writer = writer::start(
-            runtime,
-            opened.path,
-            opened.connection,
-            (removal.clone(), room.clone()),
-            opened.lock,
-        )?;
-        let last = opened.marks.last.map_or(0, |id| id.index);
-        let voted = opened.marks.vote.map(LogProgress::of_vote);
-        let progress = voted.max(opened.marks.last.map(LogProgress::of_entry));
+    /// Opens the log of the member with this number, which is 0 in the system group.
+    pub(super) async fn open(file: &LogFile, number: u64) -> Result<Store, String> {
+        let slot = file.slot_of(number)?;
+        let load = move |connection: &Connection| {
+            let vote = database::meta(connection, slot, MetaKey::Vote)?;
+            load(connection, slot).map(|marks| (marks, vote))
+        };
+        let (marks, vote) = file.read_checked(load).await?;
+        let last = marks.last.map_or(0, |id| id.index);
         let store = Store(Arc::new(StoreInner {
-            progress: Arc::new(Mutex::new(progress.unwrap_or_default())),
-            runtime: runtime.clone(),
-            writer,
-            reader: Arc::new(Mutex::new(opened.reader)),
-            tail: Arc::new(Mutex::new(Tail::new(last))),
-            marks: Mutex::new(opened.marks),
+            tail: Arc::new(Mutex::new(file.new_tail(last))),
+            file: file.clone(),
+            slot,
+            marks: Mutex::new(marks),
+            vote: watch::Sender::new(vote),
             appended: watch::Sender::new(last),
-            removal,
-            room,
         }));
         store.0.update_removal();
-        Ok((store, opened.identity))
+        Ok(store)
     }
 
-    /// The position up to which the log is durable.
-    pub(super) fn progress(&self) -> LogProgress {
-        *self.0.progress.lock()
+    /// The vote that is on disk.
+    pub(super) fn vote(&self) -> Option<Vote> {
+        *self.0.vote.borrow()
     }
 
-    /// Reads what [`Store::save_witness`] has stored.
-    pub(super) async fn witness<T: DeserializeOwned + Send + 'static>(
-        &self,
-    ) -> Result<Option<T>, String> {
-        let reader = self.0.reader.clone();
-        let read = move || database::meta(&reader.lock(), MetaKey::Witness);
-        self.0.runtime.blocking(read).await
+    pub(super) fn watch_vote(&self) -> watch::Receiver<Option<Vote>> {
+        self.0.vote.subscribe()
     }
 
-    /// Stores what this node remembers of the progress of others.
-    pub(super) async fn save_witness<T: Serialize + Sync>(&self, record: &T) -> Result<(), String> {
-        self.write(vec![meta(MetaKey::Witness, record)?]).await
-    }
-
-    /// The free space on the log's disk.
-    pub(super) fn room(&self) -> &Arc<DiskSpace> {
-        &self.0.room
+    /// Frees the memory of the entries that are on disk.
+    pub(super) fn release_memory(&self) {
+        self.0.tail.lock().release();
     }
 
     /// The index of the first entry that is kept for replication senders.
@@ -180,6 +125,11 @@ impl Store {
     /// The index after the last entry, purged by openraft or not.
     pub(super) fn end(&self) -> u64 {
         self.0.marks.lock().end
+    }
+
+    /// The last entry, purged or not.
+    pub(super) fn last(&self) -> Option<LogId> {
+        self.0.marks.lock().last
     }
 
     /// The last entry that is known to be committed.
@@ -232,9 +182,9 @@ impl Store {
     }
 
     async fn stored(&self, from: u64, to: u64, limit: usize) -> Result<Vec<Entry>, String> {
-        let reader = self.0.reader.clone();
-        let read = move || -> Result<Vec<Entry>, String> {
-            let rows = reading(|| database::entries(&reader.lock(), from, to, limit))
+        let slot = self.0.slot;
+        let read = move |connection: &Connection| {
+            let rows = reading(|| database::entries(connection, slot, (from, to), limit))
                 .map_err(|error| format!("the log cannot be read: {error}"))?;
             let mut entries = Vec::with_capacity(rows.len());
             for (expected, (index, bytes)) in (from..).zip(rows) {
@@ -248,24 +198,21 @@ impl Store {
             }
             Ok(entries)
         };
-        self.0.runtime.blocking(read).await
+        self.0.file.read_checked(read).await
     }
 
     /// The last index after which the entries take at most this many bytes.
     pub(super) async fn bytes_after(&self, bytes: u64, entries: u64) -> Result<u64, String> {
-        let reader = self.0.reader.clone();
-        let read = move || reading(|| database::bytes_after(&reader.lock(), bytes, entries));
-        let found = self.0.runtime.blocking(read).await;
-        found.map_err(|error| format!("the log cannot be read: {error}"))
+        let slot = self.0.slot;
+        let read = move |it: &Connection| database::bytes_after(it, slot, bytes, entries);
+        self.0.file.read(read).await
     }
 
     /// The size in bytes of the entries up to `to`.
     pub(super) async fn size_up_to(&self, to: u64) -> Result<u64, String> {
-        let reader = self.0.reader.clone();
-        let from = self.first();
-        let read = move || reading(|| database::size(&reader.lock(), from, to));
-        let found = self.0.runtime.blocking(read).await;
-        found.map_err(|error| format!("the log cannot be read: {error}"))
+        let (slot, from) = (self.0.slot, self.first());
+        let read = move |it: &Connection| database::size(it, slot, from, to);
+        self.0.file.read(read).await
     }
 
     /// The index of the last appended entry, as it changes. The entry may still
@@ -286,8 +233,8 @@ impl Store {
         if let Some(entry) = recent.and_then(|entries| entries.into_iter().next()) {
             return Ok(entry);
         }
-        let stored = reading(|| database::entries(&self.0.reader.lock(), index, index, 0))
-            .map_err(|error| format!("the log cannot be read: {error}"))?;
+        let read = |it: &Connection| database::entries(it, self.0.slot, (index, index), 0);
+        let stored = self.0.file.read_now(read)?;
         match stored.get(&index) {
             Some(bytes) => decode_entry(index, bytes),
             None => Err(format!("the log has lost entry {index}")),
@@ -353,10 +300,9 @@ impl Store {
 
     /// The metadata and the encoded state of the stored snapshot.
     pub(super) async fn snapshot(&self) -> Result<Option<(SnapshotMeta, Vec<u8>)>, String> {
-        let reader = self.0.reader.clone();
-        let read = move || reading(|| database::snapshot(&reader.lock()));
-        let found = self.0.runtime.blocking(read).await;
-        match found.map_err(|error| format!("the snapshot cannot be read: {error}"))? {
+        let slot = self.0.slot;
+        let read = move |it: &Connection| database::snapshot(it, slot);
+        match self.0.file.read(read).await? {
             Some((meta, state)) => {
                 let meta = codec::decode(&meta)
                     .map_err(|error| format!("the snapshot cannot be read: {error}"))?;
@@ -366,7 +312,7 @@ impl Store {
         }
     }
 
-    /// Finishes queued writes and closes the writer. Later writes fail.
+    /// Stores the committed position, so that the next start can apply all entries by itself.
     pub(super) async fn close(&self) {
         let moved = {
             let marks = self.0.marks.lock();
@@ -376,23 +322,19 @@ impl Store {
         if let Some(committed) = moved
             && let Ok(change) = meta(MetaKey::Committed, &committed)
         {
-            let changes = vec![change];
-            let done = JobCompletion::Nobody;
-            let _ = self.0.writer.send(WriteJob { changes, done });
+            // After a failure the next leader commits the entries again.
+            let _ = self.write(vec![change]).await;
         }
-        self.0.writer.close(&self.0.runtime).await;
+        self.0.marks.lock().is_closed = true;
     }
 
     /// Writes changes and waits until they are on disk.
     async fn write(&self, changes: Vec<StoreChange>) -> Result<(), String> {
-        let (reply, written) = oneshot::channel();
-        let done = JobCompletion::Reply(reply);
-        let closed = || "the log is closed".to_owned();
-        self.0
-            .writer
-            .send(WriteJob { changes, done })
-            .map_err(|_| closed())?;
-        written.await.map_err(|_| closed())?
+        let written = match &*self.0.marks.lock() {
+            marks if marks.is_closed => return Err("the member is closed".to_owned()),
+            _ => self.0.file.write(self.0.slot, changes),
+        };
+        written.await
     }
 }
 
@@ -400,69 +342,27 @@ impl StoreInner {
     /// Allows the deletion of entries that neither openraft nor replication senders
     /// need.
     fn update_removal(&self) {
-        let marks = self.marks.lock();
+        let mut marks = self.marks.lock();
         let end = marks
             .purged
             .map_or(0, |purged| marks.first.min(purged.index + 1));
-        self.removal.end.store(end, Ordering::Release);
+        if end > marks.removed_before && !marks.is_closed {
+            let from = std::mem::replace(&mut marks.removed_before, end);
+            self.file.remove_entries(self.slot, from..end);
+        }
     }
-}
-
-/// The result of opening the database.
-struct OpenedDatabase {
-    path: PathBuf,
-    connection: Connection,
-    reader: Connection,
-    identity: Identity,
-    marks: LogPositions,
-    /// The first entry on disk. Entries before the positions in `marks` are
-    /// still to be deleted.
-    stored_first: u64,
-    lock: DirectoryLock,
-}
-
-fn open(
-    runtime: &Runtime,
-    directory: &Path,
-    identity: impl FnOnce(Option<Identity>) -> Result<Identity, String>,
-) -> Result<OpenedDatabase, String> {
-    let disk = runtime.disk();
-    let failed = |error: std::io::Error| format!("the log cannot be opened: {error}");
-    disk.create_directory(directory).map_err(failed)?;
-    let lock = disk.lock(directory).map_err(failed)?;
-    let path = directory.join(FILE);
-    let connection = database::open(&path)?;
-    let reader = database::connect_existing(&path)?;
-    let stored: Option<Identity> = database::meta(&connection, MetaKey::Identity)?;
-    let identity = identity(stored)?;
-    if stored.is_none() {
-        let change = meta(MetaKey::Identity, &identity)?;
-        database::write(&connection, [change].iter(), None)
-            .map_err(|error| format!("the log cannot be written: {error}"))?;
-        disk.sync_parent(&path).map_err(failed)?;
-    }
-    let (marks, stored_first) = load(&connection)?;
-    Ok(OpenedDatabase {
-        path,
-        connection,
-        reader,
-        identity,
-        marks,
-        stored_first,
-        lock,
-    })
 }
 
 /// Reads the positions and checks that the entries they refer to exist.
-fn load(connection: &Connection) -> Result<(LogPositions, u64), String> {
-    let purged: Option<LogId> = database::meta(connection, MetaKey::Purged)?;
-    let committed: Option<LogId> = database::meta(connection, MetaKey::Committed)?;
-    let first: u64 = database::meta(connection, MetaKey::First)?.unwrap_or(0);
-    let range = database::range(connection)?;
+fn load(connection: &Connection, slot: Slot) -> Result<LogPositions, String> {
+    let purged: Option<LogId> = database::meta(connection, slot, MetaKey::Purged)?;
+    let committed: Option<LogId> = database::meta(connection, slot, MetaKey::Committed)?;
+    let first: u64 = database::meta(connection, slot, MetaKey::First)?.unwrap_or(0);
+    let range = database::range(connection, slot)?;
     let needed = purged.map_or(0, |purged| purged.index + 1);
     let last = match range {
         Some((_, last)) if last >= needed => {
-            let row = database::entries(connection, last, last, usize::MAX)
+            let row = database::entries(connection, slot, (last, last), usize::MAX)
                 .map_err(|error| format!("the log cannot be read: {error}"))?;
             let bytes = row
                 .get(&last)
@@ -476,7 +376,7 @@ fn load(connection: &Connection) -> Result<(LogPositions, u64), String> {
     if range.is_some_and(begins_late) || range.is_some_and(|(found, _)| found > first) {
         return Err(format!("the log has lost entry {needed}"));
     }
-    let snapshot = database::snapshot(connection)
+    let snapshot = database::snapshot(connection, slot)
         .map_err(|error| format!("the snapshot cannot be read: {error}"))?;
     let covered = match &snapshot {
         Some((meta, _)) => {
@@ -495,8 +395,7 @@ fn load(connection: &Connection) -> Result<(LogPositions, u64), String> {
             "the log has lost entries: entry {index} was committed and is not there"
         ));
     }
-    let marks = LogPositions {
-        vote: database::meta(connection, MetaKey::Vote)?,
+    Ok(LogPositions {
         committed,
         committed_stored: committed.map_or(0, |id| id.index),
         purged,
@@ -504,12 +403,9 @@ fn load(connection: &Connection) -> Result<(LogPositions, u64), String> {
         begin: stored_first.max(needed),
         first,
         end: range.map_or(first, |(_, last)| last + 1),
-    };
-    Ok((marks, stored_first))
-}
-
-fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, String> {
-    codec::encode(value).map_err(|error| error.to_string())
+        removed_before: stored_first,
+        is_closed: false,
+    })
 }
 
 fn decode_entry(index: u64, bytes: &[u8]) -> Result<Entry, String> {
@@ -522,13 +418,6 @@ fn decode_entry(index: u64, bytes: &[u8]) -> Result<Entry, String> {
         ));
     }
     Ok(entry)
-}
-
-fn meta<T: Serialize>(key: MetaKey, value: &T) -> Result<StoreChange, String> {
-    Ok(StoreChange::Meta {
-        key,
-        bytes: encode(value)?,
-    })
 }
 
 #[cfg(test)]

@@ -7,9 +7,10 @@ use std::ops::{Bound, RangeBounds};
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{AnyError, OptionalSend, RaftLogReader, StorageIOError};
 
+use super::Store;
 use super::database::{MetaKey, StoreChange};
+use super::file::{encode, meta};
 use super::writer::{JobCompletion, WriteJob};
-use super::{LogProgress, Store, encode, meta};
 use crate::raft::{Entry, Group, LogId, StorageError, Vote};
 
 /// The maximum size of the entries in one message to a follower; a single entry
@@ -98,13 +99,12 @@ impl RaftLogStorage<Group> for Store {
         };
         let change = meta(MetaKey::Vote, vote).map_err(failed)?;
         self.write(vec![change]).await.map_err(failed)?;
-        self.0.marks.lock().vote = Some(*vote);
-        self.0.progress.lock().advance(LogProgress::of_vote(*vote));
+        self.0.vote.send_replace(Some(*vote));
         Ok(())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        Ok(self.0.marks.lock().vote)
+        Ok(self.vote())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
@@ -167,13 +167,15 @@ impl RaftLogStorage<Group> for Store {
         let done = JobCompletion::Appended {
             flushed: callback,
             tail: self.0.tail.clone(),
-            progress: self.0.progress.clone(),
             last,
         };
-        self.0
-            .writer
-            .send(WriteJob { changes, done })
-            .map_err(|_| write_failed("the log is closed".to_owned()))?;
+        let slot = self.0.slot;
+        let job = WriteJob {
+            slot,
+            changes,
+            done,
+        };
+        self.0.file.send(job).map_err(write_failed)?;
         self.0.appended.send_replace(last.index);
         Ok(())
     }

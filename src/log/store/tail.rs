@@ -2,29 +2,39 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::command::Command;
 use crate::raft::Entry;
 
-/// The maximum size of the entries in memory. Only entries that are not on disk
-/// yet may exceed it.
-const TAIL_BYTES: usize = 32 << 20;
+/// The maximum size of the entries of all groups in memory. It may be exceeded by entries that are
+/// not on disk yet, and by [`OWN_BYTES`] for each group.
+const ALL_BYTES: usize = 32 << 20;
+
+/// The size of the entries that a group keeps in memory however many the others keep.
+const OWN_BYTES: usize = 128 << 10;
+
+/// The number of entries that a group keeps in memory whatever their size, until it is idle.
+const NEWEST_KEPT: usize = 1;
 
 /// Consecutive entries up to the end of the log.
-#[derive(Default)]
 pub(super) struct Tail {
     entries: VecDeque<(Entry, usize)>,
     bytes: usize,
+    /// The bytes of the tails of all groups.
+    all_bytes: Arc<AtomicUsize>,
     /// Entries up to here are on disk; later ones must stay in memory.
     flushed: u64,
 }
 
 impl Tail {
     /// An empty tail after the last stored entry.
-    pub(super) fn new(last: u64) -> Tail {
+    pub(super) fn new(last: u64, all_bytes: Arc<AtomicUsize>) -> Tail {
         Tail {
+            entries: VecDeque::new(),
+            bytes: 0,
+            all_bytes,
             flushed: last,
-            ..Tail::default()
         }
     }
 
@@ -43,6 +53,7 @@ impl Tail {
         }
         let bytes = bytes * copies(&entry);
         self.bytes += bytes;
+        self.all_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.entries.push_back((entry, bytes));
     }
 
@@ -50,15 +61,30 @@ impl Tail {
     /// the tail is too large.
     pub(super) fn flushed(&mut self, index: u64) {
         self.flushed = self.flushed.max(index);
-        while self.bytes > TAIL_BYTES {
-            match self.entries.front() {
-                Some((entry, bytes)) if entry.log_id.index <= self.flushed => {
-                    self.bytes -= bytes;
-                    self.entries.pop_front();
-                }
-                _ => break,
-            }
-        }
+        // The newest entries are about to be applied and delivered.
+        while self.bytes > OWN_BYTES
+            && self.entries.len() > NEWEST_KEPT
+            && self.all_bytes.load(Ordering::Relaxed) > ALL_BYTES
+            && self.drop_oldest()
+        {}
+    }
+
+    /// Drops all entries that are on disk.
+    pub(super) fn release(&mut self) {
+        while self.drop_oldest() {}
+        self.entries.shrink_to_fit();
+    }
+
+    /// Returns `false` if there is no entry that is on disk.
+    fn drop_oldest(&mut self) -> bool {
+        let is_flushed = |(entry, _): &mut (Entry, usize)| entry.log_id.index <= self.flushed;
+        let dropped = self.entries.pop_front_if(is_flushed);
+        dropped.map(|(_, bytes)| self.subtract(bytes)).is_some()
+    }
+
+    fn subtract(&mut self, bytes: usize) {
+        self.bytes -= bytes;
+        self.all_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     pub(super) fn truncate(&mut self, since: u64) {
@@ -66,7 +92,7 @@ impl Tail {
             if entry.log_id.index < since {
                 break;
             }
-            self.bytes -= bytes;
+            self.subtract(*bytes);
             self.entries.pop_back();
         }
         debug_assert!(
@@ -78,7 +104,7 @@ impl Tail {
 
     pub(super) fn clear(&mut self) {
         self.entries.clear();
-        self.bytes = 0;
+        self.subtract(self.bytes);
     }
 
     /// Entries `from..=to`, up to `limit` bytes but at least one; `None` if
@@ -96,6 +122,12 @@ impl Tail {
             found.push(entry.clone());
         }
         Some(found)
+    }
+}
+
+impl Drop for Tail {
+    fn drop(&mut self) {
+        self.clear();
     }
 }
 

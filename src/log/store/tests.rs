@@ -1,9 +1,13 @@
 //! openraft's test suite, deletion in steps, and the detection of damage.
 
+use std::path::Path;
 use std::time::Duration;
 
 use openraft::testing::{StoreBuilder, Suite, blank_ent};
+use pyql_base::runtime::Runtime;
+use rusqlite::Connection;
 
+use super::file::FILE;
 use super::*;
 use crate::state_machine::StateMachine;
 
@@ -25,7 +29,7 @@ impl StoreBuilder<crate::raft::Group, Store, StateMachine, tempfile::TempDir> fo
     ) -> Result<(tempfile::TempDir, Store, StateMachine), crate::raft::StorageError> {
         let directory = tempfile::tempdir().expect("temporary directories can be made");
         let runtime = Runtime::real();
-        let (store, _) = Store::open(&runtime, directory.path(), any)
+        let store = open(&runtime, directory.path())
             .await
             .expect("a new log opens");
         let machine = StateMachine::load(&runtime, &store)
@@ -51,7 +55,13 @@ fn rows(path: &Path) -> i64 {
 }
 
 async fn open(runtime: &Runtime, directory: &Path) -> Result<Store, String> {
-    Ok(Store::open(runtime, directory, any).await?.0)
+    let (file, _) = LogFile::open(runtime, directory, any).await?;
+    Store::open(&file, 0).await
+}
+
+async fn close(store: &Store) {
+    store.close().await;
+    store.0.file.close().await;
 }
 
 async fn append(store: &mut Store, from: u64, to: u64) {
@@ -75,7 +85,7 @@ fn entries_survive_reopening_and_are_deleted_in_steps() {
             let mut store = open(&inner, &path).await.expect("a new log opens");
             append(&mut store, 0, 1999).await;
             let state = store.get_log_state().await.expect("marks are in memory");
-            store.close().await;
+            close(&store).await;
             drop(store);
 
             let mut store = open(&inner, &path).await.expect("the log opens again");
@@ -109,14 +119,14 @@ fn entries_survive_reopening_and_are_deleted_in_steps() {
             assert!(rows(&path.join(FILE)) > 1000, "not all at once");
             inner.sleep(Duration::from_secs(1)).await;
             assert_eq!(rows(&path.join(FILE)), 999);
-            store.close().await;
+            close(&store).await;
             drop(store);
 
             let store = open(&inner, &path).await.expect("the log opens again");
             assert_eq!(store.first(), 1001);
             let read = store.entries(1001, 1999, usize::MAX).await;
             assert_eq!(read.map(|entries| entries.len()), Ok(999));
-            store.close().await;
+            close(&store).await;
         })
         .expect("simulations start");
 }
@@ -134,7 +144,7 @@ fn opening_after(damage: impl FnOnce(&Path)) -> Result<(), String> {
         append(&mut store, 0, 49).await;
         let last = store.get_log_state().await.expect("in memory").last_log_id;
         store.save_committed(last).await.expect("in memory");
-        store.close().await;
+        close(&store).await;
         drop(store);
         damage(&path.join(FILE));
         let store = open(&inner, &path).await?;

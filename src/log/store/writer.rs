@@ -1,6 +1,8 @@
-//! The thread that writes the log. It writes all queued jobs in one transaction
+//! The thread that writes the logs of all groups. It writes all queued jobs in one transaction
 //! with one fsync, and deletes unneeded entries in small steps.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,12 +10,11 @@ use std::time::Duration;
 
 use openraft::storage::LogFlushed;
 use parking_lot::Mutex;
-use pyql_base::runtime::{DirectoryLock, Next, Runtime, Worker};
+use pyql_base::runtime::{DirectoryLock, Instant, Next, Runtime, Worker};
 use rusqlite::Connection;
 use tokio::sync::oneshot;
 
-use super::database::{self, Checkpoint, StoreChange};
-use super::progress::LogProgress;
+use super::database::{self, Checkpoint, FileChanges, MetaKey, Slot, StoreChange};
 use super::tail::Tail;
 use crate::disk_space::DiskSpace;
 use crate::raft::{Group, LogId};
@@ -43,6 +44,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Changes that are written in the same transaction.
 pub(super) struct WriteJob {
+    pub(super) slot: Slot,
     pub(super) changes: Vec<StoreChange>,
     pub(super) done: JobCompletion,
 }
@@ -54,7 +56,6 @@ pub(super) enum JobCompletion {
     Appended {
         flushed: LogFlushed<Group>,
         tail: Arc<Mutex<Tail>>,
-        progress: Arc<Mutex<LogProgress>>,
         last: LogId,
     },
     Reply(oneshot::Sender<Result<(), String>>),
@@ -67,12 +68,10 @@ impl JobCompletion {
             JobCompletion::Appended {
                 flushed,
                 tail,
-                progress,
                 last,
             } => {
                 if result.is_ok() {
                     tail.lock().flushed(last.index);
-                    progress.lock().advance(LogProgress::of_entry(last));
                 }
                 flushed.log_io_completed(result.clone().map_err(std::io::Error::other));
             }
@@ -82,24 +81,29 @@ impl JobCompletion {
     }
 }
 
-/// The entries from `next` to before `end` are on disk and no longer needed.
-pub(super) struct Removal {
-    pub(super) next: AtomicU64,
-    pub(super) end: AtomicU64,
+/// What the writer shares with the rest of the node.
+pub(super) struct WriterState {
+    /// For each slot, the entries that are on disk and no longer needed.
+    pub(super) removals: Mutex<BTreeMap<Slot, Range<u64>>>,
+    /// The durable [progress](super::LogProgress) of the file.
+    pub(super) progress: AtomicU64,
+    /// When the running transaction began.
+    pub(super) writes_since: Mutex<Option<Instant>>,
+    pub(super) room: DiskSpace,
 }
 
 pub(super) fn start(
     runtime: &Runtime,
     path: PathBuf,
     connection: Connection,
-    (removal, room): (Arc<Removal>, Arc<DiskSpace>),
+    state: Arc<WriterState>,
     lock: DirectoryLock,
 ) -> Result<Worker<WriteJob>, String> {
     let checkpointer = start_checkpointer(runtime, path)?;
     let mut writer = LogWriter {
         connection,
-        removal,
-        room,
+        runtime: runtime.clone(),
+        state,
         checkpointer,
         since_checkpoint: 0,
         broken: None,
@@ -111,8 +115,8 @@ pub(super) fn start(
 
 struct LogWriter {
     connection: Connection,
-    removal: Arc<Removal>,
-    room: Arc<DiskSpace>,
+    runtime: Runtime,
+    state: Arc<WriterState>,
     checkpointer: Worker<()>,
     /// The bytes written since the last checkpoint was requested.
     since_checkpoint: u64,
@@ -129,7 +133,9 @@ impl LogWriter {
     fn run(&mut self, jobs: Vec<WriteJob>) -> Next {
         let removal = self.next_removal();
         if !jobs.is_empty() || removal.is_some() {
+            *self.state.writes_since.lock() = Some(self.runtime.now());
             let result = self.write(&jobs, removal);
+            *self.state.writes_since.lock() = None;
             for job in jobs {
                 job.done.notify(&result);
             }
@@ -141,23 +147,54 @@ impl LogWriter {
         }
     }
 
-    fn next_removal(&self) -> Option<(u64, u64)> {
-        let next = self.removal.next.load(Ordering::Acquire);
-        let end = self.removal.end.load(Ordering::Acquire);
-        let end = end.min(next + REMOVE_AT_ONCE);
-        (end > next).then_some((next, end))
+    fn next_removal(&self) -> Option<(Slot, Range<u64>)> {
+        let removals = self.state.removals.lock();
+        let (slot, all) = removals.first_key_value()?;
+        Some((*slot, all.start..all.end.min(all.start + REMOVE_AT_ONCE)))
     }
 
-    fn write(&mut self, jobs: &[WriteJob], removal: Option<(u64, u64)>) -> Result<(), String> {
+    fn note_removed(&self, slot: Slot, end: u64) {
+        let mut removals = self.state.removals.lock();
+        if let Some(left) = removals.get_mut(&slot) {
+            left.start = left.start.max(end);
+            if left.is_empty() {
+                removals.remove(&slot);
+            }
+        }
+    }
+
+    fn write(
+        &mut self,
+        jobs: &[WriteJob],
+        removed: Option<(Slot, Range<u64>)>,
+    ) -> Result<(), String> {
         if let Some(broken) = &self.broken {
             return Err(broken.clone());
         }
+        let changes = jobs
+            .iter()
+            .flat_map(|job| job.changes.iter().map(|it| (job.slot, it)));
+        // Otherwise two nodes would for ever store that the other one has stored something.
+        let is_of_others = |it: &_| {
+            matches!(
+                it,
+                StoreChange::Meta {
+                    key: MetaKey::Witness,
+                    ..
+                }
+            )
+        };
+        let advances = changes.clone().any(|(_, change)| !is_of_others(change));
+        let transaction = FileChanges {
+            changes,
+            removed,
+            progress: self.state.progress.load(Ordering::Acquire) + u64::from(advances),
+        };
         let written = loop {
-            let changes = jobs.iter().flat_map(|job| &job.changes);
-            match database::write(&self.connection, changes, removal) {
+            match database::write(&self.connection, &transaction) {
                 // The transaction was rolled back before any sync, so it can be
                 // repeated.
-                Err(error) if is_full(&error) && self.room.release() => {}
+                Err(error) if is_full(&error) && self.state.room.release() => {}
                 written => break written,
             }
         };
@@ -167,8 +204,11 @@ impl LogWriter {
             self.broken = Some(message.clone());
             return Err(message);
         }
-        if let Some((_, end)) = removal {
-            self.removal.next.store(end, Ordering::Release);
+        self.state
+            .progress
+            .store(transaction.progress, Ordering::Release);
+        if let Some((slot, removed)) = transaction.removed {
+            self.note_removed(slot, removed.end);
         }
         let changes = jobs.iter().flat_map(|job| &job.changes);
         self.since_checkpoint += changes.map(size).sum::<u64>();
@@ -189,7 +229,7 @@ fn size(change: &StoreChange) -> u64 {
     match change {
         StoreChange::Put { bytes, .. } | StoreChange::Meta { bytes, .. } => bytes.len() as u64,
         StoreChange::Snapshot { meta, state } => (meta.len() + state.len()) as u64,
-        StoreChange::Truncate { .. } => 0,
+        StoreChange::Truncate { .. } | StoreChange::Forget => 0,
     }
 }
 

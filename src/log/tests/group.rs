@@ -17,7 +17,7 @@ struct Group {
 
 #[derive(Default)]
 struct Links {
-    nodes: BTreeMap<u64, Arc<Log>>,
+    nodes: BTreeMap<u64, Arc<Logs>>,
     /// Nodes that cannot send or receive.
     isolated: BTreeSet<u64>,
     /// The time that a byte needs from one node to another.
@@ -70,23 +70,24 @@ impl Group {
         let config = LogConfig {
             directory: self.directory.path().join(node.to_string()),
             node: NodeId(node),
-            address: format!("n{node}:1"),
-            at_least: Index(0),
+            at_least: BTreeMap::new(),
             single_voter_init: false,
             group: Some(uuid::Uuid::from_u128(7)),
             transport: self.transport(node),
         };
-        let log = Log::open(config, self.runtime.clone())
+        let logs = Logs::open(config, self.runtime.clone())
             .await
             .expect("it opens");
-        self.links.lock().nodes.insert(node, log.clone());
-        self.logs.insert(node, log);
+        self.links.lock().nodes.insert(node, logs.clone());
+        self.logs.insert(node, logs.system.clone());
     }
 
     async fn stop(&mut self, node: u64) {
-        self.links.lock().nodes.remove(&node);
-        let log = self.logs.remove(&node).expect("it runs");
-        log.shutdown().await;
+        let logs = self.links.lock().nodes.remove(&node).expect("it runs");
+        self.logs.remove(&node);
+        logs.shutdown().await;
+        let log = logs.node.clone();
+        drop(logs);
         // Calls in progress may keep it alive for a little longer.
         while Arc::strong_count(&log) > 1 {
             self.runtime.sleep(Duration::from_millis(5)).await;
@@ -97,8 +98,7 @@ impl Group {
         for node in 1..=3 {
             self.start(node).await;
         }
-        let members = (1..=3).map(|node| (NodeId(node), format!("n{node}:1")));
-        let formed = self.logs[&1].form(&members.collect()).await;
+        let formed = self.logs[&1].form((1..=3).map(NodeId)).await;
         formed.expect("nothing is there yet");
     }
 
@@ -129,6 +129,13 @@ impl Group {
             self.stop(node).await;
         }
     }
+}
+
+async fn add_voter(leader: &Log, node: u64) -> Result<()> {
+    let member = MemberId::of_system(NodeId(node));
+    leader.add_learner(member).await?;
+    leader.caught_up(member).await?;
+    leader.promote(member).await
 }
 
 /// Forms a group in a simulation with this seed, creates the data cluster, and
@@ -165,8 +172,8 @@ fn a_group_survives_the_loss_of_its_leader() {
         for other in 1..=3 {
             group.wait_for(other, applied).await;
             assert_eq!(
-                group.logs[&other].state().catalog,
-                old.state().catalog,
+                group.logs[&other].state().cluster,
+                old.state().cluster,
                 "all nodes have the same state"
             );
         }
@@ -200,6 +207,34 @@ fn a_node_that_was_cut_off_does_not_disturb_the_others() {
         drop(leader);
         group.end().await;
     });
+}
+
+/// A node that has missed a proof campaigns at once, as it does if its poll was delayed.
+#[test]
+fn nobody_is_elected_while_a_proof_is_valid() {
+    for has_rule in [true, false] {
+        if !has_rule {
+            pyql_base::runtime::Rule::Support.switch_off();
+        }
+        simulate(5, async |group| {
+            let leader = group.leader().await;
+            let other = group
+                .logs
+                .values()
+                .find(|it| !it.is_leader())
+                .expect("there are two");
+            group.runtime.sleep(Duration::from_secs(1)).await;
+            group.links.lock().isolated.insert(other.node().0);
+            leader.prove_leadership().await.expect("it has a majority");
+            group.runtime.sleep(Duration::from_millis(10)).await;
+            group.links.lock().isolated.clear();
+            other.campaign(None).await;
+            group.runtime.sleep(PROOF_AGE_MAX / 2).await;
+            assert_eq!(other.is_leader(), !has_rule);
+            drop(leader);
+            group.end().await;
+        });
+    }
 }
 
 #[test]
@@ -239,12 +274,7 @@ fn an_isolated_leader_has_no_proof_and_its_proposal_is_unknown() {
 #[test]
 fn a_leader_that_was_replaced_and_elected_again_cannot_complete_old_writes() {
     simulate(8, async |group| {
-        let open = async |log: &Log| {
-            let node = log.node();
-            let boot = log.boot();
-            let opened = log.propose(Command::Fence { node, boot }).await;
-            log.under(opened.expect("it leads").index)
-        };
+        let open = async |log: &Log| log.begin_term().await.expect("it leads");
         let old = group.leader().await;
         let early = open(&old).await;
         let done = early.propose(write(1)).await.expect("it leads");
@@ -266,7 +296,10 @@ fn a_leader_that_was_replaced_and_elected_again_cannot_complete_old_writes() {
         }
         assert!(early.propose(write(2)).await.is_err(), "its term is over");
         // A proposal may have passed that check just before the term ended.
-        let unaware = old.under(early.fencing_index().expect("it was opened"));
+        let unaware = old.under(
+            early.fencing_index().expect("it was opened"),
+            group.runtime.now(),
+        );
         let late = unaware.propose(write(2)).await.expect("it leads again");
         let refused = late.answer.check().map_err(|error| error.state());
         assert_eq!(refused, Err(SqlState::SERIALIZATION_FAILURE));
@@ -298,7 +331,7 @@ fn a_node_that_needs_deleted_entries_receives_a_snapshot() {
         group.start(away).await;
         group.wait_for(away, applied).await;
         let log = group.logs[&away].clone();
-        assert_eq!(log.state().catalog, leader.state().catalog);
+        assert_eq!(log.state().cluster, leader.state().cluster);
         assert_eq!(log.first_index(), Index(truncation_index.0 + 1));
         assert_eq!(numbers(&log).await, numbers(&leader).await);
         assert_eq!(numbers(&log).await, (30..60).collect::<Vec<_>>());
@@ -319,7 +352,7 @@ fn a_node_joins_a_running_group() {
         let leader = group.leader().await;
         leader.propose(write(1)).await.expect("it leads");
         group.start(4).await;
-        let joined = leader.add_voter(NodeId(4), "n4:1").await;
+        let joined = add_voter(&leader, 4).await;
         joined.expect("a majority is there");
         assert_eq!(leader.voters().len(), 4);
         let done = leader.propose(write(2)).await.expect("it leads");
@@ -364,7 +397,7 @@ fn entries_reach_all_nodes_over_a_slow_network() {
         // A new node does not keep the others from writing while it receives them.
         group.start(4).await;
         let joining = leader.clone();
-        let joined = async move { joining.add_voter(NodeId(4), "n4:1").await };
+        let joined = async move { add_voter(&joining, 4).await };
         let joined = group.runtime.spawn("join", joined);
         group.runtime.sleep(Duration::from_secs(1)).await;
         assert_eq!(leader.voters().len(), 3);

@@ -17,68 +17,82 @@ fn run<F: Future<Output = ()>>(test: impl FnOnce(std::path::PathBuf, Runtime) ->
     runtime.block_on(test).expect("runtimes start");
 }
 
+/// Opens the logs in a directory, and leads a data cluster there.
+async fn open(path: &Path, runtime: &Runtime) -> (Arc<Logs>, Arc<Log>) {
+    let logs = Logs::open(LogConfig::alone(path), runtime.clone())
+        .await
+        .expect("opens");
+    let log = logs.lead_cluster(CLUSTER, 1).await.expect("it leads");
+    (logs, log)
+}
+
 #[test]
 fn a_single_node_leads_and_restores_its_state() {
     run(async |path, runtime| {
         let begun = runtime.now();
-        let log = Log::open(LogConfig::alone(&path), runtime.clone())
-            .await
-            .expect("opens");
-        assert!(log.is_leader());
+        let (logs, log) = open(&path, &runtime).await;
+        assert!(log.is_leader() && logs.system.is_leader());
         let node = log.node();
-        let boot = log.boot();
-        let register = Command::AddNode {
-            id: node,
-            name: "one".to_owned(),
-            address: "127.0.0.1:1".to_owned(),
-            peer: None,
-            memory: 0,
-            replicas: 1,
-            version: pyql_catalog::group::Version::current(),
-        };
-        log.propose(register).await.expect("it leads");
+        let boot = log.node.boot();
         let done = log.propose(Command::Fence { node, boot }).await;
         let done = done.expect("it leads");
         assert_eq!(done.answer, Answer::default());
         assert_eq!(*log.applied().borrow(), done.index);
         assert!(log.prove_leadership().await.expect("it leads") > begun);
-        let second = Log::open(LogConfig::alone(&path), runtime.clone())
+        let second = Logs::open(LogConfig::alone(&path), runtime.clone())
             .await
             .err();
         let message = second.expect("the directory is in use").to_string();
         assert!(message.contains("in use"), "{message}");
-        log.shutdown().await;
+        logs.shutdown().await;
         assert_eq!(
             log.propose(write(1)).await.map_err(|it| it.kind()),
             Err(pyql_base::error::Kind::Unavailable)
         );
-        drop(log);
+        drop((logs, log));
 
         let begun = runtime.now();
-        let log = Log::open(LogConfig::alone(&path), runtime.clone())
-            .await
-            .expect("opens again");
+        let (logs, log) = open(&path, &runtime).await;
         assert!(runtime.now() - begun < Duration::from_secs(3));
         assert_eq!(log.state().fencing_entry.map(|it| it.boot), Some(boot));
-        assert_eq!(log.state().catalog.nodes[&NodeId(1)].boot, Some(boot));
-        assert_ne!(log.boot(), boot);
+        assert_ne!(log.node.boot(), boot);
         let mut other = LogConfig::alone(&path);
         other.node = NodeId(2);
-        log.shutdown().await;
-        drop(log);
-        let wrong = Log::open(other, runtime).await.err();
+        logs.shutdown().await;
+        drop((logs, log));
+        let wrong = Logs::open(other, runtime).await.err();
         let message = wrong.expect("the log belongs to another node").to_string();
         assert!(message.contains("belongs to node 1"), "{message}");
+    });
+}
+
+/// It would have forgotten its votes.
+#[test]
+fn a_deleted_member_is_never_created_again() {
+    run(async |path, runtime| {
+        let (logs, log) = open(&path, &runtime).await;
+        let number = log.member().number;
+        logs.delete_member(number).await.expect("it can be written");
+        logs.shutdown().await;
+        drop((logs, log));
+        let logs = Logs::open(LogConfig::alone(&path), runtime)
+            .await
+            .expect("opens");
+        assert!(logs.was_deleted(number) && logs.stored().is_empty());
+        assert!(matches!(
+            logs.open_member(CLUSTER, number, &[]).await,
+            Ok(None)
+        ));
+        let next = logs.open_member(CLUSTER, number + 1, &[]).await;
+        assert!(next.is_ok_and(|it| it.is_some_and(|log| log.state().cluster.is_none())));
+        logs.shutdown().await;
     });
 }
 
 #[test]
 fn compaction_deletes_entries_up_to_the_truncation_index() {
     run(async |path, runtime| {
-        let log = Log::open(LogConfig::alone(&path), runtime.clone())
-            .await
-            .expect("opens");
-        make_cluster(&log).await.expect("it leads");
+        let (logs, log) = open(&path, &runtime).await;
         for number in 0..40 {
             log.propose(write(number)).await.expect("it leads");
         }
@@ -93,11 +107,9 @@ fn compaction_deletes_entries_up_to_the_truncation_index() {
             early.map_err(|it| it.state()),
             Err(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE)
         );
-        log.shutdown().await;
-        drop(log);
-        let log = Log::open(LogConfig::alone(&path), runtime)
-            .await
-            .expect("opens again");
+        logs.shutdown().await;
+        drop((logs, log));
+        let (logs, log) = open(&path, &runtime).await;
         assert_eq!(numbers(&log).await, (30..40).collect::<Vec<_>>());
         let repeat = log.propose(write(3)).await.expect("it leads");
         assert_eq!(
@@ -107,17 +119,14 @@ fn compaction_deletes_entries_up_to_the_truncation_index() {
         );
         log.propose(write(40)).await.expect("it leads");
         assert_eq!(numbers(&log).await, (30..41).collect::<Vec<_>>());
-        log.shutdown().await;
+        logs.shutdown().await;
     });
 }
 
 #[test]
 fn the_size_of_an_entry_is_limited() {
     run(async |path, runtime| {
-        let log = Log::open(LogConfig::alone(&path), runtime)
-            .await
-            .expect("opens");
-        make_cluster(&log).await.expect("it leads");
+        let (logs, log) = open(&path, &runtime).await;
         let insert = |bytes| {
             let mut batch = batch(bytes as u64);
             batch.transactions[0].writes = vec![Write::Insert {
@@ -131,22 +140,21 @@ fn the_size_of_an_entry_is_limited() {
         let done = insert(MAX_COMMAND_BYTES / 2).await.expect("it leads");
         let read = log.entries(done.index, 0).await.expect("it is there");
         assert_eq!(read[0].command.is_some(), done.answer.refused.is_none());
-        log.shutdown().await;
+        logs.shutdown().await;
     });
 }
 
 #[test]
 fn a_log_that_cannot_write_stops_and_reports_it() {
     run(async |path, runtime| {
-        let log = Log::open(LogConfig::alone(&path), runtime.clone())
-            .await
-            .expect("opens");
-        make_cluster(&log).await.expect("it leads");
+        let (logs, log) = open(&path, &runtime).await;
         crate::store::tests::break_writes(&path);
         let kind = |result: Result<Proposed>| result.map(|_| ()).map_err(|it| it.kind());
         let unknown = kind(log.propose(write(1)).await);
         assert_eq!(unknown, Err(pyql_base::error::Kind::OutcomeUnknown));
-        let failed = runtime.timeout(Duration::from_secs(5), log.failed()).await;
+        let failed = runtime
+            .timeout(Duration::from_secs(5), log.node.failed())
+            .await;
         let message = failed.expect("it fails in time").to_string();
         assert!(message.contains("cannot be written"), "{message}");
         let refused = kind(log.propose(write(2)).await);
@@ -156,17 +164,14 @@ fn a_log_that_cannot_write_stops_and_reports_it() {
         let changed = leadership.wait_for(|leadership| !leadership.leads);
         let changed = runtime.timeout(Duration::from_secs(5), changed).await;
         assert!(changed.is_ok(), "it still leads");
-        log.shutdown().await;
+        logs.shutdown().await;
     });
 }
 
 #[test]
 fn only_the_changes_that_apply_are_read_from_chunks() {
     run(async |path, runtime| {
-        let log = Log::open(LogConfig::alone(&path), runtime)
-            .await
-            .expect("opens");
-        make_cluster(&log).await.expect("it leads");
+        let (logs, log) = open(&path, &runtime).await;
         let mut last = batch(1);
         let of = last.transactions[0].id;
         let truncate = |table| Write::Truncate {
@@ -193,7 +198,7 @@ fn only_the_changes_that_apply_are_read_from_chunks() {
         let read =
             (0..chunks.count()).flat_map(|position| chunks.read(position).expect("it is there"));
         assert_eq!(read.collect::<Vec<_>>(), [0, 1, 2].map(truncate));
-        log.shutdown().await;
+        logs.shutdown().await;
     });
 }
 
@@ -207,10 +212,7 @@ fn crash_copy(from: &Path, to: &Path) {
 #[test]
 fn acknowledged_entries_survive_a_crash() {
     run(async |path, runtime| {
-        let log = Log::open(LogConfig::alone(&path), runtime.clone())
-            .await
-            .expect("opens");
-        make_cluster(&log).await.expect("it leads");
+        let (logs, log) = open(&path, &runtime).await;
         let acknowledged = Arc::new(AtomicU64::new(0));
         let writer = log.clone();
         let counter = acknowledged.clone();
@@ -225,17 +227,15 @@ fn acknowledged_entries_survive_a_crash() {
             let copy = tempfile::tempdir().expect("temporary directories can be made");
             let before = acknowledged.load(Ordering::SeqCst);
             crash_copy(&path, copy.path());
-            let again = Log::open(LogConfig::alone(copy.path()), runtime.clone())
-                .await
-                .expect("opens after the crash");
+            let (all, again) = open(copy.path(), &runtime).await;
             let found = numbers(&again).await;
             let expected: Vec<_> = (1..=found.len() as u64).collect();
             assert_eq!(found, expected, "in order, each once");
             assert!(found.len() as u64 >= before);
-            again.shutdown().await;
+            all.shutdown().await;
         }
         writing.await.expect("the writer ends");
-        log.shutdown().await;
+        logs.shutdown().await;
     });
 }
 
@@ -247,10 +247,7 @@ fn a_simulated_node_is_deterministic() {
         let runtime = Runtime::simulated(seed);
         let inner = runtime.clone();
         let events = runtime.block_on(async move {
-            let log = Log::open(LogConfig::alone(&path), inner.clone())
-                .await
-                .expect("opens");
-            make_cluster(&log).await.expect("it leads");
+            let (logs, log) = open(&path, &inner).await;
             let mut events = Vec::new();
             for _ in 0..20 {
                 let wait = Duration::from_micros(inner.random_u64() % 10_000);
@@ -258,8 +255,8 @@ fn a_simulated_node_is_deterministic() {
                 let done = log.propose(write(inner.random_u64() % 10)).await;
                 events.push((inner.now(), done.expect("it leads")));
             }
-            let end = (log.group(), log.boot(), log.state());
-            log.shutdown().await;
+            let end = (log.node.group(), log.node.boot(), log.state());
+            logs.shutdown().await;
             (events, end)
         });
         events.expect("simulations start")
@@ -271,10 +268,7 @@ fn a_simulated_node_is_deterministic() {
 #[test]
 fn the_wal_is_copied_and_its_size_stays_limited() {
     run(async |path, runtime| {
-        let log = Log::open(LogConfig::alone(&path), runtime)
-            .await
-            .expect("opens");
-        make_cluster(&log).await.expect("it leads");
+        let (logs, log) = open(&path, &runtime).await;
         let value = pyql_types::Value::Text("x".repeat(1 << 20).into());
         let mut longest = 0;
         for number in 0..120 {
@@ -290,6 +284,6 @@ fn the_wal_is_copied_and_its_size_stays_limited() {
         }
         assert!(longest < 100 << 20, "{longest}");
         assert_eq!(numbers(&log).await, (0..120).collect::<Vec<_>>());
-        log.shutdown().await;
+        logs.shutdown().await;
     });
 }

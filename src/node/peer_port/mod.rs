@@ -22,6 +22,7 @@ use hyper_util::rt::TokioIo;
 use pyql_base::error::Error;
 use pyql_base::msgpack;
 use pyql_base::runtime::Threads;
+use pyql_dispatch::groups::Groups;
 use pyql_frontend::AcceptLimits;
 use pyql_frontend::waiting::ConnectionSlot;
 use pyql_frontend_http as http;
@@ -30,11 +31,11 @@ use pyql_frontend_http::server::until_shutdown;
 use pyql_frontend_pg as pg;
 use pyql_host::PATH;
 use pyql_leader::successor::OutcomeRequest;
+use pyql_manager::admission::NodeRecord;
 use pyql_manager::indirect_route::{INDIRECT, IndirectRoutes};
-use pyql_manager::members::NodeRecord;
-use pyql_manager::{NodeManager, NodeParts};
+use pyql_manager::{CATALOG, NodeManager};
 use pyql_peer::multiplex::{Multiplexer, Side};
-use pyql_peer::{LEAVE, LOG, OUTCOME, Protocol, READS};
+use pyql_peer::{LOG, OUTCOME, Protocol, REPORT};
 use pyql_types::id::NodeId;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -56,7 +57,7 @@ const CALL_BYTES_MAX: usize = 64 << 20;
 
 /// The services that this node offers to other nodes.
 pub(crate) struct PeerServer {
-    pub parts: Arc<NodeParts>,
+    pub groups: Arc<Groups>,
     pub http: Arc<http::Front>,
     pub pg: Arc<pg::Server>,
     /// The threads for the requests and sessions of clients.
@@ -70,7 +71,7 @@ pub(crate) async fn serve(listener: TcpListener, tls: TlsAcceptor, server: Arc<P
         connections: CONNECTIONS_MAX,
         drain: DRAIN_MAX,
     };
-    let shutdown = server.parts.stopped.clone();
+    let shutdown = server.groups.parts().stopped.clone();
     pyql_frontend::serve(listener, limits, shutdown, |stream, peer, slot| {
         server.clone().connection(tls.clone(), stream, peer, slot)
     })
@@ -95,7 +96,7 @@ impl PeerServer {
             .1
             .peer_certificates()
             .and_then(|chain| chain.first());
-        let Some(peers) = self.parts.peers.clone() else {
+        let Some(peers) = self.groups.parts().peers.clone() else {
             return;
         };
         let Some(caller) = certificate.and_then(|it| peers.owner(it)) else {
@@ -134,7 +135,7 @@ impl PeerServer {
             sessions.spawn(self.pg.clone().relayed(stream, peer));
         };
         let stopping = async {
-            self.parts.stopped.cancelled().await;
+            self.groups.parts().stopped.cancelled().await;
             shared.end_when_unused();
             std::future::pending().await
         };
@@ -155,7 +156,7 @@ impl PeerServer {
         peer: SocketAddr,
         slot: &Arc<ConnectionSlot>,
     ) {
-        let shutdown = self.parts.stopped.clone();
+        let shutdown = self.groups.parts().stopped.clone();
         let service = service_fn(|request| {
             let server = self.clone();
             let busy = slot.busy();
@@ -174,7 +175,8 @@ impl PeerServer {
         let path = request.uri().path().to_owned();
         let is_call = http::Front::is_call(&path);
         if self
-            .parts
+            .groups
+            .parts()
             .peers
             .as_ref()
             .is_some_and(|it| it.is_removed(caller))
@@ -201,13 +203,14 @@ impl PeerServer {
         let answer = match path.as_str() {
             INDIRECT => {
                 self.indirect_routes
-                    .pass_on(&self.http.following().group, &bytes)
+                    .pass_on(self.groups.parts(), &bytes)
                     .await
             }
-            READS => self.http.following().answer_about_reads(&bytes),
-            LOG => self.parts.log.receive(&bytes).await,
-            PATH => self.parts.host.receive(&bytes).await,
-            LEAVE => self.dismiss(caller).await,
+            REPORT => self.groups.services.answer_node(&bytes).await,
+            CATALOG => self.groups.parts().link.receive(caller, &bytes).await,
+            http::JOBS => self.http.has_job(&bytes),
+            LOG => self.groups.parts().logs.receive(&bytes).await,
+            PATH => self.groups.parts().host.receive(&bytes).await,
             OUTCOME => self.outcome(&bytes).await,
             _ => self.register(&bytes, caller).await,
         };
@@ -219,14 +222,22 @@ impl PeerServer {
 
     /// Returns the manager of the nodes if this node leads.
     fn nodes(&self) -> Option<Arc<NodeManager>> {
-        Some(self.http.dispatch()?.manager().ok()?.nodes.clone())
+        Some(
+            self.groups
+                .system
+                .dispatch()?
+                .system_manager()
+                .ok()?
+                .nodes
+                .clone(),
+        )
     }
 
     /// Registers what has changed about a node, which only the node itself may
     /// tell. Returns the roster.
     async fn register(&self, bytes: &[u8], caller: NodeId) -> Option<Vec<u8>> {
         let record: NodeRecord = serde_json::from_slice(bytes).ok()?;
-        let peers = self.parts.peers.as_ref()?;
+        let peers = self.groups.parts().peers.as_ref()?;
         let own = record
             .peer
             .as_ref()
@@ -243,17 +254,11 @@ impl PeerServer {
     /// Tells a former leader what has become of a transaction.
     async fn outcome(&self, bytes: &[u8]) -> Option<Vec<u8>> {
         let request: OutcomeRequest = msgpack::decode(bytes).ok()?;
-        let cluster = self.http.dispatch()?.clusters.get(request.cluster).ok()?;
+        let cluster = self.groups.parts().led(request.cluster)?;
         let stored = cluster
             .replicas
             .outcome_of(request.index, request.transaction);
         msgpack::encode(&stored.await.ok()?).ok()
-    }
-
-    /// Begins the removal of a node that asks for it. Returns the reason if that is refused.
-    async fn dismiss(&self, caller: NodeId) -> Option<Vec<u8>> {
-        let refused = self.nodes()?.dismiss(caller).await.err();
-        Some(refused.map(|it| it.message().into()).unwrap_or_default())
     }
 }
 

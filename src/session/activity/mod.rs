@@ -163,6 +163,7 @@ impl ActivityReporter<'_> {
         env.effects.set_process(process);
         env.identity.set_client(client);
         let entry = SessionEntry {
+            elsewhere: None,
             user: Arc::from(env.identity.user().name.as_str()),
             database: env.database.cluster().id.oid(),
             application: Mutex::new(env.settings.application_name()),

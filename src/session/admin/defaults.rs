@@ -2,7 +2,8 @@
 
 use pyql_base::error::{Error, Result};
 use pyql_catalog::defaults::{DefaultChange, DefaultScope};
-use pyql_log::command::Command;
+use pyql_log::command::CatalogCommand;
+use pyql_manager::resolve_name;
 use pyql_parser::admin::NewDefault;
 
 use super::Administration;
@@ -62,12 +63,7 @@ impl Administration<'_> {
             (None, Some(_)) => {}
         }
         let cluster = database.map(|name| match user {
-            Some(_) => Ok(self
-                .env
-                .dispatch
-                .clusters
-                .named(name, self.env.identity.user())?
-                .id),
+            Some(_) => resolve_name(&catalog, name, self.env.identity.user()),
             None => self.existing(&catalog, name).map(|it| it.id),
         });
         let cluster = cluster.transpose()?;
@@ -116,6 +112,7 @@ impl Administration<'_> {
         if concerns_log {
             self.need_admin()?;
         }
-        self.change_roles(Command::Defaults(of, change)).await
+        self.change_roles(CatalogCommand::Defaults(of, change))
+            .await
     }
 }

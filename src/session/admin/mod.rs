@@ -3,16 +3,19 @@
 //! They change the catalog, which belongs to no data cluster. Stored code may run them only if each
 //! of its authors could.
 
+mod arguments;
 pub(crate) mod defaults;
 mod names;
 pub(crate) mod ownership;
+mod placement;
 mod procedures;
 mod users;
 
 use pyql_auth::account::is_admin;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::User;
-use pyql_log::command::Command;
+use pyql_log::command::CatalogCommand;
+use pyql_manager::admin::CatalogAdmin;
 use pyql_parser::admin::AdminStatement;
 use pyql_types::id::UserId;
 use pyql_types::idempotency::Relayed;
@@ -23,18 +26,20 @@ use crate::settings::variables::AUTHORIZATION;
 /// The context of one administrative statement.
 pub(crate) struct Administration<'a> {
     env: &'a mut Environment,
-    /// The request whose idempotency record goes into the log with the change.
-    relayed: Option<Relayed>,
+    admin: CatalogAdmin,
 }
 
 impl<'a> Administration<'a> {
+    /// `relayed` is the request whose idempotency record goes into the log with the change.
     pub(crate) fn new(env: &'a mut Environment, relayed: Option<Relayed>) -> Self {
-        Administration { env, relayed }
+        let admin = env.catalog_admin().for_request(relayed);
+        Administration { env, admin }
     }
 
     /// Changes the catalog. [`Administration::object_changes`] must have been applied before.
     pub(crate) async fn run(mut self, statement: &AdminStatement) -> Result<()> {
         use AdminStatement as A;
+        self.env.check_access()?;
         match statement {
             A::CreateDatabase { name, owner } => self.create_database(name, owner.as_deref()).await,
             A::DropDatabase { name, if_exists } => self.drop_database(name, *if_exists).await,
@@ -71,14 +76,10 @@ impl<'a> Administration<'a> {
     }
 
     /// Logs a command about roles, or keeps it until the open transaction commits.
-    async fn change_roles(&mut self, command: Command) -> Result<()> {
+    async fn change_roles(&mut self, command: CatalogCommand) -> Result<()> {
         let env = &mut *self.env;
         if !env.block.is_open() {
-            return env
-                .dispatch
-                .clusters
-                .agree_everywhere(command, self.relayed)
-                .await;
+            return self.admin.change(command).await;
         }
         if env.is_read_only() {
             let message = "cannot change roles in a read-only transaction";

@@ -5,7 +5,7 @@
 use pyql_auth::account::is_admin;
 use pyql_base::error::{Result, SqlState};
 use pyql_catalog::{Catalog, Cluster, User};
-use pyql_log::command::Command;
+use pyql_log::command::CatalogCommand;
 use pyql_types::id::{ClusterId, UserId};
 
 use super::Administration;
@@ -49,7 +49,7 @@ impl Administration<'_> {
         if users.is_empty() {
             return Ok(());
         }
-        self.change_roles(Command::BindName { cluster, users })
+        self.change_roles(CatalogCommand::BindName { cluster, users })
             .await
     }
 }

@@ -8,7 +8,7 @@ use pyql_catalog::role::{Granted, RoleChange};
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Catalog, Cluster};
 use pyql_leader::refused::ambiguous;
-use pyql_log::command::Command;
+use pyql_log::command::CatalogCommand;
 use pyql_manager::admin::check_user_name;
 use pyql_parser::admin::AdminStatement;
 use pyql_parser::parse::Parsed;
@@ -115,7 +115,7 @@ impl Administration<'_> {
                 grantees: users,
                 is_revoke,
             };
-            return self.change_roles(Command::Roles(change)).await;
+            return self.change_roles(CatalogCommand::Roles(change)).await;
         }
         let mut access = cluster.access.clone();
         for user in users.into_iter().filter(|_| has_connect) {
@@ -132,11 +132,11 @@ impl Administration<'_> {
                 ))
             };
         }
-        self.env
-            .dispatch
-            .manager()?
-            .admin
-            .set_access(cluster.id, access, self.relayed)
+        self.admin
+            .change(CatalogCommand::SetAccess {
+                cluster: cluster.id,
+                access,
+            })
             .await
     }
 
@@ -184,7 +184,8 @@ impl Administration<'_> {
         check_user_name(to)?;
         let id = user;
         let name = to.to_owned();
-        self.change_roles(Command::RenameUser { id, name }).await
+        self.change_roles(CatalogCommand::RenameUser { id, name })
+            .await
     }
 
     pub(super) async fn create_database(&mut self, name: &str, owner: Option<&str>) -> Result<()> {
@@ -194,13 +195,7 @@ impl Administration<'_> {
             .identity
             .current_user()?
             .check_creates_databases()?;
-        let id = self
-            .env
-            .dispatch
-            .manager()?
-            .admin
-            .create_cluster(name, owner, self.relayed)
-            .await?;
+        let id = self.admin.create_cluster(name, owner, None).await?;
         self.reuse_name(id).await
     }
 
@@ -219,12 +214,7 @@ impl Administration<'_> {
             let message = "cannot drop the currently open database";
             return Err(Error::new(SqlState::OBJECT_IN_USE, message));
         }
-        self.env
-            .dispatch
-            .manager()?
-            .admin
-            .drop_cluster(found.id, self.relayed)
-            .await
+        self.admin.drop_cluster(found.id).await
     }
 
     /// Renames a data cluster to which nobody is connected, as in PostgreSQL.
@@ -241,17 +231,13 @@ impl Administration<'_> {
             .identity
             .current_user()?
             .check_creates_databases()?;
-        let sessions = self.env.dispatch.registry().views();
+        self.env.dispatch.gather().await;
+        let sessions = self.env.dispatch.registry().views_with_reads();
         if sessions.iter().any(|other| other.database == id.oid()) {
             let message = format!("database \"{name}\" is being accessed by other users");
             return Err(Error::new(SqlState::OBJECT_IN_USE, message));
         }
-        self.env
-            .dispatch
-            .manager()?
-            .admin
-            .rename_cluster(id, to, self.relayed)
-            .await
+        self.admin.rename_cluster(id, to).await
     }
 
     pub(super) async fn set_database_owner(&mut self, name: &str, owner: &str) -> Result<()> {
@@ -260,11 +246,11 @@ impl Administration<'_> {
         let owner = self.role(owner)?;
         if owner != cluster.owner {
             self.need_admin()?;
-            self.env
-                .dispatch
-                .manager()?
-                .admin
-                .set_owner(vec![cluster.id], owner, self.relayed)
+            self.admin
+                .change(CatalogCommand::SetOwner {
+                    clusters: vec![cluster.id],
+                    owner,
+                })
                 .await?;
         }
         Ok(())
@@ -280,11 +266,11 @@ impl Administration<'_> {
         let owned = owned.filter(|cluster| cluster.owner != owner && from.contains(&cluster.owner));
         let owned: Vec<ClusterId> = owned.map(|cluster| cluster.id).collect();
         if !owned.is_empty() {
-            self.env
-                .dispatch
-                .manager()?
-                .admin
-                .set_owner(owned, owner, self.relayed)
+            self.admin
+                .change(CatalogCommand::SetOwner {
+                    clusters: owned,
+                    owner,
+                })
                 .await?;
         }
         Ok(())
@@ -296,7 +282,7 @@ impl Administration<'_> {
         self.need_admin()?;
         let users = self.roles(names)?;
         let catalog = self.env.dispatch.catalog();
-        self.env.dispatch.group.note_request(self.relayed).await?;
+        self.admin.note_request().await?;
         for cluster in catalog.clusters.values() {
             if users.iter().any(|it| cluster.granted.contains_key(it)) {
                 let change = RoleChange {
@@ -304,21 +290,17 @@ impl Administration<'_> {
                     grantees: users.clone(),
                     is_revoke: true,
                 };
-                let command = Command::Roles(change);
-                self.env
-                    .dispatch
-                    .clusters
-                    .agree_everywhere(command, None)
-                    .await?;
+                let command = CatalogCommand::Roles(change);
+                self.admin.prepare(command).await?;
             }
             let mut access = cluster.access.clone();
             access.retain(|user| !users.contains(user));
             if access.len() < cluster.access.len() {
-                self.env
-                    .dispatch
-                    .manager()?
-                    .admin
-                    .set_access(cluster.id, access, None)
+                self.admin
+                    .prepare(CatalogCommand::SetAccess {
+                        cluster: cluster.id,
+                        access,
+                    })
                     .await?;
             }
         }

@@ -7,15 +7,18 @@ use pyql_auth::account;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::budget::Limit;
 use pyql_catalog::joins::{JoinChange, Network};
-use pyql_catalog::{Catalog, Cluster, SYSTEM_CLUSTER, User};
+use pyql_catalog::{Catalog, ClusterState, SYSTEM_CLUSTER, User};
 use pyql_expression::evaluate::evaluate;
 use pyql_expression::procedure::Procedure;
+use pyql_log::command::CatalogCommand;
+use pyql_manager::budget;
 use pyql_manager::joining::Applicant;
 use pyql_planner::statement::ProcedureCall;
 use pyql_types::Value;
 use pyql_types::id::{NodeId, ReplicaId};
 
 use super::Administration;
+use super::arguments::{names, null_argument, text};
 use super::ownership::not_owner;
 use crate::joining::{JoinOptions, join, remove};
 
@@ -27,7 +30,15 @@ impl Administration<'_> {
             let message = format!("CALL pyql.{name} cannot run inside a transaction block");
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
+        self.env.check_access()?;
         match call.procedure {
+            Procedure::SetPlacement
+            | Procedure::MoveLeader
+            | Procedure::MoveReplica
+            | Procedure::PauseBalancer => {
+                self.place(call.procedure, &self.arguments(call, parameters)?)
+                    .await
+            }
             Procedure::SetLimit => self.set_limit(&self.arguments(call, parameters)?).await,
             Procedure::RemoveNode => self.remove_node(&self.arguments(call, parameters)?).await,
             Procedure::SetJoinUsers | Procedure::SetJoinNetworks | Procedure::RevokeJoinToken => {
@@ -41,7 +52,7 @@ impl Administration<'_> {
     async fn change_replicas(&mut self, call: &ProcedureCall, parameters: &[Value]) -> Result<()> {
         let cluster = self.own_cluster()?;
         let values = self.arguments(call, parameters)?;
-        self.env.dispatch.group.note_request(self.relayed).await?;
+        self.admin.note_request().await?;
         match (call.procedure, values.as_slice()) {
             (Procedure::Join, [address, token, tables, replace, embedded]) => {
                 let joining = JoinOptions {
@@ -99,14 +110,7 @@ impl Administration<'_> {
         let user = self.env.identity.current_user()?;
         let change = join_change(&self.env.dispatch.catalog(), user, procedure, values)?;
         self.check_authors(|author| author.id == user.id || account::is_admin(author))?;
-        self.env.dispatch.group.note_request(self.relayed).await?;
-        self.env
-            .dispatch
-            .manager()?
-            .joins
-            .change_joins(change)
-            .await?;
-        Ok(())
+        self.admin.change(CatalogCommand::Joins(change)).await
     }
 
     async fn set_limit(&mut self, values: &[Value]) -> Result<()> {
@@ -131,13 +135,14 @@ impl Administration<'_> {
             }
             _ => None,
         };
-        self.env.dispatch.group.note_request(self.relayed).await?;
-        self.env
-            .dispatch
-            .manager()?
-            .budgets
-            .set_limit(limit, owner, value)
+        self.admin
+            .change(CatalogCommand::SetLimit {
+                limit,
+                user: owner,
+                value,
+            })
             .await?;
+        budget::measure_storage(&self.env.dispatch.group.parts).await;
         Ok(())
     }
 
@@ -159,8 +164,8 @@ impl Administration<'_> {
             )
         };
         let id = NodeId(u64::try_from(*id).map_err(unknown)?);
-        self.env.dispatch.group.note_request(self.relayed).await?;
-        if let Some(note) = self.env.dispatch.manager()?.nodes.remove_node(id).await? {
+        self.admin.note_request().await?;
+        if let Some(note) = self.admin.remove_node(id).await? {
             self.env.notice(note);
         }
         Ok(())
@@ -176,8 +181,8 @@ impl Administration<'_> {
 
     /// Returns the session's data cluster. Fails if the user may not change its
     /// replicas: every write waits for them.
-    fn own_cluster(&self) -> Result<Arc<Cluster>> {
-        let cluster = self.env.database.definition()?;
+    fn own_cluster(&self) -> Result<Arc<ClusterState>> {
+        let cluster = self.env.database.entry()?;
         if cluster.name == SYSTEM_CLUSTER {
             let message = "the database pyql has no replicas";
             let error = Error::new(SqlState::WRONG_OBJECT_TYPE, message);
@@ -185,7 +190,7 @@ impl Administration<'_> {
         }
         self.check_authors(|author| cluster.is_administered_by(author))?;
         if cluster.is_administered_by(self.env.identity.current_user()?) {
-            Ok(cluster)
+            self.env.database.definition()
         } else {
             Err(not_owner(&cluster.name))
         }
@@ -233,30 +238,9 @@ fn join_change(
     }
 }
 
-fn text(value: &Value) -> Result<String> {
-    match value {
-        Value::Text(text) => Ok(text.to_string()),
-        _ => Err(null_argument()),
-    }
-}
-
 fn boolean(value: &Value) -> Option<bool> {
     match value {
         Value::Bool(value) => Some(*value),
         _ => None,
     }
-}
-
-/// Returns the texts of an array, or `None` for NULL.
-fn names(value: &Value) -> Result<Option<Vec<String>>> {
-    let Value::Array(array) = value else {
-        return Ok(None);
-    };
-    let names: Result<Vec<String>> = array.values.iter().map(text).collect();
-    names.map(Some)
-}
-
-fn null_argument() -> Error {
-    let message = "the arguments of this procedure must not be null";
-    Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message)
 }

@@ -9,11 +9,12 @@ use pyql_catalog::role::{Attributes, Granted, PREDEFINED, RoleChange, RoleOption
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{ScramVerifier, UserKind};
 use pyql_dispatch::Dispatch;
-use pyql_log::command::Command;
+use pyql_log::command::CatalogCommand;
 use pyql_parser::admin::{NewPassword, UserOptions};
 use pyql_types::id::UserId;
 
 use super::Administration;
+use crate::transaction::role_changes;
 
 impl Administration<'_> {
     pub(super) async fn create_user(&mut self, name: &str, given: &UserOptions) -> Result<()> {
@@ -30,13 +31,9 @@ impl Administration<'_> {
             .extend(roles.into_iter().map(|it| (it, false)));
         let kind = kind(given.admin == Some(true));
         let id = UserId(self.env.dispatch.runtime().random_uuid());
-        let command = self.env.dispatch.manager()?.admin.role_creation(
-            id,
-            (name, None),
-            kind,
-            verifier,
-            options,
-        )?;
+        let command = self
+            .admin
+            .role_creation(id, (name, None), kind, verifier, options)?;
         self.change_roles(command).await
     }
 
@@ -54,7 +51,7 @@ impl Administration<'_> {
             None => None,
         };
         let kind = given.admin.map(kind);
-        let command = Command::AlterUser {
+        let command = CatalogCommand::AlterUser {
             id,
             without_password: verifier == Some(None),
             verifier: verifier.flatten(),
@@ -91,13 +88,14 @@ impl Administration<'_> {
                 self.drop_user_at_commit(id).await?;
                 continue;
             }
+            self.check_unnamed(id).await?;
             // The request counts as done with its last step.
-            let request = self.relayed.filter(|_| at + 1 == ids.len());
-            self.env
-                .dispatch
-                .clusters
-                .agree_everywhere(Command::DropUser { id }, request)
-                .await?;
+            let command = CatalogCommand::DropUser { id };
+            if at + 1 == ids.len() {
+                self.admin.change(command).await?;
+            } else {
+                self.admin.prepare(command).await?;
+            }
         }
         Ok(())
     }
@@ -117,7 +115,15 @@ impl Administration<'_> {
             let message = "DROP ROLE cannot run in the transaction that removes the role's objects or privileges";
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message).hint("Commit first."));
         }
-        self.change_roles(Command::DropUser { id }).await
+        self.check_unnamed(id).await?;
+        self.change_roles(CatalogCommand::DropUser { id }).await
+    }
+
+    async fn check_unnamed(&mut self, id: UserId) -> Result<()> {
+        for message in role_changes::check_unnamed(&self.env.dispatch, id).await? {
+            self.env.warning(SqlState::WARNING, &message);
+        }
+        Ok(())
     }
 
     pub(super) async fn grant_roles(
@@ -167,7 +173,7 @@ impl Administration<'_> {
             grantees,
             is_revoke,
         };
-        self.change_roles(Command::Roles(change)).await
+        self.change_roles(CatalogCommand::Roles(change)).await
     }
 
     /// Creates the predefined roles among `names` that do not exist yet. Only an admin may do so.
@@ -175,14 +181,7 @@ impl Administration<'_> {
         for name in names.iter().filter(|it| it.starts_with("pg_")) {
             match PREDEFINED.into_iter().find(|it| it.0 == name) {
                 _ if self.need_admin().is_err() => {}
-                Some((name, id)) => {
-                    self.env
-                        .dispatch
-                        .manager()?
-                        .admin
-                        .ensure_predefined(name, id)
-                        .await?
-                }
+                Some((name, id)) => self.admin.ensure_predefined(name, id).await?,
                 None if self.user_id(name).is_ok() => {}
                 None => return Err(Error::unsupported(format!("the predefined role {name}"))),
             }

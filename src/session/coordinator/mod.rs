@@ -82,8 +82,8 @@ impl Session {
         startup: &[(String, String)],
         has_defaults: bool,
     ) -> Result<Session> {
-        let cluster = dispatch.clusters.named(database, &user)?;
-        let found = cluster.definition()?;
+        let cluster = dispatch.cluster.named(database, &user)?;
+        let found = cluster.entry()?;
         let mut variables = SessionVariables::default();
         variables.start_limits(dispatch.limits());
         variables.know_user(&user);

@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::SYSTEM_CLUSTER;
 use pyql_dispatch::Dispatch;
-use pyql_leader::refused::{dropped, no_access};
+use pyql_leader::refused::no_access;
 use pyql_parser::command::TransactionModes;
 use pyql_planner::Plan;
 use pyql_types::id::Index;
@@ -31,14 +30,8 @@ impl Session {
             let catalog = dispatch.catalog();
             let user = catalog.users.get(&state.user).cloned();
             let user = user.ok_or_else(|| no_access(&state.database))?;
-            let cluster = if catalog.system_cluster == Some(state.cluster) {
-                dispatch.clusters.named(SYSTEM_CLUSTER, &user)?
-            } else {
-                dispatch
-                    .clusters
-                    .get(state.cluster)
-                    .map_err(|_| dropped())?
-            };
+            let cluster = dispatch.cluster.get()?;
+            cluster.entry()?;
             let mut session = Session::over(state.environment(dispatch, cluster, user));
             let env = &mut session.env;
             env.effects.resume_locks(number, &state.locks)?;
@@ -62,7 +55,7 @@ impl Session {
         if state.needs_leader() {
             return None;
         }
-        let cluster = dispatch.clusters.followed(state.cluster)?.clone();
+        let cluster = dispatch.cluster.followed()?;
         let user = dispatch.catalog().users.get(&state.user)?.clone();
         Some(Session::over(state.environment(dispatch, cluster, user)))
     }

@@ -21,6 +21,7 @@ impl Session {
             // The replica may be in another process.
             return None;
         }
+        env.dispatch.group.log.node.lease.is_valid().then_some(())?;
         env.check_access().ok()?;
         if !plan.is_for(env.identity.actor()) {
             return None;
@@ -41,8 +42,7 @@ impl Session {
             return None;
         }
         let began = self.activity.begin_statement(env);
-        let rows = cluster.log.with_state(|state| {
-            let definition = state.catalog.cluster(cluster.id)?;
+        let rows = cluster.log.with_cluster(|definition| {
             let temporary = env.database.temporary();
             let own = temporary
                 .is_used()
@@ -59,7 +59,7 @@ impl Session {
                 context: &context,
             };
             read::read_now(&cluster.replicas, definition, &read)
-        })?;
+        })??;
         self.activity.end_statement(env, plan, began, None);
         env.block.note_query();
         env.database.see_stable();

@@ -170,8 +170,7 @@ impl Session {
         schema: Arc<Schema>,
     ) -> Result<Reply, Refused> {
         if plan.concerns_followers {
-            let cluster = self.env.database.cluster().id;
-            Box::pin(self.env.dispatch.gather_reads(cluster)).await;
+            Box::pin(self.env.dispatch.gather()).await;
         }
         enter_block(&mut self.env, plan)?;
         let restarts = matches!(
@@ -280,7 +279,13 @@ fn enter_block(env: &mut Environment, plan: &Plan) -> Result<()> {
         .into_iter()
         .chain(of_transaction)
     {
-        chosen.check_right(&*env.database.cluster().definition()?, env.identity.user())?;
+        chosen.check_right(
+            (
+                &*env.database.cluster().entry()?,
+                &*env.database.cluster().definition()?,
+            ),
+            env.identity.user(),
+        )?;
     }
     env.block.note_query();
     let only_reads =

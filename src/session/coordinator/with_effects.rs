@@ -149,9 +149,12 @@ pub(super) async fn apply_effects(
                 env.identity.check_unrestricted("interrupt a session")?;
                 (session.interrupt)(how);
                 env.control.check_cancel()?;
-                if let Some(node) = session.reader {
-                    Box::pin(env.dispatch.interrupt_read(node, process, how)).await;
-                }
+                Box::pin(
+                    env.dispatch
+                        .services
+                        .interrupt_elsewhere(process, &session, how),
+                )
+                .await;
             }
             SessionEffect::Interrupt(process, None) => {
                 let message = format!("PID {process} is not a PostgreSQL backend process");

@@ -94,9 +94,9 @@ impl ChannelListener {
         let mut watch = cluster.replicas.stable_watch();
         drop(watch.wait_for(|stable| *stable >= fencing_index).await);
         let missed = |ticket| {
-            cluster.log.with_signals(cluster.id, |signals| {
-                signals.between(notified_upto?, effects.turn(ticket))
-            })
+            cluster
+                .log
+                .with_signals(|signals| signals.between(notified_upto?, effects.turn(ticket)))
         };
         let inbox = cluster
             .channels

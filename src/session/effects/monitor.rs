@@ -10,7 +10,6 @@ use pyql_dispatch::Dispatch;
 use pyql_dispatch::registry::SessionEntry;
 use pyql_expression::monitor::{Counters, Monitor, Stored};
 use pyql_leader::cluster::DataCluster;
-use pyql_leader::lock::Owner;
 use pyql_types::datetime::UNIX_EPOCH;
 
 /// Gives the functions of one session access to the node's other sessions and statistics.
@@ -47,23 +46,14 @@ impl SessionMonitor {
         let user = self.dispatch.catalog().users.get(&self.user.id).cloned();
         user.ok_or_else(|| denied("the user was dropped"))
     }
-
-    fn database(&self, oid: u32) -> Option<Arc<DataCluster>> {
-        let mut all = self.dispatch.clusters.all().into_iter();
-        all.find(|it| it.id.oid() == oid)
-    }
 }
 
 impl Monitor for SessionMonitor {
     fn blockers(&self, process: i32) -> Vec<i32> {
-        let registry = self.dispatch.registry();
-        let waits = |waiter: Arc<SessionEntry>| {
-            let owner = Owner(waiter.owner);
-            let owners = self.database(waiter.database)?.locks.blockers_of(owner);
-            let process = |it: Owner| registry.process_of(waiter.database, it.0).unwrap_or(0);
-            Some(owners.into_iter().map(process).collect())
-        };
-        registry.get(process).and_then(waits).unwrap_or_default()
+        let session = self.dispatch.registry().get(process);
+        session
+            .map(|it| self.dispatch.services.blockers(&it))
+            .unwrap_or_default()
     }
 
     fn started_at(&self) -> i64 {
@@ -71,34 +61,43 @@ impl Monitor for SessionMonitor {
     }
 
     fn size(&self, stored: Stored, authors: &Authors) -> Result<Option<u64>> {
-        let cluster = match stored {
+        let catalog = self.dispatch.catalog();
+        let entry = match stored {
             Stored::Table(id) if id.is_temporary() => return Ok(None),
-            Stored::Database(oid) => match self.database(oid) {
-                Some(cluster) => cluster,
-                // The database of the system stores nothing.
-                None => {
-                    let system = self.dispatch.catalog().system_cluster;
-                    return Ok(system.filter(|it| it.oid() == oid).map(|_| 0));
+            Stored::Database(oid) => {
+                match catalog.clusters.values().find(|it| it.id.oid() == oid) {
+                    Some(entry) => entry.clone(),
+                    // The database of the system stores nothing.
+                    None => {
+                        return Ok(catalog
+                            .system_cluster
+                            .filter(|it| it.oid() == oid)
+                            .map(|_| 0));
+                    }
                 }
-            },
+            }
             _ if self.cluster.is_system() => return Ok(Some(0)),
-            _ => self.cluster.clone(),
+            _ => self.cluster.entry()?,
         };
-        if !cluster.definition()?.is_visible_to(&*self.current_user()?) {
+        if !entry.is_visible_to(&*self.current_user()?) {
             return Err(denied("permission denied for the database"));
         }
-        if cluster.id != self.cluster.id {
-            let definition = cluster.definition()?;
-            let catalog = self.dispatch.catalog();
-            catalog.check_authors(authors, |author| definition.is_visible_to(author))?;
-        }
+        let cluster = if entry.id == self.cluster.id {
+            self.cluster.clone()
+        } else {
+            catalog.check_authors(authors, |author| entry.is_visible_to(author))?;
+            match self.dispatch.group.parts.led(entry.id) {
+                Some(led) => led,
+                None => return Ok(Some(entry.group.report.storage_bytes)),
+            }
+        };
         let size = cluster.statistics.size(&cluster.replicas, stored)?;
         Ok(size.map(|it| it.bytes))
     }
 
     fn reset(&self, counters: Counters, authors: &Authors) -> Result<()> {
         let statistics = &self.cluster.statistics;
-        let definition = self.cluster.definition()?;
+        let definition = self.cluster.entry()?;
         let catalog = self.dispatch.catalog();
         catalog.check_authors(authors, |author| definition.is_administered_by(author))?;
         if !definition.is_administered_by(&*self.current_user()?) {

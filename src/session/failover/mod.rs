@@ -221,9 +221,7 @@ impl Failover<'_> {
             return false;
         };
         let end = Turn(Index(u64::MAX), u64::MAX);
-        let later = cluster
-            .log
-            .with_signals(cluster.id, |it| it.between(received, end));
+        let later = cluster.log.with_signals(|it| it.between(received, end));
         later.is_some_and(|all| all.iter().all(|it| !state.channels.contains(&it.channel)))
     }
 
@@ -236,12 +234,8 @@ impl Failover<'_> {
 
 /// Whether a transaction of the relayed session with this number was committed after an entry. All
 /// its earlier attempts must already be fenced off. Fails if the answer is unknown.
-pub async fn has_committed_after(
-    dispatch: &Dispatch,
-    (number, state): (u64, &SessionState),
-    after: Index,
-) -> Result<bool> {
-    let cluster = dispatch.clusters.get(state.cluster)?;
+pub async fn has_committed_after(dispatch: &Dispatch, number: u64, after: Index) -> Result<bool> {
+    let cluster = dispatch.cluster.get()?;
     let found = cluster.log.record_of_session(number, after)?;
     let Some(logged) = found.filter(|last| last.index > after) else {
         return Ok(false);

@@ -378,7 +378,9 @@ impl ClientRequest {
             return Err(unknown("with it the answers to several transactions"));
         }
         if logged.is_of_catalog() {
-            env.dispatch.clusters.spread_catalog().await;
+            if !env.dispatch.admin().was_logged(own).await? {
+                return Ok(EarlierAttempt::Nothing);
+            }
             self.recorded.is_of_catalog = true;
         } else {
             let effect = cluster.replicas.effect_of(logged.index, logged.transaction);
@@ -594,7 +596,7 @@ impl ClientRequest {
                 .map_err(|failure| Refused::from(failure).into_error())?;
         }
         let cluster = env.database.cluster();
-        let Some(logged) = cluster.log.record_of_client(cluster.id, key) else {
+        let Some(logged) = cluster.log.record_of_client(key) else {
             return Ok(());
         };
         let effect = cluster.replicas.effect_of(logged.index, logged.transaction);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_leader::refused::Refused;
-use pyql_log::command::Command;
+use pyql_log::command::CatalogCommand;
 use pyql_parser::command::{TransactionModes, TransactionStatement};
 use pyql_types::signal::{Notification, Signal};
 
@@ -183,24 +183,20 @@ impl TransactionControl<'_> {
     }
 
     async fn commit_with_roles(&mut self) -> Result<()> {
+        let admin = self.env.catalog_admin();
         let commands = self.complete_with_roles().await;
         let commands = commands.inspect_err(|_| self.roll_back())?;
         // Another leader then tells the client that the outcome is unknown.
         self.request.end_part();
+        let admin = admin.for_request(self.request.relayed());
         for (done, command) in commands.iter().enumerate() {
-            let command = Command::clone(command);
-            let logged = self
-                .env
-                .dispatch
-                .group
-                .agree_for(command, self.request.relayed());
-            if let Err(error) = logged.await {
+            let command = CatalogCommand::clone(command);
+            if let Err(error) = admin.change(command).await {
                 self.undo_roles(&commands[..done], &error).await;
                 self.roll_back();
                 return Err(error);
             }
         }
-        self.env.dispatch.clusters.spread_catalog().await;
         let committed = self.commit_transaction().await;
         if let Err(error) = &committed {
             self.undo_roles(&commands, error).await;
@@ -210,12 +206,19 @@ impl TransactionControl<'_> {
 
     /// Runs every check that can fail the commit, before any role change is logged. Returns the
     /// role changes.
-    async fn complete_with_roles(&mut self) -> Result<Vec<Arc<Command>>> {
+    async fn complete_with_roles(&mut self) -> Result<Vec<Arc<CatalogCommand>>> {
         self.complete().await?;
         let env = &mut *self.env;
         let user = env.identity.user();
         env.block.roles.refresh(&env.dispatch, &env.effects, user)?;
-        Ok(env.effects.role_changes())
+        let commands = env.effects.role_changes();
+        for command in &commands {
+            // Others may have granted something to the role since the statement.
+            if let CatalogCommand::DropUser { id } = **command {
+                role_changes::check_unnamed(&env.dispatch, id).await?;
+            }
+        }
+        Ok(commands)
     }
 
     /// Runs the checks that the transaction has deferred to its end.
@@ -232,7 +235,7 @@ impl TransactionControl<'_> {
     }
 
     /// Reverts the `logged` role changes after the commit has failed, as far as possible.
-    async fn undo_roles(&mut self, logged: &[Arc<Command>], error: &Error) {
+    async fn undo_roles(&mut self, logged: &[Arc<CatalogCommand>], error: &Error) {
         if error.state() != SqlState::OUTCOME_UNKNOWN
             && !role_changes::undo(&self.env.dispatch, logged).await
         {

@@ -5,5 +5,5 @@ pub(crate) mod carried;
 pub(crate) mod constraint;
 pub(crate) mod control;
 mod deferred;
-mod role_changes;
+pub(crate) mod role_changes;
 mod two_phase;

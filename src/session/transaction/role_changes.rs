@@ -14,7 +14,7 @@ use pyql_catalog::actor::memberships;
 use pyql_catalog::role::Granted;
 use pyql_catalog::{Catalog, User};
 use pyql_dispatch::Dispatch;
-use pyql_log::command::Command;
+use pyql_log::command::CatalogCommand;
 use pyql_log::preview;
 use pyql_types::id::UserId;
 
@@ -32,7 +32,7 @@ struct CatalogPreview {
     /// The logged catalog to which the commands were applied.
     base: Arc<Catalog>,
     /// The last command that was applied.
-    last: Arc<Command>,
+    last: Arc<CatalogCommand>,
     catalog: Arc<Catalog>,
 }
 
@@ -48,7 +48,7 @@ impl RoleDraft {
         dispatch: &Dispatch,
         effects: &SessionEffects,
         user: &User,
-        command: Command,
+        command: CatalogCommand,
     ) -> Result<()> {
         if effects.role_changes().len() >= CHANGES_MAX {
             let message = format!("a transaction can change roles at most {CHANGES_MAX} times");
@@ -108,11 +108,45 @@ impl RoleDraft {
     }
 }
 
+/// Fails with 2BP01 if the definitions of a data cluster name a role. Returns a warning for each
+/// one that does not answer. What a dropped role still owns there is then left to admins.
+pub(crate) async fn check_unnamed(dispatch: &Dispatch, id: UserId) -> Result<Vec<String>> {
+    let catalog = dispatch.catalog();
+    // The system group refuses to drop the owner of a data cluster.
+    let owns_none = catalog.clusters.values().all(|it| it.owner != id);
+    let Some(name) = catalog
+        .users
+        .get(&id)
+        .filter(|_| owns_none)
+        .map(|it| &it.name)
+    else {
+        return Ok(Vec::new());
+    };
+    let answers = dispatch.services.gather_dependents(id).await;
+    let mut warnings = Vec::new();
+    for cluster in catalog.clusters.values() {
+        let database = &cluster.name;
+        match answers.get(&cluster.id) {
+            Some(false) => {}
+            Some(true) => {
+                let message = format!(
+                    "role \"{name}\" cannot be dropped because some objects depend on it: objects, privileges or policies in database {database}"
+                );
+                return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
+            }
+            None => warnings.push(format!(
+                "database \"{database}\" does not answer, and may have objects of role \"{name}\""
+            )),
+        }
+    }
+    Ok(warnings)
+}
+
 /// Drops the roles that a transaction has created before it failed. Returns whether nothing
 /// remains of the `logged` commands.
-pub(super) async fn undo(dispatch: &Dispatch, logged: &[Arc<Command>]) -> bool {
+pub(super) async fn undo(dispatch: &Dispatch, logged: &[Arc<CatalogCommand>]) -> bool {
     let created = logged.iter().filter_map(|command| match &**command {
-        Command::CreateUser { id, .. } => Some(*id),
+        CatalogCommand::CreateUser { id, .. } => Some(*id),
         _ => None,
     });
     let created: Vec<_> = created.collect();
@@ -121,10 +155,11 @@ pub(super) async fn undo(dispatch: &Dispatch, logged: &[Arc<Command>]) -> bool {
         .all(|command| concerns_only(command, &created));
     for id in created {
         if dispatch.catalog().users.contains_key(&id) {
-            let dropped = dispatch
-                .clusters
-                .agree_everywhere(Command::DropUser { id }, None);
-            is_undone &= dropped.await.is_ok();
+            is_undone &= dispatch
+                .admin()
+                .change(CatalogCommand::DropUser { id })
+                .await
+                .is_ok();
         }
     }
     is_undone
@@ -141,15 +176,15 @@ fn keeps_privileges(user: &User, before: &Catalog, now: &Catalog) -> bool {
 }
 
 /// Whether nothing remains of a command once these users are dropped.
-fn concerns_only(command: &Command, users: &[UserId]) -> bool {
+fn concerns_only(command: &CatalogCommand, users: &[UserId]) -> bool {
     let are_among = |ids: &[UserId]| ids.iter().all(|it| users.contains(it));
     match command {
-        Command::CreateUser { id, .. }
-        | Command::AlterUser { id, .. }
-        | Command::RenameUser { id, .. }
-        | Command::DropUser { id } => users.contains(id),
-        Command::Defaults(of, _) => of.user.is_some_and(|it| users.contains(&it)),
-        Command::Roles(change) => {
+        CatalogCommand::CreateUser { id, .. }
+        | CatalogCommand::AlterUser { id, .. }
+        | CatalogCommand::RenameUser { id, .. }
+        | CatalogCommand::DropUser { id } => users.contains(id),
+        CatalogCommand::Defaults(of, _) => of.user.is_some_and(|it| users.contains(&it)),
+        CatalogCommand::Roles(change) => {
             are_among(&change.grantees)
                 || matches!(&change.granted, Granted::Roles(roles, _) if are_among(roles))
         }

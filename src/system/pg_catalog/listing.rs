@@ -168,7 +168,7 @@ pub(super) fn sequences(view: &CatalogView) -> SparseRows {
         "last_value",
     ];
     let row = |sequence: &pyql_catalog::schema::Sequence| {
-        let sequence_value = view.cluster.sequence_values.get(&sequence.id);
+        let sequence_value = view.sequence_values.get(&sequence.id);
         let called = sequence_value.filter(|it| it.is_called && view.may_see_position(sequence.id));
         vec![
             Value::text(sequence.namespace.name()),

@@ -8,14 +8,14 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Namespace, PrimaryKey, Table};
-use pyql_catalog::{EngineKind, ReplicaLocation, UserKind};
+use pyql_catalog::{EngineKind, ReplicaLocation};
 use pyql_endpoint::{
     Apply, ApplyResult, CopyProgress, CopySource, DeliveryContent, Fault, HashRequest, QueryMode,
     ReplicaPosition, Stamp, TableHash,
 };
-use pyql_log::LogConfig;
 use pyql_log::command::{Batch, SchemaEntry};
-use pyql_types::id::{Boot, NodeId, SchemaVersion, TableId, Term, UserId};
+use pyql_log::{LogConfig, Logs};
+use pyql_types::id::{Boot, NodeId, SchemaVersion, TableId, Term};
 use pyql_types::write::{Applied as Done, RowHash, Transaction, Write};
 
 use super::super::*;
@@ -254,19 +254,21 @@ impl Bench {
     /// Starts a data cluster with `count` replicas that are all in sync.
     pub(super) async fn start(runtime: Runtime, count: usize, proves: bool) -> Bench {
         let directory = tempfile::tempdir().expect("a directory can be made");
-        let log = Log::open(LogConfig::alone(directory.path()), runtime.clone())
+        let logs = Logs::open(LogConfig::alone(directory.path()), runtime.clone()).await;
+        let logs = logs.expect("a log opens");
+        let log = logs
+            .lead_cluster(CLUSTER, count as u32)
             .await
-            .expect("a log opens");
-        make_cluster(&log, count).await;
+            .expect("it leads");
         let node = log.node();
-        let boot = log.boot();
+        let boot = log.node.boot();
         let opened = log.propose(Command::Fence { node, boot }).await;
         let leadership = LeadershipProof::new(runtime.clone(), opened.expect("it leads").index);
         let tasks = TaskSet::new(&runtime);
         if proves {
             let leadership = leadership.clone();
             let log = log.clone();
-            tasks.spawn("prove", async move { leadership.prove(log).await });
+            tasks.spawn("prove", async move { leadership.prove(&log, None).await });
         }
         let metrics = Arc::default();
         let replicas = Replicas::new(
@@ -298,6 +300,7 @@ impl Bench {
     pub(super) async fn add(&mut self) -> Arc<Fake> {
         let command = Command::AddReplica {
             cluster: CLUSTER,
+            id: ReplicaId(self.fakes.len() as u64),
             endpoint: uuid::Uuid::from_u128(50),
             location: ReplicaLocation::Embedded(NodeId(1)),
             is_imported: false,
@@ -420,37 +423,6 @@ impl Bench {
 
     pub(super) async fn settle(&self) {
         self.runtime.sleep(Duration::from_millis(500)).await;
-    }
-}
-
-pub(super) async fn make_cluster(log: &Log, count: usize) {
-    let owner = UserId(uuid::Uuid::from_u128(1));
-    let user = Command::CreateUser {
-        id: owner,
-        service: UserId(uuid::Uuid::from_u128(2)),
-        name: "owner".to_owned(),
-        email: None,
-        kind: UserKind::User,
-        verifier: None,
-        options: Default::default(),
-    };
-    let location = |number| {
-        (
-            uuid::Uuid::from_u128(number),
-            ReplicaLocation::Embedded(NodeId(1)),
-        )
-    };
-    let cluster = Command::CreateCluster {
-        id: CLUSTER,
-        name: "company".to_owned(),
-        owner,
-        created: "2026-01-01".to_owned(),
-        created_by: "one".to_owned(),
-        replicas: (10..10 + count as u128).map(location).collect(),
-    };
-    for command in [user, cluster] {
-        let proposed = log.propose(command).await.expect("it leads");
-        proposed.answer.check().expect("it is agreed");
     }
 }
 

@@ -6,6 +6,7 @@ import { clusters, lagOf, live, watch } from "../lib/live.js";
 import { badge, button, card, empty, heading, progress, stateBadge, table } from "../lib/widgets.js";
 import { addEndpoint, addNode, createCluster, removeEndpoint, removeNode, setWeight } from "./members.js";
 import { nodesPicture, replicaTile } from "./picture.js";
+import { setPlacement, whereabouts } from "./placement.js";
 
 export function clusterPage(_, signal) {
   const content = h("div.stack");
@@ -76,12 +77,14 @@ function dataCluster(cluster) {
   const mayChange = cluster.may_manage && cluster.may_connect && isLed();
   const actions = [
     badge(`${inSync} of ${replicas.length} in sync`, tone),
+    cluster.may_manage && isLed() && button("Placement", () => setPlacement(cluster)),
     mayChange && button("Add endpoint", () => addEndpoint(cluster), { icon: "add" }),
   ];
   const changes = (it) => ({ weigh: () => setWeight(cluster, it), remove: () => removeEndpoint(cluster, it) });
   const tiles = replicas.map((it) => replicaTile(it, isLed(), mayChange && changes(it)));
   const hint = cluster.may_manage && !cluster.may_connect ? ". Share it with yourself to change its endpoints." : "";
-  return card({ title: name, note: `Data cluster of ${owner}${hint}`, actions }, h("ul.replicas", tiles));
+  const note = `Data cluster of ${owner}${hint}`;
+  return card({ title: name, note, actions }, whereabouts(cluster), h("ul.replicas", tiles));
 }
 
 /** The jobs that do something, or wait for something other than their next turn. */

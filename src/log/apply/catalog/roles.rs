@@ -4,19 +4,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::User;
 use pyql_catalog::actor::memberships;
-use pyql_catalog::privilege::{Privileges, Role};
+use pyql_catalog::privilege::Privileges;
 use pyql_catalog::role::{Granted, RoleChange};
 use pyql_types::id::{ClusterId, UserId};
 
-use super::{CommandMachine, no_cluster};
+use super::{CatalogMachine, no_cluster};
 
-impl CommandMachine {
+impl CatalogMachine {
     pub(super) fn change_roles(&mut self, change: &RoleChange) -> Result<()> {
         self.expect_users(&change.grantees)?;
         match &change.granted {
-            Granted::Roles(roles, option) => self.change_members(roles, *option, change),
+            Granted::Roles(roles, option) => self.change_memberships(roles, *option, change),
             Granted::OnCluster(id, privileges) => self.grant_on(*id, *privileges, change),
         }
     }
@@ -31,7 +30,7 @@ impl CommandMachine {
         }
     }
 
-    fn change_members(
+    fn change_memberships(
         &mut self,
         roles: &[UserId],
         option: bool,
@@ -85,19 +84,6 @@ impl CommandMachine {
             .granted
             .retain(|user, it| !it.is_empty() && *user != owner);
         Ok(())
-    }
-
-    /// Fails with 2BP01 if the schema of any data cluster refers to the user.
-    pub(super) fn expect_unnamed(&self, user: &User) -> Result<()> {
-        let mut clusters = self.catalog.clusters.values();
-        let found = clusters.find(|it| it.schema.named_roles().any(|it| it == Role::User(user.id)));
-        found.map_or(Ok(()), |cluster| {
-            let message = format!(
-                "role \"{}\" cannot be dropped because some objects depend on it: objects, privileges or policies in database {}",
-                user.name, cluster.name
-            );
-            Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message))
-        })
     }
 
     /// Removes the memberships in a user who was dropped, and its privileges on data clusters.

@@ -2,8 +2,9 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::group::{Format, MIGRATION_HINT, Version};
+use pyql_catalog::placement::{Labels, check_labels};
 use pyql_catalog::{Catalog, KnownNode, Node, PeerAddress};
-use pyql_log::command::Command;
+use pyql_log::command::CatalogCommand;
 use pyql_types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +26,11 @@ pub struct NodeRecord {
     #[serde(default)]
     pub memory: u64,
     pub version: Version,
+    /// The failure domain of the node, if it is known.
+    #[serde(default)]
+    pub zone: Option<String>,
+    #[serde(default)]
+    pub labels: Labels,
 }
 
 /// The answer to a node that was admitted.
@@ -48,6 +54,7 @@ impl NodeRecord {
             && self.replicas == node.replicas
             && self.memory == node.memory
             && self.version == node.version
+            && (&self.zone, &self.labels) == (&node.zone, &node.labels)
     }
 }
 
@@ -59,9 +66,17 @@ impl NodeManager {
         if known.is_some_and(|known| record.is_current(known)) {
             return Ok(());
         }
+        check_labels(&record.labels)?;
+        check_labels(
+            &record
+                .zone
+                .iter()
+                .map(|it| ("zone".to_owned(), it.clone()))
+                .collect(),
+        )?;
         let name = known.map_or_else(|| record.name.clone(), |known| known.name.clone());
         self.group
-            .agree(Command::AddNode {
+            .agree(CatalogCommand::AddNode {
                 id,
                 name,
                 address: record.address.clone(),
@@ -69,6 +84,8 @@ impl NodeManager {
                 replicas: record.replicas,
                 memory: record.memory,
                 version: record.version.clone(),
+                zone: record.zone.clone(),
+                labels: record.labels.clone(),
             })
             .await
     }
@@ -125,7 +142,7 @@ impl NodeManager {
         self.register(id, record).await?;
         Ok(Admission {
             id,
-            group: self.group.log.group(),
+            group: self.group.log.node.group(),
             nodes: self.group.catalog().reachable(),
             format: catalog.common_format(),
         })

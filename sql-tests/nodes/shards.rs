@@ -1,0 +1,466 @@
+//! Data clusters with different members and leaders, which move while clients work.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value as Json, json};
+use tokio::task::JoinHandle;
+use tokio_postgres::Client;
+use tokio_util::sync::CancellationToken;
+
+use super::changes::shows;
+use super::{PASSWORD, REACH_MAX, cancelled, values};
+use crate::cluster::{Sandbox, http};
+
+/// Nodes whose ids are their positions plus one, and which have the label `id`.
+struct Nodes {
+    all: Vec<Sandbox>,
+    directory: tempfile::TempDir,
+}
+
+impl Nodes {
+    async fn start(count: usize, databases: &[&str]) -> Nodes {
+        let mut nodes = Nodes {
+            all: Vec::new(),
+            directory: crate::directory(),
+        };
+        (0..count).for_each(|_| nodes.add());
+        let voters = "SELECT count(*) FROM pyql.nodes WHERE state IN ('leader', 'follower')";
+        shows(&nodes.all[0], voters, &count.min(5).to_string()).await;
+        for name in databases {
+            nodes.admin(&format!("CREATE DATABASE {name}")).await;
+            let create = "CREATE TABLE t (writer int, number int, PRIMARY KEY (writer, number))";
+            assert_eq!(values(&nodes.client(1, name).await, create).await, "");
+        }
+        nodes
+    }
+
+    fn add(&mut self) {
+        self.add_with(&[]);
+    }
+
+    fn add_with(&mut self, extra: &[&str]) {
+        let id = self.all.len() + 1;
+        let first = self.all.first();
+        let role = first.map_or("--init".to_owned(), |it| format!("--join={}", it.url()));
+        let flags = format!(
+            "{role} --peer=127.0.0.1:0 --admin-password={PASSWORD} --label=id={id} --replace-after=8s"
+        );
+        let flags = Vec::from_iter(
+            flags
+                .split(' ')
+                .chain(extra.iter().copied())
+                .map(str::to_owned),
+        );
+        self.all.push(Sandbox::node(&self.data(id), &flags));
+    }
+
+    fn data(&self, id: usize) -> PathBuf {
+        self.directory.path().join(id.to_string())
+    }
+
+    async fn client(&self, id: usize, database: &str) -> Client {
+        let login = self.all[id - 1].client_as("admin", PASSWORD, database);
+        login.await.expect("every node takes every client")
+    }
+
+    /// Runs a statement that must succeed.
+    async fn admin(&self, sql: &str) {
+        assert_eq!(
+            values(&self.client(1, "pyql").await, sql).await,
+            "",
+            "{sql}"
+        );
+    }
+
+    /// Waits until a data cluster has these members, as in `1:leader 2:follower`.
+    async fn has_members(&self, database: &str, expected: &str) {
+        let sql = format!(
+            "SELECT node || ':' || state FROM pyql.members WHERE cluster = '{database}' ORDER BY node"
+        );
+        shows(&self.all[1], &sql, expected).await;
+    }
+
+    /// Waits until a node has the files of this many replicas.
+    async fn has_replicas(&self, id: usize, expected: usize) {
+        let began = Instant::now();
+        loop {
+            let files = std::fs::read_dir(self.data(id).join("replicas"))
+                .into_iter()
+                .flatten();
+            let is_replica =
+                |it: &std::fs::DirEntry| it.path().extension().is_some_and(|it| it == "db");
+            let found = files.flatten().filter(is_replica).count();
+            if found == expected {
+                return;
+            }
+            assert!(
+                began.elapsed() < REACH_MAX,
+                "node {id} has {found} replicas"
+            );
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Sends a POST, or without a body a GET.
+    async fn rest(&self, id: usize, path: &str, body: Option<Json>) -> (u16, Json) {
+        let url = format!("{}{path}", self.all[id - 1].url());
+        let request = match body {
+            Some(body) => http().post(url).json(&body),
+            None => http().get(url),
+        };
+        let answer = request.basic_auth("admin", Some(PASSWORD)).send().await;
+        let answer = answer.expect("the node answers");
+        (
+            answer.status().as_u16(),
+            answer.json().await.unwrap_or_default(),
+        )
+    }
+}
+
+/// Clients that each insert numbers on one connection, and read them back. None may see an error.
+#[derive(Default)]
+struct Writers {
+    stop: CancellationToken,
+    tasks: Vec<JoinHandle<()>>,
+}
+
+impl Writers {
+    fn add(&mut self, client: Client) {
+        let (writer, stop) = (self.tasks.len(), self.stop.clone());
+        self.tasks.push(tokio::spawn(async move {
+            for number in 1.. {
+                let insert = format!("INSERT INTO t VALUES ({writer}, {number})");
+                assert_eq!(values(&client, &insert).await, "", "writer {writer}");
+                let count = format!("SELECT count(*) FROM t WHERE writer = {writer}");
+                assert_eq!(values(&client, &count).await, number.to_string());
+                if stop.is_cancelled() {
+                    return;
+                }
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        }));
+    }
+
+    async fn end(self) {
+        self.stop.cancel();
+        for task in self.tasks {
+            task.await.expect("the client notices nothing");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn any_node_serves_data_clusters_that_live_elsewhere() {
+    let mut nodes = Nodes::start(3, &["a", "b"]).await;
+    nodes.admin("CALL pyql.pause_balancer()").await;
+    nodes.add();
+    let mut writers = Writers::default();
+    for (id, database) in [(2, "a"), (3, "a"), (4, "a"), (2, "b"), (3, "b"), (4, "b")] {
+        writers.add(nodes.client(id, database).await);
+    }
+    nodes.admin("CALL pyql.move_replica(1, 4, 'b')").await;
+    nodes.admin("CALL pyql.move_leader(4, 'b')").await;
+    nodes
+        .has_members("a", "1:leader 2:follower 3:follower")
+        .await;
+    nodes
+        .has_members("b", "2:follower 3:follower 4:leader")
+        .await;
+    for (id, replicas) in [(1, 1), (2, 2), (4, 1)] {
+        nodes.has_replicas(id, replicas).await;
+    }
+    sessions_are_seen_across_groups(&nodes).await;
+    a_dropped_role_is_checked_again_at_commit(&nodes).await;
+    rest_and_backups_find_the_leader(&nodes).await;
+    let locker = nodes.client(4, "a").await;
+    assert_eq!(values(&locker, "SELECT pg_try_advisory_lock(7)").await, "t");
+    nodes.all[0].kill();
+    assert_eq!(values(&locker, "SELECT 1").await, "1");
+    let other = nodes.client(2, "a").await;
+    assert_eq!(values(&other, "SELECT pg_try_advisory_lock(7)").await, "f");
+    let members = "SELECT node FROM pyql.members WHERE cluster = 'a' ORDER BY 1";
+    shows(&nodes.all[1], members, "2 3 4").await;
+    writers.end().await;
+}
+
+/// Node 4 has no member of `a`, and node 1 none of `b`.
+async fn sessions_are_seen_across_groups(nodes: &Nodes) {
+    assert_eq!(
+        cancelled(&nodes.client(4, "a").await).await,
+        "Some(SqlState(E57014)) true"
+    );
+    let (victim, admin) = (nodes.client(1, "b").await, nodes.client(3, "a").await);
+    assert_eq!(values(&victim, "SET application_name = victim").await, "");
+    let end = "SELECT datname, pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'victim'";
+    assert_eq!(values(&admin, end).await, "b t");
+    assert_eq!(values(&admin, end).await, "");
+    assert!(victim.batch_execute("SELECT 1").await.is_err());
+    assert_eq!(
+        values(&admin, "CREATE USER ann; GRANT SELECT ON t TO ann").await,
+        ""
+    );
+    let dropped = values(&nodes.client(2, "b").await, "DROP USER ann").await;
+    assert!(
+        dropped.contains("2BP01") && dropped.contains("in database a"),
+        "{dropped}"
+    );
+}
+
+async fn a_dropped_role_is_checked_again_at_commit(nodes: &Nodes) {
+    nodes.admin("CREATE USER bob").await;
+    let (dropper, granter) = (nodes.client(2, "b").await, nodes.client(2, "a").await);
+    assert_eq!(values(&dropper, "BEGIN; DROP USER bob").await, "");
+    assert_eq!(values(&granter, "GRANT SELECT ON t TO bob").await, "");
+    assert!(values(&dropper, "COMMIT").await.contains("2BP01"));
+}
+
+async fn rest_and_backups_find_the_leader(nodes: &Nodes) {
+    let row = json!({"writer": -1, "number": 1});
+    assert_eq!(
+        nodes
+            .rest(1, "/cluster/b/table/t", Some(row.clone()))
+            .await
+            .0,
+        200
+    );
+    let select = json!({"select": ["*"], "where": {"writer": -1}});
+    let found = nodes
+        .rest(1, "/cluster/b/table/t/select", Some(select))
+        .await;
+    assert_eq!(found.1["data"], json!([row]));
+    let shelf = nodes.directory.path().join("backups");
+    for arguments in [
+        ["backup", "--cluster=b", "--to"],
+        ["restore", "--cluster=copy", "--from"],
+    ] {
+        let login = [
+            "--user=admin",
+            "--password",
+            PASSWORD,
+            "--url",
+            &nodes.all[2].url(),
+        ];
+        let ran = Command::new(crate::program())
+            .args(arguments)
+            .arg(&shelf)
+            .args(login)
+            .output();
+        let ran = ran.expect("it starts");
+        assert!(
+            ran.status.success(),
+            "{}",
+            String::from_utf8_lossy(&ran.stderr)
+        );
+    }
+    let copy = nodes.client(4, "copy").await;
+    assert_eq!(
+        values(&copy, "SELECT number FROM t WHERE writer = -1").await,
+        "1"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn data_clusters_follow_nodes_that_come_and_go() {
+    let names = ["a", "b", "c", "d"];
+    let mut nodes = Nodes::start(3, &names).await;
+    let mut writers = Writers::default();
+    for name in names {
+        writers.add(nodes.client(1, name).await);
+    }
+    let load = "SELECT count(*) || '/' || count(*) FILTER (WHERE state = 'leader') \
+        FROM pyql.members GROUP BY node ORDER BY 1";
+    nodes.add();
+    shows(&nodes.all[0], load, "3/1 3/1 3/1 3/1").await;
+    for id in 1..=4 {
+        nodes.has_replicas(id, 3).await;
+    }
+    nodes.admin("CALL pyql.remove_node(2)").await;
+    shows(
+        &nodes.all[0],
+        "SELECT id FROM pyql.nodes ORDER BY 1",
+        "1 3 4",
+    )
+    .await;
+    shows(&nodes.all[0], load, "4/1 4/1 4/2").await;
+    writers.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_data_cluster_without_a_majority_stops_alone() {
+    let mut nodes = Nodes::start(3, &["a", "b"]).await;
+    nodes.admin("CREATE USER ann PASSWORD 'secret1234'").await;
+    nodes.admin("GRANT SHARE ON DATABASE b TO ann").await;
+    nodes
+        .admin("CALL pyql.set_placement(voters => 1, labels => '{id=3}', database => 'b')")
+        .await;
+    nodes.has_members("b", "3:leader").await;
+    let ann = nodes.all[2]
+        .client_as("ann", PASSWORD, "b")
+        .await
+        .expect("she may");
+    let mut writers = Writers::default();
+    writers.add(nodes.client(2, "a").await);
+    nodes.all[2].signal("-STOP");
+    nodes.has_members("b", "3:unknown").await;
+    let refused = nodes.all[0].client_as("admin", PASSWORD, "b").await.err();
+    assert_eq!(
+        refused
+            .and_then(|it| Some(it.code()?.code().to_owned()))
+            .as_deref(),
+        Some("57P03")
+    );
+    assert_eq!(nodes.rest(1, "/cluster/b/tables", None).await.0, 503);
+    assert_eq!(nodes.rest(1, "/cluster/pyql/ready", None).await.0, 200);
+    nodes.admin("REVOKE SHARE ON DATABASE b FROM ann").await;
+    // Her statement is the first thing that the node sees when it wakes.
+    let read = tokio::spawn(async move { ann.simple_query("SELECT * FROM t").await.is_ok() });
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    nodes.all[2].signal("-CONT");
+    assert!(
+        !read.await.expect("it ends"),
+        "a revoked user reads nothing"
+    );
+    nodes.has_members("b", "3:leader").await;
+    nodes.all[2].kill();
+    nodes.admin("DROP DATABASE b").await;
+    nodes.all[2].restart();
+    nodes.has_replicas(3, 1).await;
+    writers.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn placements_are_checked_and_followed() {
+    let mut nodes = Nodes::start(2, &["a"]).await;
+    nodes.admin("CREATE USER ann PASSWORD 'secret1234'").await;
+    nodes.admin("GRANT SHARE ON DATABASE a TO ann").await;
+    let admin = nodes.client(2, "a").await;
+    let ann = nodes.all[1]
+        .client_as("ann", PASSWORD, "a")
+        .await
+        .expect("she may");
+    for (client, call, state) in [
+        (&admin, "set_placement(0)", "22023"),
+        (&admin, "set_placement(read_replicas => -2)", "22023"),
+        (&admin, "set_placement(labels => '{ssd}')", "22023"),
+        (&admin, "set_placement(labels => '{id=9}')", "55000"),
+        (&admin, "set_placement(database => 'none')", "3D000"),
+        (&admin, "move_leader(9)", "42704"),
+        (&admin, "move_replica(1, 2)", "55000"),
+        (&ann, "set_placement(1)", "42501"),
+        (&ann, "move_leader(2)", "42501"),
+        (&ann, "pause_balancer()", "42501"),
+    ] {
+        let found = values(client, &format!("CALL pyql.{call}")).await;
+        assert!(found.contains(state), "{call}: {found}");
+    }
+    let path = "/cluster/a/placement";
+    assert_eq!(nodes.rest(2, path, Some(json!({"voter": 1}))).await.0, 400);
+    let change = json!({"voters": 1, "read_replicas": -1});
+    assert_eq!(nodes.rest(2, path, Some(change)).await.0, 200);
+    nodes.add();
+    nodes
+        .has_members("a", "1:leader 2:follower 3:follower")
+        .await;
+    let shown = nodes.rest(3, path, None).await.1;
+    assert_eq!(
+        shown["members"][2],
+        json!({"node": 3, "role": "read_replica"})
+    );
+    let (reader, answered) = (nodes.client(3, "a").await, "pyql_follower_reads_total ");
+    let began = Instant::now();
+    while nodes.all[2].metric(answered).await == Some(0) {
+        assert_eq!(values(&reader, "SELECT count(*) FROM t").await, "0");
+        assert!(began.elapsed() < REACH_MAX, "a read replica answers reads");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_data_cluster_is_recovered_while_the_others_go_on() {
+    let mut nodes = Nodes::start(3, &["a", "b"]).await;
+    nodes
+        .admin("CALL pyql.set_placement(voters => 1, labels => '{id=3}', database => 'b')")
+        .await;
+    nodes.has_members("b", "3:leader").await;
+    nodes
+        .admin("CALL pyql.set_placement(read_replicas => -1, labels => '{}', database => 'b')")
+        .await;
+    nodes
+        .has_members("b", "1:follower 2:follower 3:leader")
+        .await;
+    let in_sync = "SELECT count(*) FROM pyql.replicas WHERE cluster = 'b' AND state = 'in_sync'";
+    shows(&nodes.all[0], in_sync, "3").await;
+    assert_eq!(
+        values(&nodes.client(1, "b").await, "INSERT INTO t VALUES (0, 1)").await,
+        ""
+    );
+    let url = nodes.all[1].url();
+    let recover = |extra: &[&str]| {
+        let arguments = [
+            "recover",
+            "--cluster=b",
+            "--user=admin",
+            "--password",
+            PASSWORD,
+            "--url",
+            &url,
+        ];
+        let ran = Command::new(crate::program())
+            .args(arguments)
+            .args(extra)
+            .output()
+            .expect("it starts");
+        String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat()).into_owned()
+    };
+    assert!(recover(&[]).contains("the majority is not lost"));
+    let mut writers = Writers::default();
+    writers.add(nodes.client(2, "a").await);
+    nodes.all[2].signal("-STOP");
+    let began = Instant::now();
+    while !recover(&["--dry-run"]).contains("Nothing was changed") {
+        assert!(began.elapsed() < REACH_MAX, "{}", recover(&["--dry-run"]));
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    nodes
+        .has_members("b", "1:unknown 2:unknown 3:unknown")
+        .await;
+    let told = recover(&[]);
+    assert!(
+        told.contains("node 3 is given up") && told.contains("served again"),
+        "{told}"
+    );
+    shows(&nodes.all[0], in_sync, "2").await;
+    assert_eq!(
+        values(&nodes.client(1, "b").await, "INSERT INTO t VALUES (0, 2)").await,
+        ""
+    );
+    // The former leader gives its data up, and becomes a new member.
+    nodes.all[2].signal("-CONT");
+    shows(&nodes.all[0], in_sync, "3").await;
+    writers.end().await;
+    nodes.all.iter_mut().for_each(|it| it.kill());
+    nodes.all.iter_mut().for_each(|it| it.restart());
+    shows(&nodes.all[0], in_sync, "3").await;
+    let rows = "SELECT number FROM t ORDER BY 1";
+    assert_eq!(values(&nodes.client(3, "b").await, rows).await, "1 2");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rows_follow_a_data_cluster_to_a_node_that_wants_none() {
+    let mut nodes = Nodes::start(1, &["a"]).await;
+    assert_eq!(
+        values(&nodes.client(1, "a").await, "INSERT INTO t VALUES (0, 1)").await,
+        ""
+    );
+    nodes.add_with(&["--no-embedded"]);
+    nodes
+        .admin("CALL pyql.set_placement(voters => 1, labels => '{id=2}', database => 'a')")
+        .await;
+    nodes.has_members("a", "2:leader").await;
+    nodes.has_replicas(1, 0).await;
+    assert_eq!(
+        values(&nodes.client(1, "a").await, "SELECT number FROM t").await,
+        "1"
+    );
+}

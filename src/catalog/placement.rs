@@ -1,0 +1,314 @@
+//! Where a data cluster lives: the rules of its owner, the members that the directory assigns to
+//! it, and what its leader reports back.
+//!
+//! The directory holds the wish, and the membership of the data cluster's Raft group is the fact.
+//! The group's leader logs each [`Assignment`], makes the membership follow it, and reports that.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId};
+use serde::{Deserialize, Serialize};
+
+use super::{Catalog, Cluster, Node};
+
+/// The labels of a node, or those that a data cluster requires of its nodes.
+pub type Labels = BTreeMap<String, String>;
+
+/// The maximum number of labels, and the maximum length of a key or a value in bytes.
+const LABELS_MAX: usize = 16;
+const LABEL_BYTES_MAX: usize = 128;
+
+/// The rules by which the nodes of a data cluster are chosen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Placement {
+    /// The number of members that vote. There are fewer while too few nodes qualify.
+    pub voters: u32,
+    /// The number of further members, which only answer reads.
+    pub read_replicas: ReadReplicas,
+    /// The labels that each of the nodes must have.
+    pub labels: Labels,
+}
+
+/// The parts of a [`Placement`] that a client sets, in the form in which it gives them.
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PlacementChange {
+    pub voters: Option<i64>,
+    /// A count, or -1 for all nodes.
+    pub read_replicas: Option<i64>,
+    /// Each as `key=value`.
+    pub labels: Option<Vec<String>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReadReplicas {
+    Count(u32),
+    /// One on every qualifying node that has no voter.
+    AllNodes,
+}
+
+/// A node's part in the Raft group of a data cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct MemberId {
+    pub node: NodeId,
+    /// A number that is never used again, so that a node that has deleted its log cannot vote
+    /// under the id that it had. It is 0 in the system group.
+    pub number: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MemberRole {
+    Voter,
+    ReadReplica,
+}
+
+/// The members that a data cluster is to have.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Assignment {
+    /// The index of the system log's entry that made this assignment.
+    pub version: Index,
+    pub members: BTreeMap<MemberId, MemberRole>,
+}
+
+/// A member with which a group begins, and the embedded replicas that it keeps.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Founder {
+    pub member: MemberId,
+    pub replicas: Vec<ReplicaId>,
+}
+
+/// The directory's record of a data cluster's Raft group.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct GroupRecord {
+    /// The first voters. The first of them is to be the first leader.
+    pub founders: Vec<Founder>,
+    pub assignment: Assignment,
+    /// The members that are no longer assigned, until the leader reports their removal.
+    pub retiring: BTreeSet<MemberId>,
+    /// Why the assignment was made, for the operator.
+    pub reason: String,
+    /// The node that is to lead next, until a later leader reports.
+    pub successor: Option<NodeId>,
+    pub report: GroupReport,
+    /// Set from a recovery until the only member has reported that it leads.
+    pub recovery: Option<PendingRecovery>,
+}
+
+/// Permits the only assigned member of a group to continue without a majority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingRecovery {
+    /// The version of the assignment.
+    pub version: Index,
+    /// The id for the member's replica, in case it has none.
+    pub spare_replica: ReplicaId,
+}
+
+/// What the leader of a data cluster has last told the system group. It may be out of date.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct GroupReport {
+    pub leader: Option<NodeId>,
+    /// The index of the leader's fencing entry, which orders the reports of different leaders.
+    pub fencing_index: Index,
+    /// The version of the last assignment that the group has fulfilled.
+    pub fulfilled: Index,
+    /// The approximate size of one replica, and of the definitions, in bytes.
+    pub storage_bytes: u64,
+    pub definition_bytes: u64,
+}
+
+/// Permits a node to delete the log and the replicas of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tombstone {
+    pub cluster: ClusterId,
+    pub number: u64,
+    /// When the data cluster was dropped, in microseconds since 1970; `None` if only this member
+    /// was removed. The log of a dropped one is kept as long as any other, for restores.
+    pub dropped_at: Option<i64>,
+}
+
+impl Placement {
+    /// The maximum number of voters. More would only slow down commits.
+    pub const VOTERS_MAX: u32 = 7;
+
+    /// Fails with 22023 if a number or a label is out of range.
+    pub fn check(&self) -> Result<()> {
+        if !(1..=Placement::VOTERS_MAX).contains(&self.voters) {
+            let most = Placement::VOTERS_MAX;
+            return Err(invalid(format!("a database has 1 to {most} voters")));
+        }
+        check_labels(&self.labels)
+    }
+
+    /// Returns the placement after a change. Fails with 22023 if a part of that is out of range.
+    pub fn with(&self, change: &PlacementChange) -> Result<Placement> {
+        let labels = change
+            .labels
+            .as_ref()
+            .map(|all| parse_labels(all.iter().map(String::as_str)));
+        let read_replicas = change.read_replicas.map(ReadReplicas::of_number);
+        let changed = Placement {
+            voters: change
+                .voters
+                .map_or(self.voters, |it| u32::try_from(it).unwrap_or(0)),
+            read_replicas: read_replicas.transpose()?.unwrap_or(self.read_replicas),
+            labels: labels.transpose()?.unwrap_or_else(|| self.labels.clone()),
+        };
+        changed.check().map(|()| changed)
+    }
+
+    /// Whether a node may get a member of the data cluster.
+    pub fn admits(&self, node: &Node) -> bool {
+        let has = |(key, value)| node.labels.get(key) == Some(value);
+        !node.is_leaving && self.labels.iter().all(has)
+    }
+}
+
+impl Default for Placement {
+    fn default() -> Placement {
+        Placement {
+            voters: 3,
+            read_replicas: ReadReplicas::Count(0),
+            labels: Labels::new(),
+        }
+    }
+}
+
+impl ReadReplicas {
+    /// Reads the number that clients use, in which -1 stands for all nodes. Fails with 22023 if it
+    /// is out of range.
+    pub fn of_number(number: i64) -> Result<ReadReplicas> {
+        match u32::try_from(number) {
+            Ok(count) if count <= i32::MAX.unsigned_abs() => Ok(ReadReplicas::Count(count)),
+            _ if number == -1 => Ok(ReadReplicas::AllNodes),
+            _ => Err(invalid(
+                "read_replicas is a count, or -1 for all nodes".to_owned(),
+            )),
+        }
+    }
+
+    pub fn number(self) -> i64 {
+        match self {
+            ReadReplicas::Count(count) => count.into(),
+            ReadReplicas::AllNodes => -1,
+        }
+    }
+}
+
+impl MemberId {
+    /// The id of a node in the system group.
+    pub fn of_system(node: NodeId) -> MemberId {
+        MemberId { node, number: 0 }
+    }
+}
+
+impl MemberRole {
+    pub fn name(self) -> &'static str {
+        match self {
+            MemberRole::Voter => "voter",
+            MemberRole::ReadReplica => "read_replica",
+        }
+    }
+}
+
+impl Assignment {
+    /// The member on a node, with its role.
+    pub fn on(&self, node: NodeId) -> Option<(MemberId, MemberRole)> {
+        let found = self.members.iter().find(|(member, _)| member.node == node);
+        found.map(|(member, role)| (*member, *role))
+    }
+
+    pub fn voters(&self) -> Vec<NodeId> {
+        let voters = self
+            .members
+            .iter()
+            .filter(|(_, role)| **role == MemberRole::Voter);
+        voters.map(|(member, _)| member.node).collect()
+    }
+
+    pub fn roles(&self) -> BTreeMap<NodeId, MemberRole> {
+        let members = self.members.iter();
+        members.map(|(member, role)| (member.node, *role)).collect()
+    }
+}
+
+impl GroupRecord {
+    /// The assigned and the retiring members: all that may have a log.
+    pub fn members(&self) -> impl Iterator<Item = MemberId> {
+        let assigned = self.assignment.members.keys();
+        assigned.chain(&self.retiring).copied()
+    }
+
+    /// Whether the group does not have the assigned members yet.
+    pub fn is_moving(&self) -> bool {
+        self.report.fulfilled < self.assignment.version
+    }
+
+    /// Gives up all members but the survivor, in the entry at `index`.
+    pub fn continue_from(&mut self, index: Index, survivor: Option<MemberId>) {
+        self.assignment = Assignment {
+            version: index,
+            members: survivor.iter().map(|it| (*it, MemberRole::Voter)).collect(),
+        };
+        self.retiring.clear();
+        (self.successor, self.recovery) = (None, None);
+        "it was recovered after the loss of its majority".clone_into(&mut self.reason);
+        // The lost nodes may have reported a later entry than the survivor has.
+        self.report.fencing_index = Index(0);
+    }
+
+    /// The node that leads, or will soon, as far as the directory knows.
+    pub fn expected_leader(&self) -> Option<NodeId> {
+        let first = || self.founders.first().map(|founder| founder.member.node);
+        self.successor.or(self.report.leader).or_else(first)
+    }
+}
+
+impl Catalog {
+    /// Whether a member may take part in its group: its node is known, and has not lost state
+    /// since the member was assigned.
+    pub fn is_usable(&self, member: MemberId) -> bool {
+        let node = self.nodes.get(&member.node);
+        node.is_some_and(|node| member.number >= node.barred_below)
+    }
+
+    /// The usable member of a data cluster on a node, assigned or retiring.
+    pub fn member_on(&self, cluster: &Cluster, node: NodeId) -> Option<MemberId> {
+        let mut members = cluster.group.members();
+        members.find(|member| member.node == node && self.is_usable(*member))
+    }
+}
+
+/// Parses labels of the form `key=value`. Fails with 22023 if one has another form.
+pub fn parse_labels<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Labels> {
+    let mut labels = Labels::new();
+    for text in texts {
+        let (key, value) = text
+            .split_once('=')
+            .ok_or_else(|| invalid(format!("the label \"{text}\" is not like key=value")))?;
+        if labels.insert(key.to_owned(), value.to_owned()).is_some() {
+            return Err(invalid(format!("the label {key} is given twice")));
+        }
+    }
+    check_labels(&labels).map(|()| labels)
+}
+
+/// Returns each label as `key=value`.
+pub fn label_texts(labels: &Labels) -> impl Iterator<Item = String> {
+    labels.iter().map(|(key, value)| format!("{key}={value}"))
+}
+
+/// Fails with 22023 if there are too many labels, or one is empty or too long.
+pub fn check_labels(labels: &Labels) -> Result<()> {
+    let fits = |text: &String| (1..=LABEL_BYTES_MAX).contains(&text.len());
+    if labels.len() <= LABELS_MAX && labels.keys().chain(labels.values()).all(fits) {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "there are at most {LABELS_MAX} labels, whose keys and values have 1 to {LABEL_BYTES_MAX} bytes"
+    )))
+}
+
+fn invalid(message: String) -> Error {
+    Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+}

@@ -1,0 +1,342 @@
+//! Opens and closes the members of this node, as the directory assigns them.
+//!
+//! A member's data is deleted only for a tombstone. A member that is missing from the directory
+//! without one stays closed, and keeps its files.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use pyql_base::error::Result;
+use pyql_base::runtime::TaskSet;
+use pyql_catalog::placement::{MemberId, Tombstone};
+use pyql_catalog::{Catalog, Cluster};
+use pyql_log::Log;
+use pyql_log::command::CatalogCommand;
+use pyql_manager::{NodeParts, budget};
+use pyql_types::id::{ClusterId, NodeId};
+use tokio::sync::watch;
+
+use super::recovery::continue_alone;
+use super::serving::Serving;
+use super::{Dispatch, GroupId, NodeServices};
+
+/// The intervals at which a new tombstone is looked at again, and an older one.
+const NEW_RETRY: Duration = Duration::from_millis(50);
+const RETRY: Duration = Duration::from_secs(1);
+
+/// The time for the joined databases of a dropped data cluster to be released.
+const RELEASE_MAX: Duration = Duration::from_secs(30);
+
+/// The groups in which this node takes part.
+pub struct Groups {
+    pub services: Arc<NodeServices>,
+    pub system: Arc<Serving>,
+    pub(super) members: watch::Sender<BTreeMap<ClusterId, Arc<Serving>>>,
+    /// The catalog for which the members were last opened and closed.
+    followed: watch::Sender<Option<Arc<Catalog>>>,
+    tasks: TaskSet,
+}
+
+/// What the directory wants of a member on this node.
+enum Wish<'a> {
+    Open(&'a Arc<Cluster>),
+    Delete(Tombstone),
+}
+
+impl Groups {
+    /// Starts to take part in the groups, until the node stops. `prepare` runs at the beginning of
+    /// each term in which this node leads the system group.
+    pub fn start(
+        parts: Arc<NodeParts>,
+        tasks: &TaskSet,
+        prepare: impl Fn(Arc<Dispatch>) -> BoxFuture<'static, Result<()>> + Send + Sync + 'static,
+    ) -> Arc<Groups> {
+        let services = NodeServices::new(parts.clone());
+        let groups = Arc::new(Groups {
+            system: Serving::new(&services, parts.logs.system.clone()),
+            services,
+            members: watch::Sender::default(),
+            followed: watch::Sender::default(),
+            tasks: tasks.clone(),
+        });
+        let system = groups.system.clone();
+        tasks.spawn(
+            "follow elections",
+            async move { system.follow(prepare).await },
+        );
+        groups.spawn("renew the lease", |it| async move {
+            it.parts().link.renew_lease().await
+        });
+        groups.spawn("measure storage", |it| async move {
+            budget::keep_measuring(it.parts()).await
+        });
+        groups.spawn("follow the directory", Groups::follow_directory);
+        groups.spawn("forget members", Groups::forget_members);
+        groups
+    }
+
+    pub fn parts(&self) -> &Arc<NodeParts> {
+        &self.services.parts
+    }
+
+    /// The role of this node in a group, if it has a member.
+    pub fn serving(&self, group: GroupId) -> Option<Arc<Serving>> {
+        match group {
+            None => Some(self.system.clone()),
+            Some(cluster) => self.members.borrow().get(&cluster).cloned(),
+        }
+    }
+
+    /// The roles of this node in all its groups.
+    pub fn all(&self) -> Vec<Arc<Serving>> {
+        let members = self.members.borrow();
+        members.values().chain([&self.system]).cloned().collect()
+    }
+
+    /// Waits until a node that is the only voter of the system group serves the groups that have
+    /// no other voter either. Fails if the system group cannot begin. A data cluster that cannot
+    /// must not stop the node, or nobody could drop it.
+    pub async fn begun(&self) -> Result<()> {
+        self.system.begun().await?;
+        let node = &self.parts().logs.node;
+        let mut followed = self.followed.subscribe();
+        let is_current = |it: &Option<Arc<Catalog>>| {
+            it.as_ref()
+                .is_some_and(|it| Arc::ptr_eq(it, &node.catalog()))
+        };
+        // This object has the sender.
+        drop(followed.wait_for(is_current).await);
+        for serving in self.all() {
+            if serving.log.voters().into_iter().eq([node.id()]) {
+                drop(serving.begun().await);
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the terms of this node, after it has stopped.
+    pub async fn close(&self) {
+        join_all(self.all().iter().map(|it| it.close())).await;
+    }
+
+    /// Starts a task that ends when the node stops.
+    pub(super) fn spawn<F: Future<Output = ()> + Send + 'static>(
+        self: &Arc<Self>,
+        name: &'static str,
+        work: impl FnOnce(Arc<Groups>) -> F,
+    ) {
+        let (work, stopped) = (work(self.clone()), self.parts().stopped.clone());
+        self.tasks.spawn(name, async move {
+            stopped.run_until_cancelled(work).await;
+        });
+    }
+
+    async fn follow_directory(self: Arc<Self>) {
+        let node = &self.parts().logs.node;
+        let mut applied = node.catalog_applied();
+        let mut buried_at = BTreeMap::new();
+        loop {
+            applied.mark_unchanged();
+            let catalog = node.catalog();
+            let before = self.followed.borrow().clone();
+            let mut is_done = true;
+            for (number, wish) in wishes(&catalog, node.id()) {
+                let fulfilled = match wish {
+                    Wish::Open(entry) => {
+                        let known = before.as_ref().and_then(|it| it.cluster(entry.id));
+                        let has_changed = known.is_none_or(|it| !Arc::ptr_eq(it, entry));
+                        self.open(number, entry, has_changed).await.map(|()| true)
+                    }
+                    Wish::Delete(tombstone) => {
+                        let since = *buried_at
+                            .entry(number)
+                            .or_insert(self.parts().runtime.now());
+                        let is_patient = self.parts().runtime.now().since(since) < RELEASE_MAX;
+                        self.delete(tombstone, &catalog, is_patient).await
+                    }
+                };
+                match fulfilled {
+                    Ok(true) => drop(buried_at.remove(&number)),
+                    Ok(false) => is_done = false,
+                    // Later members must not be created before this one.
+                    Err(error) => return node.fail(error),
+                }
+            }
+            self.close_barred(&catalog).await;
+            self.followed.send_replace(Some(catalog));
+            if is_done {
+                drop(applied.changed().await);
+            } else {
+                let runtime = &self.parts().runtime;
+                let is_new = buried_at
+                    .values()
+                    .any(|it| runtime.now().since(*it) < RETRY);
+                drop(
+                    runtime
+                        .timeout(if is_new { NEW_RETRY } else { RETRY }, applied.changed())
+                        .await,
+                );
+            }
+        }
+    }
+
+    async fn open(&self, number: u64, entry: &Cluster, has_changed: bool) -> Result<()> {
+        let recovery = entry.group.recovery;
+        let must_recover = |log: &Log| recovery.is_some() && has_changed && !log.is_alone();
+        match self.serving(Some(entry.id)) {
+            Some(serving)
+                if serving.log.member().number == number && !must_recover(&serving.log) =>
+            {
+                if let Some(dispatch) = serving.dispatch().filter(|_| has_changed) {
+                    dispatch.group.note_directory_change();
+                }
+                return Ok(());
+            }
+            Some(earlier) => self.close_member(&earlier.log).await,
+            None => {}
+        }
+        if let Some(recovery) = recovery {
+            continue_alone(self.parts(), (entry.id, number), recovery).await?;
+        }
+        let logs = &self.parts().logs;
+        if let Some(log) = logs
+            .open_member(entry.id, number, &entry.group.founders)
+            .await?
+        {
+            let serving = Serving::new(&self.services, log);
+            self.members
+                .send_modify(|all| drop(all.insert(entry.id, serving.clone())));
+            self.tasks.spawn("follow elections", async move {
+                serving.follow(|_| async { Ok(()) }).await;
+            });
+        }
+        Ok(())
+    }
+
+    /// Deletes the replicas and then the log of a member. Returns whether nothing is left to do.
+    async fn delete(
+        &self,
+        tombstone: Tombstone,
+        catalog: &Catalog,
+        is_patient: bool,
+    ) -> Result<bool> {
+        let NodeParts {
+            logs,
+            host,
+            runtime,
+            log_retention,
+            ..
+        } = &**self.parts();
+        let Tombstone {
+            cluster,
+            number,
+            dropped_at,
+        } = tombstone;
+        if let Some(serving) = self
+            .serving(Some(cluster))
+            .filter(|it| it.log.member().number == number)
+        {
+            let led = self.parts().led(cluster).filter(|_| dropped_at.is_some());
+            if led.is_some_and(|it| !it.replicas.release_all()) && is_patient {
+                return Ok(false);
+            }
+            self.stop_serving(&serving.log).await;
+        }
+        let age = i64::try_from(log_retention.age.as_micros()).unwrap_or(i64::MAX);
+        let is_kept = dropped_at.is_some_and(|at| runtime.unix_micros().saturating_sub(at) < age);
+        if !is_kept {
+            logs.close_member(number).await;
+        } else if logs.get(cluster).is_none() && logs.stored().contains(&(cluster, number)) {
+            logs.open_member(cluster, number, &[]).await?;
+        }
+        // A member that has replaced a barred one on this node has taken its replicas over.
+        let member = MemberId {
+            node: logs.node.id(),
+            number,
+        };
+        let has_heir = catalog
+            .cluster(cluster)
+            .is_some_and(|it| catalog.member_on(it, member.node).is_some());
+        // After a restart the directory may be older than the members.
+        let has_later = logs
+            .stored()
+            .iter()
+            .any(|it| it.0 == cluster && it.1 > number);
+        let is_replaced = has_heir && !catalog.is_usable(member) || has_later;
+        if !(is_replaced || host.delete_all(cluster).await) || is_kept {
+            return Ok(false);
+        }
+        logs.delete_member(number).await.map(|()| true)
+    }
+
+    async fn close_barred(&self, catalog: &Catalog) {
+        let logs = &self.parts().logs;
+        let barred_below = catalog
+            .nodes
+            .get(&logs.node.id())
+            .map_or(0, |it| it.barred_below);
+        for log in logs
+            .all()
+            .iter()
+            .filter(|it| it.member().number < barred_below)
+        {
+            self.close_member(log).await;
+        }
+    }
+
+    async fn close_member(&self, log: &Log) {
+        self.stop_serving(log).await;
+        self.parts().logs.close_member(log.member().number).await;
+    }
+
+    async fn stop_serving(&self, log: &Log) {
+        let mut closed = None;
+        self.members
+            .send_modify(|all| closed = log.cluster_id().and_then(|id| all.remove(&id)));
+        if let Some(serving) = closed {
+            serving.close().await;
+        }
+    }
+
+    /// Has the tombstones of deleted members removed from the directory. Never returns.
+    async fn forget_members(self: Arc<Self>) {
+        let NodeParts { logs, runtime, .. } = &**self.parts();
+        let node = logs.node.id();
+        loop {
+            runtime.sleep(RETRY).await;
+            let catalog = logs.node.catalog();
+            let tombstones = catalog
+                .nodes
+                .get(&node)
+                .into_iter()
+                .flat_map(|it| &it.tombstones);
+            let numbers = Vec::from_iter(
+                tombstones
+                    .map(|it| it.number)
+                    .filter(|it| logs.was_deleted(*it)),
+            );
+            if !numbers.is_empty() {
+                let command = CatalogCommand::ForgetMembers { node, numbers };
+                if let Err(error) = self.system.following().admin().change(command).await {
+                    tracing::debug!(%error, "deleted members are not forgotten yet");
+                }
+            }
+        }
+    }
+}
+
+/// The wishes for the members on a node, by their numbers.
+fn wishes(catalog: &Catalog, node: NodeId) -> BTreeMap<u64, Wish<'_>> {
+    let clusters = catalog.clusters.values();
+    let open =
+        clusters.filter_map(|it| Some((catalog.member_on(it, node)?.number, Wish::Open(it))));
+    let tombstones = catalog
+        .nodes
+        .get(&node)
+        .into_iter()
+        .flat_map(|it| &it.tombstones);
+    open.chain(tombstones.map(|it| (it.number, Wish::Delete(*it))))
+        .collect()
+}

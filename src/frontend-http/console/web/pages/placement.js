@@ -1,0 +1,47 @@
+// On which nodes a data cluster lives, and the dialogs that change that.
+
+import { sql } from "../lib/api.js";
+import { ask, outcome, textField } from "../lib/dialog.js";
+import { h } from "../lib/dom.js";
+import { count, sentence } from "../lib/format.js";
+import { live } from "../lib/live.js";
+
+/** A sentence about the nodes of a data cluster; nothing while no leader says where it is. */
+export function whereabouts(cluster) {
+  const { id, leader, nodes } = cluster;
+  if (!nodes) return null;
+  const members = live.status.members.filter((it) => it.cluster_id === id);
+  const moving = members.filter((it) => ["joining", "leaving"].includes(it.state));
+  const parts = [
+    `On ${count(nodes.length, "node", "nodes")}: ${nodes.join(", ")}.`,
+    leader === null ? "No leader answers." : `Node ${leader} leads.`,
+    ...moving.map((it) => `Node ${it.node} is ${it.state}.`),
+    members.length > 0 && sentence(`last change: ${members[0].reason}`),
+  ];
+  return h("p.muted.whereabouts", parts.filter(Boolean).join(" "));
+}
+
+export function setPlacement({ name, voters, read_replicas, labels }) {
+  ask({
+    title: `Placement of ${name}`,
+    text: "Its replicas move while clients work.",
+    fields: [
+      textField("Voters", "voters", "From 1 to 7. Writes need most of them.", { value: String(voters), pattern: "[1-7]" }),
+      textField("Read replicas", "readers", "Further copies, or -1 for all nodes.", {
+        value: String(read_replicas),
+        pattern: "-1|[0-9]+",
+      }),
+      textField("Labels of its nodes", "labels", "Such as disk=ssd, with commas in between.", {
+        value: labels.join(", "),
+        required: false,
+      }),
+    ],
+    action: "Set placement",
+    act: async ({ voters, readers, labels }, signal) => {
+      const list = labels.split(",").map((it) => it.trim()).filter(Boolean);
+      const parameters = [voters, readers, `{${list.map((it) => JSON.stringify(it))}}`, name];
+      const result = await sql("pyql", "CALL pyql.set_placement($1, $2, $3, $4)", parameters, signal);
+      return outcome(`${name} has the new placement.`, result);
+    },
+  });
+}

@@ -1,0 +1,232 @@
+//! The commands of the system group, which change the catalog.
+
+use std::collections::BTreeMap;
+
+use pyql_catalog::budget::Limit;
+use pyql_catalog::defaults::{DefaultChange, DefaultScope};
+use pyql_catalog::group::{Format, Version};
+use pyql_catalog::joins::JoinChange;
+use pyql_catalog::placement::{GroupReport, Labels, MemberId, MemberRole, Placement};
+use pyql_catalog::role::{Attributes, RoleChange, RoleOptions};
+use pyql_catalog::{PeerAddress, ScramVerifier, TokenKey, UserKind};
+use pyql_types::id::{ClusterId, Index, NodeId, UserId};
+use serde::{Deserialize, Serialize};
+
+/// In debug builds, creating a data cluster with this name simulates a feature of
+/// [`Format::SIMULATED`].
+const SIMULATED_FEATURE: &str = "next_format";
+
+/// A command for the catalog, with the conditions under which it applies.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct CatalogChange {
+    /// A random number by which a repetition is recognised. That gets the first answer again.
+    pub id: Option<u64>,
+    /// The index up to which the sender had applied the system log when it checked the rights of
+    /// its user. The command is refused with 40001 if a right was taken away since.
+    pub checked_at: Option<Index>,
+    pub command: CatalogCommand,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum CatalogCommand {
+    /// Registers a node, or what has changed about it.
+    AddNode {
+        id: NodeId,
+        name: String,
+        address: String,
+        peer: Option<PeerAddress>,
+        replicas: u32,
+        memory: u64,
+        version: Version,
+        zone: Option<String>,
+        labels: Labels,
+    },
+    /// Begins the removal of a node: its data clusters move to other nodes.
+    DismissNode(NodeId),
+    /// Removes a node that no longer votes, and has no member of a data cluster.
+    RemoveNode(NodeId),
+    /// Begins an epoch in which all nodes but one are removed.
+    Recover {
+        survivor: NodeId,
+        /// The replica ids below this one were used by the recovery.
+        next_replica: u64,
+    },
+    SetTokenKey(TokenKey),
+    SetSystemCluster(ClusterId),
+    CreateUser {
+        id: UserId,
+        /// The id of the service account that is created with the user.
+        service: UserId,
+        name: String,
+        email: Option<String>,
+        kind: UserKind,
+        verifier: Option<ScramVerifier>,
+        #[serde(default, skip_serializing_if = "RoleOptions::is_default")]
+        options: RoleOptions,
+    },
+    AlterUser {
+        id: UserId,
+        verifier: Option<ScramVerifier>,
+        /// Removes the password, so that nobody can log in as this user.
+        without_password: bool,
+        kind: Option<UserKind>,
+        #[serde(default, skip_serializing_if = "Attributes::is_empty")]
+        attributes: Attributes,
+    },
+    Roles(RoleChange),
+    Joins(JoinChange),
+    Defaults(DefaultScope, DefaultChange),
+    DropUser {
+        id: UserId,
+    },
+    CreateCluster {
+        id: ClusterId,
+        name: String,
+        owner: UserId,
+        created: String,
+        created_by: String,
+        /// The nodes of the first voters, the first leader first, each with its number of replicas.
+        founders: Vec<(NodeId, u32)>,
+    },
+    DropCluster {
+        id: ClusterId,
+        /// The time, in microseconds since 1970.
+        at: i64,
+    },
+    SetAccess {
+        cluster: ClusterId,
+        access: Vec<UserId>,
+    },
+    RenameUser {
+        id: UserId,
+        name: String,
+    },
+    RenameCluster {
+        id: ClusterId,
+        name: String,
+    },
+    /// Makes the unqualified name of a data cluster resolve to it for these users.
+    BindName {
+        cluster: ClusterId,
+        users: Vec<UserId>,
+    },
+    /// Sets a limit, for one user or as the default. `None` resets it.
+    SetLimit {
+        limit: Limit,
+        user: Option<UserId>,
+        value: Option<u64>,
+    },
+    /// Gives data clusters to another user. Their previous owners lose access.
+    SetOwner {
+        clusters: Vec<ClusterId>,
+        owner: UserId,
+    },
+    SetPlacement {
+        cluster: ClusterId,
+        placement: Placement,
+    },
+    /// Assigns a data cluster to these nodes. It is refused unless `replaces` is the version of
+    /// the current assignment.
+    Assign {
+        cluster: ClusterId,
+        replaces: Index,
+        roles: BTreeMap<NodeId, MemberRole>,
+        reason: String,
+    },
+    /// Gives up all members of a data cluster but one. `replaces` is as for an assignment.
+    RecoverCluster {
+        cluster: ClusterId,
+        replaces: Index,
+        survivor: MemberId,
+    },
+    /// Asks the leader of a data cluster to hand over to a voter. `None` withdraws the request.
+    MoveLeader {
+        cluster: ClusterId,
+        to: Option<NodeId>,
+    },
+    /// The report of a data cluster's leader. It is ignored if a later leader has reported.
+    Report {
+        cluster: ClusterId,
+        report: GroupReport,
+    },
+    /// Draws the id for a new replica. It is refused if the `joined` database belongs to another
+    /// data cluster.
+    AllocateReplica {
+        cluster: ClusterId,
+        joined: Option<uuid::Uuid>,
+    },
+    /// Lets a database join another data cluster.
+    ReleaseJoined {
+        cluster: ClusterId,
+        joined: uuid::Uuid,
+    },
+    /// Removes the tombstones of members whose data a node has deleted.
+    ForgetMembers {
+        node: NodeId,
+        numbers: Vec<u64>,
+    },
+    /// Keeps all members that a node has now from taking part in their groups.
+    BarMembers(NodeId),
+    PauseBalancer(bool),
+    /// Keeps all changes that were checked earlier from taking effect later.
+    BarChanges,
+    /// Changes nothing, so that the entry only leaves the idempotency record of its request.
+    Nothing,
+}
+
+impl CatalogCommand {
+    /// See [`Command::format`](super::command::Command::format).
+    pub fn format(&self) -> Format {
+        match self {
+            CatalogCommand::CreateCluster { name, .. }
+                if cfg!(debug_assertions) && name == SIMULATED_FEATURE =>
+            {
+                Format::SIMULATED
+            }
+            _ => Format::OLDEST,
+        }
+    }
+
+    pub(super) fn adds_data(&self) -> bool {
+        use CatalogCommand as C;
+        matches!(
+            self,
+            C::CreateUser { .. } | C::AlterUser { .. } | C::Defaults(..) | C::CreateCluster { .. }
+        )
+    }
+
+    /// Whether clients can see the effect, so that the command is acknowledged only when every
+    /// node has applied it or has lost its lease.
+    pub fn concerns_clients(&self) -> bool {
+        use CatalogCommand as C;
+        !matches!(
+            self,
+            C::AddNode { .. }
+                | C::DismissNode(_)
+                | C::RemoveNode(_)
+                | C::Assign { .. }
+                | C::MoveLeader { .. }
+                | C::Report { .. }
+                | C::AllocateReplica { .. }
+                | C::ReleaseJoined { .. }
+                | C::ForgetMembers { .. }
+                | C::BarMembers(_)
+                | C::BarChanges
+                | C::Nothing
+        )
+    }
+
+    /// Whether the command may take a right away from somebody.
+    pub(super) fn may_revoke(&self) -> bool {
+        use CatalogCommand as C;
+        match self {
+            C::Roles(change) => change.is_revoke,
+            C::AlterUser { .. }
+            | C::DropUser { .. }
+            | C::SetAccess { .. }
+            | C::SetOwner { .. }
+            | C::BarChanges => true,
+            _ => false,
+        }
+    }
+}

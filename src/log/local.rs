@@ -1,0 +1,182 @@
+//! The state that all groups of a node share.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::{Mutex, RwLock};
+use pyql_base::error::{Error, Result};
+use pyql_base::runtime::{Instant, Runtime};
+use pyql_catalog::budget::Limit;
+use pyql_catalog::{Catalog, Cluster};
+use pyql_types::id::{Boot, ClusterId, Index, NodeId, UserId};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::budget::SchemaSizes;
+use super::catalog_lease::CatalogLease;
+use super::neighbours::{Neighbours, NodeMark};
+use super::state_machine::StateMachine;
+use super::store::{Identity, LogFile};
+use super::witness::Witness;
+
+/// This node, as its groups see it: its disk, the other nodes, and its copy of the catalog.
+pub struct LocalNode {
+    pub neighbours: Neighbours,
+    pub lease: CatalogLease,
+    pub(super) runtime: Runtime,
+    pub(super) identity: Identity,
+    pub(super) boot: Boot,
+    pub(super) started: Instant,
+    pub(super) file: LogFile,
+    pub(super) witness: Arc<Witness>,
+    /// The state of the system group, and those of the open data clusters.
+    pub(super) system: StateMachine,
+    pub(super) clusters: RwLock<BTreeMap<ClusterId, StateMachine>>,
+    pub(super) schema_sizes: Mutex<SchemaSizes>,
+    pub(super) condition: Condition,
+}
+
+/// What keeps a node from leading.
+#[derive(Default)]
+pub(super) struct Condition {
+    /// See [`NodeMark`].
+    resignations: AtomicU64,
+    /// Whether the node is about to stop, and so starts no election.
+    pub(super) is_retired: AtomicBool,
+    /// Whether the log has waited for its disk for so long that another node should lead.
+    pub(super) is_stuck: AtomicBool,
+    removed: CancellationToken,
+    /// The first failure of a log.
+    pub(super) failure: watch::Sender<Option<Error>>,
+}
+
+impl LocalNode {
+    pub fn id(&self) -> NodeId {
+        NodeId(self.identity.node)
+    }
+
+    /// The random number that identifies this start of the node.
+    pub fn boot(&self) -> Boot {
+        self.boot
+    }
+
+    /// The id that all nodes have in common.
+    pub fn group(&self) -> uuid::Uuid {
+        self.identity.group
+    }
+
+    /// The catalog as this node has applied it.
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.with_catalog(Arc::clone)
+    }
+
+    /// Passes the catalog to `read`. Unlike [`LocalNode::catalog`], this changes no counter that
+    /// all threads share.
+    pub fn with_catalog<T>(&self, read: impl FnOnce(&Arc<Catalog>) -> T) -> T {
+        self.system.with_state(|state| read(&state.catalog))
+    }
+
+    /// The index up to which this node has applied the system log, as it changes.
+    pub fn catalog_applied(&self) -> watch::Receiver<Index> {
+        self.system.applied()
+    }
+
+    /// The value of a limit for the data clusters of an owner. The default for storage depends
+    /// on this node's disk.
+    pub fn limit(&self, limit: Limit, owner: UserId) -> Option<u64> {
+        let disk = self.disk_bytes().map(|[_, total]| total);
+        self.with_catalog(|catalog| catalog.limit(limit, owner, disk))
+    }
+
+    /// The size of a data cluster's definitions: exact if it has a member here, and otherwise as
+    /// its leader has reported it.
+    pub fn definition_bytes(&self, cluster: &Cluster) -> u64 {
+        let machine = self.clusters.read().get(&cluster.id).cloned();
+        match machine.and_then(|it| it.with_state(|state| state.cluster.clone())) {
+            Some(state) => self.schema_sizes.lock().size(&state, true),
+            None => cluster.group.report.definition_bytes,
+        }
+    }
+
+    /// The bytes of a data cluster's prepared transactions; 0 if it has no member here.
+    pub fn prepared_bytes(&self, cluster: ClusterId) -> usize {
+        let machine = self.clusters.read().get(&cluster).cloned();
+        let all = machine.map(|it| it.with_idempotency_table(|table| table.signals.prepared.all()));
+        all.iter().flatten().map(|it| it.bytes).sum()
+    }
+
+    /// Fails with 53100 while writes are refused because the disk is full.
+    pub fn check_disk_space(&self) -> Result<()> {
+        self.file.room().check()
+    }
+
+    /// The free and the total bytes of the log's disk, if they are known.
+    pub fn disk_bytes(&self) -> Option<[u64; 2]> {
+        self.file.room().bytes()
+    }
+
+    /// Whether this node was started from an older copy of its directory, and is not readmitted
+    /// yet.
+    pub fn is_rolled_back(&self) -> bool {
+        self.witness.is_rolled_back()
+    }
+
+    /// The token that is cancelled when this node has learnt of its removal.
+    pub fn removed(&self) -> &CancellationToken {
+        &self.condition.removed
+    }
+
+    /// Cuts this node off for good, because it was removed.
+    pub fn note_removal(&self) {
+        self.retire();
+        self.condition.removed.cancel();
+        self.neighbours.signal_change();
+    }
+
+    /// Makes the node stop, because a log cannot continue. The first reason counts.
+    pub fn fail(&self, error: Error) {
+        self.condition
+            .failure
+            .send_modify(|first| *first = first.take().or(Some(error)));
+    }
+
+    /// Waits until a log cannot continue and returns the reason. The node must then stop. Never
+    /// returns while all logs work.
+    pub async fn failed(&self) -> Error {
+        let mut failure = self.condition.failure.subscribe();
+        loop {
+            if let Some(error) = &*failure.borrow_and_update() {
+                return error.clone();
+            }
+            // The node has the sender.
+            let _ = failure.changed().await;
+        }
+    }
+
+    /// Keeps this node from being elected, because it is about to stop.
+    pub fn retire(&self) {
+        self.condition.is_retired.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a node's disk is too full for writes. It may be this one.
+    pub fn has_full_disk(&self, node: NodeId) -> bool {
+        if node == self.id() {
+            self.check_disk_space().is_err()
+        } else {
+            self.neighbours.has_full_disk(node)
+        }
+    }
+
+    pub(super) fn mark(&self) -> NodeMark {
+        NodeMark {
+            boot: self.boot,
+            resignations: self.condition.resignations.load(Ordering::Acquire),
+        }
+    }
+
+    /// Makes the followers of this node ask whether it still leads their groups.
+    pub(super) fn note_resignation(&self) {
+        self.condition.resignations.fetch_add(1, Ordering::Release);
+    }
+}

@@ -1,0 +1,289 @@
+//! The logs of all groups of which a node is a member.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::{BoxFuture, join_all};
+use futures::stream::FuturesUnordered;
+use openraft::{EmptyNode, EntryPayload};
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_catalog::placement::{Founder, MemberId};
+use pyql_types::id::{Boot, ClusterId, Index, NodeId};
+use tokio::sync::watch;
+
+use super::catalog_lease::CatalogLease;
+use super::local::LocalNode;
+use super::message::{LogPosition, Pulse, Question, ShortAnswer};
+use super::network::Network;
+use super::raft::{Entry, LogId, raft_id};
+use super::start::{LogConfig, identify};
+use super::state_machine::StateMachine;
+use super::store::{self, LogFile, Store, StoredMember};
+use super::witness::Witness;
+use super::{Log, SHUTDOWN_LIMIT, fatal};
+
+/// The time limit for the members of a group to say who leads it.
+const SEEK_MAX: Duration = Duration::from_millis(300);
+
+/// The logs of a node: that of the system group, and those of the data clusters that are open.
+pub struct Logs {
+    pub node: Arc<LocalNode>,
+    pub system: Arc<Log>,
+    pub(super) network: Arc<Network>,
+    pub(super) open: watch::Sender<OpenLogs>,
+}
+
+/// The open logs of data clusters, by their ids and by the numbers of their members.
+#[derive(Default)]
+pub(super) struct OpenLogs {
+    by_cluster: BTreeMap<ClusterId, Arc<Log>>,
+    pub(super) by_number: BTreeMap<u64, Arc<Log>>,
+}
+
+impl Logs {
+    /// Whether a directory has a log.
+    pub fn exist(runtime: &Runtime, directory: &Path) -> bool {
+        store::exists(&runtime.disk(), directory)
+    }
+
+    /// Opens a node's file and joins the system group. With `single_voter_init`
+    /// this node leads that group when the function returns, unless there are other
+    /// voters. Fails with XX001 if a log lacks entries that replicas have applied.
+    pub fn open(config: LogConfig, runtime: Runtime) -> BoxFuture<'static, Result<Arc<Logs>>> {
+        Box::pin(async move {
+            let node = open_node(&config, &runtime).await?;
+            let network = Network::new(&node, config.transport.clone());
+            let member = MemberId::of_system(node.id());
+            let system = Log::start(&network, (None, member), node.system.clone(), false).await?;
+            let logs = Arc::new(Logs {
+                node,
+                system,
+                network,
+                open: watch::Sender::default(),
+            });
+            logs.watch_node();
+            if config.single_voter_init {
+                if !logs.system.raft.is_initialized().await.map_err(fatal)? {
+                    logs.system.form([config.node]).await?;
+                }
+                logs.system.lead_alone().await?;
+            }
+            Ok(logs)
+        })
+    }
+
+    /// The data clusters and the numbers of the members that have a log here, open or not.
+    pub fn stored(&self) -> Vec<(ClusterId, u64)> {
+        let members = self.node.file.members().into_iter();
+        members.map(|it| (it.cluster, it.number)).collect()
+    }
+
+    /// Whether the member with this number has no log here, and will never get one.
+    pub fn was_deleted(&self, number: u64) -> bool {
+        let file = &self.node.file;
+        !file.is_new(number) && file.members().iter().all(|it| it.number != number)
+    }
+
+    /// The open log of a data cluster.
+    pub fn get(&self, cluster: ClusterId) -> Option<Arc<Log>> {
+        self.open.borrow().by_cluster.get(&cluster).cloned()
+    }
+
+    /// Waits until the log of a data cluster is open.
+    pub async fn opened(&self, cluster: ClusterId) -> Arc<Log> {
+        let mut open = self.open.subscribe();
+        loop {
+            if let Some(log) = open.borrow_and_update().by_cluster.get(&cluster) {
+                return log.clone();
+            }
+            // This object has the sender.
+            let _ = open.changed().await;
+        }
+    }
+
+    /// The open logs of data clusters.
+    pub fn all(&self) -> Vec<Arc<Log>> {
+        self.open.borrow().by_cluster.values().cloned().collect()
+    }
+
+    /// Opens the log of a member that the directory has assigned to this node, and creates it if
+    /// it is new. Returns `None` if the member was deleted or is barred.
+    ///
+    /// Members must be opened and deleted one at a time, and new ones in the order of their numbers.
+    pub fn open_member<'a>(
+        &'a self,
+        cluster: ClusterId,
+        number: u64,
+        founders: &'a [Founder],
+    ) -> BoxFuture<'a, Result<Option<Arc<Log>>>> {
+        Box::pin(async move {
+            let LocalNode { file, runtime, .. } = &*self.node;
+            let member = MemberId {
+                node: self.node.id(),
+                number,
+            };
+            let stored = StoredMember { cluster, number };
+            let is_new = file.is_new(number);
+            if self.node.witness.is_barred(number) || !is_new && !file.members().contains(&stored) {
+                return Ok(None);
+            }
+            if is_new {
+                let is_founder = founders.iter().any(|it| it.member == member);
+                let first = is_founder.then(|| first_entry(founders));
+                file.create(stored, first.as_ref()).await.map_err(fatal)?;
+            }
+            let store = Store::open(file, number).await.map_err(fatal)?;
+            let machine = StateMachine::load(runtime, &store).await.map_err(fatal)?;
+            let ids = (Some(cluster), member);
+            let log = Log::start(&self.network, ids, machine.clone(), is_new).await?;
+            self.node.clusters.write().insert(cluster, machine);
+            self.open.send_modify(|open| {
+                open.by_cluster.insert(cluster, log.clone());
+                open.by_number.insert(number, log.clone());
+            });
+            let is_first = is_new && founders.first().is_some_and(|it| it.member == member);
+            if is_first || log.is_alone() && !log.is_leader() {
+                log.campaign(None).await;
+            }
+            Ok(Some(log))
+        })
+    }
+
+    /// Shuts the log of a member down, if it is open.
+    pub async fn close_member(&self, number: u64) {
+        let mut closed = None;
+        self.open.send_modify(|open| {
+            closed = open.by_number.remove(&number);
+            open.by_cluster.retain(|_, log| log.member.number != number);
+        });
+        if let Some(log) = closed {
+            if let Some(cluster) = log.cluster_id {
+                self.node.clusters.write().remove(&cluster);
+            }
+            log.shutdown().await;
+        }
+    }
+
+    /// Deletes the log of a member for which the directory has a tombstone.
+    pub async fn delete_member(&self, number: u64) -> Result<()> {
+        self.close_member(number).await;
+        self.node.file.delete(number).await.map_err(fatal)
+    }
+
+    /// Asks the members of a data cluster which of them leads. Those that do not lead then check
+    /// whether their leader is still there.
+    pub async fn seek_leader(&self, cluster: ClusterId) -> Option<(NodeId, LogPosition)> {
+        let members = self.node.with_catalog(|catalog| {
+            let entry = catalog.cluster(cluster)?;
+            Some(Vec::from_iter(entry.group.members()))
+        });
+        let others = members?.into_iter().filter(|it| it.node != self.node.id());
+        let ask =
+            async |member: MemberId| (member.node, self.network.ask(member, Question::Seek).await);
+        let mut answers: FuturesUnordered<_> = others.map(ask).collect();
+        let found = async {
+            while let Some((node, answer)) = answers.next().await {
+                if let Some(ShortAnswer::Pulse(Pulse::Leads(position))) = answer {
+                    return Some((node, position));
+                }
+            }
+            None
+        };
+        self.node.runtime.timeout(SEEK_MAX, found).await.ok()?
+    }
+
+    /// Stops all logs on this node. The outcome of unanswered proposals is unknown.
+    pub async fn shutdown(&self) {
+        self.network.tasks.shutdown(SHUTDOWN_LIMIT).await;
+        let open = self.open.send_replace(OpenLogs::default()).by_number;
+        join_all(
+            open.values()
+                .chain([&self.system])
+                .map(|log| log.shutdown()),
+        )
+        .await;
+        self.node.clusters.write().clear();
+        self.node.file.close().await;
+    }
+}
+
+/// The entry with the first voters of a group. All of them begin with the same one.
+fn first_entry(founders: &[Founder]) -> Entry {
+    let ids = founders.iter().map(|it| raft_id(it.member));
+    let nodes: BTreeMap<_, _> = ids.clone().map(|id| (id, EmptyNode::new())).collect();
+    Entry {
+        log_id: LogId::default(),
+        payload: EntryPayload::Membership(openraft::Membership::new(vec![ids.collect()], nodes)),
+    }
+}
+
+async fn open_node(config: &LogConfig, runtime: &Runtime) -> Result<Arc<LocalNode>> {
+    let directory = &config.directory;
+    let unreadable = |error: String| unreadable(directory, &error);
+    let mut applied = config.at_least.values().filter(|it| **it > Index(0));
+    if let Some(applied) = applied.next().filter(|_| !Logs::exist(runtime, directory)) {
+        return Err(lost_entries(directory, *applied, None));
+    }
+    let (node, group) = (config.node.0, config.group);
+    let fresh = config.single_voter_init.then(|| runtime.random_uuid());
+    let identity = move |stored| identify(stored, node, group, fresh);
+    let (file, identity) = LogFile::open(runtime, directory, identity)
+        .await
+        .map_err(unreadable)?;
+    for (cluster, applied) in &config.at_least {
+        let end = file.end_of(*cluster).await.map_err(unreadable)?;
+        if *applied > Index(0) && end <= applied.0 {
+            return Err(lost_entries(directory, *applied, Some(end)));
+        }
+    }
+    let boot = Boot(runtime.random_u64());
+    let witness = Witness::load(&file, boot).await.map_err(fatal)?;
+    let store = Store::open(&file, 0).await.map_err(unreadable)?;
+    Ok(Arc::new(LocalNode {
+        neighbours: Default::default(),
+        lease: CatalogLease::new(runtime),
+        system: StateMachine::load(runtime, &store)
+            .await
+            .map_err(unreadable)?,
+        runtime: runtime.clone(),
+        identity,
+        boot,
+        started: runtime.now(),
+        file,
+        witness,
+        clusters: Default::default(),
+        schema_sizes: Default::default(),
+        condition: Default::default(),
+    }))
+}
+
+/// The error if the log has fewer entries than the replicas have applied. The
+/// operator must decide before anything is written. `end` is the index after
+/// the last entry; `None` means that there is no log.
+fn lost_entries(directory: &Path, at_least: Index, end: Option<u64>) -> Error {
+    let location = directory.display();
+    let what = match end {
+        None => format!("there is no log in {location}"),
+        Some(end) => format!("the log in {location} ends before entry {end}"),
+    };
+    let message = format!(
+        "{what}, but replicas beside it have applied entry {at_least}: entries that were \
+         acknowledged are lost. Put the log back, or move the replicas' files away to go on without \
+         them. Nothing was changed"
+    );
+    Error::new(SqlState::DATA_CORRUPTED, message)
+}
+
+/// The error if the log cannot be opened, with what an operator can do if it is
+/// damaged.
+fn unreadable(directory: &Path, error: &str) -> Error {
+    let location = directory.display();
+    fatal(format!(
+        "{error}. If a file in {location} is damaged, restore the directory from a backup; without one, \
+         move it and the files of the replicas away to start with an empty database"
+    ))
+}

@@ -1,0 +1,118 @@
+//! The calls between the logs of two nodes, and their answers.
+//!
+//! Every call names the group of nodes, the id of the target, and the boot of the target if the
+//! sender knows it. A node refuses calls that are not for it: its address may have belonged to
+//! another node, or the call may have been sent before it restarted. The refusal contains the
+//! current boot, with which the sender continues.
+
+use std::time::Duration;
+
+use openraft::error::{InstallSnapshotError, RaftError};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotResponse, VoteRequest, VoteResponse,
+};
+use pyql_types::id::{Boot, Index, NodeId};
+use serde::{Deserialize, Serialize};
+
+use super::apply::FencingEntry;
+use super::election::ProofId;
+use super::neighbours::NodeMark;
+use super::raft::{Group, SnapshotMeta, Vote};
+use super::witness::ProgressReport;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Envelope {
+    pub(super) group: uuid::Uuid,
+    pub(super) sender: NodeId,
+    pub(super) target: NodeId,
+    /// The target's boot; `None` until the sender knows it.
+    pub(super) boot: Option<Boot>,
+    pub(super) request: Request,
+    pub(super) report: Option<ProgressReport>,
+}
+
+/// Members are named by their numbers.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Request {
+    Append(u64, AppendEntriesRequest<Group>),
+    /// A request for a vote, with the proofs that the previous leader has released.
+    Vote(u64, VoteRequest<u64>, Option<ProofId>),
+    Snapshot(u64, SnapshotChunk),
+    /// The questions of any number of groups. Without any, it only shows that the node is alive.
+    Questions(Vec<(u64, Question)>),
+}
+
+/// A part of a snapshot. openraft's own type would encode every byte as a
+/// number.
+#[derive(Serialize, Deserialize)]
+pub(super) struct SnapshotChunk {
+    pub(super) vote: Vote,
+    pub(super) meta: SnapshotMeta,
+    pub(super) offset: u64,
+    #[serde(with = "serde_bytes")]
+    pub(super) data: Vec<u8>,
+    pub(super) done: bool,
+}
+
+/// A request that a member answers at once, without its disk.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) enum Question {
+    /// Asks whether there is a leader.
+    Pulse,
+    /// The same, from a node whose client waits for that leader.
+    Seek,
+    /// Asks for the support of the leader with this vote.
+    Confirm(Vote, ProofId),
+    /// Asks the member to campaign. The leader has ended its proofs up to this one.
+    TakeOver(ProofId),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Reply {
+    pub(super) mark: NodeMark,
+    pub(super) response: Response,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_full_disk: bool,
+    pub(super) report: Option<ProgressReport>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Response {
+    Append(Result<AppendEntriesResponse<u64>, RaftError<u64>>),
+    /// A vote, and the time since the voter last supported a leader.
+    Vote(Result<VoteResponse<u64>, RaftError<u64>>, Duration),
+    Snapshot(Result<InstallSnapshotResponse<u64>, RaftError<u64, InstallSnapshotError>>),
+    /// An answer to each question; `None` if the member is not there.
+    Answers(Vec<Option<ShortAnswer>>),
+    /// The member is not there, or supports a leader and so does not vote.
+    Declined,
+    /// The call was for another node or for another boot of this one, or one of the two nodes is
+    /// rolled back.
+    Misdirected,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) enum ShortAnswer {
+    Pulse(Pulse),
+    Done,
+    /// A proof is not confirmed, with the member's own vote.
+    Refused(Option<Vote>),
+}
+
+/// A member's answer to the question whether there is a live leader.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) enum Pulse {
+    Leads(LogPosition),
+    /// It has recently supported a leader or a candidate.
+    Supports,
+    /// It reaches this node, which has last said that it leads.
+    Reaches(NodeId),
+    HearsNone,
+}
+
+/// How far a node has applied the log of a group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct LogPosition {
+    pub applied: Index,
+    pub fencing_entry: Option<FencingEntry>,
+}

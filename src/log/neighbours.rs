@@ -1,0 +1,171 @@
+//! What a node knows of the other nodes, for all its groups.
+//!
+//! Liveness is between nodes, so a group that is idle sends nothing. Silence is counted in rounds
+//! of [polls](super::liveness), not in time, so that a node that was paused does not suspect the
+//! others. Safety does not depend on any of this.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use pyql_base::runtime::Instant;
+use pyql_types::id::{Boot, NodeId};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+/// The interval at which each node polls the others.
+pub(super) const ROUND: Duration = Duration::from_millis(100);
+
+/// The number of rounds without an answer after which the groups that a node leads elect another.
+const QUIET_ROUNDS: u32 = 4;
+
+/// The number of rounds without an answer after which a node is missing.
+const MISSING_ROUNDS: u32 = 7;
+
+/// Changes whenever a node may have stopped leading a group without a successor. As long as it
+/// stays the same, the followers of that node need not ask it about their groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct NodeMark {
+    pub(super) boot: Boot,
+    pub(super) resignations: u64,
+}
+
+/// The other nodes.
+#[derive(Default)]
+pub struct Neighbours {
+    nodes: Mutex<BTreeMap<NodeId, Neighbour>>,
+    changes: watch::Sender<()>,
+}
+
+#[derive(Default)]
+struct Neighbour {
+    /// The number of rounds that have begun since its last answer.
+    silent_rounds: u32,
+    mark: Option<NodeMark>,
+    answered: Option<Instant>,
+    /// When it last called this node.
+    called: Option<Instant>,
+    /// Whether the last call to it has failed.
+    is_unreachable: bool,
+    has_full_disk: bool,
+}
+
+impl Neighbours {
+    /// The nodes that do not answer this one, each with the approximate duration of its silence.
+    pub fn missing(&self) -> BTreeMap<NodeId, Duration> {
+        let nodes = self.nodes.lock();
+        let missing = nodes
+            .iter()
+            .filter(|it| it.1.silent_rounds >= MISSING_ROUNDS);
+        missing
+            .map(|(id, it)| (*id, ROUND * it.silent_rounds))
+            .collect()
+    }
+
+    pub fn is_missing(&self, node: NodeId) -> bool {
+        self.read(node, |it| it.silent_rounds >= MISSING_ROUNDS)
+    }
+
+    /// Whether a node has not answered for about as long as it takes to replace a leader.
+    pub fn is_quiet(&self, node: NodeId) -> bool {
+        self.read(node, |it| it.silent_rounds >= QUIET_ROUNDS)
+    }
+
+    /// Whether a node's disk was full at its last answer.
+    pub fn has_full_disk(&self, node: NodeId) -> bool {
+        self.read(node, |it| it.has_full_disk)
+    }
+
+    pub(super) fn is_any_disk_full(&self) -> bool {
+        self.nodes.lock().values().any(|it| it.has_full_disk)
+    }
+
+    /// Whether a node has answered the last call, and is not quiet.
+    pub fn answers(&self, node: NodeId) -> bool {
+        self.read(node, |it| !it.is_unreachable && it.mark.is_some()) && !self.is_quiet(node)
+    }
+
+    /// Signals when a node becomes quiet or missing, answers again, or changes its mark.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    pub(super) fn signal_change(&self) {
+        self.changes.send_replace(());
+    }
+
+    /// The mark of a node; `None` if it is quiet or has never answered.
+    pub(super) fn mark(&self, node: NodeId) -> Option<NodeMark> {
+        self.read(node, |it| {
+            it.mark.filter(|_| it.silent_rounds < QUIET_ROUNDS)
+        })
+    }
+
+    pub(super) fn boot(&self, node: NodeId) -> Option<Boot> {
+        self.read(node, |it| it.mark.map(|mark| mark.boot))
+    }
+
+    pub(super) fn last_answer(&self, node: NodeId) -> Option<Instant> {
+        self.read(node, |it| it.answered)
+    }
+
+    pub(super) fn last_call(&self, node: NodeId) -> Option<Instant> {
+        self.read(node, |it| it.called)
+    }
+
+    fn read<T: Default>(&self, node: NodeId, read: impl FnOnce(&Neighbour) -> T) -> T {
+        self.nodes.lock().get(&node).map(read).unwrap_or_default()
+    }
+
+    /// Begins a round in which these nodes are polled, and forgets all others.
+    pub(super) fn begin_round(&self, polled: &[NodeId]) {
+        let mut nodes = self.nodes.lock();
+        nodes.retain(|id, _| polled.contains(id));
+        let mut has_changed = false;
+        for id in polled {
+            let rounds = &mut nodes.entry(*id).or_default().silent_rounds;
+            *rounds = rounds.saturating_add(1);
+            has_changed |= [QUIET_ROUNDS, MISSING_ROUNDS].contains(rounds);
+        }
+        drop(nodes);
+        if has_changed {
+            self.signal_change();
+        }
+    }
+
+    pub(super) fn note_call(&self, node: NodeId) {
+        self.nodes.lock().entry(node).or_default().called = Some(Instant::current());
+    }
+
+    /// Records an answer. Unless it `is_accepted`, the node stays silent for its groups.
+    pub(super) fn note_answer(&self, id: NodeId, mark: NodeMark, is_full: bool, is_accepted: bool) {
+        let mut nodes = self.nodes.lock();
+        let node = nodes.entry(id).or_default();
+        if std::mem::take(&mut node.is_unreachable) {
+            tracing::warn!(node = id.0, "the node can be reached again");
+        }
+        // Answers may overtake each other.
+        let is_old =
+            |known: NodeMark| known.boot == mark.boot && known.resignations >= mark.resignations;
+        let mut has_changed = !node.mark.is_some_and(is_old);
+        if has_changed {
+            node.mark = Some(mark);
+        }
+        node.answered = Some(Instant::current());
+        node.has_full_disk = is_full;
+        if is_accepted {
+            has_changed |= std::mem::take(&mut node.silent_rounds) >= QUIET_ROUNDS;
+        }
+        drop(nodes);
+        if has_changed {
+            self.signal_change();
+        }
+    }
+
+    pub(super) fn note_failure(&self, id: NodeId, error: &std::io::Error) {
+        let mut nodes = self.nodes.lock();
+        if !std::mem::replace(&mut nodes.entry(id).or_default().is_unreachable, true) {
+            tracing::warn!(node = id.0, %error, "a node cannot be reached");
+        }
+    }
+}

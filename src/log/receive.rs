@@ -1,0 +1,147 @@
+//! Answers the [calls](super::message) of other nodes.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use openraft::raft::{InstallSnapshotRequest, VoteRequest};
+
+use super::election::ProofId;
+use super::logs::Logs;
+use super::message::{Envelope, Question, Reply, Request, Response, ShortAnswer, SnapshotChunk};
+use super::{Log, codec};
+
+/// The time for which a call waits for its member, which this node may be about to create.
+const CREATION_MAX: Duration = Duration::from_millis(500);
+
+impl Logs {
+    /// Handles a call from another node, received through its [`Transport`](crate::Transport).
+    /// `None` if the bytes are not a valid call.
+    pub fn receive<'a>(&'a self, body: &'a [u8]) -> BoxFuture<'a, Option<Vec<u8>>> {
+        Box::pin(async move {
+            let envelope: Envelope = codec::decode(body)
+                .inspect_err(
+                    |error| tracing::warn!(%error, "a call from another node cannot be read"),
+                )
+                .ok()?;
+            let node = &self.node;
+            let is_member = envelope.group == node.group() && envelope.target == node.id();
+            let is_for_this_node = is_member
+                && node.witness.hear(envelope.sender.0, envelope.report)
+                && envelope.boot.is_none_or(|known| known == node.boot);
+            let response = if is_for_this_node {
+                node.neighbours.note_call(envelope.sender);
+                self.answer(envelope.request)
+                    .await
+                    .unwrap_or(Response::Declined)
+            } else {
+                Response::Misdirected
+            };
+            let reply = Reply {
+                mark: node.mark(),
+                response,
+                has_full_disk: node.has_full_disk(node.id()),
+                report: is_member.then(|| node.witness.report_for(envelope.sender.0)),
+            };
+            codec::encode(&reply).ok()
+        })
+    }
+
+    async fn answer(&self, request: Request) -> Option<Response> {
+        Some(match request {
+            Request::Append(number, request) => Response::Append(
+                self.awaited(number)
+                    .await?
+                    .raft
+                    .append_entries(request)
+                    .await,
+            ),
+            Request::Vote(number, request, released) => {
+                self.awaited(number).await?.vote(request, released).await?
+            }
+            Request::Snapshot(number, chunk) => self.awaited(number).await?.install(chunk).await,
+            Request::Questions(questions) => {
+                let answer = |(number, question)| self.member(number)?.answer(question);
+                Response::Answers(questions.into_iter().map(answer).collect())
+            }
+        })
+    }
+
+    fn member(&self, number: u64) -> Option<Arc<Log>> {
+        match number {
+            0 => Some(self.system.clone()),
+            _ if self.node.witness.is_barred(number) => None,
+            _ => self.open.borrow().by_number.get(&number).cloned(),
+        }
+    }
+
+    async fn awaited(&self, number: u64) -> Option<Arc<Log>> {
+        if let Some(log) = self.member(number) {
+            return Some(log);
+        }
+        let mut open = self.open.subscribe();
+        let created = async {
+            open.wait_for(|open| open.by_number.contains_key(&number))
+                .await
+                .is_ok()
+        };
+        self.node
+            .runtime
+            .timeout(CREATION_MAX, created)
+            .await
+            .ok()?;
+        self.member(number)
+    }
+}
+
+impl Log {
+    async fn vote(&self, request: VoteRequest<u64>, released: Option<ProofId>) -> Option<Response> {
+        let _voting = self.election.begin_voting(released)?;
+        let answer = self.raft.vote(request).await;
+        if answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
+            self.election.note_vote();
+        }
+        let since_support = self.election.since_support();
+        #[cfg(any(test, feature = "testing"))]
+        let since_support = if pyql_base::runtime::Rule::SupportInVotes.is_off() {
+            Duration::from_secs(3600)
+        } else {
+            since_support
+        };
+        Some(Response::Vote(answer, since_support))
+    }
+
+    async fn install(&self, chunk: SnapshotChunk) -> Response {
+        let request = InstallSnapshotRequest {
+            vote: chunk.vote,
+            meta: chunk.meta,
+            offset: chunk.offset,
+            data: chunk.data,
+            done: chunk.done,
+        };
+        Response::Snapshot(self.raft.install_snapshot(request).await)
+    }
+
+    fn answer(&self, question: Question) -> Option<ShortAnswer> {
+        let requests = &self.election.requests;
+        match question {
+            // Whoever asks may have restarted, and then does not know all that is committed.
+            Question::Pulse if self.is_leader() => requests.ask(&requests.heartbeat),
+            Question::Seek if !self.is_leader() => self.suspect_leader(),
+            Question::Pulse | Question::Seek => {}
+            Question::Confirm(vote, proof) => {
+                let confirmed = self.election.confirm(vote, proof);
+                return Some(confirmed.map_or_else(ShortAnswer::Refused, |()| ShortAnswer::Done));
+            }
+            Question::TakeOver(_) if self.node.condition.is_retired.load(Ordering::Relaxed) => {
+                return None;
+            }
+            Question::TakeOver(released) => {
+                self.election.take_over(released);
+                return Some(ShortAnswer::Done);
+            }
+        }
+        Some(ShortAnswer::Pulse(self.pulse()))
+    }
+}

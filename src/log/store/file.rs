@@ -1,0 +1,401 @@
+//! The file with the logs of all groups of a node. It has one writer, so groups that write at the
+//! same time share an fsync.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use pyql_base::runtime::{DirectoryLock, Disk, Runtime, Worker};
+use pyql_types::id::ClusterId;
+use pyql_vfs::wal_index::reading;
+use rusqlite::Connection;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+
+use super::database::{self, FileChanges, MetaKey, Slot, StoreChange};
+use super::tail::Tail;
+use super::writer::{self, JobCompletion, WriteJob, WriterState};
+use crate::codec;
+use crate::disk_space::DiskSpace;
+use crate::raft::Entry;
+
+/// The name of the database in the log's directory.
+pub(super) const FILE: &str = "log.db";
+
+/// Whether a directory contains a log; an empty file does not count. The
+/// database is not opened for this, since that would delete the files beside
+/// it.
+pub(crate) fn exists(disk: &Disk, directory: &Path) -> bool {
+    disk.length(&directory.join(FILE)).is_ok_and(|it| it > 0)
+}
+
+/// The identity of a file: its group of nodes and its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Identity {
+    pub(crate) group: uuid::Uuid,
+    pub(crate) node: u64,
+}
+
+/// The number of transactions that are durable in a file. It never decreases, even after a crash.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct LogProgress(u64);
+
+/// A member of a data cluster's group whose log is in the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredMember {
+    pub(crate) cluster: ClusterId,
+    pub(crate) number: u64,
+}
+
+/// A handle to the file. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct LogFile(Arc<FileInner>);
+
+struct FileInner {
+    runtime: Runtime,
+    writer: Worker<WriteJob>,
+    state: Arc<WriterState>,
+    reader: Mutex<Connection>,
+    members: Mutex<Members>,
+    tail_bytes: Arc<AtomicUsize>,
+}
+
+#[derive(Default)]
+struct Members {
+    by_number: BTreeMap<u64, (Slot, ClusterId)>,
+    /// The highest number that was ever created here.
+    last: u64,
+}
+
+/// What is found in a file when it is opened.
+#[derive(Default)]
+struct Inventory {
+    members: Members,
+    progress: u64,
+    /// The entries that are left of deleted members.
+    removals: BTreeMap<Slot, Range<u64>>,
+}
+
+struct OpenedDatabase {
+    path: PathBuf,
+    connection: Connection,
+    reader: Connection,
+    identity: Identity,
+    inventory: Inventory,
+    lock: DirectoryLock,
+}
+
+impl LogFile {
+    /// Opens the file in a directory, or creates one. `identity` receives the
+    /// stored identity, if there is one, and returns the identity to use.
+    pub(crate) async fn open(
+        runtime: &Runtime,
+        directory: &Path,
+        identity: impl FnOnce(Option<Identity>) -> Result<Identity, String> + Send + 'static,
+    ) -> Result<(LogFile, Identity), String> {
+        let disk = runtime.disk();
+        let location = directory.to_owned();
+        let opened = runtime.blocking(move || open(&disk, &location, identity));
+        let opened = opened.await?;
+        let files = [opened.path.clone(), opened.path.with_extension("db-wal")];
+        let state = Arc::new(WriterState {
+            removals: Mutex::new(opened.inventory.removals),
+            progress: opened.inventory.progress.into(),
+            writes_since: Mutex::default(),
+            room: DiskSpace::new(runtime.disk(), directory.to_owned(), files),
+        });
+        let (path, connection) = (opened.path, opened.connection);
+        let file = LogFile(Arc::new(FileInner {
+            writer: writer::start(runtime, path, connection, state.clone(), opened.lock)?,
+            runtime: runtime.clone(),
+            state,
+            reader: Mutex::new(opened.reader),
+            members: Mutex::new(opened.inventory.members),
+            tail_bytes: Arc::default(),
+        }));
+        Ok((file, opened.identity))
+    }
+
+    pub(crate) fn progress(&self) -> LogProgress {
+        LogProgress(self.0.state.progress.load(Ordering::Acquire))
+    }
+
+    /// For how long the running transaction has been waiting for the disk.
+    pub(crate) fn write_time(&self) -> Duration {
+        let since = *self.0.state.writes_since.lock();
+        since.map_or(Duration::ZERO, |it| self.0.runtime.now().since(it))
+    }
+
+    /// The free space on the file's disk.
+    pub(crate) fn room(&self) -> &DiskSpace {
+        &self.0.state.room
+    }
+
+    /// Reads what [`LogFile::save_witness`] has stored.
+    pub(crate) async fn witness<T: DeserializeOwned + Send + 'static>(
+        &self,
+    ) -> Result<Option<T>, String> {
+        let read = |it: &Connection| database::meta(it, Slot::SYSTEM, MetaKey::Witness);
+        self.read_checked(read).await
+    }
+
+    /// Stores what this node remembers of the progress of others.
+    pub(crate) async fn save_witness<T: Serialize + Sync>(&self, record: &T) -> Result<(), String> {
+        let change = meta(MetaKey::Witness, record)?;
+        self.write(Slot::SYSTEM, vec![change]).await
+    }
+
+    pub(crate) fn members(&self) -> Vec<StoredMember> {
+        let members = self.0.members.lock();
+        let member = |(number, (_, cluster)): (&u64, &(Slot, ClusterId))| StoredMember {
+            cluster: *cluster,
+            number: *number,
+        };
+        members.by_number.iter().map(member).collect()
+    }
+
+    /// The index after the last entry that any member of a data cluster has stored, in its log or
+    /// in its snapshot.
+    pub(crate) async fn end_of(&self, cluster: ClusterId) -> Result<u64, String> {
+        let mut end = 0;
+        for member in self
+            .members()
+            .into_iter()
+            .filter(|it| it.cluster == cluster)
+        {
+            let slot = self.slot_of(member.number)?;
+            let read = move |it: &Connection| {
+                let first = database::meta(it, slot, MetaKey::First)?.unwrap_or(0);
+                Ok(database::range(it, slot)?.map_or(first, |(_, last)| last + 1))
+            };
+            end = end.max(self.read_checked(read).await?);
+        }
+        Ok(end)
+    }
+
+    /// Whether a member may still be created. Members are created in the order of their numbers,
+    /// and so each at most once: one that was deleted would have forgotten its votes.
+    pub(crate) fn is_new(&self, number: u64) -> bool {
+        number > self.0.members.lock().last
+    }
+
+    /// Creates the log of a [new](LogFile::is_new) member, empty or with its first entry. Members
+    /// are created and deleted one at a time.
+    pub(crate) async fn create(
+        &self,
+        member: StoredMember,
+        first: Option<&Entry>,
+    ) -> Result<(), String> {
+        assert!(self.is_new(member.number), "a member is created once");
+        let slot = self.free_slot().ok_or("the log has too many groups")?;
+        let mut changes = vec![meta(MetaKey::Member, &member)?];
+        if let Some(entry) = first {
+            let bytes = encode(entry)?;
+            changes.push(StoreChange::Put { index: 0, bytes });
+        }
+        self.write(slot, changes).await?;
+        let mut members = self.0.members.lock();
+        members.last = member.number;
+        members
+            .by_number
+            .insert(member.number, (slot, member.cluster));
+        Ok(())
+    }
+
+    /// Deletes the log of a member, if there is one. Its group must be shut down.
+    pub(crate) async fn delete(&self, number: u64) -> Result<(), String> {
+        // A member that was never created here will not be created either.
+        let last = self.0.members.lock().last.max(number);
+        self.write(Slot::SYSTEM, vec![meta(MetaKey::LastMember, &last)?])
+            .await?;
+        self.0.members.lock().last = last;
+        let Ok(slot) = self.slot_of(number) else {
+            return Ok(());
+        };
+        self.write(slot, vec![StoreChange::Forget]).await?;
+        let stored = self
+            .read_checked(move |it| database::range(it, slot))
+            .await?;
+        self.0.state.removals.lock().remove(&slot);
+        if let Some((first, last)) = stored {
+            self.remove_entries(slot, first..last + 1);
+        }
+        self.0.members.lock().by_number.remove(&number);
+        Ok(())
+    }
+
+    fn free_slot(&self) -> Option<Slot> {
+        let members = self.0.members.lock();
+        let mut used = Vec::from_iter(members.by_number.values().map(|(slot, _)| *slot));
+        used.extend(self.0.state.removals.lock().keys());
+        used.sort_unstable();
+        (1..=Slot::LAST.0)
+            .map(Slot)
+            .find(|slot| used.binary_search(slot).is_err())
+    }
+
+    /// Finishes queued writes and closes the writer. Later writes fail.
+    pub(crate) async fn close(&self) {
+        self.0.writer.close(&self.0.runtime).await;
+    }
+
+    pub(super) fn slot_of(&self, number: u64) -> Result<Slot, String> {
+        let members = self.0.members.lock();
+        match members.by_number.get(&number) {
+            Some((slot, _)) => Ok(*slot),
+            None if number == 0 => Ok(Slot::SYSTEM),
+            None => Err(format!("there is no log of member {number}")),
+        }
+    }
+
+    pub(super) fn new_tail(&self, last: u64) -> Tail {
+        Tail::new(last, self.0.tail_bytes.clone())
+    }
+
+    /// Deletes entries in the background. They follow those that were given before.
+    pub(super) fn remove_entries(&self, slot: Slot, entries: Range<u64>) {
+        let mut removals = self.0.state.removals.lock();
+        removals.entry(slot).or_insert(entries.clone()).end = entries.end;
+        drop(removals);
+        let (changes, done) = (Vec::new(), JobCompletion::Nobody);
+        // This only wakes the writer, which may have ended.
+        let _ = self.send(WriteJob {
+            slot,
+            changes,
+            done,
+        });
+    }
+
+    pub(super) fn send(&self, job: WriteJob) -> Result<(), String> {
+        self.0.writer.send(job).map_err(|_| closed())
+    }
+
+    /// Queues changes at once. The result completes when they are on disk.
+    pub(super) fn write(
+        &self,
+        slot: Slot,
+        changes: Vec<StoreChange>,
+    ) -> impl Future<Output = Result<(), String>> + use<> {
+        let (reply, written) = oneshot::channel();
+        let done = JobCompletion::Reply(reply);
+        let sent = self.send(WriteJob {
+            slot,
+            changes,
+            done,
+        });
+        async move {
+            sent?;
+            written.await.map_err(|_| closed())?
+        }
+    }
+
+    /// Runs a query on the calling thread.
+    pub(super) fn read_now<T>(
+        &self,
+        read: impl Fn(&Connection) -> rusqlite::Result<T>,
+    ) -> Result<T, String> {
+        let found = reading(|| read(&self.0.reader.lock()));
+        found.map_err(|error| format!("the log cannot be read: {error}"))
+    }
+
+    pub(super) async fn read<T: Send + 'static>(
+        &self,
+        read: impl Fn(&Connection) -> rusqlite::Result<T> + Send + 'static,
+    ) -> Result<T, String> {
+        let file = self.clone();
+        self.0.runtime.blocking(move || file.read_now(read)).await
+    }
+
+    /// Runs queries that describe their own errors.
+    pub(super) async fn read_checked<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Connection) -> Result<T, String> + Send + 'static,
+    ) -> Result<T, String> {
+        let file = self.clone();
+        let read = move || read(&file.0.reader.lock());
+        self.0.runtime.blocking(read).await
+    }
+}
+
+fn open(
+    disk: &Disk,
+    directory: &Path,
+    identity: impl FnOnce(Option<Identity>) -> Result<Identity, String>,
+) -> Result<OpenedDatabase, String> {
+    let failed = |error: std::io::Error| format!("the log cannot be opened: {error}");
+    disk.create_directory(directory).map_err(failed)?;
+    let lock = disk.lock(directory).map_err(failed)?;
+    let path = directory.join(FILE);
+    let connection = database::open(&path)?;
+    let reader = database::connect_existing(&path)?;
+    let stored: Option<Identity> = database::meta(&connection, Slot::SYSTEM, MetaKey::Identity)?;
+    let identity = identity(stored)?;
+    let inventory = take_inventory(&connection)?;
+    if stored.is_none() {
+        let change = meta(MetaKey::Identity, &identity)?;
+        let transaction = FileChanges {
+            changes: std::iter::once((Slot::SYSTEM, &change)),
+            removed: None,
+            progress: inventory.progress,
+        };
+        database::write(&connection, &transaction)
+            .map_err(|error| format!("the log cannot be written: {error}"))?;
+        disk.sync_parent(&path).map_err(failed)?;
+    }
+    Ok(OpenedDatabase {
+        path,
+        connection,
+        reader,
+        identity,
+        inventory,
+        lock,
+    })
+}
+
+fn take_inventory(connection: &Connection) -> Result<Inventory, String> {
+    let unreadable = |error| format!("the log cannot be read: {error}");
+    let number = |key| database::meta(connection, Slot::SYSTEM, key).map(Option::unwrap_or_default);
+    let mut found = Inventory {
+        progress: number(MetaKey::Progress)?,
+        ..Inventory::default()
+    };
+    found.members.last = number(MetaKey::LastMember)?;
+    for slot in database::slots(connection).map_err(unreadable)? {
+        let stored = database::range(connection, slot)?;
+        if let Some((_, last)) = stored {
+            let progress = database::progress_at(connection, slot, last).map_err(unreadable)?;
+            found.progress = found.progress.max(progress);
+        }
+        match (database::meta(connection, slot, MetaKey::Member)?, stored) {
+            (Some(StoredMember { cluster, number }), _) => {
+                found.members.by_number.insert(number, (slot, cluster));
+                found.members.last = found.members.last.max(number);
+            }
+            (None, Some((first, last))) if slot != Slot::SYSTEM => {
+                found.removals.insert(slot, first..last + 1);
+            }
+            (None, _) => {}
+        }
+    }
+    Ok(found)
+}
+
+fn closed() -> String {
+    "the log is closed".to_owned()
+}
+
+pub(super) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, String> {
+    codec::encode(value).map_err(|error| error.to_string())
+}
+
+pub(super) fn meta<T: Serialize>(key: MetaKey, value: &T) -> Result<StoreChange, String> {
+    Ok(StoreChange::Meta {
+        key,
+        bytes: encode(value)?,
+    })
+}

@@ -1,0 +1,96 @@
+//! Hands the lead of a group over to another voter (section 3.10 of Ongaro's dissertation).
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use pyql_catalog::placement::MemberId;
+use pyql_types::id::NodeId;
+
+use super::Log;
+use super::election::PROOF_AGE_MAX;
+use super::message::Question;
+
+/// The time for the chosen voter to take over. After that, any voter may campaign.
+const SUCCESSOR_MAX: Duration = Duration::from_secs(1);
+
+/// The time limit for another node to be elected when this one hands over.
+const HAND_OVER_MAX: Duration = Duration::from_secs(5);
+
+impl Log {
+    /// Lets another voter be elected, if there is one: if possible the `preferred` one. Until
+    /// then, or until [`HAND_OVER_MAX`] has passed, this member accepts no commands.
+    pub async fn hand_over(&self, preferred: Option<NodeId>) {
+        if !self.is_leader() || self.voters().len() < 2 {
+            return;
+        }
+        let mut leadership = self.watch_leadership();
+        let term = self.term();
+        self.election.is_resigned.store(true, Ordering::SeqCst);
+        let _resigned = Resigned(self);
+        let offer = async {
+            let _ = self
+                .runtime
+                .timeout(SUCCESSOR_MAX, self.offer_lead(preferred))
+                .await;
+            self.node.note_resignation();
+            self.runtime.sleep(HAND_OVER_MAX - SUCCESSOR_MAX).await;
+        };
+        tokio::select! {
+            biased;
+            _ = leadership.wait_for(|now| !now.leads || now.term != term) => {}
+            _ = self.cut_off() => {}
+            () = offer => tracing::warn!("no other node was elected"),
+        }
+    }
+
+    /// Asks a voter to take over, and then waits for ever. Returns if there is none.
+    async fn offer_lead(&self, preferred: Option<NodeId>) {
+        let released = self.election.new_proof();
+        // Clocks may differ by a tenth.
+        let valid = PROOF_AGE_MAX.mul_f64(1.1);
+        self.runtime
+            .sleep(valid.saturating_sub(self.election.since_support()))
+            .await;
+        if let Some(successor) = self.successor(preferred)
+            && self.caught_up(successor).await.is_ok()
+            && self
+                .network
+                .ask(successor, Question::TakeOver(released))
+                .await
+                .is_some()
+        {
+            std::future::pending().await
+        }
+    }
+
+    /// The voter that can best take over. Among equal ones it is random, so that the groups of a
+    /// node that stops spread over the others.
+    fn successor(&self, preferred: Option<NodeId>) -> Option<MemberId> {
+        let voters = self.voting_members();
+        let mut followers = self.followers();
+        followers.retain(|it, _| voters.contains(it) && self.node.neighbours.answers(it.node));
+        let best = followers.into_iter().min_by_key(|(member, follower)| {
+            let is_other = Some(member.node) != preferred;
+            let is_full = self.node.has_full_disk(member.node);
+            let behind = follower.behind.unwrap_or(u64::MAX);
+            (is_full, is_other, behind, self.runtime.random_u64())
+        });
+        best.map(|(member, _)| member)
+    }
+
+    /// Whether the other voters that answer are a majority.
+    pub fn is_dispensable(&self) -> bool {
+        let voters = self.voters();
+        let answers = |it: &&NodeId| **it != self.node() && !self.node.neighbours.is_quiet(**it);
+        voters.iter().filter(answers).count() > voters.len() / 2
+    }
+}
+
+/// Withdraws the member's resignation when dropped, so that it may lead again.
+struct Resigned<'a>(&'a Log);
+
+impl Drop for Resigned<'_> {
+    fn drop(&mut self) {
+        self.0.election.is_resigned.store(false, Ordering::SeqCst);
+    }
+}

@@ -1,0 +1,321 @@
+//! Watches the leader of a group, and decides when this member campaigns and when it is cut off.
+//!
+//! openraft's own elections and heartbeats are off. A follower trusts its leader as long as that
+//! node answers and keeps its [mark](super::neighbours::NodeMark), so an idle group sends nothing.
+//! Otherwise it asks the voters. It campaigns only if none of them leads, and if a majority hears no
+//! leader either (the pre-vote of Raft, section 9.6 of Ongaro's dissertation). So a node that has
+//! lost its connections does not disturb the others when it returns.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::{OptionFuture, join_all};
+use pyql_base::error::{Error, Result};
+use pyql_base::runtime::Instant;
+use pyql_catalog::placement::MemberId;
+use pyql_types::id::{NodeId, Term};
+
+use super::Log;
+use super::election::{ProofId, SUPPORT};
+use super::isolation::lacks_majority;
+use super::message::{Pulse, Question, ShortAnswer};
+use super::neighbours::NodeMark;
+
+/// The maximum random delay of a campaign, which makes split votes rare. It is also the minimum
+/// pause between two campaigns.
+const SPREAD: Duration = Duration::from_millis(150);
+
+/// The time limit for the other voters to answer a poll, and the interval of polls.
+const POLL_MAX: Duration = Duration::from_millis(200);
+
+/// The time for which others must hear a leader that this node cannot reach before it counts as
+/// cut off. This also happens briefly during an election.
+const BYPASSED_MAX: Duration = Duration::from_millis(200);
+
+/// The interval at which a candidate checks whether openraft has ignored its campaign.
+const CAMPAIGN_LOOK: Duration = Duration::from_millis(200);
+
+/// The time limit for a follower to catch up with its leader on request.
+const CATCH_UP_MAX: Duration = Duration::from_secs(5);
+
+/// The answers of the other voters. One that does not answer is missing.
+type Poll = BTreeMap<NodeId, Pulse>;
+
+struct Watcher {
+    log: Log,
+    /// The term of the leader that has said that it leads, and the mark that its node had.
+    trusted: Option<(Term, NodeMark)>,
+    /// When this member campaigns, unless it finds a leader before.
+    campaign_at: Option<Instant>,
+    bypassed_since: Option<Instant>,
+    /// On the leader, the marks that the nodes of the other members had at its last look.
+    marks: Vec<Option<NodeMark>>,
+}
+
+impl Log {
+    /// Starts the task that watches the group.
+    pub(super) fn watch_group(&self) {
+        let watcher = Watcher {
+            log: self.clone(),
+            trusted: None,
+            campaign_at: None,
+            bypassed_since: None,
+            marks: Vec::new(),
+        };
+        let stop = self.tasks.token().clone();
+        self.tasks.spawn("log-elections", async move {
+            stop.run_until_cancelled(watcher.run()).await;
+        });
+    }
+
+    /// Starts an election, unless this member supports a leader beyond the `released` proofs.
+    pub(super) async fn campaign(&self, released: Option<ProofId>) {
+        let Some(_voting) = self.election.begin_voting(released) else {
+            return;
+        };
+        let mut vote = self.machine.store().watch_vote();
+        if self.raft.trigger().elect().await.is_err() {
+            return;
+        }
+        // No proof may be confirmed until the new vote is stored, however long that takes.
+        while self
+            .runtime
+            .timeout(CAMPAIGN_LOOK, vote.changed())
+            .await
+            .is_err()
+            && !self.is_leader()
+            && self.is_voter()
+        {}
+    }
+
+    /// Waits until this member has applied all entries that its leader has applied now. Fails with
+    /// 57P03 if no leader answers.
+    pub async fn catch_up(&self) -> Result<()> {
+        if self.is_leader() {
+            return self.prove_leadership().await.map(drop);
+        }
+        let caught_up = async {
+            let leader = self
+                .members()
+                .into_keys()
+                .find(|it| Some(it.node) == self.leader())?;
+            let answer = self.network.ask(leader, Question::Pulse).await?;
+            let ShortAnswer::Pulse(Pulse::Leads(position)) = answer else {
+                return None;
+            };
+            self.applied()
+                .wait_for(|it| *it >= position.applied)
+                .await
+                .ok()
+                .map(drop)
+        };
+        let caught_up = self.runtime.timeout(CATCH_UP_MAX, caught_up).await;
+        caught_up
+            .ok()
+            .flatten()
+            .ok_or_else(|| Error::unavailable("the leader cannot be reached"))
+    }
+
+    /// This member's view of the leader.
+    pub(super) fn pulse(&self) -> Pulse {
+        let leadership = self.leadership();
+        let follows = self.election.follows.load(Ordering::Acquire);
+        match leadership.leader {
+            _ if leadership.leads && self.check_willing().is_ok() => Pulse::Leads(self.position()),
+            _ if self.election.silence() < SUPPORT => Pulse::Supports,
+            Some(leader) if follows && !self.node.neighbours.is_quiet(leader) => {
+                Pulse::Reaches(leader)
+            }
+            _ => Pulse::HearsNone,
+        }
+    }
+}
+
+impl Watcher {
+    async fn run(mut self) {
+        let log = self.log.clone();
+        let mut neighbours = log.node.neighbours.changes();
+        loop {
+            let pause = self.look().await.map(|pause| log.runtime.sleep(pause));
+            tokio::select! {
+                biased;
+                () = log.election.requests.wake.notified() => {}
+                _ = neighbours.changed() => {}
+                Some(()) = OptionFuture::from(pause) => {}
+            }
+        }
+    }
+
+    /// Does what is due. Returns the time until the next look, unless only a change requires one.
+    async fn look(&mut self) -> Option<Duration> {
+        let log = self.log.clone();
+        let (node, requests) = (&log.node, &log.election.requests);
+        let minority = lacks_majority(node.id(), &log.voter_sets(), |it| {
+            node.neighbours.is_missing(it)
+        });
+        let leadership = log.leadership();
+        if leadership.leads {
+            self.trust(None);
+            self.judge(minority);
+            self.inform_followers().await;
+            return None;
+        }
+        if requests.take_over.swap(false, Ordering::AcqRel) {
+            // openraft refuses votes within a millisecond of the leader's last message.
+            log.runtime.sleep(Duration::from_millis(2)).await;
+            log.campaign(log.election.released()).await;
+            self.campaign_at = Some(log.runtime.now() + SPREAD);
+            return Some(SPREAD);
+        }
+        let mark = leadership.leader.and_then(|it| node.neighbours.mark(it));
+        let current = mark.map(|mark| (leadership.term, mark));
+        let is_suspected = requests.suspects.swap(false, Ordering::AcqRel);
+        let is_trusted = current.is_some() && current == self.trusted && !is_suspected;
+        if is_trusted && minority.is_none() || log.voters().is_empty() {
+            self.judge(None);
+            return None;
+        }
+        let poll = self.poll().await;
+        let leads = |(_, pulse): &(&NodeId, &Pulse)| matches!(pulse, Pulse::Leads(_));
+        let found = poll.iter().find(leads).map(|(node, _)| *node);
+        let is_known = found.is_some() && found == leadership.leader;
+        self.trust(current.filter(|_| is_known));
+        let bypassed = self.bypassed(leadership.leader, &poll);
+        self.judge(minority.clone().filter(|_| !is_known).or(bypassed));
+        if found.is_none() {
+            return Some(self.consider_campaign(&poll).await);
+        }
+        self.campaign_at = None;
+        (self.trusted.is_none() || minority.is_some()).then_some(POLL_MAX)
+    }
+
+    fn trust(&mut self, leader: Option<(Term, NodeMark)>) {
+        self.trusted = leader;
+        self.log
+            .election
+            .follows
+            .store(leader.is_some(), Ordering::Release);
+    }
+
+    /// Tells the followers what is committed, if one of them may have missed that.
+    async fn inform_followers(&mut self) {
+        let log = &self.log;
+        let members = log.members().into_keys();
+        let marks = members
+            .map(|it| log.node.neighbours.mark(it.node))
+            .collect();
+        let has_changed = std::mem::replace(&mut self.marks, marks) != self.marks;
+        self.campaign_at = None;
+        if log
+            .election
+            .requests
+            .heartbeat
+            .swap(false, Ordering::AcqRel)
+            || has_changed
+        {
+            // This fails only if the group has been shut down.
+            let _ = log.raft.trigger().heartbeat().await;
+        }
+    }
+
+    async fn poll(&self) -> Poll {
+        let log = &self.log;
+        let ask = async |voter: MemberId| {
+            let answer = log
+                .runtime
+                .timeout(POLL_MAX, log.network.ask(voter, Question::Pulse));
+            match answer.await {
+                Ok(Some(ShortAnswer::Pulse(pulse))) => Some((voter.node, pulse)),
+                _ => None,
+            }
+        };
+        let mut others = log.voting_members();
+        others.retain(|it| it.node != log.node() && !log.node.neighbours.is_quiet(it.node));
+        join_all(others.into_iter().map(ask))
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+
+    /// Campaigns if that is due and enough voters are in favour. Returns the time until the next
+    /// look.
+    async fn consider_campaign(&mut self, poll: &Poll) -> Duration {
+        let log = &self.log;
+        let now = log.runtime.now();
+        let random = log.runtime.random_u64() % SPREAD.as_micros() as u64;
+        let random = Duration::from_micros(random);
+        // A node that would refuse writes lets the others go first.
+        let delay = random + SUPPORT * u32::from(log.node.has_full_disk(log.node()));
+        let supported = SUPPORT.saturating_sub(log.election.silence());
+        let due = *self.campaign_at.get_or_insert(now + supported + delay);
+        if now < due {
+            return due.since(now).min(POLL_MAX);
+        }
+        let is_able = log.is_voter()
+            && supported.is_zero()
+            && !log.election.yields()
+            && !log.node.condition.is_retired.load(Ordering::Relaxed)
+            && !log.node.witness.is_barred(log.member.number);
+        // A leader that has answered without saying that it leads has resigned.
+        let is_in_favour = |pulse: &&Pulse| match pulse {
+            Pulse::Leads(_) | Pulse::Supports => false,
+            Pulse::Reaches(leader) => *leader == log.node() || poll.contains_key(leader),
+            Pulse::HearsNone => true,
+        };
+        let in_favour = 1 + poll.values().filter(is_in_favour).count();
+        let pause = if is_able && in_favour > log.voting_members().len() / 2 {
+            log.campaign(None).await;
+            SPREAD + random
+        } else {
+            supported + SPREAD / 3 + random
+        };
+        self.campaign_at = Some(log.runtime.now() + pause);
+        pause.min(POLL_MAX)
+    }
+
+    /// Returns why this node is cut off if the others hear a leader that it cannot reach.
+    fn bypassed(&mut self, leader: Option<NodeId>, poll: &Poll) -> Option<String> {
+        let log = &self.log;
+        let lost = leader.filter(|it| log.node.neighbours.is_missing(*it));
+        let lost = lost.filter(|_| poll.values().any(|it| *it != Pulse::HearsNone));
+        let now = log.runtime.now();
+        self.bypassed_since = lost.map(|_| self.bypassed_since.unwrap_or(now));
+        let lasts = self
+            .bypassed_since
+            .is_some_and(|it| now.since(it) >= BYPASSED_MAX);
+        let own = log.node();
+        lost.filter(|_| lasts).map(|leader| {
+            format!("node {own} is not in quorum: it cannot reach the leader, node {leader}")
+        })
+    }
+
+    /// Publishes whether this member is cut off.
+    fn judge(&self, reason: Option<String>) {
+        let log = &self.log;
+        let own = log.node();
+        let reason = if log.node.removed().is_cancelled() {
+            Some(format!("node {own} was removed from its group"))
+        } else if log.node.witness.is_barred(log.member.number) {
+            Some(format!(
+                "node {own} is not in quorum: it was started from an older copy of its directory"
+            ))
+        } else {
+            reason
+        };
+        let cluster = log.cluster_id.map(tracing::field::display);
+        log.isolation.send_if_modified(|isolation| {
+            match (&isolation.reason, &reason) {
+                (None, Some(reason)) => {
+                    tracing::warn!(cluster, "{reason}");
+                    isolation.count += 1;
+                    log.node.note_resignation();
+                }
+                (Some(_), None) => tracing::warn!(cluster, "node {own} reaches the others again"),
+                _ => {}
+            }
+            std::mem::replace(&mut isolation.reason, reason) != isolation.reason
+        });
+    }
+}

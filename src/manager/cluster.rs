@@ -1,0 +1,102 @@
+//! The work of the node that leads a data cluster, beside its transactions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use pyql_base::error::{Error, Result};
+use pyql_leader::cluster::DataCluster;
+use pyql_leader::refused::dropped;
+use pyql_log::command::Command;
+
+use super::compact::Compactor;
+use super::group::GroupHandle;
+use super::joining::JoinManager;
+use super::membership::Membership;
+use super::open_cluster::OpenCluster;
+use super::pace::Pace;
+use super::{budget, handover, indirect_route, restoring};
+
+/// The interval between checks whether the data cluster is idle.
+const IDLE_LOOK: Duration = Duration::from_millis(100);
+
+/// The parts with which a node manages a data cluster, for one term.
+pub struct ClusterManager {
+    pub(super) group: Arc<GroupHandle>,
+    pub cluster: Arc<DataCluster>,
+    pub joins: JoinManager,
+    pub compactor: Arc<Compactor>,
+}
+
+impl ClusterManager {
+    /// Opens the data cluster, and starts the background tasks of the term. The first leader
+    /// founds it.
+    pub fn start(open: &Arc<OpenCluster>) -> BoxFuture<'_, Result<Arc<ClusterManager>>> {
+        Box::pin(async move {
+            let group = &open.group;
+            let is_first = group.log.cluster().is_none();
+            if is_first {
+                found(group).await?;
+            }
+            let cluster = open.lead().await?;
+            budget::admit(&group.parts, &cluster);
+            let replicas = &cluster.replicas;
+            let manager = Arc::new(ClusterManager {
+                group: group.clone(),
+                joins: JoinManager::new(open),
+                compactor: Arc::new(Compactor::new(group, Some(replicas.clone()))),
+                cluster: cluster.clone(),
+            });
+            group.keep_proving(Some(replicas.clone()));
+            group.spawn("compact", manager.compactor.clone().run());
+            group.spawn("change members", Membership::new(open, &cluster).run());
+            group.spawn(
+                "choose routes",
+                indirect_route::choose_routes(group.clone(), replicas.clone()),
+            );
+            group.spawn(
+                "hand over",
+                handover::run(group.clone(), Some(replicas.clone())),
+            );
+            group.spawn("watch use", watch_use(group.clone(), cluster.clone()));
+            if !is_first {
+                restoring::drop_if_unfinished(group, &*cluster.entry()?);
+            }
+            Ok(manager)
+        })
+    }
+}
+
+/// Logs the first state of a data cluster, with the replicas of its founders.
+async fn found(group: &GroupHandle) -> Result<()> {
+    let id = group
+        .log
+        .cluster_id()
+        .ok_or_else(|| Error::internal("the system group has no rows"))?;
+    let entry = group.catalog().cluster(id).cloned().ok_or_else(dropped)?;
+    let founders = entry.group.founders.iter();
+    let placed = founders.flat_map(|it| it.replicas.iter().map(|id| (*id, it.member.node)));
+    let command = Command::Found {
+        cluster: id,
+        replicas: placed
+            .map(|(id, node)| (id, group.runtime.random_uuid(), node))
+            .collect(),
+        assignment: entry.group.assignment.clone(),
+    };
+    group.agree(command).await
+}
+
+/// Decides at intervals whether the data cluster is idle. Never returns.
+async fn watch_use(group: Arc<GroupHandle>, cluster: Arc<DataCluster>) {
+    let replicas = &cluster.replicas;
+    let mut pace = Pace::new(&group, Some(replicas.clone()), IDLE_LOOK);
+    loop {
+        pace.next().await;
+        if replicas.is_stalled() {
+            replicas.idle.note_use();
+        }
+        replicas
+            .idle
+            .consider(replicas.definition(), group.runtime.now());
+    }
+}

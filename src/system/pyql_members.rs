@@ -1,0 +1,64 @@
+//! `pyql.members`: on which nodes each data cluster lives, and why.
+
+use pyql_catalog::Cluster;
+use pyql_catalog::placement::MemberId;
+use pyql_catalog::schema::Namespace;
+use pyql_types::{Row, Type, Value};
+
+use super::relation::{Relation, SparseRows};
+use super::value::{int, optional};
+use super::{CatalogView, ClusterSummary};
+
+pub(super) fn relation() -> Relation {
+    let columns = [
+        ("cluster", Type::Text),
+        ("node", Type::Int8),
+        ("zone", Type::Text),
+        ("role", Type::Text),
+        ("state", Type::Text),
+        ("reason", Type::Text),
+        ("cluster_id", Type::Uuid),
+    ];
+    Relation::new(9040, Namespace::Pyql, "members", &columns, members)
+}
+
+fn members(view: &CatalogView) -> SparseRows {
+    let mut rows = Vec::new();
+    for cluster in view.clusters() {
+        let summary = view.live.summary(cluster.id);
+        rows.extend(
+            cluster
+                .group
+                .members()
+                .map(|it| row(view, cluster, it, summary.as_ref())),
+        );
+    }
+    SparseRows::new(&[], rows)
+}
+
+fn row(
+    view: &CatalogView,
+    cluster: &Cluster,
+    member: MemberId,
+    told: Option<&ClusterSummary>,
+) -> Row {
+    let role = cluster.group.assignment.members.get(&member).copied();
+    let state = match (told, role) {
+        (None, _) => "unknown",
+        (Some(_), None) => "leaving",
+        _ if !view.catalog.is_usable(member) => "leaving",
+        (Some(told), Some(role)) if !told.members.contains(&(member, role)) => "joining",
+        (Some(told), Some(_)) if told.leader == member.node => "leader",
+        (Some(_), Some(_)) => "follower",
+    };
+    let node = view.catalog.nodes.get(&member.node);
+    vec![
+        Value::text(&*cluster.name),
+        int(member.node.0),
+        optional(node.and_then(|it| it.zone.as_deref())),
+        optional(role.map(|it| it.name())),
+        Value::text(state),
+        Value::text(&*cluster.group.reason),
+        Value::Uuid(*cluster.id.0.as_bytes()),
+    ]
+}
