@@ -109,6 +109,28 @@ async fn waits_are_shown(group: &Group) {
     .await;
     assert_eq!(pid, values(&holder, "SELECT pg_backend_pid()").await);
 
+    others_see_less(node, &expected).await;
+    let shown = status(&node.url(), &ADMIN).expect("it has a quorum");
+    println!("{shown}");
+    for text in ["BLOCKED BY", "table stocks", "compact_log", "2 needed"] {
+        assert!(shown.contains(text), "{text}");
+    }
+    let leading = &group.nodes[leader(group).await];
+    assert_eq!(leading.metric("pyql_lock_waits").await, Some(3));
+    assert_eq!(
+        leading
+            .metric("pyql_sessions{state=\"idle in transaction\"}")
+            .await,
+        Some(1)
+    );
+    holder.batch_execute("COMMIT").await.expect("it commits");
+    for waiter in waiting {
+        assert!(waiter.await.expect("it does not panic"));
+    }
+    becomes(&admin, "SELECT count(*) FROM pyql.transactions", "0").await;
+}
+
+async fn others_see_less(node: &Sandbox, expected: &str) {
     let guest = node
         .client_as("guest", PASSWORD, "company")
         .await
@@ -129,24 +151,6 @@ async fn waits_are_shown(group: &Group) {
     for relation in ["transactions", "jobs", "replicas"] {
         assert_eq!(seen[relation], json!([]), "{seen}");
     }
-    let shown = status(&node.url(), &ADMIN).expect("it has a quorum");
-    println!("{shown}");
-    for text in ["BLOCKED BY", "table stocks", "compact_log", "2 needed"] {
-        assert!(shown.contains(text), "{text}");
-    }
-    let leading = &group.nodes[leader(group).await];
-    assert_eq!(leading.metric("pyql_lock_waits").await, Some(3));
-    assert_eq!(
-        leading
-            .metric("pyql_sessions{state=\"idle in transaction\"}")
-            .await,
-        Some(1)
-    );
-    holder.batch_execute("COMMIT").await.expect("it commits");
-    for waiter in waiting {
-        assert!(waiter.await.expect("it does not panic"));
-    }
-    becomes(&admin, "SELECT count(*) FROM pyql.transactions", "0").await;
 }
 
 /// Every metric that the files name exists, and the manual names all.

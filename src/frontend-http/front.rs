@@ -138,9 +138,10 @@ impl Front {
         }
         node.lease.confirm().await?;
         if let Some(job) = job_of(parts.uri.path()) {
-            let host = match self.node.backups.has(job) {
-                true => Some(node.id()),
-                false => Box::pin(job_nodes::ask_others(self.parts(), job)).await,
+            let host = if self.node.backups.has(job) {
+                Some(node.id())
+            } else {
+                Box::pin(job_nodes::ask_others(self.parts(), job)).await
             };
             if let Some(host) = host {
                 let body = peer::Body::new(body.map_err(Into::into));

@@ -46,25 +46,8 @@ pub(super) async fn own_status(http: Http, KnownUser(user): KnownUser) -> Respon
     let in_quorum = http.check_quorum().await.in_quorum;
     let catalog = dispatch.catalog();
     let view = dispatch.group.quorum_view();
-    let missing = dispatch.group.log.node.neighbours.missing();
-    let mut nodes = Vec::new();
     let mut clusters = Vec::new();
     let mut replicas = Vec::new();
-    let rolled_back = dispatch.group.log.rolled_back();
-    for (id, node) in &catalog.nodes {
-        let is_asked = *id == dispatch.node();
-        let state =
-            if rolled_back.contains(id) || is_asked && dispatch.group.log.node.is_rolled_back() {
-                "rolled_back"
-            } else if missing.contains_key(id) {
-                "missing"
-            } else if is_asked {
-                "asked"
-            } else {
-                "reached"
-            };
-        nodes.push(json!({"id": id.0, "name": node.name, "address": node.address, "state": state}));
-    }
     for cluster in catalog
         .clusters
         .values()
@@ -105,10 +88,33 @@ pub(super) async fn own_status(http: Http, KnownUser(user): KnownUser) -> Respon
             "needed": view.needed(),
             "applied": view.applied,
         }],
-        "nodes": nodes,
+        "nodes": known_nodes(&http),
         "clusters": clusters,
         "replicas": replicas,
     }))
+}
+
+/// The nodes as this one sees them.
+fn known_nodes(http: &Http) -> Vec<serde_json::Value> {
+    let dispatch = &http.dispatch;
+    let missing = dispatch.group.log.node.neighbours.missing();
+    let mut nodes = Vec::new();
+    let rolled_back = dispatch.group.log.rolled_back();
+    for (id, node) in &dispatch.catalog().nodes {
+        let is_asked = *id == dispatch.node();
+        let state =
+            if rolled_back.contains(id) || is_asked && dispatch.group.log.node.is_rolled_back() {
+                "rolled_back"
+            } else if missing.contains_key(id) {
+                "missing"
+            } else if is_asked {
+                "asked"
+            } else {
+                "reached"
+            };
+        nodes.push(json!({"id": id.0, "name": node.name, "address": node.address, "state": state}));
+    }
+    nodes
 }
 
 /// Returns the rows of each relation as the user sees them in the database `pyql`.

@@ -192,7 +192,7 @@ impl CatalogAdmin {
         }
         parts
             .link
-            .call_leader(&CatalogCall::Change(change, request))
+            .call_leader(&CatalogCall::Change(Arc::new(change), request))
             .await
     }
 

@@ -1,5 +1,7 @@
 //! The calls with which nodes renew their leases on the catalog and have it changed.
 
+use std::sync::Arc;
+
 use pyql_base::error::{Error, SqlState};
 use pyql_log::command::{Answer, CatalogChange};
 use pyql_types::id::{Index, NodeId};
@@ -14,7 +16,7 @@ pub(crate) enum CatalogCall {
     /// Asks the leader of the system group for a lease.
     Lease,
     /// Asks that leader to log a change, with an idempotency record for a client's request.
-    Change(CatalogChange, Option<Relayed>),
+    Change(Arc<CatalogChange>, Option<Relayed>),
     /// Asks that leader to wait until all nodes know its catalog or have lost their leases.
     Spread,
     /// Asks that leader to begin the removal of a node.

@@ -1,7 +1,7 @@
 //! Manages the groups: the nodes and the users, and the members and replicas of data clusters.
 //!
 //! A node has a [`GroupHandle`] and an [`OpenCluster`] for each role that it has in a group. The
-//! leader of the system group also has a [`SystemManager`], whose [balancer](balancer) decides
+//! leader of the system group also has a [`SystemManager`], whose [balancer] decides
 //! where data clusters live. The leader of a data cluster has a [`ClusterManager`], which carries
 //! that out. Any node can change the catalog through a [`CatalogAdmin`](admin::CatalogAdmin).
 //! Transactions and their delivery are in [`pyql_leader`].

@@ -72,9 +72,7 @@ impl SystemManager {
             CatalogCall::Lease => return Ok((self.leases.grant(caller).await?, Answer::default())),
             CatalogCall::Change(change, request) => {
                 let concerns_clients = change.command.concerns_clients();
-                let logged = log
-                    .propose_for(Command::Catalog(Arc::new(change)), request)
-                    .await?;
+                let logged = log.propose_for(Command::Catalog(change), request).await?;
                 // A refusal may be due to a change that nobody has acknowledged yet.
                 if concerns_clients {
                     self.leases.spread().await;

@@ -53,40 +53,12 @@ fn of_catalog() -> Vec<Relation> {
         Relation::new(oid, Namespace::Pyql, name, &columns, source)
     };
     vec![
-        relation(
-            9001,
-            "nodes",
-            vec![
-                ("id", Type::Int8),
-                ("name", Type::Text),
-                ("address", Type::Text),
-                ("state", Type::Text),
-                ("behind", Type::Int8),
-                ("version", Type::Text),
-                ("zone", Type::Text),
-                ("labels", Type::Array(Box::new(Type::Text))),
-            ],
-            |view| SparseRows::new(&[], nodes(view)),
-        ),
-        relation(
-            9002,
-            "clusters",
-            vec![
-                ("id", Type::Uuid),
-                ("name", Type::Text),
-                ("owner", Type::Text),
-                ("created", Type::Text),
-                ("replicas", Type::Int8),
-                ("in_sync", Type::Int8),
-                ("access", Type::Array(Box::new(Type::Text))),
-                ("leader", Type::Int8),
-                ("nodes", Type::Array(Box::new(Type::Int8))),
-                ("voters", Type::Int4),
-                ("read_replicas", Type::Int4),
-                ("labels", Type::Array(Box::new(Type::Text))),
-            ],
-            |view| SparseRows::new(&[], clusters(view)),
-        ),
+        relation(9001, "nodes", node_columns(), |view| {
+            SparseRows::new(&[], nodes(view))
+        }),
+        relation(9002, "clusters", cluster_columns(), |view| {
+            SparseRows::new(&[], clusters(view))
+        }),
         relation(9003, "replicas", REPLICAS.to_vec(), |view| {
             SparseRows::new(&[], replicas(view))
         }),
@@ -125,6 +97,36 @@ fn of_catalog() -> Vec<Relation> {
             ],
             |view| SparseRows::new(&[], users(view)),
         ),
+    ]
+}
+
+fn node_columns() -> Vec<(&'static str, Type)> {
+    vec![
+        ("id", Type::Int8),
+        ("name", Type::Text),
+        ("address", Type::Text),
+        ("state", Type::Text),
+        ("behind", Type::Int8),
+        ("version", Type::Text),
+        ("zone", Type::Text),
+        ("labels", Type::Array(Box::new(Type::Text))),
+    ]
+}
+
+fn cluster_columns() -> Vec<(&'static str, Type)> {
+    vec![
+        ("id", Type::Uuid),
+        ("name", Type::Text),
+        ("owner", Type::Text),
+        ("created", Type::Text),
+        ("replicas", Type::Int8),
+        ("in_sync", Type::Int8),
+        ("access", Type::Array(Box::new(Type::Text))),
+        ("leader", Type::Int8),
+        ("nodes", Type::Array(Box::new(Type::Int8))),
+        ("voters", Type::Int4),
+        ("read_replicas", Type::Int4),
+        ("labels", Type::Array(Box::new(Type::Text))),
     ]
 }
 

@@ -28,17 +28,8 @@ pub(super) fn tables(answer: &str) -> serde_json::Result<String> {
     // The system's own data cluster has no replicas.
     let clusters = rows("clusters").filter(|row| cell(row, "replicas") != "0");
     let clusters = clusters.map(|row| {
-        let in_sync = format!("{} of {}", cell(row, "in_sync"), cell(row, "replicas"));
-        let in_sync = if row["replicas"].is_null() {
-            "unknown".to_owned()
-        } else {
-            in_sync
-        };
         let member = rows("members").find(|it| it["cluster_id"] == row["id"]);
-        let reason = member.map(|it| cell(it, "reason")).unwrap_or_default();
-        let [name, owner, leader, nodes] =
-            ["name", "owner", "leader", "nodes"].map(|it| cell(row, it));
-        [name, owner, in_sync, leader, nodes, reason]
+        cluster(row, member)
     });
     let replicas = rows("replicas").map(|row| {
         let [cluster, id, engine, address, state, behind] =
@@ -55,21 +46,7 @@ pub(super) fn tables(answer: &str) -> serde_json::Result<String> {
             note(row),
         ]
     });
-    let quorum = rows("quorum").map(|row| {
-        let [leader, term, reached, voters, needed, applied] =
-            ["leader", "term", "reached", "voters", "needed", "applied"].map(|it| cell(row, it));
-        let leader = if leader.is_empty() {
-            "none".to_owned()
-        } else {
-            leader
-        };
-        [
-            leader,
-            term,
-            format!("{reached} of {voters}, {needed} needed"),
-            applied,
-        ]
-    });
+    let quorum = rows("quorum").map(quorum);
     let warning = answer.get("node").and_then(Json::as_u64).map(|node| {
         format!("The leader does not answer. What node {node} knows may be out of date:\n")
     });
@@ -102,6 +79,34 @@ pub(super) fn tables(answer: &str) -> serde_json::Result<String> {
     ];
     tables.retain(|it| !it.is_empty());
     Ok(tables.join("\n"))
+}
+
+fn cluster(row: &Json, member: Option<&Json>) -> [String; 6] {
+    let in_sync = format!("{} of {}", cell(row, "in_sync"), cell(row, "replicas"));
+    let in_sync = if row["replicas"].is_null() {
+        "unknown".to_owned()
+    } else {
+        in_sync
+    };
+    let reason = member.map(|it| cell(it, "reason")).unwrap_or_default();
+    let [name, owner, leader, nodes] = ["name", "owner", "leader", "nodes"].map(|it| cell(row, it));
+    [name, owner, in_sync, leader, nodes, reason]
+}
+
+fn quorum(row: &Json) -> [String; 4] {
+    let [leader, term, reached, voters, needed, applied] =
+        ["leader", "term", "reached", "voters", "needed", "applied"].map(|it| cell(row, it));
+    let leader = if leader.is_empty() {
+        "none".to_owned()
+    } else {
+        leader
+    };
+    [
+        leader,
+        term,
+        format!("{reached} of {voters}, {needed} needed"),
+        applied,
+    ]
 }
 
 fn job(row: &Json) -> [String; 6] {

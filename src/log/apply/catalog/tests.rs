@@ -92,6 +92,7 @@ impl Run {
 
     fn report(&mut self, fencing_index: u64) {
         let report = GroupReport {
+            leader: Some(NodeId(1)),
             fencing_index: Index(fencing_index),
             fulfilled: self.cluster().group.assignment.version,
             ..GroupReport::default()
