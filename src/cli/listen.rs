@@ -76,6 +76,7 @@ impl Listen {
             zone: None,
             labels: Default::default(),
             replace_after: pyql_manager::REPLACE_AFTER,
+            timeout_scale: 1,
             tls: self.tls.config(),
             transaction_bytes: self.transaction_memory,
             log_retention: LogRetention {

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::Args;
 use pyql_auth::password::random_verifier;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::runtime::Runtime;
+use pyql_base::runtime::{Runtime, TIMEOUT_SCALE_MAX};
 use pyql_catalog::UserKind;
 use pyql_catalog::placement::parse_labels;
 use pyql_dispatch::serving::NodeRole;
@@ -76,6 +76,11 @@ pub(super) struct Node {
     /// by default
     #[arg(long, env = "PYQL_REPLACE_AFTER", value_name = "DURATION", value_parser = duration)]
     replace_after: Option<Duration>,
+    /// Multiplies all time limits between nodes: 1 for each 30 ms of their longest round trip. All
+    /// nodes need the same
+    #[arg(long, env = "PYQL_TIMEOUT_SCALE", value_name = "FACTOR", default_value_t = 1,
+        value_parser = clap::value_parser!(u32).range(1..=i64::from(TIMEOUT_SCALE_MAX)))]
+    timeout_scale: u32,
     /// Founds a new group, unless there are data
     #[arg(long, conflicts_with = "join")]
     init: bool,
@@ -126,6 +131,7 @@ impl Node {
                 .filter(|it| !it.is_empty()),
         )?;
         config.replace_after = self.replace_after.unwrap_or(config.replace_after);
+        config.timeout_scale = self.timeout_scale;
         let password = secret(self.admin_password, self.admin_password_file.as_deref())?;
         let login =
             secret(self.join_token, self.join_token_file.as_deref())?.map(JoinCredentials::Token);

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use pyql_base::msgpack;
+use pyql_base::runtime::Scaled;
 use pyql_catalog::ClusterState;
 use pyql_catalog::privilege::Role;
 use pyql_expression::monitor::Interrupt;
@@ -28,7 +29,7 @@ use super::report::{
 use super::{Dispatch, GroupId, NodeServices, transactions};
 
 /// How long a node's report is waited for.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const ANSWER_MAX: Scaled = Scaled::from_secs(2);
 
 /// How long a node waits for the end of a session that another has terminated, and how often it looks.
 const TERMINATION_MAX: Duration = Duration::from_secs(1);
@@ -223,7 +224,12 @@ impl NodeServices {
         let is_quiet = self.parts.logs.node.neighbours.is_quiet(node);
         let peers = self.parts.peers.as_ref().filter(|_| !is_quiet)?;
         let call = peers.call(node, REPORT, msgpack::encode(&request).ok()?);
-        let answer = self.parts.runtime.timeout(ANSWER_MAX, call).await.ok()?;
+        let answer = self
+            .parts
+            .runtime
+            .timeout(ANSWER_MAX.get(), call)
+            .await
+            .ok()?;
         msgpack::decode(&answer.ok()?).ok()
     }
 

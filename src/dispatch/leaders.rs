@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::future::{OptionFuture, join_all};
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
+use pyql_base::runtime::Scaled;
 use pyql_catalog::Catalog;
 use pyql_leader::refused::dropped;
 use pyql_log::{LocalNode, LogPosition};
@@ -20,7 +21,7 @@ use super::serving::{NodeRole, Serving};
 use super::{Dispatch, GroupId};
 
 /// The maximum time that a client waits until a leader is elected.
-const LEADER_WAIT: Duration = Duration::from_secs(5);
+const LEADER_WAIT: Scaled = Scaled::from_secs(5);
 
 /// The pause between two searches.
 const SEEK_EVERY: Duration = Duration::from_millis(50);
@@ -125,7 +126,7 @@ impl LeaderFinder {
             .groups
             .parts()
             .runtime
-            .timeout(LEADER_WAIT, Box::pin(self.search()));
+            .timeout(LEADER_WAIT.get(), Box::pin(self.search()));
         found.await.unwrap_or_else(|_| {
             Err(Error::unavailable(match self.group {
                 None => "no leader is known: most of the nodes must run and reach each other",

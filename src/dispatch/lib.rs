@@ -43,13 +43,12 @@ pub mod transactions;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
 use pyql_base::limits::NodeLimits;
 use pyql_base::metrics::Metrics;
-use pyql_base::runtime::Runtime;
+use pyql_base::runtime::{Runtime, Scaled};
 use pyql_catalog::Catalog;
 use pyql_log::Log;
 use pyql_manager::admin::CatalogAdmin;
@@ -71,7 +70,7 @@ pub use run::{
 };
 
 /// The time limit for this node to begin the first term of a data cluster that it has created.
-const FIRST_TERM_MAX: Duration = Duration::from_secs(5);
+const FIRST_TERM_MAX: Scaled = Scaled::from_secs(5);
 
 /// The Raft group of a data cluster, or with `None` the system group.
 pub type GroupId = Option<ClusterId>;
@@ -143,7 +142,11 @@ impl NodeServices {
                 .await
                 .is_ok()
         };
-        let _ = self.parts.runtime.timeout(FIRST_TERM_MAX, begun).await;
+        let _ = self
+            .parts
+            .runtime
+            .timeout(FIRST_TERM_MAX.get(), begun)
+            .await;
         self.leading(Some(cluster)).ok_or_else(another_leads)
     }
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::Limits;
-use pyql_base::runtime::Instant;
+use pyql_base::runtime::{Instant, Scaled};
 use pyql_catalog::ClusterState;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::{
@@ -40,7 +40,7 @@ use super::partitions::for_replicas;
 use super::route::{Attempt, Route, Routing};
 
 /// The maximum time that a read waits for a replica that can answer.
-const READ_WAIT_MAX: Duration = Duration::from_secs(5);
+const READ_WAIT_MAX: Scaled = Scaled::from_secs(5);
 
 /// The pause between two rounds over the replicas.
 const ROUND_WAIT: Duration = Duration::from_millis(5);
@@ -276,7 +276,7 @@ impl<'a> ReplicaSearch<'a> {
         ReplicaSearch {
             cluster,
             schema,
-            deadline: cluster.runtime.now() + READ_WAIT_MAX,
+            deadline: cluster.runtime.now() + READ_WAIT_MAX.get(),
             has_tried_all: false,
             behind: false,
             reason: None,
@@ -329,7 +329,7 @@ impl<'a> ReplicaSearch<'a> {
         let log = &self.cluster.log;
         let replicas = &self.cluster.replicas;
         let has_waited = self.reason.is_some()
-            && self.cluster.runtime.now() + READ_WAIT_MAX >= self.deadline + LEASE;
+            && self.cluster.runtime.now() + READ_WAIT_MAX.get() >= self.deadline + LEASE.get();
         let is_sound = || {
             !replicas.is_stalled()
                 && !replicas
@@ -352,7 +352,7 @@ impl<'a> ReplicaSearch<'a> {
     pub(crate) async fn wait_for_next_round(&mut self, refused: &str) -> Result<(), Refused> {
         self.cluster.log.check_leading()?;
         if !std::mem::replace(&mut self.has_tried_all, true) {
-            self.deadline = self.cluster.runtime.now() + READ_WAIT_MAX;
+            self.deadline = self.cluster.runtime.now() + READ_WAIT_MAX.get();
         }
         let behind = std::mem::take(&mut self.behind);
         let newer = self.cluster.definition()?.schema.version > self.schema;

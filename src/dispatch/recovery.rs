@@ -4,9 +4,8 @@
 //! makes the best one the only member in the directory. That member then appends the same to its
 //! own log, without a majority. The lost members have tombstones, so they never serve again.
 
-use std::time::Duration;
-
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Scaled;
 use pyql_catalog::placement::{MemberId, PendingRecovery};
 use pyql_catalog::{Cluster, ClusterState};
 use pyql_log::command::CatalogCommand;
@@ -20,7 +19,7 @@ use super::Dispatch;
 use super::report::MemberReport;
 
 /// The silence after which a member counts as lost. Its lease on the catalog has ended by then.
-const LOST_AFTER: Duration = Duration::from_secs(5);
+const LOST_AFTER: Scaled = Scaled::from_secs(5);
 
 /// The effects of a recovery.
 #[derive(Serialize, Deserialize)]
@@ -77,7 +76,7 @@ impl Dispatch {
         let (catalog, missing) = (self.catalog(), self.group.log.node.neighbours.missing());
         let is_lost = |it: &MemberId| {
             let silence = missing.get(&it.node);
-            !catalog.is_usable(*it) || silence.is_some_and(|it| *it >= LOST_AFTER)
+            !catalog.is_usable(*it) || silence.is_some_and(|it| *it >= LOST_AFTER.get())
         };
         let reports = self.services.gather_members(cluster.id).await;
         let report_of = |member: MemberId| {

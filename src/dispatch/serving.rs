@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result};
+use pyql_base::runtime::Scaled;
 use pyql_log::{Leadership, Log};
 use pyql_types::id::NodeId;
 use tokio::sync::watch;
@@ -17,7 +18,7 @@ const RETRY: Duration = Duration::from_millis(500);
 
 /// How long open transactions may finish before leadership is transferred. No new ones begin
 /// meanwhile.
-const FINISH_MAX: Duration = Duration::from_secs(1);
+const FINISH_MAX: Scaled = Scaled::from_secs(1);
 const FINISH_LOOK: Duration = Duration::from_millis(10);
 
 /// Whether this node leads, follows, or cannot serve clients.
@@ -237,7 +238,7 @@ impl Serving {
 
 /// Waits briefly for the sessions that were asked to leave, and then transfers leadership.
 async fn resign(dispatch: &Dispatch) {
-    let deadline = dispatch.group.runtime.now() + FINISH_MAX;
+    let deadline = dispatch.group.runtime.now() + FINISH_MAX.get();
     let database = dispatch.cluster.opened().map(|it| it.id.oid());
     let has_sessions = || database.is_some_and(|it| dispatch.registry().has_database(it));
     while has_sessions() && dispatch.group.runtime.now() < deadline {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pyql_base::limits::network::transfer_max;
-use pyql_base::runtime::Runtime;
+use pyql_base::runtime::{Runtime, Scaled};
 use pyql_types::id::{ClusterId, ReplicaId, Term};
 
 use super::message::{
@@ -16,7 +16,7 @@ use super::{CopyProgress, Fault};
 const PROGRESS_EVERY: Duration = Duration::from_millis(250);
 
 /// The round-trip time allowed for a short call.
-pub(super) const TRANSIT_MAX: Duration = Duration::from_secs(2);
+pub(super) const TRANSIT_MAX: Scaled = Scaled::from_secs(2);
 
 /// A call is abandoned if the process answers no progress request for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
@@ -82,7 +82,7 @@ impl ReplicaClient {
 
     /// Sends a short request that changes nothing. `None` unless it succeeds soon.
     pub(super) async fn exchange(&self, request: EndpointRequest) -> Option<EndpointAnswer> {
-        self.exchange_within(TRANSIT_MAX, request).await.ok()
+        self.exchange_within(TRANSIT_MAX.get(), request).await.ok()
     }
 
     /// Sends a request that has a short answer, and that may arrive twice.
@@ -109,7 +109,7 @@ impl ReplicaClient {
         loop {
             self.runtime.sleep(PROGRESS_EVERY).await;
             let progress = self
-                .ask_within(TRANSIT_MAX, EndpointRequest::Progress(id))
+                .ask_within(TRANSIT_MAX.get(), EndpointRequest::Progress(id))
                 .await;
             let now = self.runtime.now();
             match progress {
@@ -117,7 +117,7 @@ impl ReplicaClient {
                     copy_progress.set(rows, of_rows);
                     (heard, missed) = (now, None);
                 }
-                Ok(_) if now.since(*missed.get_or_insert(now)) > TRANSIT_MAX + transfer => {
+                Ok(_) if now.since(*missed.get_or_insert(now)) > TRANSIT_MAX.get() + transfer => {
                     return Fault::Unreachable(format!(
                         "a call to {} was lost",
                         self.transport.location()

@@ -27,7 +27,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use pyql_base::runtime::{Next, Runtime, SharedWorker, Worker};
+use pyql_base::runtime::{Next, Runtime, Scaled, SharedWorker, Worker};
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_db_server::recent::ChangeHistory;
@@ -88,7 +88,7 @@ const COPY_SHARE: f64 = 0.5;
 const COPY_RESERVE_BYTES: u64 = 48 << 20;
 
 /// The maximum time to wait for a snapshot at an index of the log.
-const PIN_WAIT: Duration = Duration::from_secs(1);
+const PIN_WAIT: Scaled = Scaled::from_secs(1);
 
 /// An endpoint for a replica in this process.
 pub struct Embedded {
@@ -593,7 +593,7 @@ impl Endpoint for Embedded {
             waiting: waiting.map_err(unreadable)?,
         };
         let pinned = self.ask(|reply| WriterJob::Pin(Box::new(pin), reply));
-        let pinned = self.runtime.timeout(PIN_WAIT, pinned).await;
+        let pinned = self.runtime.timeout(PIN_WAIT.get(), pinned).await;
         let late = |_| Fault::Failed(format!("it does not come to entry {at}"));
         let pinned = pinned.map_err(late)??;
         let after = request.after;

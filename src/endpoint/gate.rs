@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use pyql_base::runtime::Runtime;
+use pyql_base::runtime::{Runtime, Scaled};
 use pyql_executor::connections::SnapshotPosition;
 use pyql_executor::read::{Admit, ReadFailure};
 use pyql_sqlite::StorageError;
@@ -24,11 +24,11 @@ use crate::{Apply, DeliveryAttempt, Fault, LeaseGrant, LeasedPosition, ReadLevel
 
 /// The maximum time that a read waits for the applied index. After that, another
 /// replica is asked.
-const READ_WAIT: Duration = Duration::from_secs(1);
+const READ_WAIT: Scaled = Scaled::from_secs(1);
 
 /// The maximum time that a read waits for the stable index. A slow replica may lag by two
 /// deliveries before it is taken out of sync, and a restarted read would wait for later ones.
-const STABLE_WAIT: Duration = Duration::from_secs(4);
+const STABLE_WAIT: Scaled = Scaled::from_secs(4);
 
 /// The interval at which long work checks whether its leader was replaced.
 const TERM_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -330,7 +330,7 @@ impl Gate {
         }
         let mut applied = self.applied.subscribe();
         let reached = applied.wait_for(|applied| *applied >= wanted);
-        match self.runtime.timeout(READ_WAIT, reached).await {
+        match self.runtime.timeout(READ_WAIT.get(), reached).await {
             Ok(Ok(_)) => self.check_incarnation(incarnation),
             _ => Err(ReadFailure::CannotServe("it has not applied enough")),
         }
@@ -424,7 +424,7 @@ impl Gate {
         }
         let mut stable = self.stable.subscribe();
         let reached = stable.wait_for(|stable| *stable >= wanted);
-        match self.runtime.timeout(STABLE_WAIT, reached).await {
+        match self.runtime.timeout(STABLE_WAIT.get(), reached).await {
             Ok(Ok(_)) => Ok(()),
             _ => Err(ReadFailure::CannotServe("others lack what it would show")),
         }

@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use pyql_base::error::Result;
 use pyql_base::limits::{Limits, NodeLimits};
-use pyql_base::runtime::Runtime;
+use pyql_base::runtime::{Runtime, Scaled};
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Agent, EngineKind, SequenceValues};
 use pyql_executor::read::cancelled;
@@ -45,7 +45,7 @@ use super::{
 use reads::RemoteReads;
 
 /// The time limit for calls that the replica answers from memory.
-const SHORT_MAX: Duration = Duration::from_secs(2);
+const SHORT_MAX: Scaled = Scaled::from_secs(2);
 
 /// The time limit for describing a database, which may have to be opened first.
 const DESCRIBE_MAX: Duration = Duration::from_secs(15);
@@ -383,13 +383,13 @@ impl Endpoint for Remote {
         let asked = self.saved_rows.lock().is_some();
         if !asked
             && let EndpointAnswer::SavedRows { rows, .. } = self
-                .ask_within(SHORT_MAX, EndpointRequest::SavedRows)
+                .ask_within(SHORT_MAX.get(), EndpointRequest::SavedRows)
                 .await?
         {
             self.keep(rows);
         }
         match self
-            .ask_within(SHORT_MAX, EndpointRequest::Position)
+            .ask_within(SHORT_MAX.get(), EndpointRequest::Position)
             .await?
         {
             EndpointAnswer::Position(position) => Ok(position),
@@ -398,7 +398,7 @@ impl Endpoint for Remote {
     }
 
     async fn alive(&self) -> Result<(), Fault> {
-        self.ask_within(SHORT_MAX, EndpointRequest::Alive)
+        self.ask_within(SHORT_MAX.get(), EndpointRequest::Alive)
             .await
             .map(drop)
     }
@@ -506,7 +506,7 @@ impl Endpoint for Remote {
         };
         // If this fails, the node deletes the copy at its next start.
         let _ = self
-            .ask_within(SHORT_MAX, EndpointRequest::DropCopy(head.copy))
+            .ask_within(SHORT_MAX.get(), EndpointRequest::DropCopy(head.copy))
             .await;
         let schema = fetched.inspect_err(|_| drop(self.runtime.disk().remove(&path)))?;
         Ok(CopySource {
@@ -571,7 +571,7 @@ impl Endpoint for Remote {
 
     async fn renew(&self, grant: Option<LeaseGrant>) -> Result<Stamp, Fault> {
         match self
-            .ask_within(SHORT_MAX, EndpointRequest::Renew(grant))
+            .ask_within(SHORT_MAX.get(), EndpointRequest::Renew(grant))
             .await?
         {
             EndpointAnswer::Stamp(stamp) => Ok(stamp),
@@ -581,7 +581,7 @@ impl Endpoint for Remote {
 
     async fn revoke(&self) -> Result<(), Fault> {
         self.revoked.notify_waiters();
-        self.ask_within(SHORT_MAX, EndpointRequest::Revoke)
+        self.ask_within(SHORT_MAX.get(), EndpointRequest::Revoke)
             .await
             .map(drop)
     }
@@ -631,7 +631,7 @@ impl Endpoint for Remote {
     }
 
     async fn check(&self) -> Result<(), Fault> {
-        self.ask_within(SHORT_MAX, EndpointRequest::Check)
+        self.ask_within(SHORT_MAX.get(), EndpointRequest::Check)
             .await
             .map(drop)
     }

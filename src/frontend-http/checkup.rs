@@ -3,8 +3,6 @@
 //! The node that is asked asks the others over the connections between nodes. So the admin's
 //! password is not sent to further addresses, and one reachable node is enough.
 
-use std::time::Duration;
-
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
@@ -12,6 +10,7 @@ use axum::routing::get;
 use futures::future::{join, join_all};
 use http_body_util::{BodyExt, Limited};
 use pyql_base::error::Error;
+use pyql_base::runtime::Scaled;
 use pyql_catalog::group::Version;
 use pyql_catalog::{Agent, Node, ReplicaLocation};
 use pyql_endpoint::message::AgentInfo;
@@ -29,7 +28,7 @@ pub const GROUP: &str = "/pyql/checkup";
 pub(super) const NODE: &str = "/pyql/checkup/node";
 
 /// The time limit for another node to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+const ANSWER_MAX: Scaled = Scaled::from_secs(3);
 
 /// The maximum length of its answer.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
@@ -145,7 +144,7 @@ async fn examine_agent(http: &Http, cluster: ClusterId, agent: &Agent) -> Examin
     let runtime = http.dispatch.runtime();
     let sent = runtime.unix_micros();
     let asked = pyql_manager::ask_agent(&http.dispatch.group, cluster, agent.clone());
-    let (machine, failure) = match runtime.timeout(ANSWER_MAX, asked).await {
+    let (machine, failure) = match runtime.timeout(ANSWER_MAX.get(), asked).await {
         Ok(Ok(description)) => (Some(description.machine), None),
         Ok(Err(fault)) => (None, Some(fault.to_string())),
         Err(_) => (None, Some("no answer in time".to_owned())),
@@ -168,7 +167,7 @@ async fn examine(http: &Http, node: &Node, headers: &HeaderMap) -> ExaminedNode 
     let answer = if is_own {
         Some(Some(vitals(http).await))
     } else {
-        let asked = runtime.timeout(ANSWER_MAX, ask(http, node.id, headers));
+        let asked = runtime.timeout(ANSWER_MAX.get(), ask(http, node.id, headers));
         asked.await.unwrap_or(None)
     };
     let answers = answer.is_some();

@@ -1,9 +1,8 @@
 //! Finds the node that has a backup or a restore, since its client may call any node.
 
-use std::time::Duration;
-
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use pyql_base::runtime::Scaled;
 use pyql_dispatch::NodeParts;
 use pyql_types::id::NodeId;
 use uuid::Uuid;
@@ -15,7 +14,7 @@ pub const JOBS: &str = "/jobs";
 pub(super) const FOUND: &[u8] = b"found";
 
 /// The time limit for the other nodes to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const ANSWER_MAX: Scaled = Scaled::from_secs(5);
 
 /// Returns the id of the job that a path names.
 pub(super) fn job_of(path: &str) -> Option<Uuid> {
@@ -43,5 +42,5 @@ pub(super) async fn ask_others(parts: &NodeParts, job: Uuid) -> Option<NodeId> {
         }
         None
     };
-    parts.runtime.timeout(ANSWER_MAX, found).await.ok()?
+    parts.runtime.timeout(ANSWER_MAX.get(), found).await.ok()?
 }

@@ -14,6 +14,7 @@ use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::Request;
 use hyper::body::{Frame, Incoming};
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Scaled;
 use pyql_dispatch::leaders::LeaderFinder;
 use pyql_dispatch::{GroupId, NodeParts};
 use pyql_peer as peer;
@@ -57,7 +58,7 @@ const BODY_MAX: Duration = Duration::from_secs(30);
 
 /// The pause between two attempts, and the time limit for all after the first.
 const RETRY: Duration = Duration::from_millis(25);
-const RETRIES_MAX: Duration = Duration::from_secs(5);
+const RETRIES_MAX: Scaled = Scaled::from_secs(5);
 
 /// In which role a node is to answer a request of another.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
@@ -316,7 +317,7 @@ async fn send_until_answered(
             }
         }
         finder.refused(leader);
-        deadline.get_or_insert(runtime.now() + RETRIES_MAX);
+        deadline.get_or_insert(runtime.now() + RETRIES_MAX.get());
         runtime.sleep(RETRY).await;
     }
     Err(unreachable())

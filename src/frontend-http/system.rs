@@ -2,7 +2,6 @@
 //! and for requesting repairs.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::extract::Path;
@@ -12,6 +11,7 @@ use axum::routing::{get, post};
 use futures::future::join_all;
 use http_body_util::BodyExt;
 use pyql_auth::account;
+use pyql_base::runtime::Scaled;
 use pyql_catalog::{Catalog, ClusterState, ReplicaState, SYSTEM_CLUSTER};
 use pyql_manager::Quorum;
 use pyql_peer as peer;
@@ -35,7 +35,7 @@ const METRICS: &str = "/metrics";
 pub(super) const NODE: &str = "/pyql/node";
 
 /// The time limit for another node to tell its view of the quorum.
-const QUORUM_ANSWER_MAX: Duration = Duration::from_secs(1);
+const QUORUM_ANSWER_MAX: Scaled = Scaled::from_secs(1);
 
 /// Whether monitoring systems use this path to check the node.
 pub(super) fn is_probe(path: &str) -> bool {
@@ -155,7 +155,9 @@ pub(super) async fn quorum_of(http: &Http, node: NodeId) -> Option<Json> {
         let body: Json = serde_json::from_slice(&answer.collect().await.ok()?.to_bytes()).ok()?;
         Some(body.get("quorum").unwrap_or(&body).clone())
     };
-    tokio::time::timeout(QUORUM_ANSWER_MAX, asking).await.ok()?
+    tokio::time::timeout(QUORUM_ANSWER_MAX.get(), asking)
+        .await
+        .ok()?
 }
 
 /// Handles `GET …/path`: the URL of the table at each endpoint.

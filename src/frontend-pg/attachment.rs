@@ -1,16 +1,16 @@
 //! Ensures that a relayed session has only one connection at a time.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use dashmap::DashMap;
+use pyql_base::runtime::Scaled;
 use pyql_log::Neighbours;
 use pyql_session::Canceller;
 use pyql_types::id::NodeId;
 use tokio_util::sync::CancellationToken;
 
 /// A session that may hold locks ends when the node of its client is silent for this time.
-pub(super) const NODE_SILENCE_MAX: Duration = Duration::from_secs(2);
+pub(super) const NODE_SILENCE_MAX: Scaled = Scaled::from_secs(2);
 
 /// The relayed sessions at this node, by the numbers that their nodes gave them.
 #[derive(Default)]
@@ -45,11 +45,11 @@ impl Attachments {
     /// returns.
     pub(super) async fn watch_nodes(&self, neighbours: &Neighbours) {
         loop {
-            tokio::time::sleep(NODE_SILENCE_MAX / 2).await;
+            tokio::time::sleep(NODE_SILENCE_MAX.get() / 2).await;
             for (node, _) in neighbours
                 .missing()
                 .into_iter()
-                .filter(|(_, silence)| *silence >= NODE_SILENCE_MAX)
+                .filter(|(_, silence)| *silence >= NODE_SILENCE_MAX.get())
             {
                 self.0
                     .iter()

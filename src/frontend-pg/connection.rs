@@ -365,7 +365,7 @@ impl Connection {
         if self
             .reader
             .and_then(|it| self.dispatch.group.silence_of(it))
-            >= Some(NODE_SILENCE_MAX)
+            >= Some(NODE_SILENCE_MAX.get())
         {
             return Err(Stop::Gone(std::io::ErrorKind::TimedOut.into()));
         }

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::BufMut;
 use pyql_base::error::{Error, Result};
 use pyql_base::msgpack;
+use pyql_base::runtime::Scaled;
 use pyql_parser::command::TransactionModes;
 use pyql_peer::{Peers, SessionStream};
 use pyql_session::{CarriedBlock, ClientInfo, SessionState};
@@ -33,7 +33,7 @@ pub(super) const AHEAD: u8 = b'^';
 pub(super) const HANDOVER: u8 = b'>';
 
 /// The time limit for the leader to accept a session.
-const ACCEPT_MAX: Duration = Duration::from_secs(2);
+const ACCEPT_MAX: Scaled = Scaled::from_secs(2);
 
 /// The reply to an [`Introduction`] by which a node confirms that it leads.
 pub(super) const LEADS: u8 = b'L';
@@ -267,7 +267,7 @@ pub(super) async fn offer(
         }
     };
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "it does not answer");
-    let connected = tokio::time::timeout(ACCEPT_MAX, connected).await;
+    let connected = tokio::time::timeout(ACCEPT_MAX.get(), connected).await;
     connected.map_err(late)?
 }
 

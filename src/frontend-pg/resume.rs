@@ -1,10 +1,10 @@
 //! Continues the session of a client whose node has lost its connection to the leader.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use pyql_base::error::{Error, SqlState};
 use pyql_base::msgpack;
+use pyql_base::runtime::Scaled;
 use pyql_dispatch::Dispatch;
 use pyql_session::{EarlierAttempt, Session, TransactionStatus, has_committed_after};
 use pyql_types::id::Index;
@@ -28,7 +28,7 @@ const RESUMPTION_BYTES_MAX: usize = 16 << 20;
 
 /// The time limit for the [`Resumption`] to arrive, and for an earlier connection of the session
 /// to end.
-const TAKE_OVER_MAX: Duration = Duration::from_secs(10);
+const TAKE_OVER_MAX: Scaled = Scaled::from_secs(10);
 
 /// Serves a resumed session. If the connection is closed without a message, the client's node
 /// tries again or tells the client.
@@ -40,7 +40,7 @@ pub(super) async fn serve(
     introduction: &Introduction,
 ) {
     let number = introduction.session.unwrap_or_default();
-    let deadline = tokio::time::Instant::now() + TAKE_OVER_MAX;
+    let deadline = tokio::time::Instant::now() + TAKE_OVER_MAX.get();
     let resumption = match timeout_at(deadline, take_over(server, &mut wire, number)).await {
         Ok(Ok(resumption)) => resumption,
         Ok(Err(Stop::Fatal(error) | Stop::Statement(error))) => {

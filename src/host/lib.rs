@@ -20,7 +20,7 @@ use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use pyql_base::error::{Error, SqlState};
 use pyql_base::limits::NodeLimits;
-use pyql_base::runtime::{Instant, Runtime, TaskSet};
+use pyql_base::runtime::{Instant, Runtime, Scaled, TaskSet};
 use pyql_catalog::{ClusterState, Replica, ReplicaLocation, ReplicaState};
 use pyql_endpoint::answer::CallHandler;
 use pyql_endpoint::embedded::{Embedded, EmbeddedConfig, found};
@@ -36,7 +36,7 @@ use pyql_types::id::{ClusterId, Index, ReplicaId};
 use delivery::{DELIVERY_BYTES_MAX, delivery};
 
 /// The time limit for this node to reach the leader's position in the log.
-const REACH_MAX: Duration = Duration::from_secs(1);
+const REACH_MAX: Scaled = Scaled::from_secs(1);
 
 /// The interval at which the files of removed replicas are deleted.
 const SWEEP_EVERY: Duration = Duration::from_millis(500);
@@ -323,7 +323,7 @@ impl Host {
         }
         let opened = self
             .runtime
-            .timeout(REACH_MAX, self.logs.opened(cluster))
+            .timeout(REACH_MAX.get(), self.logs.opened(cluster))
             .await;
         opened.map_err(|_| not_open())
     }
@@ -337,7 +337,7 @@ impl Host {
         let known = || log.cluster();
         let mut applied = log.applied();
         let created = applied.wait_for(|_| known().is_some_and(|it| it.replicas.contains_key(&id)));
-        let _ = self.runtime.timeout(REACH_MAX, created).await;
+        let _ = self.runtime.timeout(REACH_MAX.get(), created).await;
         let definition = known();
         let replica = definition.as_ref().and_then(|it| it.replicas.get(&id));
         let here = ReplicaLocation::Embedded(log.node());
@@ -351,7 +351,7 @@ impl Host {
     async fn reach(&self, log: &Log, index: Index) -> Result<(), String> {
         let mut applied = log.applied();
         let reached = async { applied.wait_for(|it| *it >= index).await.is_ok() };
-        match self.runtime.timeout(REACH_MAX, reached).await {
+        match self.runtime.timeout(REACH_MAX.get(), reached).await {
             Ok(true) => Ok(()),
             _ => Err(format!("its node has not reached entry {index} of the log")),
         }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::Result;
+use pyql_base::runtime::Scaled;
 use pyql_parser::command::Isolation;
 use pyql_types::idempotency::IdempotencyRecord;
 use pyql_types::signal::{HeldLock, Signal};
@@ -18,7 +19,7 @@ use super::lock::Owner;
 use super::transaction::OpenTransaction;
 
 /// The time for which a new leader keeps the locks of a session that has not reconnected.
-const ABSENT_MAX: Duration = Duration::from_secs(3);
+const ABSENT_MAX: Scaled = Scaled::from_secs(3);
 
 /// The pause between attempts to log the end of a session. Attempts continue until the term ends.
 const RETRY: Duration = Duration::from_millis(500);
@@ -65,7 +66,7 @@ pub fn restore(cluster: &Arc<DataCluster>) {
             .restore(session, locks.process, &locks.held);
         let own = cluster.clone();
         spawn(cluster, async move {
-            own.runtime.sleep(ABSENT_MAX).await;
+            own.runtime.sleep(ABSENT_MAX.get()).await;
             if let Some(owner) = own.advisory.take_absent(session) {
                 release(&own, session, owner);
             }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::msgpack;
+use pyql_base::runtime::Scaled;
 use pyql_log::Log;
 use pyql_log::command::Command;
 use pyql_peer::{OUTCOME, Peers};
@@ -16,10 +17,10 @@ use serde::{Deserialize, Serialize};
 use super::replica::{Decided, Replicas, StoredOutcome};
 
 /// The time limit for an election and the answer of its winner.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const ANSWER_MAX: Scaled = Scaled::from_secs(5);
 
 /// The time that an isolated node has to reach the others again, for example after a pause.
-const CUT_OFF_MAX: Duration = Duration::from_secs(1);
+const CUT_OFF_MAX: Scaled = Scaled::from_secs(1);
 
 /// The pause before the request is repeated.
 const RETRY: Duration = Duration::from_millis(25);
@@ -68,12 +69,12 @@ pub(super) async fn ask(
         }
     };
     let is_alone = async {
-        runtime.sleep(CUT_OFF_MAX).await;
+        runtime.sleep(CUT_OFF_MAX.get()).await;
         log.cut_off().await
     };
     tokio::select! {
         biased;
-        answer = runtime.timeout(ANSWER_MAX, asked) => answer.ok().flatten(),
+        answer = runtime.timeout(ANSWER_MAX.get(), asked) => answer.ok().flatten(),
         _ = is_alone => None,
         _ = log.node.failed() => None,
     }

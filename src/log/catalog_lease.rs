@@ -5,14 +5,13 @@
 //! it or its lease has ended. So a node with a lease knows every acknowledged change.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use pyql_base::error::{Error, Result};
-use pyql_base::runtime::{Instant, Runtime};
+use pyql_base::runtime::{Instant, Runtime, Scaled};
 use tokio::sync::{Notify, watch};
 
 /// The time for which a client waits for a lease.
-const WAIT_MAX: Duration = Duration::from_secs(5);
+const WAIT_MAX: Scaled = Scaled::from_secs(5);
 
 /// The lease of this node on the catalog.
 pub struct CatalogLease {
@@ -57,7 +56,7 @@ impl CatalogLease {
             Ok(())
         };
         let message = "no leader is known: most of the nodes must run and reach each other";
-        let renewed = self.runtime.timeout(WAIT_MAX, renewed).await;
+        let renewed = self.runtime.timeout(WAIT_MAX.get(), renewed).await;
         renewed.unwrap_or_else(|_| Err(Error::unavailable(message)))
     }
 

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pyql_base::runtime::{Instant, Runtime};
+use pyql_base::runtime::{Instant, Runtime, Scaled};
 use pyql_types::id::Boot;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -21,15 +21,15 @@ use super::raft::Vote;
 use super::store::Store;
 
 /// The time for which a proof of leadership is valid.
-pub const PROOF_AGE_MAX: Duration = Duration::from_millis(150);
+pub const PROOF_AGE_MAX: Scaled = Scaled::from_millis(150);
 
 /// The time after confirming a proof for which a voter takes part in no election.
-pub(super) const SUPPORT: Duration = Duration::from_millis(450);
+pub(super) const SUPPORT: Scaled = Scaled::from_millis(450);
 
 /// The time for which a candidate starts no election after a member with a longer log has refused
 /// its vote. It allows that member two attempts. Otherwise the candidate would keep the highest
 /// term, vote for itself, and let nobody win.
-const YIELD_FOR: Duration = Duration::from_millis(800);
+const YIELD_FOR: Scaled = Scaled::from_millis(800);
 
 /// Identifies a proof of leadership. The numbers of one boot increase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,7 +158,7 @@ impl ElectionState {
         } else {
             promises.supported
         };
-        let is_free = self.since(binding) >= SUPPORT;
+        let is_free = self.since(binding) >= SUPPORT.get();
         #[cfg(any(test, feature = "testing"))]
         let is_free = is_free || pyql_base::runtime::Rule::Support.is_off();
         promises.voting += u32::from(is_free);
@@ -206,7 +206,7 @@ impl ElectionState {
         let outrun = self.promises.lock().outrun;
         #[cfg(any(test, feature = "testing"))]
         let outrun = outrun.filter(|_| !pyql_base::runtime::Rule::Yield.is_off());
-        self.since(outrun) < YIELD_FOR
+        self.since(outrun) < YIELD_FOR.get()
     }
 
     /// Lets this member campaign at once, since the leader has ended its proofs up to `released`.

@@ -9,7 +9,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::runtime::Instant;
+use pyql_base::runtime::{Instant, Scaled};
 use pyql_catalog::placement::MemberId;
 use pyql_types::id::{Index, NodeId, Term};
 
@@ -20,7 +20,7 @@ use super::message::{Question, ShortAnswer};
 use super::raft::raft_id;
 
 /// The time limit for a proof of leadership.
-const PROOF_LIMIT: Duration = Duration::from_secs(1);
+const PROOF_LIMIT: Scaled = Scaled::from_secs(1);
 
 /// The pause between two attempts to have an election confirmed.
 const CONFIRM_RETRY: Duration = Duration::from_millis(10);
@@ -139,7 +139,7 @@ impl Log {
             let late = |_| Err(Error::unavailable("no majority of the nodes responds"));
             tokio::select! {
                 biased;
-                proven = self.runtime.timeout(PROOF_LIMIT, proof) => proven.unwrap_or_else(late),
+                proven = self.runtime.timeout(PROOF_LIMIT.get(), proof) => proven.unwrap_or_else(late),
                 error = self.cut_off() => Err(error),
             }
         })
@@ -149,7 +149,9 @@ impl Log {
     /// without an election; if it was rolled back, it would give new entries the ids of old ones.
     pub(super) async fn confirm_election(&self) -> Result<()> {
         while !matches!(
-            self.runtime.timeout(PROOF_LIMIT, self.ask_majority()).await,
+            self.runtime
+                .timeout(PROOF_LIMIT.get(), self.ask_majority())
+                .await,
             Ok(Ok(()))
         ) {
             self.check_leading()?;

@@ -63,7 +63,7 @@ use futures::future::BoxFuture;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::{EmptyNode, Raft};
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::runtime::{Runtime, TaskSet};
+use pyql_base::runtime::{Runtime, Scaled, TaskSet};
 use pyql_catalog::ClusterState;
 use pyql_catalog::group::Format;
 use pyql_catalog::placement::MemberId;
@@ -104,7 +104,7 @@ const SHUTDOWN_LIMIT: Duration = Duration::from_secs(5);
 
 /// The time without a call from the leader after which the leader ends the sessions of this node's
 /// clients.
-const UNREACHED_MAX: Duration = Duration::from_secs(2);
+const UNREACHED_MAX: Scaled = Scaled::from_secs(2);
 
 /// The log of one group on this node. Clones share everything except the fencing entry under which
 /// they propose.
@@ -431,7 +431,7 @@ impl Log {
         let called = self
             .leader()
             .and_then(|it| self.node.neighbours.last_call(it));
-        called.is_some_and(|at| self.runtime.now().since(at) < UNREACHED_MAX)
+        called.is_some_and(|at| self.runtime.now().since(at) < UNREACHED_MAX.get())
             && self.election.follows.load(Ordering::Acquire)
     }
 

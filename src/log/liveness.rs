@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use pyql_base::runtime::Scaled;
 use pyql_types::id::NodeId;
 
 use super::disk_space::CHECK_INTERVAL;
@@ -14,7 +15,7 @@ use super::neighbours::ROUND;
 use super::state_machine::StateMachine;
 
 /// A node whose log has waited for its disk for this time lets others lead.
-const STUCK_MAX: Duration = Duration::from_secs(5);
+const STUCK_MAX: Scaled = Scaled::from_secs(5);
 
 /// The interval at which the progress of other nodes is stored, if it has changed.
 const SAVE_EVERY: Duration = Duration::from_millis(200);
@@ -28,7 +29,7 @@ impl Logs {
     /// Starts the tasks of the node.
     pub(super) fn watch_node(self: &Arc<Self>) {
         let mut was_rolled_back = self.node.is_rolled_back();
-        self.repeat("log-liveness", ROUND, move |logs| {
+        self.repeat("log-liveness", ROUND.get(), move |logs| {
             logs.poll_nodes();
             let is_rolled_back = logs.node.is_rolled_back();
             if std::mem::replace(&mut was_rolled_back, is_rolled_back) != is_rolled_back {
@@ -71,7 +72,7 @@ impl Logs {
 
     fn check_disk(&self) {
         self.node.file.room().check_disk();
-        let is_stuck = self.node.file.write_time() >= STUCK_MAX;
+        let is_stuck = self.node.file.write_time() >= STUCK_MAX.get();
         if self
             .node
             .condition

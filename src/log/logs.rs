@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use openraft::{EmptyNode, EntryPayload};
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::runtime::Runtime;
+use pyql_base::runtime::{Runtime, Scaled};
 use pyql_catalog::placement::{Founder, MemberId};
 use pyql_types::id::{Boot, ClusterId, Index, NodeId};
 use tokio::sync::watch;
@@ -27,7 +26,7 @@ use super::witness::Witness;
 use super::{Log, SHUTDOWN_LIMIT, fatal};
 
 /// The time limit for the members of a group to say who leads it.
-const SEEK_MAX: Duration = Duration::from_millis(300);
+const SEEK_MAX: Scaled = Scaled::from_millis(300);
 
 /// The logs of a node: that of the system group, and those of the data clusters that are open.
 pub struct Logs {
@@ -193,7 +192,11 @@ impl Logs {
             }
             None
         };
-        self.node.runtime.timeout(SEEK_MAX, found).await.ok()?
+        self.node
+            .runtime
+            .timeout(SEEK_MAX.get(), found)
+            .await
+            .ok()?
     }
 
     /// Stops all logs on this node. The outcome of unanswered proposals is unknown.

@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
 use openraft::{ChangeMembers, EmptyNode};
 use pyql_base::error::{Error, Result};
-use pyql_base::runtime::Instant;
+use pyql_base::runtime::{Instant, Scaled};
 use pyql_catalog::placement::{MemberId, MemberRole};
 use pyql_types::id::NodeId;
 
@@ -16,7 +15,7 @@ use super::raft::{Membership, member_of, raft_id};
 
 /// A learner is promoted once it needs less than this time to receive the entries that were added
 /// since the previous check.
-const CAUGHT_UP_MAX: Duration = Duration::from_secs(1);
+const CAUGHT_UP_MAX: Scaled = Scaled::from_secs(1);
 
 /// Another member, as the leader sees it.
 #[derive(Clone, Copy, Debug)]
@@ -171,7 +170,7 @@ impl Log {
             if has_reached.await.map_err(ended)?.replication.is_none() {
                 return Err(Error::unavailable("this node no longer leads"));
             }
-            if self.runtime.now().since(began) < CAUGHT_UP_MAX {
+            if self.runtime.now().since(began) < CAUGHT_UP_MAX.get() {
                 return Ok(());
             }
         }

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pyql_base::runtime::Instant;
+use pyql_base::runtime::{Instant, Scaled};
 use pyql_types::id::{Boot, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 /// The interval at which each node polls the others.
-pub(super) const ROUND: Duration = Duration::from_millis(100);
+pub(super) const ROUND: Scaled = Scaled::from_millis(100);
 
 /// The number of rounds without an answer after which the groups that a node leads elect another.
 const QUIET_ROUNDS: u32 = 4;
@@ -58,7 +58,7 @@ impl Neighbours {
             .iter()
             .filter(|it| it.1.silent_rounds >= MISSING_ROUNDS);
         missing
-            .map(|(id, it)| (*id, ROUND * it.silent_rounds))
+            .map(|(id, it)| (*id, ROUND.get() * it.silent_rounds))
             .collect()
     }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pyql_base::runtime::TaskSet;
+use pyql_base::runtime::{Scaled, TaskSet};
 use pyql_catalog::placement::MemberId;
 use pyql_types::id::NodeId;
 use tokio::sync::oneshot;
@@ -19,7 +19,7 @@ use super::local::LocalNode;
 use super::message::{Envelope, Question, Reply, Request, Response, ShortAnswer};
 
 /// The time limit for a short call to be answered.
-const CALL_MAX: Duration = Duration::from_secs(3);
+const CALL_MAX: Scaled = Scaled::from_secs(3);
 
 /// The transfer rate (1 Mbit/s) from which the additional time limit for large calls is computed.
 const BYTES_PER_MILLISECOND_MIN: u64 = 125;
@@ -140,7 +140,8 @@ impl Network {
             report: Some(node.witness.report_for(target.0)),
         });
         let body = body.ok()?;
-        let limit = CALL_MAX + Duration::from_millis(body.len() as u64 / BYTES_PER_MILLISECOND_MIN);
+        let limit =
+            CALL_MAX.get() + Duration::from_millis(body.len() as u64 / BYTES_PER_MILLISECOND_MIN);
         let answer = (self.transport)(Call { target, body });
         let answer = node.runtime.timeout(limit, answer).await.ok()?;
         let answer = answer.inspect_err(|error| node.neighbours.note_failure(target, error));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use openraft::raft::{InstallSnapshotRequest, VoteRequest};
+use pyql_base::runtime::Scaled;
 
 use super::election::ProofId;
 use super::logs::Logs;
@@ -13,7 +14,7 @@ use super::message::{Envelope, Question, Reply, Request, Response, ShortAnswer, 
 use super::{Log, codec};
 
 /// The time for which a call waits for its member, which this node may be about to create.
-const CREATION_MAX: Duration = Duration::from_millis(500);
+const CREATION_MAX: Scaled = Scaled::from_millis(500);
 
 impl Logs {
     /// Handles a call from another node, received through its [`Transport`](crate::Transport).
@@ -88,7 +89,7 @@ impl Logs {
         };
         self.node
             .runtime
-            .timeout(CREATION_MAX, created)
+            .timeout(CREATION_MAX.get(), created)
             .await
             .ok()?;
         self.member(number)

@@ -17,6 +17,7 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, EmptyNode};
+use pyql_base::runtime::Scaled;
 use pyql_catalog::placement::MemberId;
 
 use super::election::ElectionState;
@@ -25,7 +26,7 @@ use super::network::{Network, PendingResponse};
 use super::raft::{Group, LogId, member_of, raft_id};
 
 /// The pause before the next call to a member that could not be reached.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Scaled = Scaled::from_millis(100);
 
 /// The time for which one attempt waits for the answer to entries.
 const ATTEMPT_MAX: Duration = Duration::from_millis(50);
@@ -79,7 +80,7 @@ impl Sender {
                 // A member that is opened later asks the leader by itself.
                 Some(_) => {}
                 None => {
-                    network.node.runtime.sleep(RETRY_PAUSE).await;
+                    network.node.runtime.sleep(RETRY_PAUSE.get()).await;
                     election.requests.ask(&election.requests.heartbeat);
                 }
             }
@@ -108,7 +109,7 @@ fn unreachable<E: std::error::Error>() -> Failure<E> {
 
 impl RaftNetwork<Group> for Sender {
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(RETRY_PAUSE))
+        Backoff::new(std::iter::repeat(RETRY_PAUSE.get()))
     }
 
     async fn append_entries(

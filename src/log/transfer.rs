@@ -1,8 +1,8 @@
 //! Hands the lead of a group over to another voter (section 3.10 of Ongaro's dissertation).
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
+use pyql_base::runtime::Scaled;
 use pyql_catalog::placement::MemberId;
 use pyql_types::id::NodeId;
 
@@ -11,10 +11,10 @@ use super::election::PROOF_AGE_MAX;
 use super::message::Question;
 
 /// The time for the chosen voter to take over. After that, any voter may campaign.
-const SUCCESSOR_MAX: Duration = Duration::from_secs(1);
+const SUCCESSOR_MAX: Scaled = Scaled::from_secs(1);
 
 /// The time limit for another node to be elected when this one hands over.
-const HAND_OVER_MAX: Duration = Duration::from_secs(5);
+const HAND_OVER_MAX: Scaled = Scaled::from_secs(5);
 
 impl Log {
     /// Lets another voter be elected, if there is one: if possible the `preferred` one. Until
@@ -30,10 +30,12 @@ impl Log {
         let offer = async {
             let _ = self
                 .runtime
-                .timeout(SUCCESSOR_MAX, self.offer_lead(preferred))
+                .timeout(SUCCESSOR_MAX.get(), self.offer_lead(preferred))
                 .await;
             self.node.note_resignation();
-            self.runtime.sleep(HAND_OVER_MAX - SUCCESSOR_MAX).await;
+            self.runtime
+                .sleep(HAND_OVER_MAX.get() - SUCCESSOR_MAX.get())
+                .await;
         };
         tokio::select! {
             biased;
@@ -46,8 +48,7 @@ impl Log {
     /// Asks a voter to take over, and then waits for ever. Returns if there is none.
     async fn offer_lead(&self, preferred: Option<NodeId>) {
         let released = self.election.new_proof();
-        // Clocks may differ by a tenth.
-        let valid = PROOF_AGE_MAX.mul_f64(1.1);
+        let valid = PROOF_AGE_MAX.with_drift().get();
         self.runtime
             .sleep(valid.saturating_sub(self.election.since_support()))
             .await;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures::future::{OptionFuture, join_all};
 use pyql_base::error::{Error, Result};
-use pyql_base::runtime::Instant;
+use pyql_base::runtime::{Instant, Scaled};
 use pyql_catalog::placement::MemberId;
 use pyql_types::id::{NodeId, Term};
 
@@ -24,20 +24,20 @@ use super::neighbours::NodeMark;
 
 /// The maximum random delay of a campaign, which makes split votes rare. It is also the minimum
 /// pause between two campaigns.
-const SPREAD: Duration = Duration::from_millis(150);
+const SPREAD: Scaled = Scaled::from_millis(150);
 
 /// The time limit for the other voters to answer a poll, and the interval of polls.
-const POLL_MAX: Duration = Duration::from_millis(200);
+const POLL_MAX: Scaled = Scaled::from_millis(200);
 
 /// The time for which others must hear a leader that this node cannot reach before it counts as
 /// cut off. This also happens briefly during an election.
-const BYPASSED_MAX: Duration = Duration::from_millis(200);
+const BYPASSED_MAX: Scaled = Scaled::from_millis(200);
 
 /// The interval at which a candidate checks whether openraft has ignored its campaign.
 const CAMPAIGN_LOOK: Duration = Duration::from_millis(200);
 
 /// The time limit for a follower to catch up with its leader on request.
-const CATCH_UP_MAX: Duration = Duration::from_secs(5);
+const CATCH_UP_MAX: Scaled = Scaled::from_secs(5);
 
 /// The answers of the other voters. One that does not answer is missing.
 type Poll = BTreeMap<NodeId, Pulse>;
@@ -110,7 +110,7 @@ impl Log {
                 .ok()
                 .map(drop)
         };
-        let caught_up = self.runtime.timeout(CATCH_UP_MAX, caught_up).await;
+        let caught_up = self.runtime.timeout(CATCH_UP_MAX.get(), caught_up).await;
         caught_up
             .ok()
             .flatten()
@@ -123,7 +123,7 @@ impl Log {
         let follows = self.election.follows.load(Ordering::Acquire);
         match leadership.leader {
             _ if leadership.leads && self.check_willing().is_ok() => Pulse::Leads(self.position()),
-            _ if self.election.silence() < SUPPORT => Pulse::Supports,
+            _ if self.election.silence() < SUPPORT.get() => Pulse::Supports,
             Some(leader) if follows && !self.node.neighbours.is_quiet(leader) => {
                 Pulse::Reaches(leader)
             }
@@ -165,8 +165,8 @@ impl Watcher {
             // openraft refuses votes within a millisecond of the leader's last message.
             log.runtime.sleep(Duration::from_millis(2)).await;
             log.campaign(log.election.released()).await;
-            self.campaign_at = Some(log.runtime.now() + SPREAD);
-            return Some(SPREAD);
+            self.campaign_at = Some(log.runtime.now() + SPREAD.get());
+            return Some(SPREAD.get());
         }
         let mark = leadership.leader.and_then(|it| node.neighbours.mark(it));
         let current = mark.map(|mark| (leadership.term, mark));
@@ -187,7 +187,7 @@ impl Watcher {
             return Some(self.consider_campaign(&poll).await);
         }
         self.campaign_at = None;
-        (self.trusted.is_none() || minority.is_some()).then_some(POLL_MAX)
+        (self.trusted.is_none() || minority.is_some()).then_some(POLL_MAX.get())
     }
 
     fn trust(&mut self, leader: Option<(Term, NodeMark)>) {
@@ -224,7 +224,7 @@ impl Watcher {
         let ask = async |voter: MemberId| {
             let answer = log
                 .runtime
-                .timeout(POLL_MAX, log.network.ask(voter, Question::Pulse));
+                .timeout(POLL_MAX.get(), log.network.ask(voter, Question::Pulse));
             match answer.await {
                 Ok(Some(ShortAnswer::Pulse(pulse))) => Some((voter.node, pulse)),
                 _ => None,
@@ -244,14 +244,14 @@ impl Watcher {
     async fn consider_campaign(&mut self, poll: &Poll) -> Duration {
         let log = &self.log;
         let now = log.runtime.now();
-        let random = log.runtime.random_u64() % SPREAD.as_micros() as u64;
+        let random = log.runtime.random_u64() % SPREAD.get().as_micros() as u64;
         let random = Duration::from_micros(random);
         // A node that would refuse writes lets the others go first.
-        let delay = random + SUPPORT * u32::from(log.node.has_full_disk(log.node()));
-        let supported = SUPPORT.saturating_sub(log.election.silence());
+        let delay = random + SUPPORT.get() * u32::from(log.node.has_full_disk(log.node()));
+        let supported = SUPPORT.get().saturating_sub(log.election.silence());
         let due = *self.campaign_at.get_or_insert(now + supported + delay);
         if now < due {
-            return due.since(now).min(POLL_MAX);
+            return due.since(now).min(POLL_MAX.get());
         }
         let is_able = log.is_voter()
             && supported.is_zero()
@@ -267,12 +267,12 @@ impl Watcher {
         let in_favour = 1 + poll.values().filter(is_in_favour).count();
         let pause = if is_able && in_favour > log.voting_members().len() / 2 {
             log.campaign(None).await;
-            SPREAD + random
+            SPREAD.get() + random
         } else {
-            supported + SPREAD / 3 + random
+            supported + SPREAD.get() / 3 + random
         };
         self.campaign_at = Some(log.runtime.now() + pause);
-        pause.min(POLL_MAX)
+        pause.min(POLL_MAX.get())
     }
 
     /// Returns why this node is cut off if the others hear a leader that it cannot reach.
@@ -284,7 +284,7 @@ impl Watcher {
         self.bypassed_since = lost.map(|_| self.bypassed_since.unwrap_or(now));
         let lasts = self
             .bypassed_since
-            .is_some_and(|it| now.since(it) >= BYPASSED_MAX);
+            .is_some_and(|it| now.since(it) >= BYPASSED_MAX.get());
         let own = log.node();
         lost.filter(|_| lasts).map(|leader| {
             format!("node {own} is not in quorum: it cannot reach the leader, node {leader}")

@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Scaled;
 use pyql_catalog::actor::memberships;
 use pyql_catalog::role::RoleOptions;
 use pyql_catalog::{Catalog, ScramVerifier, UserKind};
@@ -28,10 +29,10 @@ use super::call::CatalogCall;
 use super::group::GroupHandle;
 
 /// The maximum time until a new data cluster is usable.
-const CLUSTER_READY_MAX: Duration = Duration::from_secs(10);
+const CLUSTER_READY_MAX: Scaled = Scaled::from_secs(10);
 
 /// The time for which a client waits for the removal of a node to finish.
-const REMOVAL_MAX: Duration = Duration::from_secs(10);
+const REMOVAL_MAX: Scaled = Scaled::from_secs(10);
 
 /// How often a change is sent again because the rights of others have changed meanwhile.
 const RECHECKS_MAX: u32 = 32;
@@ -255,7 +256,7 @@ impl CatalogAdmin {
             )));
         }
         let is_removed = self
-            .wait_for(REMOVAL_MAX, |catalog| catalog.was_removed(id))
+            .wait_for(REMOVAL_MAX.get(), |catalog| catalog.was_removed(id))
             .await;
         Ok((!is_removed).then(|| format!("the removal of node {id} has begun, and continues")))
     }
@@ -350,7 +351,8 @@ impl CatalogAdmin {
                     .is_none_or(|it| it.group.report.leader.is_some())
             };
             // A session that is asked to leave need not wait: its client will, for the new leader.
-            if self.wait_for(CLUSTER_READY_MAX, is_led).await || group.leaving(false).is_cancelled()
+            if self.wait_for(CLUSTER_READY_MAX.get(), is_led).await
+                || group.leaving(false).is_cancelled()
             {
                 Ok(id)
             } else {

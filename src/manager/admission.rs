@@ -1,6 +1,7 @@
 //! Admits nodes to the group, and records what changes about them.
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::timeout_scale;
 use pyql_catalog::group::{Format, MIGRATION_HINT, Version};
 use pyql_catalog::placement::{Labels, check_labels};
 use pyql_catalog::{Catalog, KnownNode, Node, PeerAddress};
@@ -31,6 +32,9 @@ pub struct NodeRecord {
     pub zone: Option<String>,
     #[serde(default)]
     pub labels: Labels,
+    /// The node's `--timeout-scale`.
+    #[serde(default)]
+    pub timeout_scale: u32,
 }
 
 /// The answer to a node that was admitted.
@@ -133,6 +137,10 @@ impl NodeManager {
             )));
         }
         check_version(&record.version, &catalog)?;
+        let scale = timeout_scale();
+        if record.timeout_scale != scale {
+            return Err(refused(&format!("all nodes need --timeout-scale {scale}")));
+        }
         // A request to join does not prove that its sender has the key.
         let id = match nodes.find(certificate) {
             Some(known) if record.is_current(known) || sender == Some(known.id) => known.id,

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pyql_base::runtime::Scaled;
 use pyql_catalog::{Catalog, ClusterState};
 use pyql_leader::replica::Replicas;
 use pyql_types::id::NodeId;
@@ -20,7 +21,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The time that a replica has to return before another node takes over. Clients notice a
 /// handover, so short repairs are awaited.
-const PATIENCE: Duration = Duration::from_secs(2);
+const PATIENCE: Scaled = Scaled::from_secs(2);
 
 /// How well a voter could lead.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,7 +47,7 @@ pub(super) async fn run(group: Arc<GroupHandle>, replicas: Option<Arc<Replicas>>
         } else if group.log.is_unable_to_write() {
             tracing::warn!(node = %group.node, "other nodes have free disk space");
             group.leave_to(None);
-        } else if worse_since.is_some_and(|since| now.since(since) >= PATIENCE) {
+        } else if worse_since.is_some_and(|since| now.since(since) >= PATIENCE.get()) {
             tracing::warn!(node = %group.node, "another node has a replica in sync");
             group.leave_to(better);
         } else if requested.is_some() {

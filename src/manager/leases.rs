@@ -60,7 +60,7 @@ impl CatalogLeases {
             .group
             .log
             .earlier_proofs_end()
-            .map(|it| it + PROOF_AGE_MAX);
+            .map(|it| it + PROOF_AGE_MAX.get());
         #[cfg(any(test, feature = "testing"))]
         let earlier = earlier.filter(|_| !pyql_base::runtime::Rule::EarlierCatalogLeases.is_off());
         let nodes: BTreeSet<_> = catalog.nodes.keys().chain(granted.keys()).collect();
@@ -82,5 +82,5 @@ impl CatalogLeases {
 
 /// When a lease has ended by everybody's clock. Their rates may differ by a tenth.
 fn end_of_lease(granted: Instant) -> Instant {
-    granted + CATALOG_LEASE.mul_f64(1.1)
+    granted + CATALOG_LEASE.with_drift().get()
 }

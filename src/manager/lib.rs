@@ -47,4 +47,4 @@ pub use nodes::NodeManager;
 pub use open_cluster::{OpenCluster, resolve_name};
 pub use quorum::Quorum;
 pub use system::SystemManager;
-pub use system_link::SystemLink;
+pub use system_link::{LEASES_MAX, SystemLink};

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::Result;
+use pyql_base::runtime::Scaled;
 use pyql_catalog::placement::{GroupReport, MemberId, MemberRole};
 use pyql_catalog::{Catalog, Cluster, ClusterState, Replica, ReplicaLocation, ReplicaState};
 use pyql_leader::cluster::DataCluster;
@@ -25,7 +26,7 @@ use super::pace::Pace;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The time for which one round waits for a learner to catch up.
-const CATCH_UP_MAX: Duration = Duration::from_secs(2);
+const CATCH_UP_MAX: Scaled = Scaled::from_secs(2);
 
 /// A size is reported again when it has changed by this part of it, and by this many bytes.
 const REPORTED_PART: u64 = 16;
@@ -140,7 +141,7 @@ impl Membership {
             let caught_up = self
                 .group
                 .runtime
-                .timeout(CATCH_UP_MAX, log.caught_up(*member));
+                .timeout(CATCH_UP_MAX.get(), log.caught_up(*member));
             match role {
                 MemberRole::ReadReplica => are_ready &= has_rows || !answers,
                 MemberRole::Voter

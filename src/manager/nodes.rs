@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dashmap::DashMap;
+use pyql_base::runtime::Scaled;
 use pyql_catalog::placement::MemberId;
 use pyql_leader::recurring::RecurringJob;
 use pyql_log::Follower;
@@ -19,7 +20,7 @@ pub(super) const VOTERS_MAX: usize = 5;
 
 /// The silence after which a node counts as missing. A healthy node answers several times per
 /// second, unless its disk is slow.
-const SILENT_MAX: Duration = Duration::from_secs(2);
+const SILENT_MAX: Scaled = Scaled::from_secs(2);
 
 /// Admits nodes, decides which of them vote, and removes them.
 pub struct NodeManager {
@@ -83,7 +84,8 @@ impl NodeManager {
     }
 
     fn is_silent(&self, follower: &Follower) -> bool {
-        self.silence(follower).is_none_or(|time| time > SILENT_MAX)
+        self.silence(follower)
+            .is_none_or(|time| time > SILENT_MAX.get())
     }
 
     /// The time since a follower's last answer; `None` if it has not answered since this node

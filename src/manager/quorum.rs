@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use pyql_base::runtime::Runtime;
+use pyql_base::runtime::{Runtime, Scaled};
 use pyql_log::Log;
 use pyql_types::id::NodeId;
 
 use super::group::{GroupHandle, NodeParts};
 
 /// The time limit for a check of the quorum, and the pause between its attempts.
-const QUORUM_MAX: Duration = Duration::from_secs(1);
+const QUORUM_MAX: Scaled = Scaled::from_secs(1);
 const PROOF_RETRY: Duration = Duration::from_millis(50);
 
 /// This node's view of the group of voters, as `/cluster/pyql/ready` returns
@@ -82,5 +82,8 @@ async fn has_majority(log: &Log, runtime: &Runtime) -> bool {
         }
         false
     };
-    runtime.timeout(QUORUM_MAX, proving).await.unwrap_or(false)
+    runtime
+        .timeout(QUORUM_MAX.get(), proving)
+        .await
+        .unwrap_or(false)
 }

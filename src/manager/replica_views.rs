@@ -57,7 +57,8 @@ impl ClusterManager {
         let pace = progress.map(|progress| progress.pace(self.group.runtime.now()));
         let pace = pace.unwrap_or_default();
         let granted = status.lease_granted_at;
-        let lease = granted.and_then(|at| LEASE.checked_sub(self.group.runtime.now().since(at)));
+        let lease =
+            granted.and_then(|at| LEASE.get().checked_sub(self.group.runtime.now().since(at)));
         let reads = self.group.parts.metrics.reads.of_all_nodes(replica.id.0);
         ReplicaView {
             weight: Some(replica.weight),

@@ -8,27 +8,30 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Kind, Result, SqlState};
 use pyql_base::msgpack;
-use pyql_base::runtime::Runtime;
+use pyql_base::runtime::{Runtime, Scaled};
 use pyql_log::command::Answer;
-use pyql_log::{Call, Log, Transport};
+use pyql_log::{Call, Log, PROOF_AGE_MAX, Transport};
 use pyql_types::id::{Index, NodeId};
 
 use super::call::{CatalogAnswer, CatalogCall};
 
 /// The duration of a lease on the catalog, from the time at which the node asked for it. It
 /// outlasts an election in the system group, so that this pauses no data cluster.
-pub(crate) const CATALOG_LEASE: Duration = Duration::from_secs(3);
+pub(crate) const CATALOG_LEASE: Scaled = Scaled::from_secs(3);
+
+/// The time after a node has stopped at which all leases have ended that rest on its votes.
+pub const LEASES_MAX: Scaled = CATALOG_LEASE.plus(PROOF_AGE_MAX).with_drift();
 
 /// The interval at which the lease is renewed, and the time limit for one attempt.
-const RENEW_EVERY: Duration = Duration::from_millis(400);
-const RENEWAL_MAX: Duration = Duration::from_secs(1);
+const RENEW_EVERY: Scaled = Scaled::from_millis(400);
+const RENEWAL_MAX: Scaled = Scaled::from_secs(1);
 
 /// The time limit for a call to the leader, with all its attempts, and the pause between them.
-const CALL_MAX: Duration = Duration::from_secs(10);
+const CALL_MAX: Scaled = Scaled::from_secs(10);
 const RETRY: Duration = Duration::from_millis(25);
 
 /// The time for which a node waits to apply an entry that the leader has applied.
-const APPLY_MAX: Duration = Duration::from_secs(4);
+const APPLY_MAX: Scaled = Scaled::from_secs(4);
 
 /// Answers the calls of a node while this one leads the system group.
 pub(crate) type CatalogService =
@@ -75,7 +78,7 @@ impl SystemLink {
     pub(crate) async fn apply(&self, index: Index) -> Result<()> {
         let mut applied = self.log.applied();
         let reached = async { applied.wait_for(|it| *it >= index).await.is_ok() };
-        match self.runtime.timeout(APPLY_MAX, reached).await {
+        match self.runtime.timeout(APPLY_MAX.get(), reached).await {
             Ok(true) => Ok(()),
             _ => Err(Error::unavailable("this node does not receive the catalog")),
         }
@@ -112,7 +115,7 @@ impl SystemLink {
     /// Repeats a call until some leader answers it. Fails with 08007 if it may have had an effect,
     /// and with 57P03 if no leader has got it.
     pub(crate) async fn call_leader(&self, call: &CatalogCall) -> Result<(Index, Answer)> {
-        let deadline = self.runtime.now() + CALL_MAX;
+        let deadline = self.runtime.now() + CALL_MAX.get();
         let mut may_have_run = false;
         let error = loop {
             if let Err(error) = self.log.isolation().borrow().check() {
@@ -147,9 +150,12 @@ impl SystemLink {
             let isolation = self.log.isolation().borrow().check();
             if let Err(error) = isolation {
                 lease.refuse(error);
-            } else if let Ok(Ok(())) = self.runtime.timeout(RENEWAL_MAX, renewal).await {
-                lease.extend(asked + CATALOG_LEASE);
-                let _ = self.runtime.timeout(RENEW_EVERY, lease.wanted()).await;
+            } else if let Ok(Ok(())) = self.runtime.timeout(RENEWAL_MAX.get(), renewal).await {
+                lease.extend(asked + CATALOG_LEASE.get());
+                let _ = self
+                    .runtime
+                    .timeout(RENEW_EVERY.get(), lease.wanted())
+                    .await;
                 continue;
             }
             self.runtime.sleep(RETRY).await;

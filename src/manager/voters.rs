@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::future::select_ok;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Scaled;
 use pyql_catalog::placement::{MemberId, MemberRole};
 use pyql_catalog::{Catalog, Cluster};
 use pyql_log::command::CatalogCommand;
@@ -20,7 +21,7 @@ use super::nodes::{NodeManager, VOTERS_MAX};
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// The time for which one round of reconciliation waits for a learner to catch up.
-const CATCH_UP_MAX: Duration = Duration::from_secs(2);
+const CATCH_UP_MAX: Scaled = Scaled::from_secs(2);
 
 impl NodeManager {
     /// Adds and removes voters as the catalog changes. Never returns.
@@ -198,7 +199,7 @@ impl NodeManager {
         let Ok(first) = self
             .group
             .runtime
-            .timeout(CATCH_UP_MAX, select_ok(waits))
+            .timeout(CATCH_UP_MAX.get(), select_ok(waits))
             .await
         else {
             return Ok(());

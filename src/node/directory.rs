@@ -4,12 +4,17 @@ use std::path::Path;
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::runtime::{DirectoryLock, Runtime};
+use pyql_base::runtime::{DirectoryLock, Runtime, TIMEOUT_SCALE_MAX, set_timeout_scale};
 use pyql_catalog::group::{Format, MIGRATION_HINT, Version};
 use pyql_endpoint::directory::{failed, keep, open};
+use pyql_manager::LEASES_MAX;
+use serde::de::DeserializeOwned;
 
 /// The file with the latest format that the data may use.
 const FORMAT_FILE: &str = "format";
+
+/// The file with the `--timeout-scale` of the last start. Without it that was 1.
+const SCALE_FILE: &str = "timeout-scale";
 
 /// Creates or checks the data directory, and locks it against other processes.
 pub(super) fn open_directory(data: &Path, runtime: &Runtime) -> Result<DirectoryLock> {
@@ -29,6 +34,29 @@ pub(super) fn open_directory(data: &Path, runtime: &Runtime) -> Result<Directory
     disk.protect_files(data)
         .map_err(|error| failed("protect the files in", data, &error))?;
     Ok(lock)
+}
+
+/// Sets the scale of the time limits. If it is lower than at the last start, this first waits for
+/// the end of the longer leases, for which no later leader would.
+pub(super) async fn adopt_timeout_scale(data: &Path, runtime: &Runtime, scale: u32) -> Result<()> {
+    set_timeout_scale(scale);
+    let earlier = stored(&data.join(SCALE_FILE), runtime)?.unwrap_or(1);
+    if earlier == scale {
+        return Ok(());
+    }
+    if earlier > scale {
+        let wait = LEASES_MAX.at(TIMEOUT_SCALE_MAX.min(earlier));
+        tracing::warn!(
+            ?wait,
+            "--timeout-scale was lowered: earlier leases must end"
+        );
+        runtime.sleep(wait).await;
+    }
+    keep(
+        runtime,
+        &data.join(SCALE_FILE),
+        scale.to_string().as_bytes(),
+    )
 }
 
 /// Records that the data may use a format from now on.
@@ -75,13 +103,17 @@ fn check_format(data: &Path, runtime: &Runtime) -> Result<()> {
 }
 
 fn stored_format(data: &Path, runtime: &Runtime) -> Result<Option<Format>> {
-    let path = data.join(FORMAT_FILE);
+    stored(&data.join(FORMAT_FILE), runtime)
+}
+
+/// Reads a file with a JSON value; `None` if there is no such file.
+pub(super) fn stored<T: DeserializeOwned>(path: &Path, runtime: &Runtime) -> Result<Option<T>> {
     let disk = runtime.disk();
-    if !disk.exists(&path) {
+    if !disk.exists(path) {
         return Ok(None);
     }
     let text = disk
-        .read(&path)
-        .map_err(|error| failed("read", &path, &error))?;
-    serde_json::from_slice(&text).map_err(|error| failed("read", &path, &error.into()))
+        .read(path)
+        .map_err(|error| failed("read", path, &error))?;
+    serde_json::from_slice(&text).map_err(|error| failed("read", path, &error.into()))
 }

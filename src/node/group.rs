@@ -76,6 +76,7 @@ impl GroupMembership {
                 version: Version::current(),
                 zone: config.zone.clone(),
                 labels: config.labels.clone(),
+                timeout_scale: config.timeout_scale,
             },
             peers: None,
             pod: None,

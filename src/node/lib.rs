@@ -98,6 +98,7 @@ impl Node {
             options::check();
             runtime.disk().fail_at_size_limit();
             let lock = open_directory(&config.data, runtime)?;
+            directory::adopt_timeout_scale(&config.data, runtime, config.timeout_scale).await?;
             let client_limits = ClientLimits::of(config, runtime)?;
             let (pg_listener, pg) = listen(config.pg).await?;
             let (http_listener, http) = listen(config.http).await?;

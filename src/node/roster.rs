@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use pyql_base::runtime::Scaled;
 use pyql_catalog::Catalog;
 use pyql_catalog::group::Format;
 use pyql_dispatch::groups::Groups;
@@ -25,7 +26,7 @@ const POLL_PERIOD: Duration = Duration::from_millis(250);
 const EXCHANGE_EVERY: Duration = Duration::from_secs(1);
 
 /// The time limit for another node to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const ANSWER_MAX: Scaled = Scaled::from_secs(2);
 
 /// The time limit for a node that stops to be removed.
 const LEAVE_MAX: Duration = Duration::from_secs(30);
@@ -109,7 +110,7 @@ impl GroupMembership {
             return;
         };
         let call = peers.call(node, ROSTER, record);
-        match parts.runtime.timeout(ANSWER_MAX, call).await {
+        match parts.runtime.timeout(ANSWER_MAX.get(), call).await {
             Ok(Ok(answer)) => {
                 let roster: Roster = serde_json::from_slice(&answer).unwrap_or_default();
                 peers.refuse(roster.removed);
@@ -134,7 +135,7 @@ impl GroupMembership {
             logs.system.hand_over(None).await;
             let admin = groups.system.following().admin();
             if let Ok(Err(error)) = runtime
-                .timeout(ANSWER_MAX, admin.dismiss_node(self.node))
+                .timeout(ANSWER_MAX.get(), admin.dismiss_node(self.node))
                 .await
             {
                 error.message().clone_into(&mut reason);

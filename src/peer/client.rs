@@ -14,10 +14,11 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::rt::{Read, ReadBufCursor, Write};
-use hyper::{Request, Response, StatusCode, Uri};
+use hyper::{HeaderMap, Request, Response, StatusCode, Uri};
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use pyql_base::runtime::timeout_scale;
 use pyql_types::id::NodeId;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
@@ -31,6 +32,9 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// The maximum size of an answer to a call. A part of a copy is the largest.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// The header with the caller's [`timeout_scale`].
+const SCALE: &str = "pyql-scale";
 
 /// The body of a request.
 pub type Body = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
@@ -47,6 +51,15 @@ struct Removed;
 /// Whether a call has failed because the other node knows that this one was removed.
 pub fn says_removed(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|it| it.is::<Removed>())
+}
+
+/// Whether a call comes from a node with the same [`timeout_scale`]. Any other must be answered
+/// with status 409, since the two would disagree on when leases end.
+pub fn has_same_scale(headers: &HeaderMap) -> bool {
+    let told = headers
+        .get(SCALE)
+        .and_then(|it| it.to_str().ok()?.parse().ok());
+    told == Some(timeout_scale())
 }
 
 /// Returns a body with these bytes.
@@ -76,11 +89,17 @@ pub(super) async fn call(
     path: &str,
     bytes: Vec<u8>,
 ) -> io::Result<Vec<u8>> {
-    let request = Request::post(path).body(body(bytes));
+    let request = Request::post(path)
+        .header(SCALE, timeout_scale())
+        .body(body(bytes));
     let answer = forward(client, node, request.map_err(io::Error::other)?).await?;
     let status = answer.status();
     if status == StatusCode::GONE {
         return Err(io::Error::other(Removed));
+    }
+    if status == StatusCode::CONFLICT {
+        let message = format!("node {node} has another --timeout-scale");
+        return Err(io::Error::new(io::ErrorKind::NotConnected, message));
     }
     if status != StatusCode::OK {
         return Err(io::Error::other(format!("node {node} answers {status}")));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dashmap::DashMap;
-use pyql_base::runtime::Runtime;
+use pyql_base::runtime::{Runtime, Scaled};
 use pyql_types::id::NodeId;
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
@@ -16,7 +16,7 @@ use super::identity::PeerIdentity;
 use super::trust::{self, KnownNodes, OneServer, TlsVerifier};
 
 /// The maximum time that a handshake waits for an earlier one with the same node.
-const TURN_MAX: Duration = Duration::from_millis(300);
+const TURN_MAX: Scaled = Scaled::from_millis(300);
 
 /// The pause after an unexpected node has answered at an address.
 const STRANGER_PAUSE: Duration = Duration::from_millis(500);
@@ -26,7 +26,7 @@ const STRANGER_PAUSE: Duration = Duration::from_millis(500);
 pub(super) type HandshakeLocks = DashMap<NodeId, Arc<tokio::sync::Mutex<()>>>;
 
 /// The time limit for a connection, and that for its TLS handshake.
-const CONNECT_MAX: Duration = Duration::from_secs(2);
+const CONNECT_MAX: Scaled = Scaled::from_secs(2);
 
 /// The protocols that a connection between nodes can carry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ pub(super) async fn connect(
     let runtime = Runtime::current();
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the connection took too long");
     let stream = runtime
-        .timeout(CONNECT_MAX, TcpStream::connect(&peer.address))
+        .timeout(CONNECT_MAX.get(), TcpStream::connect(&peer.address))
         .await
         .map_err(late)??;
     // Messages are written as a whole, so waiting for more data would only
@@ -78,14 +78,17 @@ pub(super) async fn connect(
     let turn = match turns.map(|it| it.entry(node).or_default().clone()) {
         Some(turn) => Some(
             runtime
-                .timeout(TURN_MAX, turn.lock_owned())
+                .timeout(TURN_MAX.get(), turn.lock_owned())
                 .await
                 .map_err(late)?,
         ),
         None => None,
     };
     let shaking = TlsConnector::from(Arc::new(config)).connect(trust::server_name()?, stream);
-    let shaken = runtime.timeout(CONNECT_MAX, shaking).await.map_err(late)?;
+    let shaken = runtime
+        .timeout(CONNECT_MAX.get(), shaking)
+        .await
+        .map_err(late)?;
     if turn.is_some()
         && shaken
             .as_ref()

@@ -32,7 +32,7 @@ use rustls::ServerConfig;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
-pub use client::{Answer, Body, body, says_removed};
+pub use client::{Answer, Body, body, has_same_scale, says_removed};
 use client::{Client, client};
 pub use connect::Protocol;
 pub use identity::CERTIFICATE_FILE;

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
 use parking_lot::Mutex;
-use pyql_base::runtime::Runtime;
+use pyql_base::runtime::{Runtime, Scaled};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 pub use stream::{ReadAcknowledgement, Stream};
@@ -36,7 +36,7 @@ const STREAMS_MAX: usize = 1 << 20;
 /// The time limit for the last bytes to arrive after all streams have ended.
 const LINGER_MAX: Duration = Duration::from_secs(2);
 
-const PING_EVERY: Duration = Duration::from_secs(1);
+const PING_EVERY: Scaled = Scaled::from_secs(1);
 
 const PING: u8 = b'P';
 const OPEN: u8 = b'O';
@@ -155,7 +155,7 @@ impl Multiplexer {
     /// that was paused does not blame the other.
     async fn ping(&self, side: Side) {
         loop {
-            Runtime::current().sleep(PING_EVERY).await;
+            Runtime::current().sleep(PING_EVERY.get()).await;
             let mut state = self.0.lock();
             state.silent_pings += 1;
             if state.silent_pings > side.silent_pings_max() {

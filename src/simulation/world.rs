@@ -367,6 +367,7 @@ impl World {
                 version: Version::current(),
                 zone: None,
                 labels: Default::default(),
+                timeout_scale: 1,
             };
             dispatch
                 .system_manager()?

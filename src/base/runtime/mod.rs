@@ -19,6 +19,7 @@ mod offload;
 mod pause;
 #[cfg(any(test, feature = "testing"))]
 mod rule;
+mod scaled;
 #[cfg(any(test, feature = "testing"))]
 pub mod scheduler;
 mod shared_worker;
@@ -42,6 +43,7 @@ pub use offload::{lower_priority, offload};
 pub use pause::idle_pause;
 #[cfg(any(test, feature = "testing"))]
 pub use rule::Rule;
+pub use scaled::{Scaled, TIMEOUT_SCALE_MAX, set_timeout_scale, timeout_scale};
 pub use shared_worker::SharedWorker;
 pub use shares::{Share, Shares};
 use simulated::{CURRENT, Simulation};

@@ -4,10 +4,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use futures::future::join_all;
-use pyql_base::runtime::Runtime;
+use pyql_base::runtime::{Runtime, Scaled};
 use pyql_peer::Peers;
 use pyql_types::id::{ClusterId, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
@@ -20,7 +19,7 @@ use crate::{Fault, message};
 pub const INDIRECT: &str = "/indirect";
 
 /// The time limit for the agent to answer while routes are tried.
-const PROBE_MAX: Duration = Duration::from_secs(1);
+const PROBE_MAX: Scaled = Scaled::from_secs(1);
 
 /// A call for the agent of a replica.
 #[derive(Serialize, Deserialize)]
@@ -84,8 +83,8 @@ impl AgentRoute {
         }
         let routes = [None].into_iter().chain(nodes.iter().copied().map(Some));
         let tried = routes.map(|route| {
-            let answer =
-                Runtime::current().timeout(PROBE_MAX, self.send(transport, route, probe.clone()));
+            let answer = Runtime::current()
+                .timeout(PROBE_MAX.get(), self.send(transport, route, probe.clone()));
             async move { matches!(answer.await, Ok(Ok(_))).then_some(route) }
         });
         let working = join_all(tried).await.into_iter().flatten();

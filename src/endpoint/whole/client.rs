@@ -308,7 +308,7 @@ impl SentQuery {
         self.is_open = true;
         let request = EndpointRequest::Query(self.id, step);
         let received = announced.map_or(UNANNOUNCED_BYTES_MAX, |bytes| bytes as usize);
-        let limit = PENDING_AFTER + TRANSIT_MAX + transfer_max(sent + received);
+        let limit = PENDING_AFTER + TRANSIT_MAX.get() + transfer_max(sent + received);
         let answer = match announced {
             Some(CHANNEL_BYTES_MAX..) => Box::pin(self.calls.ask_within(limit, request)).await,
             _ => self.calls.exchange_within(limit, request).await,

@@ -1,11 +1,10 @@
 //! The counters for the charts. Each node counts the reads that it answers itself, and a page
 //! may ask only its own node, so that node asks the others.
 
-use std::time::Duration;
-
 use axum::response::Response;
 use futures::future::join_all;
 use http_body_util::BodyExt;
+use pyql_base::runtime::Scaled;
 use pyql_peer as peer;
 use pyql_types::id::NodeId;
 use serde_json::{Map, Value as Json, json};
@@ -15,7 +14,7 @@ use crate::request::KnownUser;
 use crate::{Http, metrics};
 
 /// The time limit for a node to tell its metrics.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const ANSWER_MAX: Scaled = Scaled::from_secs(1);
 
 /// The beginnings of the lines of `/metrics` that are returned.
 const WANTED: [&str; 4] = [
@@ -38,7 +37,7 @@ async fn lines_of(http: &Http, node: NodeId) -> Option<(String, Json)> {
     let asking = http
         .dispatch
         .runtime()
-        .timeout(ANSWER_MAX, metrics_of(http, node));
+        .timeout(ANSWER_MAX.get(), metrics_of(http, node));
     let text = asking.await.ok()??;
     let is_wanted = |line: &&str| WANTED.iter().any(|it| line.starts_with(it));
     let lines: Vec<&str> = text.lines().filter(is_wanted).collect();

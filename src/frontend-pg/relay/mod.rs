@@ -27,6 +27,7 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{Limits, Reservation};
 use pyql_base::msgpack;
+use pyql_base::runtime::Scaled;
 use pyql_dispatch::leaders::LeaderFinder;
 use pyql_frontend::waiting::ConnectionSlot;
 use pyql_peer::SessionStream;
@@ -50,11 +51,11 @@ use conversation::{ClosedBy, Conversation};
 use reads::{LocalReads, Tried};
 
 /// The time limit for finding a leader that resumes a session, and the pause between attempts.
-const RESUME_MAX: Duration = Duration::from_secs(8);
+const RESUME_MAX: Scaled = Scaled::from_secs(8);
 const RESUME_RETRY: Duration = Duration::from_millis(25);
 
 /// A leader that closes a connection within this time has probably refused the session.
-const REFUSAL_MAX: Duration = Duration::from_secs(1);
+const REFUSAL_MAX: Scaled = Scaled::from_secs(1);
 
 /// How often a session is resumed without getting an answer.
 const RESUMPTIONS_MAX: u32 = 4;
@@ -237,7 +238,8 @@ impl Relay {
             }
             let now = self.conversation.get_mut().journal.answered;
             let is_stuck = std::mem::replace(&mut answered, now) == now
-                && (self.conversation.get_mut().may_have_run() || began.elapsed() < REFUSAL_MAX);
+                && (self.conversation.get_mut().may_have_run()
+                    || began.elapsed() < REFUSAL_MAX.get());
             resumptions = if is_stuck { resumptions + 1 } else { 0 };
             if resumptions > RESUMPTIONS_MAX {
                 return Some(ClosedBy::Leader);
@@ -499,7 +501,7 @@ impl LeaderConnection {
                 tokio::time::sleep(RESUME_RETRY).await;
             }
         };
-        let found = tokio::time::timeout(RESUME_MAX, found).await;
+        let found = tokio::time::timeout(RESUME_MAX.get(), found).await;
         found.unwrap_or_else(|_| Err(Error::unavailable("the leader cannot be reached")))
     }
 }

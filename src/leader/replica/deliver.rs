@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use pyql_base::runtime::Instant;
+use pyql_base::runtime::{Instant, Scaled};
 use pyql_catalog::{Replica, ReplicaLocation, ReplicaState};
 use pyql_endpoint::{
     Apply, ApplyResult, Delivery, DeliveryContent, Fault, QueryMode, ReplicaPosition,
@@ -23,7 +23,7 @@ use super::{Member, Replicas};
 
 /// The interval at which an idle replica gets a delivery without entries, which
 /// renews its lease.
-const TICK: Duration = Duration::from_millis(100);
+const TICK: Scaled = Scaled::from_millis(100);
 
 /// The initial interval at which the replicas of an idle data cluster are checked.
 const IDLE_CLUSTER_TICK: Duration = Duration::from_secs(2);
@@ -33,12 +33,12 @@ const IDLE_CLUSTER_TICK: Duration = Duration::from_secs(2);
 const NEWS_WAIT: Duration = Duration::from_millis(3);
 
 /// The time within which a replica that is applying a delivery must respond.
-pub(super) const SILENT_MAX: Duration = Duration::from_millis(500);
+pub(super) const SILENT_MAX: Scaled = Scaled::from_millis(500);
 
 /// The time after which a replica that does not respond is taken out, even if
 /// no other replica is faster. If none responds, their disk is probably busy,
 /// and repairs would only make that worse.
-const SILENT_TOGETHER_MAX: Duration = Duration::from_secs(10);
+const SILENT_TOGETHER_MAX: Scaled = Scaled::from_secs(10);
 
 /// The number of tries for a failing delivery. The pause in between starts at
 /// [`RETRY_WAIT`] and doubles.
@@ -96,7 +96,7 @@ impl Replicas {
                 changed = changed => if !changed { return },
                 () = self.speculate_on_next(&member, &mut appended) => {}
                 () = self.news(&member) => {}
-                () = self.runtime.sleep(TICK) => {}
+                () = self.runtime.sleep(TICK.get()) => {}
             }
         }
     }
@@ -193,9 +193,9 @@ impl Replicas {
         }
         // A distant database has more time if no other replica could take its place.
         let limit = if member.endpoint.queries() == QueryMode::Run || self.has_source(member) {
-            SILENT_MAX
+            SILENT_MAX.get()
         } else {
-            SILENT_TOGETHER_MAX
+            SILENT_TOGETHER_MAX.get()
         };
         let asked = self
             .runtime
@@ -427,15 +427,15 @@ impl Replicas {
     async fn watch_delivery(&self, member: &Member, request: &Apply, began: Instant) -> Fault {
         let mut heard = began;
         loop {
-            self.runtime.sleep(TICK).await;
+            self.runtime.sleep(TICK.get()).await;
             let alive = self
                 .runtime
-                .timeout(SILENT_MAX, member.endpoint.alive())
+                .timeout(SILENT_MAX.get(), member.endpoint.alive())
                 .await;
             let now = self.runtime.now();
             if alive.is_ok() {
                 heard = now;
-            } else if now.since(heard) >= SILENT_TOGETHER_MAX
+            } else if now.since(heard) >= SILENT_TOGETHER_MAX.get()
                 || self.keeps_waiting(member, last_entry(request))
             {
                 return Fault::Abandoned(SILENT.to_owned());
@@ -454,7 +454,7 @@ impl Replicas {
         let grant = self.grant(member, applied);
         let renewed = self
             .runtime
-            .timeout(SILENT_MAX, member.endpoint.renew(grant))
+            .timeout(SILENT_MAX.get(), member.endpoint.renew(grant))
             .await;
         if let Ok(Ok(asks)) = renewed {
             member.update(|status| status.lease_request = Some(asks));

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use pyql_base::error::{Error, Result};
-use pyql_base::runtime::Instant;
+use pyql_base::runtime::{Instant, Scaled};
 use pyql_catalog::ReplicaState;
 use pyql_endpoint::{LeaseGrant, LeasedPosition, QueryMode};
 use pyql_types::id::{Index, ReplicaId};
@@ -14,7 +13,7 @@ use super::lease::{AFTER_PROOF_MAX, LEASE, LEASE_MAX};
 use super::{Member, Replicas};
 
 /// The time that a replica has to confirm that it has given up its lease.
-const REVOKE_WAIT: Duration = Duration::from_millis(50);
+const REVOKE_WAIT: Scaled = Scaled::from_millis(50);
 
 /// Keeps a replica from getting a lease until it is dropped.
 pub struct WithheldLease(Arc<Member>);
@@ -109,7 +108,7 @@ impl Replicas {
             status.lease_granted_at = Some(self.runtime.now());
             Some(LeaseGrant {
                 asked,
-                for_time: LEASE,
+                for_time: LEASE.get(),
                 fencing_index,
                 log,
                 incarnation: position.incarnation,
@@ -123,7 +122,7 @@ impl Replicas {
     pub(super) async fn lease_expiry(&self, member: &Member) -> Instant {
         let revoked = self
             .runtime
-            .timeout(REVOKE_WAIT, member.endpoint.revoke())
+            .timeout(REVOKE_WAIT.get(), member.endpoint.revoke())
             .await;
         let now = self.runtime.now();
         if matches!(revoked, Ok(Ok(()))) {
@@ -136,9 +135,9 @@ impl Replicas {
             .map(|leadership| leadership.opened_at);
         let proven = earlier.or(opened_at).unwrap_or(now);
         match member.status().lease_granted_at {
-            Some(granted) if earlier.is_none() => granted + LEASE_MAX,
-            Some(granted) => (granted + LEASE_MAX).max(proven + AFTER_PROOF_MAX),
-            None => proven + AFTER_PROOF_MAX,
+            Some(granted) if earlier.is_none() => granted + LEASE_MAX.get(),
+            Some(granted) => (granted + LEASE_MAX.get()).max(proven + AFTER_PROOF_MAX.get()),
+            None => proven + AFTER_PROOF_MAX.get(),
         }
     }
 
@@ -179,6 +178,6 @@ impl Replicas {
         }
         self.log
             .earlier_proofs_end()
-            .is_some_and(|end| now < end + AFTER_PROOF_MAX)
+            .is_some_and(|end| now < end + AFTER_PROOF_MAX.get())
     }
 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::Error;
+use pyql_base::runtime::Scaled;
 use pyql_endpoint::{QueryMode, ReplicaPosition};
 use pyql_types::id::Index;
 
@@ -25,7 +26,7 @@ use super::{Member, Replicas};
 const NEAR_ENTRIES: u64 = 256;
 
 /// The time limit for all replicas to report their position after a start.
-const START_MAX: Duration = Duration::from_secs(2);
+const START_MAX: Scaled = Scaled::from_secs(2);
 
 /// The interval between checks whether all replicas have reported their position.
 const START_LOOK: Duration = Duration::from_millis(2);
@@ -106,7 +107,7 @@ impl Replicas {
             // needs.
             return Some(true);
         }
-        let waits = self.runtime.now().since(self.opened) < START_MAX;
+        let waits = self.runtime.now().since(self.opened) < START_MAX.get();
         let mut known = Vec::new();
         let mut all = true;
         for replica in definition.in_sync() {

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use pyql_base::runtime::Instant;
+use pyql_base::runtime::{Instant, Scaled};
 use pyql_catalog::ReplicaState;
 use pyql_endpoint::QueryMode;
 use pyql_types::id::Index;
@@ -16,12 +16,12 @@ use super::{Member, Replicas};
 
 /// A delivery is abandoned if it takes longer than this and more than
 /// [`SLOWER_MAX`] times as long as on the fastest replica.
-const SLOW_MIN: Duration = Duration::from_secs(2);
+const SLOW_MIN: Scaled = Scaled::from_secs(2);
 const SLOWER_MAX: f64 = 3.0;
 
 /// A delivery is late if it takes longer than this and more than [`LATER_MAX`] times as long as
 /// the last ones of a majority.
-const LATE_MIN: Duration = Duration::from_millis(200);
+const LATE_MIN: Scaled = Scaled::from_millis(200);
 const LATER_MAX: u32 = 10;
 
 /// A replica lags after this many late deliveries in succession that span [`LATE_SPAN`].
@@ -86,7 +86,7 @@ impl Lag {
 impl Replicas {
     /// Records the duration of a delivery with entries.
     pub(super) fn note_duration(&self, member: &Member, took: Duration) {
-        let is_late = took > LATE_MIN
+        let is_late = took > LATE_MIN.get()
             && self
                 .majority_duration(member)
                 .is_some_and(|usual| took > usual * LATER_MAX);
@@ -127,7 +127,7 @@ impl Replicas {
         let now = self.runtime.now();
         let waits = |other: &Member| {
             let moved = other.status().progressed_at;
-            let long = moved.is_none_or(|moved| now.since(moved) >= SILENT_MAX);
+            let long = moved.is_none_or(|moved| now.since(moved) >= SILENT_MAX.get());
             other.applied() >= upto && long
         };
         let mut others = definition
@@ -148,7 +148,7 @@ impl Replicas {
         let elapsed = self.runtime.now().since(began);
         let replica = self.replica(member.id);
         let counts = replica.is_some_and(|replica| replica.state == ReplicaState::InSync);
-        if !counts || elapsed < SLOW_MIN {
+        if !counts || elapsed < SLOW_MIN.get() {
             return false;
         }
         let others = self.members();

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use pyql_base::error::Result;
-use pyql_base::runtime::{Instant, Runtime};
+use pyql_base::runtime::{Instant, Runtime, Scaled};
 use pyql_endpoint::DeliveryAttempt;
 use pyql_log::{Log, PROOF_AGE_MAX};
 use pyql_types::id::Index;
@@ -19,21 +19,19 @@ use pyql_types::id::Index;
 use super::idle::IdleState;
 
 /// The duration of a lease, from the time at which the replica asked for it.
-pub const LEASE: Duration = Duration::from_millis(500);
+pub const LEASE: Scaled = Scaled::from_millis(500);
 
 /// The time after which a lease has ended by everybody's clock.
-pub const LEASE_MAX: Duration = LEASE.saturating_add(LEASE.checked_div(10).unwrap());
+pub const LEASE_MAX: Scaled = LEASE.with_drift();
 
 /// The time after a proof of leadership at which all leases that depend on it have expired.
-pub(super) const AFTER_PROOF_MAX: Duration = LEASE_MAX
-    .saturating_add(PROOF_AGE_MAX)
-    .saturating_add(PROOF_AGE_MAX.checked_div(10).unwrap());
+pub(super) const AFTER_PROOF_MAX: Scaled = LEASE_MAX.plus(PROOF_AGE_MAX.with_drift());
 
 /// The interval at which leadership is proven.
-const PROOF_EVERY: Duration = Duration::from_millis(60);
+const PROOF_EVERY: Scaled = Scaled::from_millis(60);
 
 /// The time limit for a proof on which the answer to a client depends.
-const CONFIRM_MAX: Duration = Duration::from_secs(5);
+const CONFIRM_MAX: Scaled = Scaled::from_secs(5);
 
 /// When this node's leadership began, and when a majority last confirmed it.
 pub struct LeadershipProof {
@@ -81,15 +79,15 @@ impl LeadershipProof {
                 Err(error) => tracing::debug!(%error, "leadership not proven"),
             }
             // All groups of the node ask at the same moments, so that their questions share a call.
-            let late = nanoseconds(self.runtime.now()) % PROOF_EVERY.as_nanos() as u64;
+            let late = nanoseconds(self.runtime.now()) % PROOF_EVERY.get().as_nanos() as u64;
             self.runtime
-                .sleep(PROOF_EVERY - Duration::from_nanos(late))
+                .sleep(PROOF_EVERY.get() - Duration::from_nanos(late))
                 .await;
         }
     }
 
     fn note_proof(&self, moment: Instant) {
-        let until = nanoseconds(moment + PROOF_AGE_MAX);
+        let until = nanoseconds(moment + PROOF_AGE_MAX.get());
         self.proven_until.fetch_max(until, Ordering::AcqRel);
     }
 
@@ -112,7 +110,7 @@ impl LeadershipProof {
     }
 
     async fn prove_now(&self, log: &Log) -> Result<()> {
-        let deadline = self.runtime.now() + CONFIRM_MAX;
+        let deadline = self.runtime.now() + CONFIRM_MAX.get();
         while !self.is_proven() {
             match log.prove_leadership().await {
                 Ok(moment) => {
@@ -122,7 +120,7 @@ impl LeadershipProof {
                 Err(error) if self.runtime.now() >= deadline => return Err(error),
                 Err(_) => log.check_leading()?,
             }
-            self.runtime.sleep(PROOF_EVERY).await;
+            self.runtime.sleep(PROOF_EVERY.get()).await;
         }
         Ok(())
     }

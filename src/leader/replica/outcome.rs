@@ -1,8 +1,7 @@
 //! Finds out what has become of a transaction in the log whose client got no answer.
 
-use std::time::Duration;
-
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Scaled;
 use pyql_endpoint::{Apply, QueryMode};
 use pyql_host::delivery::delivery;
 use pyql_types::id::{Index, TransactionId};
@@ -12,10 +11,10 @@ use serde::{Deserialize, Serialize};
 use super::Replicas;
 
 /// The time limit for all replicas in sync to apply the transaction.
-const STABLE_MAX: Duration = Duration::from_secs(10);
+const STABLE_MAX: Scaled = Scaled::from_secs(10);
 
 /// The time limit for a replica to return a stored outcome.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const ANSWER_MAX: Scaled = Scaled::from_secs(2);
 
 /// The effect of a logged transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +52,7 @@ impl Replicas {
     /// Waits until a transaction may be acknowledged. Fails with 08007 if that takes too long.
     pub async fn outcome_of(&self, index: Index, id: TransactionId) -> Result<StoredOutcome> {
         let mut stable = self.stable_watch();
-        let applied = self.runtime.timeout(STABLE_MAX, async {
+        let applied = self.runtime.timeout(STABLE_MAX.get(), async {
             stable.wait_for(|it| *it >= index).await.is_ok()
         });
         if !matches!(
@@ -95,7 +94,7 @@ impl Replicas {
         };
         let applied = self
             .runtime
-            .timeout(ANSWER_MAX, member.endpoint.apply(request))
+            .timeout(ANSWER_MAX.get(), member.endpoint.apply(request))
             .await
             .ok()?
             .ok()?;

@@ -65,7 +65,7 @@ impl Replicas {
             }
         };
         // After that, all leases have ended that were granted before the change.
-        let _ = self.runtime.timeout(LEASE_MAX, known).await;
+        let _ = self.runtime.timeout(LEASE_MAX.get(), known).await;
     }
 
     /// Whether some node may answer reads of its clients without knowing this entry of
@@ -80,7 +80,7 @@ impl Replicas {
             let needed = self.log_to_know(member, index);
             let status = member.status.lock();
             let granted = status.lease_granted_at;
-            let has_lease = granted.is_some_and(|at| now.since(at) <= LEASE_MAX)
+            let has_lease = granted.is_some_and(|at| now.since(at) <= LEASE_MAX.get())
                 || self.may_have_earlier_lease(now);
             has_lease && status.log_at_grant < needed
         })

@@ -383,7 +383,7 @@ fn leases_are_for_those_the_log_has_in_sync() {
         });
         let opened = bench.replicas.leadership.as_ref().unwrap().opened_at;
         let expiry = bench.replicas.lease_expiry(never).await;
-        let longest = lease::LEASE + pyql_log::PROOF_AGE_MAX;
+        let longest = lease::LEASE.get() + pyql_log::PROOF_AGE_MAX.get();
         assert_eq!(expiry, opened + longest.mul_f64(1.1));
     });
 }

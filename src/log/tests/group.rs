@@ -229,7 +229,7 @@ fn nobody_is_elected_while_a_proof_is_valid() {
             group.runtime.sleep(Duration::from_millis(10)).await;
             group.links.lock().isolated.clear();
             other.campaign(None).await;
-            group.runtime.sleep(PROOF_AGE_MAX / 2).await;
+            group.runtime.sleep(PROOF_AGE_MAX.get() / 2).await;
             assert_eq!(other.is_leader(), !has_rule);
             drop(leader);
             group.end().await;

@@ -21,7 +21,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use pyql_base::error::Error;
 use pyql_base::msgpack;
-use pyql_base::runtime::Threads;
+use pyql_base::runtime::{Scaled, Threads};
 use pyql_dispatch::groups::Groups;
 use pyql_frontend::AcceptLimits;
 use pyql_frontend::waiting::ConnectionSlot;
@@ -35,7 +35,7 @@ use pyql_manager::admission::NodeRecord;
 use pyql_manager::indirect_route::{INDIRECT, IndirectRoutes};
 use pyql_manager::{CATALOG, NodeManager};
 use pyql_peer::multiplex::{Multiplexer, Side};
-use pyql_peer::{LOG, OUTCOME, Protocol, REPORT};
+use pyql_peer::{LOG, OUTCOME, Protocol, REPORT, has_same_scale};
 use pyql_types::id::NodeId;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -46,7 +46,7 @@ use tokio_rustls::server::TlsStream;
 const CONNECTIONS_MAX: usize = 1024;
 
 /// The time limit for the TLS handshake.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
+const HANDSHAKE_MAX: Scaled = Scaled::from_secs(5);
 
 /// The time limit for running calls after the signal to stop.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
@@ -86,7 +86,7 @@ impl PeerServer {
         peer: SocketAddr,
         slot: Arc<ConnectionSlot>,
     ) {
-        let stream = match tokio::time::timeout(HANDSHAKE_MAX, tls.accept(stream)).await {
+        let stream = match tokio::time::timeout(HANDSHAKE_MAX.get(), tls.accept(stream)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return tracing::debug!(%peer, %error, "a node was refused"),
             Err(_) => return,
@@ -194,6 +194,9 @@ impl PeerServer {
             let answered = self.statements.spawn("relayed request", answering).await;
             let panicked = |_| StatusCode::INTERNAL_SERVER_ERROR.into_response();
             return answered.unwrap_or_else(panicked);
+        }
+        if !has_same_scale(request.headers()) {
+            return StatusCode::CONFLICT.into_response();
         }
         let body = Limited::new(request.into_body(), CALL_BYTES_MAX).collect();
         let Ok(body) = body.await else {

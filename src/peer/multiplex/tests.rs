@@ -71,9 +71,9 @@ fn a_silent_connection_ends_and_an_idle_one_does_not() {
         let mut near = std::pin::pin!(client.run(near, Side::Opens, drop));
         let mut far = std::pin::pin!(server.run(far, Side::Accepts, drop));
         let both = futures::future::select(&mut near, &mut far);
-        assert!(runtime.timeout(PING_EVERY * 60, both).await.is_err());
+        assert!(runtime.timeout(PING_EVERY.get() * 60, both).await.is_err());
         let mut stream = client.open().unwrap();
-        assert!(runtime.timeout(PING_EVERY * 8, near).await.is_ok());
+        assert!(runtime.timeout(PING_EVERY.get() * 8, near).await.is_ok());
         assert!(stream.read_u8().await.is_err() && client.open().is_none());
     });
     ran.unwrap();
