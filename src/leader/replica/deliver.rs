@@ -192,17 +192,18 @@ impl Replicas {
             return Err(Fault::Unreachable(format!("node {node} does not answer")));
         }
         // A distant database has more time if no other replica could take its place.
-        let limit = if member.endpoint.queries() == QueryMode::Run || self.has_source(member) {
-            SILENT_MAX.get()
-        } else {
-            SILENT_TOGETHER_MAX.get()
+        let silence = async {
+            if member.endpoint.queries() == QueryMode::Run || self.has_source(member) {
+                self.lose_patience(member).await;
+            } else {
+                self.runtime.sleep(SILENT_TOGETHER_MAX.get()).await;
+            }
         };
-        let asked = self
-            .runtime
-            .timeout(limit, member.endpoint.position())
-            .await;
-        let silent = |_| Fault::Unreachable("it is silent".to_owned());
-        let position = asked.map_err(silent)??;
+        let position = tokio::select! {
+            biased;
+            position = member.endpoint.position() => position?,
+            () = silence => return Err(Fault::Unreachable("it is silent".to_owned())),
+        };
         self.note_if_ahead(member, &position);
         // The answer to the first delivery may be lost, too.
         member.update(|status| {
@@ -436,7 +437,8 @@ impl Replicas {
             if alive.is_ok() {
                 heard = now;
             } else if now.since(heard) >= SILENT_TOGETHER_MAX.get()
-                || self.keeps_waiting(member, last_entry(request))
+                || now.since(heard) >= self.patience(member)
+                    && self.keeps_waiting(member, last_entry(request))
             {
                 return Fault::Abandoned(SILENT.to_owned());
             }

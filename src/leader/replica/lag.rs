@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use pyql_base::runtime::{Instant, Scaled};
-use pyql_catalog::ReplicaState;
+use pyql_catalog::{ReplicaLocation, ReplicaState};
 use pyql_endpoint::QueryMode;
 use pyql_types::id::Index;
 
@@ -110,6 +110,24 @@ impl Replicas {
     pub(super) fn lags(&self, member: &Member) -> bool {
         let lags = member.status.lock().lag.lags(self.runtime.now());
         lags && self.majority_duration(member).is_some()
+    }
+
+    /// The time for which a replica may be silent. One whose node still answers polls probably
+    /// waits for a busy disk or processor, and a repair would only add to their load.
+    pub(super) fn patience(&self, member: &Member) -> Duration {
+        let neighbours = &self.log.node.neighbours;
+        match self.replica(member.id).map(|it| it.location) {
+            Some(ReplicaLocation::Embedded(node)) if !neighbours.is_quiet(node) => SLOW_MIN.get(),
+            _ => SILENT_MAX.get(),
+        }
+    }
+
+    /// Completes when the [patience](Replicas::patience) with a silent replica is used up.
+    pub(super) async fn lose_patience(&self, member: &Member) {
+        let began = self.runtime.now();
+        while self.runtime.now().since(began) < self.patience(member) {
+            self.runtime.sleep(SILENT_MAX.get()).await;
+        }
     }
 
     /// Whether a replica that does not respond delays others: another in-sync

@@ -22,7 +22,7 @@ fn slow_and_silent_replicas_leave_and_come_back() {
         silent: true,
         ..InjectedFaults::default()
     };
-    for (ills, least, most) in [(slow, 2000, 3000), (silent, 500, 1500)] {
+    for (ills, least, most) in [(slow, 2000, 3000), (silent, 2000, 3000)] {
         simulate(3, async |bench| {
             bench.fakes[1].ill(ills);
             let (took, rows) = bench.write().await;
